@@ -14,14 +14,9 @@ install_tools() {
   install_debian_packages "${packages[@]}"
 
   install_conda_packages conda tofu \
-    minio-server=2025.01.20.14.49.07 opentofu=1.11.5 terraform-provider-dns=3.5.0 terraform-provider-docker=4.2.0
+    opentofu=1.11.5 terraform-provider-dns=3.5.0 terraform-provider-docker=4.2.0
   install_conda_packages helm helm kubernetes-helm=4.2.0
   install_go_tool stripe-mock github.com/stripe/stripe-mock@v0.203.0
-}
-
-# Versity's S3 gateway, the second S3 server of the scheduled suites. Its build takes minutes.
-install_versity() {
-  install_go_tool versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
 }
 
 # What the scheduled suites `kubernetes` and `compose` need in addition.

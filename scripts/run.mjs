@@ -47,7 +47,6 @@ const forStart = [
   '@prometheus-io/client',
   '@modelcontextprotocol/server',
   'zod',
-  '@aws-sdk/credential-provider-node',
   '@automerge/automerge',
 ]
 /** Common vitest options whose value is a separate argument, which must not be mistaken for a path. */

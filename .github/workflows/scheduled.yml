@@ -36,7 +36,6 @@ jobs:
           - test:suite -- health
           - test:suite -- provisioning
           - test:suite -- opentofu
-          - test:suite -- coding-agents --partition 10
           - test:suite -- memory-clients
           - test:suite -- conformance
           - test:suite -- mutation
@@ -50,8 +49,8 @@ jobs:
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with:
           node-version: 24
-      # Root can install servers, mount small disks and create network namespaces. CI uses MinIO, so this uses the other S3 server.
-      - run: sudo env "PATH=$PATH" S3_SERVER=versity bash -c "source .ci/tools.sh && install_tools && install_versity && install_container_tools && npm run $RUN"
+      # Root can install servers, mount small disks and create network namespaces.
+      - run: sudo env "PATH=$PATH" bash -c "source .ci/tools.sh && install_tools && install_container_tools && npm run $RUN"
         env:
           RUN: ${{ matrix.run }}
       - name: Show the seeds to commit as regression tests

@@ -5,7 +5,6 @@ import { abuse } from '../service/abuse.ts'
 import { accuracy } from '../convergence/accuracy.ts'
 import { agents } from '../tasks/agents.ts'
 import { baseline } from './baseline.ts'
-import { bucket } from '../replication/bucket.ts'
 import { checkpoints } from '../integrations/checkpoints/suite.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
 import { churn } from '../replication/churn/run.ts'
@@ -58,7 +57,6 @@ const suites: readonly Suite[] = [
   drift,
   memoryServer,
   recallSuite,
-  bucket,
   webConsole,
   year,
 ]

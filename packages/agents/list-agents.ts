@@ -19,7 +19,7 @@ import {
   type StoredEntry,
 } from '@skein/core/plugin'
 import { tryDecodeValue } from '@skein/core/msgpack'
-import { asFields, decodeCursor, encodeCursor } from '@skein/core/common'
+import { asFields, asString, decodeCursor, encodeCursor } from '@skein/core/common'
 import { agentEvidence, readControllerStatus, desiredKey } from './agent-records.ts'
 import { agentKindsPrefix, parseResourceKey, readRecordedState } from '@skein/worker/reports'
 import { agentStates, type AgentPage, type AgentState, type AgentView } from './agent-view.ts'
@@ -103,7 +103,7 @@ async function collectFacts(service: Service, caller: Caller, name: string): Pro
       if (shownAt < (facts.seenAt ?? 0)) continue
       facts.node = at
       facts.seenAt = shownAt
-      facts.doing = describeActivity(tryDecodeValue(value))
+      facts.doing = asString(asFields(tryDecodeValue(value))['doing'])
     }
   }
   if (hasPermission(caller, 'read', name)) {
@@ -157,16 +157,6 @@ async function collectFacts(service: Service, caller: Caller, name: string): Pro
     if (running === 'no') facts.problem ??= { state: 'offline', cause: 'it is not running' }
   }
   return agents
-}
-
-/** Maximum number of file names shown for a coding agent. */
-const maxFilesShown = 2
-
-function describeActivity(value: unknown): string | undefined {
-  const { doing, branch, files } = asFields(value)
-  if (typeof doing === 'string') return doing
-  const last = Object.keys(asFields(files)).slice(-maxFilesShown)
-  return typeof branch === 'string' ? [`branch ${branch}`, ...last].join(', ') : undefined
 }
 
 export interface ManagedAgent {

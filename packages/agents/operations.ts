@@ -37,7 +37,7 @@ export const agent = object({
   'task?': object({ id: string, title: string, since: integer }, 'Its longest-running task.'),
   'doing?': {
     ...string,
-    description: 'Its self-reported activity: the `doing` of its presence, or its branch and files.',
+    description: 'Its self-reported activity: the `doing` of its presence.',
   },
   'tasks?': { ...integer, description: 'The number of its running tasks, if there are several.' },
   'node?': { ...string, description: 'The node at which it is present.' },

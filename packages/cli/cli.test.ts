@@ -19,7 +19,6 @@ import { driftCommands } from './commands/drift.ts'
 import { controllerCommands } from './commands/agents/controller-commands.ts'
 import { mcpCommand } from './daemon/mcp-command.ts'
 import { memoryCommands } from './commands/memory.ts'
-import { repositoryCommands } from './commands/coding-agents/commands.ts'
 import { runCommand } from './daemon/commands.ts'
 import { taskCommands } from './commands/tasks.ts'
 import { uiCommand } from './commands/open-console.ts'
@@ -886,7 +885,6 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     managedAgentCommands,
     customerCommands,
     controllerCommands,
-    repositoryCommands,
     runCommand,
     mcpCommand,
     uiCommand,

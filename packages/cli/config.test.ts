@@ -220,7 +220,6 @@ const unsafe: readonly [title: string, settings: Record<string, string>, finding
   ['a certificate without its key', { tlsCert: 'c' }, /also requires --tls-key/],
   ['a key without its certificate', { tlsKey: 'k' }, /also requires --tls-cert/],
   ['mutual TLS without a certificate', { tlsMutual: 'on' }, /requires --tls-cert and --tls-key/],
-  ['old keys alone', { oldFleetKeys: key }, /no active key/],
   ['public HTTP without tokens', { http: ':7401', httpAuth: 'none' }, /requires tokens/],
   ['one port for peers and HTTP', { listen: '127.0.0.1:7401' }, /choose another port/],
 ]
@@ -296,15 +295,14 @@ test('unknown SKEIN_ variables cause a warning, except those of Kubernetes and o
   ])
 })
 
-test('a key file contains the active key and the other accepted keys', () => {
+test('a key file contains one key', () => {
   const flags = { fleetKeyFile: ['fleet.key'] }
-  const other = newFleetKey()
-  const text = `# fleet\n${key}\n\n${other}\n`
+  const text = `# fleet\n${key}\n`
   const found = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: true }) })
-  expect(found.config).toMatchObject({ fleetKey: key, oldFleetKeys: [other] })
+  expect(found.config).toMatchObject({ fleetKey: key })
   expect(found.sources.fleetKey).toBe('fleet.key')
   expect([...found.errors, ...found.warnings]).toEqual([])
-  expect(parseKeyFile(text)).toEqual([key, other])
+  expect(() => parseKeyFile(text + newFleetKey())).toThrow('only one key')
   const open = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: false }) })
   expect(open.warnings.map(({ message }) => message)).toEqual(['other users can read fleet.key: chmod 600 it'])
   const empty = resolveConfig({ flags, readKeyFile: () => ({ text: '\n', isPrivate: true }) })
@@ -318,7 +316,7 @@ test('a key file contains the active key and the other accepted keys', () => {
 })
 
 test('secrets have no flag and are never shown', () => {
-  const { config } = resolveConfig({ environment: { SKEIN_FLEET_KEY: key, SKEIN_OLD_FLEET_KEYS: key } })
+  const { config } = resolveConfig({ environment: { SKEIN_FLEET_KEY: key } })
   for (const name of settingNames) {
     if ('secret' in settings[name]) expect(flagOf(name)).toBeUndefined()
     expect(showSetting(name, config)).not.toContain(key)

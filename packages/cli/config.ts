@@ -9,7 +9,7 @@
 import { getNodeValue, parseTree, printParseErrorCode, type ParseError } from 'jsonc-parser'
 import type { MemoryOptions } from '@skein/memory/plugin'
 import { isLoopback } from '@skein/core/util'
-import { didYouMean, limits } from '@skein/core/common'
+import { didYouMean, limits, SkeinError } from '@skein/core/common'
 import {
   advertiseText,
   choice,
@@ -37,13 +37,6 @@ import type { ListenAddress } from './config-value-parsers.ts'
 import { bytes, duration, type ValueReader } from './parse-sizes-and-durations.ts'
 import { hasPassword, parseArbiterUrl } from '@skein/core/storage-checks'
 import { isPrivateUrl, parseFleetKey } from '@skein/core/keys'
-import { parseBucketUrl } from '@skein/core/object-store'
-
-const bucketText: ValueReader<string | undefined> = stringReader(
-  'ADDRESS',
-  'a string',
-  (address) => parseBucketUrl(address).name,
-)
 
 /** The address of an arbiter. Logs and status show it without the password. */
 const arbiterText: ValueReader<string> = stringReader(
@@ -140,10 +133,6 @@ export const settings = {
     fallback: [],
     help: 'Seed nodes: `ws://host:7400`, `host:7400`, or `dns:name:7400` for all addresses of a name. Repeat the flag, or separate them with commas.',
   },
-  bucket: {
-    reader: bucketText,
-    help: 'A bucket through which members that cannot connect to each other replicate: `s3://BUCKET/PREFIX`. Credentials come from `AWS_ACCESS_KEY_ID`, an AWS profile, or the role of the pod, task or instance.',
-  },
   advertise: {
     reader: advertiseText,
     help: 'The address that peers dial, if it differs from `listen`: `host:7400`, or `wss://host:7400` with TLS.',
@@ -155,13 +144,7 @@ export const settings = {
   },
   fleetKeyFile: {
     reader: plainText('FILE'),
-    help: 'A file with the fleet key on its first line. Keys on further lines are also accepted. `skein key new` creates the file.',
-  },
-  oldFleetKeys: {
-    reader: listReader(keyText),
-    fallback: [],
-    secret: true,
-    help: 'Further keys, for the objects of a bucket that other keys encrypt. It has no flag.',
+    help: 'A file with the fleet key. `skein key new` creates the file.',
   },
   tlsCert: { reader: plainText('FILE'), help: 'Certificate chain (PEM) for links between nodes.' },
   tlsKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
@@ -319,11 +302,11 @@ export const settings = {
   },
   arbiter: {
     reader: arbiterText,
-    help: 'The storage that holds the locks of exclusive tasks: `s3://BUCKET/PREFIX`, `postgres://USER@HOST/DATABASE`, or `node:` and the id of a node. Use the same value on all nodes.',
+    help: 'The storage that holds the locks of exclusive tasks: `postgres://USER@HOST/DATABASE`, or `node:` and the id of a node. Use the same value on all nodes.',
   },
   arbiterKeyFile: {
     reader: plainText('FILE'),
-    help: "A file with the arbiter's credentials, in lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they come from the environment, or from an AWS profile or role.",
+    help: "A file with the arbiter's password, in a line `PGPASSWORD=…`. By default it comes from the environment.",
   },
 } satisfies Readonly<Record<string, Setting<unknown>>>
 
@@ -447,23 +430,25 @@ function keysFromFile(
     return fail(`a fleet key is already set by ${sources['fleetKey'] ?? ''}: use only one`)
   try {
     const { text, isPrivate } = readKeyFile(fleetKeyFile)
-    const [fleetKey, ...more] = parseKeyFile(text)
+    const fleetKey = parseKeyFile(text)
     if (fleetKey === undefined) return fail(`${fleetKeyFile} contains no key; \`skein key new\` creates one`)
     if (!isPrivate) {
       const message = `other users can read ${fleetKeyFile}: chmod 600 it`
       warnings.push({ setting: 'fleetKeyFile', source, message })
     }
     sources['fleetKey'] = fleetKeyFile
-    return { ...config, fleetKey, oldFleetKeys: [...config.oldFleetKeys, ...more] }
+    return { ...config, fleetKey }
   } catch (error) {
     return fail((error as Error).message)
   }
 }
 
 /** Parses a key file: one key per line, of which the first is active. Lines that begin with # are comments. */
-export function parseKeyFile(text: string): string[] {
+export function parseKeyFile(text: string): string | undefined {
   const lines = text.split('\n').map((line) => line.trim())
-  return lines.filter((line) => line !== '' && !line.startsWith('#')).map((line) => keyText.read(line))
+  const [key, ...more] = lines.filter((line) => line !== '' && !line.startsWith('#'))
+  if (more.length > 0) throw new SkeinError('fleet_key_invalid', 'a key file must contain only one key')
+  return key === undefined ? undefined : keyText.read(key)
 }
 
 /** Checks for settings that are valid individually, but invalid or unsafe in combination. */
@@ -478,7 +463,7 @@ function checkCombinations(
     source: sources[setting] ?? '',
     message,
   })
-  const { listen, http, advertise, fleetKey, oldFleetKeys, join } = config
+  const { listen, http, advertise, fleetKey, join } = config
   const hasKey = fleetKey !== undefined || config.fleetKeyFile !== undefined
   if (listen !== undefined && !isLoopback(listen.host) && !hasKey) {
     const message = `${listen.host} is reachable from other hosts, and without a fleet key any of them could join and write. Create one with \`skein key new\` and pass it as --fleet-key-file, or listen on 127.0.0.1`
@@ -500,8 +485,6 @@ function checkCombinations(
     const message = `${http.host} is reachable from other hosts, and tokens travel in the clear: set a certificate with --http-cert and --http-key, or use a TLS-terminating proxy`
     warnings.push(problemAt('http', message))
   }
-  if (oldFleetKeys.length > 0 && !hasKey)
-    errors.push(problemAt('oldFleetKeys', 'old keys are set, but no active key: set the fleet key'))
   for (const [cert, key] of [
     ['tlsCert', 'tlsKey'],
     ['httpCert', 'httpKey'],

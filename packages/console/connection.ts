@@ -4,7 +4,6 @@
  */
 // These imports only add the types of the plugins' operations, which the console calls.
 import type {} from '@skein/agents/plugin'
-import type {} from '@skein/coding-agents/plugin'
 import type {} from '@skein/health/plugin'
 import type {} from '@skein/memory/plugin'
 import type {} from '@skein/worker/plugin'

@@ -183,7 +183,7 @@ test('history shorter than the configured retention is reported', async () => {
 test('an unhandled task is reported, unless a worker is waiting for tasks of its name', async () => {
   const { node, report } = await openService()
   const { tasks } = node.space('shop')
-  for (const id of ['nobody/1', 'issue/1', 'paused/1']) await tasks.add(id, { input: 1 })
+  for (const id of ['nobody/1', 'paused/1']) await tasks.add(id, { input: 1 })
   await node.space('cloud').tasks.add('nobody/1', { input: 1 })
   expect((await report()).problems).toEqual([])
   const [clock, stop] = [performance.now.bind(performance), new AbortController()]

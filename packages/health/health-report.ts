@@ -166,7 +166,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
     ...refusedRuntimeProblems(agents),
     ...(await taskAndResourceProblems(service, caller, down)),
-    ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, down, checks)))).flat(),
+    ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, down)))).flat(),
     ...(await budgetRightsProblems(service, caller)),
     ...deadlineProblems(service),
     ...retentionProblems(service, spaces),
@@ -670,23 +670,18 @@ async function budgetRightsProblems({ node }: Service, caller: Caller): Promise<
   return problems
 }
 
-/**
- * Reports tasks that no worker handles. Tasks that a plugin declares as a backlog, such as issues, are excluded,
- * because they are expected to wait until a coding agent has time for them.
- */
+/** Reports tasks that no worker handles. */
 async function unhandledTaskProblems(
   service: Service,
   caller: Caller,
   space: string,
   down: readonly Agent[],
-  checks: readonly HealthChecks[],
 ): Promise<readonly HealthProblem[]> {
   if (!hasPermission(caller, 'read', space)) return []
-  const backlogs = checks.flatMap(({ backlogTasks = [] }) => backlogTasks)
   const all = (await (await existingTasksOf(service, space))?.untaken()) ?? []
   const reported = new Set(down.filter((agent) => agent.space === space).map(({ agent }) => agent))
   return all
-    .filter(({ name }) => !backlogs.includes(name) && !isSystemTaskId(`${name}/`) && !reported.has(name))
+    .filter(({ name }) => !isSystemTaskId(`${name}/`) && !reported.has(name))
     .map(({ name, count, idleMs }) => {
       const detail = `${countText(count, 'task')} in ${space} ${count === 1 ? 'is' : 'are'} waiting.`
       const remedy = `Start the worker that defines ${name}, or correct the task name.`

@@ -237,7 +237,7 @@ test('options that cannot work with a mounted node are rejected, and leave it as
   const node = await overWebSocket()
   const stopped = await overWebSocket({ start: false })
   const codeWith = (options: OpenOptions) => codeOf(open({ libp2p: { node }, ...options }))
-  expect(await codeWith({ fleetKey: [] })).toBe('fleet_key_required')
+  expect(await codeWith({ fleetKey: undefined })).toBe('fleet_key_required')
   expect(await codeWith({ plugins: [] })).toBe('transport_missing')
   expect(await codeWith({ join: '/ip4/nonsense' })).toBe('invalid_address')
   expect(await codeWith({ listen: '/ip4/127.0.0.1/tcp/0' })).toBe('invalid_argument')

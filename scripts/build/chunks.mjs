@@ -23,12 +23,7 @@ const tiers = {
     'packages/cli/daemon/mcp-command.ts',
     'packages/cli/daemon/mcp-proxy.ts',
   ],
-  'core-tools': [
-    'packages/worker/index.ts',
-    'packages/memory/index.ts',
-    'packages/coding-agents/agent-session.ts',
-    'packages/cli/commands/all-commands.ts',
-  ],
+  'core-tools': ['packages/worker/index.ts', 'packages/memory/index.ts', 'packages/cli/commands/all-commands.ts'],
   'core-node': ['src/index.ts'],
 }
 

@@ -9,7 +9,6 @@ export function licencesOf(/** @type {Iterable<string>} */ files) {
     .filter((folder) => folder !== undefined)
     .map((folder) => {
       const { name, version, license } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
-      // A few packages of the AWS SDK only name their licence. The SDK's other packages contain its text.
       const file = readdirSync(folder).find((entry) => entry.startsWith('LICENSE'))
       const text = file === undefined ? `Licensed under ${license}.\n` : readFileSync(join(folder, file), 'utf8')
       return `${name} ${version}\n\n${text}`

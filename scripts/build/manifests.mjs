@@ -24,7 +24,6 @@ export const { version } = skein
  * one is the bundler's own helper for `using` declarations.
  */
 export const includedPackages = [
-  '@aws-sdk/credential-provider-node',
   '@modelcontextprotocol/server',
   '@prometheus-io/client',
   'msgpackr',

@@ -56,9 +56,7 @@ export const suites: Readonly<Record<string, Suite>> = {
     purpose: 'SIGKILL, power loss, corrupt and full disks: no acknowledged write is lost',
     minutes: 40,
     file: 'test/fault/crash/run.ts',
-    explore: (seed) => [
-      `--points 20 --cuts 500 --flips 100 --full 0 --tasks 40 --refunds 0 --members 0 --seed ${seed}`,
-    ],
+    explore: (seed) => [`--points 20 --cuts 500 --flips 100 --full 0 --tasks 40 --refunds 0 --seed ${seed}`],
   },
   abuse: {
     purpose: 'one token attacks a node while other agents use it',
@@ -105,11 +103,6 @@ export const suites: Readonly<Record<string, Suite>> = {
     purpose: 'OpenTofu resources drift, and are repaired or replaced despite kills',
     minutes: 3,
     file: 'test/e2e/opentofu/run.ts',
-  },
-  'coding-agents': {
-    purpose: 'coding agents on two hosts share the issues of a git repository',
-    minutes: 2,
-    file: 'test/e2e/coding-agents/run.ts',
   },
   'memory-clients': {
     purpose: 'shared memory through every client, under kills and a partition',

@@ -329,26 +329,10 @@ const rows = {
     retry: true,
     action: 'None: the node reconnects.',
   },
-  bucket_unsupported: {
-    meaning:
-      "The object store ignores or rejects `If-None-Match`, so two members could overwrite each other's objects.",
-    action: 'Use a store that supports it, such as Amazon S3, R2, MinIO or Ceph. `skein doctor --bucket` tests one.',
-  },
-  bucket_rejected: {
-    meaning:
-      'The bucket rejected a request, because the credentials are wrong or a permission is missing. The message names the request.',
-    state: 'unchanged: the write is kept locally and sent later',
-    retry: true,
-    action: 'Correct the credentials or the bucket policy. The node retries automatically.',
-  },
-  bucket_foreign: {
-    meaning: 'The bucket prefix belongs to another fleet, or none of the fleet keys decrypts its objects.',
-    action: 'Compare the fleet name and the fleet key with those of other members, or use another prefix.',
-  },
   name_taken: {
     meaning:
-      'This diskless node lost contact with the bucket or the hosts that lent it its writer name, and another node may have taken over the name and its history.',
-    state: 'lost, unless the bucket or a peer had confirmed it',
+      'This diskless node lost contact with the hosts that lent it its writer name, and another node may have taken over the name and its history.',
+    state: 'lost, unless a peer had confirmed it',
     action: 'Open the node again.',
   },
   replication_timeout: {

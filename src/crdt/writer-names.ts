@@ -2,9 +2,8 @@
  * Writer names keep version vectors small. A space remembers every origin permanently, so a diskless node does not add
  * an origin of its own. It leases a name, and continues the history of the name's previous holder.
  *
- * This file has the state machine of a lease and the rules for choosing a name. Each name has one *lender*, which
- * stores its leases in a `LeaseTable`: a host keeps the table in memory, and a bucket's members rebuild it from the
- * bucket's log. See docs/internals/decisions/writer-names.md.
+ * This file has the state machine of a lease and the rules for choosing a name. Each name has one *lender*, a host that
+ * keeps its leases in memory, in a `LeaseTable`. See docs/internals/decisions/writer-names.md.
  */
 import { SkeinError } from '../base/errors.ts'
 import { originId, type OriginId } from './version-vector.ts'
@@ -61,7 +60,7 @@ export class LeaseTable<Entry extends Lease> {
   readonly #maxNames: number
 
   /** Beyond `maxNames`, the oldest lease is forgotten, and its name is never lent again. */
-  constructor(maxNames: number = Infinity) {
+  constructor(maxNames: number) {
     this.#maxNames = maxNames
   }
 
@@ -97,20 +96,19 @@ export class LeaseTable<Entry extends Lease> {
 
   /**
    * Chooses the name to lend next, or returns undefined if the lender must create one. `canContinue` reports whether the
-   * new holder can get a name's whole history. A lender whose grant also revokes the previous lease passes its time as
-   * `nowMs`, so that expired leases qualify. The order of preference is:
+   * new holder can get a name's whole history. The order of preference is:
    *
    * 1. A released name with budget rights, so that the rights are used.
    * 2. The released name that was recorded last, because its next delta has the shortest causal context.
-   * 3. The lease that expired first, because a holder can get its name back until the name is lent again.
+   * 3. The revoked lease that expired first, because a holder can get its name back until the name is lent again.
    */
-  choose(canContinue: (lease: Entry) => boolean, nowMs: number = -Infinity): Entry | undefined {
+  choose(canContinue: (lease: Entry) => boolean): Entry | undefined {
     const { all } = this
     const released = all.filter(({ state }) => state === 'released').reverse()
-    const expired = all.filter((lease) => lease.state === 'revoked' || isExpired(lease, nowMs))
+    const revoked = all.filter(({ state }) => state === 'revoked')
     return [
       ...released.sort((a, b) => Number(b.hasRights) - Number(a.hasRights)),
-      ...expired.sort((a, b) => a.expiresMs - b.expiresMs),
+      ...revoked.sort((a, b) => a.expiresMs - b.expiresMs),
     ].find(canContinue)
   }
 }
@@ -124,8 +122,8 @@ export function originOfWriterName(name: string): OriginId {
 }
 
 /** Creates the error that stops a node whose writer name was taken while it had writes that its lender lacked. */
-export function nameTaken(details: { readonly by?: string } = {}): SkeinError {
+export function nameTaken(): SkeinError {
   const message =
     'this node lost contact with the fleet, and another node may now write under its name. Its writes that no peer had confirmed are lost: open the node again'
-  return new SkeinError('name_taken', message, details)
+  return new SkeinError('name_taken', message)
 }

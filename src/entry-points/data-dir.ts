@@ -3,7 +3,6 @@
  * command loads it.
  */
 export {
-  agentPath,
   defaultDataDir,
   directoryBytes,
   isListening,

@@ -1,3 +1,2 @@
 /** The entry point `@skein/core/ws`: the WebSocket transport, and its check of loopback peers. */
 export { openWsTransport, type WsTls } from '../transport/ws.ts'
-export { isPeerOwnUser } from '../transport/socket-owner.ts'

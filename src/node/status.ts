@@ -34,10 +34,6 @@ export const nodeStatus = {
     'The most recent comparison of all spaces with all peers; see `GET /v1/verify`.',
   ),
   'arbiter?': arbiterStatus,
-  'bucket?': object(
-    { name: string, requests: integer, 'snapshotMs?': integer },
-    'The bucket through which the node replicates, and the number of requests to it since the node started.',
-  ),
   spaces: listOf(object(spaceFields)),
 }
 const status = object(nodeStatus)

@@ -39,11 +39,6 @@ export interface HealthChecks {
    * that screen's prefixes exists.
    */
   readonly screens?: Readonly<Record<string, readonly string[]>>
-  /**
-   * Names of tasks for which it is normal to wait without a worker. The health report does not list such waiting tasks
-   * as a problem.
-   */
-  readonly backlogTasks?: readonly string[]
 }
 
 export interface PluginProblem extends Omit<NodeProblem, 'kind'> {

@@ -57,15 +57,6 @@ export interface ConnectionHandlers {
 /** Called with each new connection. */
 export type Opened = (connection: Connection) => ConnectionHandlers
 
-/** The status of a bucket that acts as a peer. */
-export interface BucketStatus {
-  readonly name: string
-  /** Requests to the object store since the node started. Each costs money. */
-  readonly requests: number
-  /** When this node learned of the latest snapshot. */
-  readonly snapshotMs?: number
-}
-
 export interface Transport extends AsyncDisposable {
   readonly name: string
   /** The addresses at which peers can dial this node, once it listens. */
@@ -83,9 +74,6 @@ export interface Transport extends AsyncDisposable {
    * a SkeinError that names the address and the cause, and never calls `opened`. Never throws synchronously.
    */
   dial(address: string, opened: Opened, signal: AbortSignal): Promise<void>
-  readonly bucket?: BucketStatus
-  /** Removes purged values from the bucket. */
-  purge?(): Promise<void>
   /** Closes all connections normally, cancels dials in progress, and stops listening. */
   close(): Promise<void>
 }

@@ -7,7 +7,7 @@ import { limits } from '../base/limits.ts'
 import { hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
-import type { NodeId, SpaceId } from './frame-types.ts'
+import type { SpaceId } from './frame-types.ts'
 
 const writer = new Writer(1024)
 
@@ -44,14 +44,4 @@ export function originHash(origin: OriginId): number {
 /** Returns the origin's hash as 8 hexadecimal digits, as in the short form of a version vector. */
 export function originHashHex(origin: OriginId): string {
   return hexOfWord(originHash(origin))
-}
-
-/** Reports whether the address is that of a bucket rather than a node. */
-export function isBucket(address: string): boolean {
-  return address.startsWith('s3://') || address.startsWith('git:')
-}
-
-/** Returns the peer id of a bucket. The id is derived from the bucket's address, so all members agree on it. */
-export function bucketIdOf(address: string): NodeId {
-  return spaceIdOf(address, 0) as string as NodeId
 }

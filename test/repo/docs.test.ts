@@ -11,7 +11,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { agentSchema, planSchema } from '../../packages/agents/manifest.ts'
 import { errorTable } from '../../src/base/errors.ts'
-import { s3Server } from '../../bench/tasks/effects/servers.ts'
 import { daemon, skein } from '../support/cli/cli.test-kit.ts'
 import { connect } from '../../packages/client/index.ts'
 import { commonOptions, nodeOptions, usageOf, type Options } from '../../packages/cli/command.ts'
@@ -26,7 +25,6 @@ import { defaultPlugins } from '../../packages/cli/daemon/plugins.ts'
 import { availableToolSets } from '../../src/service/mcp/tool-sets.ts'
 import { openOptionsSchema } from '../../src/node/open/open.ts'
 import { rules } from '../simulation/rules.ts'
-import { startBucketServer } from '../support/bucket.test-kit.ts'
 import { playSession, wordsOf } from './docs-session.ts'
 import { routeRows, streamRows } from '../../scripts/docs/operations-reference.ts'
 import { workerSections } from '../../scripts/docs/worker-reference.ts'
@@ -471,12 +469,9 @@ describe('the documents', () => {
       pagesWithCode.filter((path) => ![frameworks, 'docs/guide/effects.md', 'README.md'].includes(path)),
       4,
     ),
-  )('the code in %s runs', async (path, { skip }) => {
+  )('the code in %s runs', async (path) => {
     const text = await read(path)
     const code = [...text.matchAll(/^```ts\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
-    const hasBucket = code.includes('{ bucket:')
-    skip(hasBucket && s3Server.missing() !== undefined, s3Server.missing())
-    await using _ = hasBucket ? await startBucketServer() : undefined
     const folder = await projectFolder()
     try {
       await using node = code.includes("'skein/client'") ? await daemon(['--dir', join(folder, 'node')]) : undefined

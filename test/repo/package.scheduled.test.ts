@@ -9,7 +9,6 @@ import { emptyProject, install, manifest, pack, printed, root } from '../../scri
 import { openNode } from '../../src/index.ts'
 import { npmPackages } from '../conformance/upstream/installed.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
-import { fakeAws } from '../support/fake-aws.ts'
 
 const { version, engines } = manifest
 const home = await realpath(await mkdtemp(join(tmpdir(), 'skein-package-')))
@@ -65,11 +64,7 @@ test('the licence of every bundled package is included', async () => {
   const metrics = ['@prometheus-io/client', 'tdigest', 'bintrees']
   const console = ['preact', 'htm', '@preact/signals', '@preact/signals-core']
   const names = Array.from(text.matchAll(/^(\S+) \d+\.\d+\.\S+\n\n/gm), ([, name]) => name)
-  const aws = names.filter((name) => /^(?:@aws|@smithy|bowser$)/.test(name ?? ''))
-  expect(aws).toContain('@aws-sdk/credential-provider-node')
-  expect(new Set(names)).toEqual(
-    new Set([...aws, ...documents, ...mcp, ...metrics, ...console, 'msgpackr', 'jsonc-parser']),
-  )
+  expect(new Set(names)).toEqual(new Set([...documents, ...mcp, ...metrics, ...console, 'msgpackr', 'jsonc-parser']))
 })
 
 test('the command line runs', async () => {
@@ -112,19 +107,6 @@ test('a node writes and reads, also after a restart', async () => {
     }`
   expect(await node(project, script)).toBe('{"a":1,"b":1}\n')
 })
-
-test.each(['profile', 'webIdentity', 'taskRole', 'instanceRole'] as const)(
-  'the bundled AWS SDK finds the credentials of a %s',
-  async (source) => {
-    await using aws = await fakeAws()
-    const script = `
-      import { openNode } from 'skein'
-      Object.assign(process.env, ${JSON.stringify({ ...aws.environment, ...aws.sources[source] })})
-      await openNode({ bucket: 's3://acme/prod' }).then((node) => node.close(), () => {})`
-    await node(project, script)
-    expect(aws.keysUsed[0]).toBe(source)
-  },
-)
 
 test('the MCP server responds', async () => {
   const params = { protocolVersion: '2025-06-18', capabilities: {}, clientInfo: { name: 'a', version: '1' } }

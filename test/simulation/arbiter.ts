@@ -153,7 +153,6 @@ export class Claimant {
     this.fleet = new FleetArbiter({
       node,
       name: 'it',
-      isFleetBucket: false,
       sessionMs,
       monotonicMs,
       unique,

@@ -7,7 +7,6 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { sendToBucket } from '../../../src/object-store/s3-client.ts'
 import { freePort } from '../../../test/cluster/ports.ts'
 import { programVersion, running } from '../../convergence/competitors/program.ts'
 import type { Hub } from '../../convergence/system.ts'
@@ -108,46 +107,6 @@ export const redis: Server = {
   },
 }
 
-/** The credentials of the S3 servers. */
-export const bucketKeys = { id: 'skein', secret: 'skein-secret' } as const
-
-/** `command` starts an S3 server. `url` names an empty bucket, for `bucketKeys`. */
-async function bucketServer(command: (address: string) => readonly string[]): Promise<RunningServer> {
-  const port = await freePort()
-  const [program = '', ...args] = command(`${host}:${port}`)
-  const server = await running(program, args, { host, port })
-  const url = `http://${host}:${port}/skein`
-  const bucket = { url, region: 'us-east-1', keys: () => bucketKeys }
-  const create = { method: 'PUT', key: '', timeoutMs: 60_000, maxBytes: 10_000 } as const
-  // MinIO responds with 503 for a moment after it starts.
-  for (let tries = 0; tries < 100 && (await sendToBucket(bucket, create)).status === 503; tries++) await sleep(50)
-  return serverAt(url, server)
-}
-
-export const versity: Server = {
-  missing: () =>
-    spawnSync('versitygw', ['--version']).status === 0
-      ? undefined
-      : 'the S3 server of Versity is not installed (go install github.com/versity/versitygw/cmd/versitygw@latest)',
-  start: (dir) =>
-    bucketServer((address) => {
-      const keys = ['--access', bucketKeys.id, '--secret', bucketKeys.secret]
-      return ['versitygw', '--port', address, ...keys, '--quiet', '--keep-alive', 'posix', dir]
-    }),
-}
-
-export const minio: Server = {
-  missing: () =>
-    programVersion('minio') === undefined
-      ? 'MinIO is not installed (conda-forge: micromamba create -p DIR -c conda-forge minio-server, then add DIR/bin to PATH)'
-      : undefined,
-  start: (dir) =>
-    bucketServer((address) => {
-      const keys = [`MINIO_ROOT_USER=${bucketKeys.id}`, `MINIO_ROOT_PASSWORD=${bucketKeys.secret}`]
-      return ['env', ...keys, 'MINIO_UPDATE=off', 'minio', 'server', '--quiet', '--address', address, dir]
-    }),
-}
-
 /** The server binary itself, because the package's launcher would leave the server running when it is killed. */
 const restateProgram = fileURLToPath(
   new URL(
@@ -177,6 +136,3 @@ export const restate: Server = {
     return serverAt(`http://${host}`, server)
   },
 }
-
-/** The S3 server for tests that need only one: MinIO, or Versity's gateway with `S3_SERVER=versity`. */
-export const s3Server: Server = process.env['S3_SERVER'] === 'versity' ? versity : minio

@@ -83,7 +83,6 @@ examples:
   sidecar: { replicas: 0 }
 
 serviceAccount:
-  # For example, the IAM role with which nodes reach a bucket.
   annotations: {}
 podAnnotations: {}
 podLabels: {}

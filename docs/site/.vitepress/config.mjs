@@ -22,11 +22,7 @@ for (const line of read('docs/README.md').split('\n')) {
 }
 
 const features = [
-  [
-    'coding-agents',
-    'Coding agents',
-    'Claude Code, Codex and Cursor share the issues of a repository, on all your machines.',
-  ],
+  ['coding-agents', 'Coding agents', 'Claude Code, Codex and Cursor share tasks over MCP, on all your machines.'],
   [
     'sell-agents',
     'Agents for customers',
@@ -42,7 +38,7 @@ const features = [
     'Python and frameworks',
     'Conversations of LangGraph, OpenAI Agents, Claude and others outlive their host.',
   ],
-  ['sandboxes', 'No server, only a bucket', 'Sandboxes, functions and CI jobs converge through S3.'],
+  ['sandboxes', 'Short-lived jobs', 'Sandboxes, functions and CI jobs dial a node, and need no disk or open port.'],
   [
     'fleet',
     'Run a fleet',

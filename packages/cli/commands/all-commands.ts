@@ -22,7 +22,6 @@ import { keyCommands } from './fleet-keys.ts'
 import { exportImportCommands } from './export-import.ts'
 import { mcpCommand } from '../daemon/mcp-command.ts'
 import { memoryCommands } from './memory.ts'
-import { repositoryCommands } from './coding-agents/commands.ts'
 import { rulesCommand } from './rules.ts'
 import { purgeCommand } from './purge.ts'
 import { queryCommands } from './queries.ts'
@@ -42,7 +41,6 @@ export const commands: readonly Command[] = [
   uiCommand,
   healthCommand,
   findCommand,
-  ...repositoryCommands,
   mcpCommand,
   ...entryCommands,
   ...documentCommands,

@@ -40,7 +40,7 @@ function formatCheck(
   const data = { name, medianMs, slowestMs, ...(fault !== undefined && { fault }), ...(status && { status }) }
   if (fault !== undefined) {
     const text = `${name} cannot be the arbiter: ${fault}`
-    return { data, text, note: 'Use storage with conditional writes, such as Amazon S3 or PostgreSQL.', ok: false }
+    return { data, text, note: 'Use storage with conditional writes, such as PostgreSQL.', ok: false }
   }
   const speed = `Write latency: median ${medianMs.toFixed(0)} ms, max ${slowestMs.toFixed(0)} ms.`
   const text = `${name} can be the arbiter: it rejected every conflicting write.\n${speed}`
@@ -53,12 +53,12 @@ export const arbiterCommands: readonly Command[] = [
     name: 'arbiter check',
     summary: 'check whether storage can be the arbiter for exclusive tasks',
     description:
-      'Races several conditional writes on one object, and measures write latency. Without an address, the node checks its own arbiter. With an address, this command runs the check itself, using credentials from its environment: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or PGPASSWORD.',
+      'Races several conditional writes on one object, and measures write latency. Without an address, the node checks its own arbiter. With an address, this command runs the check itself, using the password in PGPASSWORD.',
     args: [{ name: 'ADDRESS', optional: true }],
     options: {
       'key-file': { placeholder: 'FILE', help: 'Read the credentials from this file, like `arbiterKeyFile`.' },
     },
-    examples: ['skein arbiter check', 'skein arbiter check s3://acme-skein/prod'],
+    examples: ['skein arbiter check', 'skein arbiter check postgres://skein@db/skein'],
     local: ({ args }) => args.length > 0,
     singleNode: true,
     async run(call) {

@@ -1,8 +1,7 @@
 /** Checks a data directory while its node is stopped, and makes only repairs that lose no data. */
 import { countText } from '@skein/core/common'
 import type { CommandResult, Call, Cell, Command, Tone } from '../command.ts'
-import { UnreachableError, UsageError, nodeDirOption } from '../command.ts'
-import { readTextFile } from '../read-files.ts'
+import { UnreachableError, nodeDirOption } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { openingLines, sizeText } from '../terminal.ts'
 import { originLimitWarning } from './fleet-status.ts'
@@ -32,52 +31,10 @@ export const doctorCommand: Command = {
   options: {
     ...nodeDirOption,
     quarantine: { help: 'Rename a corrupt directory. Nothing is deleted.' },
-    bucket: {
-      placeholder: 'ADDRESS',
-      help: 'Check a bucket instead, with credentials from the environment: `s3://BUCKET/PREFIX`. `git:origin` checks a remote of the current clone.',
-    },
   },
-  examples: [
-    'skein doctor --dir /var/lib/skein/node',
-    'skein doctor --bucket s3://acme-agents/prod',
-    'skein doctor --bucket git:origin',
-  ],
+  examples: ['skein doctor --dir /var/lib/skein/node'],
   local: true,
-  run: (call) => (call.text('bucket') === undefined ? examine(call) : checkBucket(call)),
-}
-
-async function checkBucket(call: Call): Promise<CommandResult> {
-  if (call.has('dir')) throw new UsageError('--bucket checks a bucket instead of a directory, so it excludes --dir')
-  const [{ SkeinError }, { checkBucket }, { parseBucketUrl, storageAt }, { resolveConfig }, { parseFleetKeys }] =
-    await Promise.all([
-      import('@skein/core/common'),
-      import('@skein/core/storage-checks'),
-      import('@skein/core/object-store'),
-      import('../config.ts'),
-      import('@skein/core/keys'),
-    ])
-  let location
-  try {
-    location = parseBucketUrl(call.text('bucket') ?? '')
-  } catch (error) {
-    throw new UsageError(`--bucket: ${(error as Error).message}`)
-  }
-  if (location.remote !== undefined) {
-    const { checkRemote } = await import('@skein/core/storage-checks')
-    return formatFindings({ bucket: location.name }, await checkRemote(process.cwd(), location.remote))
-  }
-  const { environment } = call
-  const missing = (message: string): Error => new SkeinError('bucket_rejected', message)
-  const storage = storageAt(location, { environment, keysIn: () => environment, missing })
-  const { config, errors } = resolveConfig({
-    environment,
-    readKeyFile: (file) => ({ text: readTextFile(file), isPrivate: true }),
-  })
-  const [problem] = errors
-  if (problem !== undefined) throw new UsageError(problem.message)
-  const { fleetKey, oldFleetKeys } = config
-  const fleetKeys = parseFleetKeys(fleetKey === undefined ? [] : [fleetKey, ...oldFleetKeys])
-  return formatFindings({ bucket: location.name }, await checkBucket({ name: location.name, storage, fleetKeys }))
+  run: examine,
 }
 
 async function examine(call: Call): Promise<CommandResult> {
@@ -183,10 +140,10 @@ async function examine(call: Call): Promise<CommandResult> {
       throw explainLockError(error, readOwner(dir))
     else addFinding('directory', 'failed', `${error.message} ${error.hint}`)
   }
-  return formatFindings({ dir }, findings)
+  return formatFindings(dir, findings)
 }
 
-function formatFindings(subject: object, findings: readonly Finding[]): CommandResult {
+function formatFindings(dir: string, findings: readonly Finding[]): CommandResult {
   const rows = findings.map(({ check, status, message }): Cell[] => [
     check,
     { text: status, tone: tones[status] },
@@ -194,7 +151,7 @@ function formatFindings(subject: object, findings: readonly Finding[]): CommandR
   ])
   const isHealthy = findings.every(({ status }) => status !== 'failed' && status !== 'unknown')
   return {
-    data: { ...subject, ok: isHealthy, findings },
+    data: { dir, ok: isHealthy, findings },
     text: { columns: ['check', 'status', ''], rows, none: '' },
     ok: isHealthy,
   }

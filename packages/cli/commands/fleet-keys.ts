@@ -15,7 +15,7 @@ const keyFile = { name: 'FILE' } as const
 const rotateOptions = {
   'key-file': {
     placeholder: 'FILE',
-    help: 'Use the key in this file, from `skein key new`. A fleet with a bucket requires it.',
+    help: 'Use the key in this file, from `skein key new`.',
   },
   timeout: { placeholder: 'TIME', help: 'How long to wait for the live members to confirm (10s).' },
 } as const
@@ -82,10 +82,10 @@ export const keyCommands: readonly Command[] = [
     examples: ['skein key export current.key'],
     async run(call) {
       const [file = ''] = call.args
-      const { keys } = await call.client().call('exportKey')
-      if (file === '-') return { data: { keys }, text: keys.join('\n') }
-      await writeNew(file, `${keys.join('\n')}\n`)
-      const name = fleetKeyName(parseFleetKey(keys[0] ?? ''))
+      const { key } = await call.client().call('exportKey')
+      if (file === '-') return { data: { key }, text: key }
+      await writeNew(file, `${key}\n`)
+      const name = fleetKeyName(parseFleetKey(key))
       return { data: { file, key: name }, text: `key ${name} is in ${file}; keep it secret` }
     },
   },
@@ -119,7 +119,7 @@ async function rotateArguments(call: Call): Promise<{ readonly key?: string; rea
 }
 
 function formatKeyStatus(status: KeyStatus): CommandResult {
-  const { key, generation, confirmed, pending, departed, evicted, isConfiguredKeyStale, bucket } = status
+  const { key, generation, confirmed, pending, departed, evicted, isConfiguredKeyStale } = status
   const list = (label: string, nodes: KeyStatus['confirmed']): string[] =>
     nodes.map(({ node, name }) => oneLine(`${label.padEnd(10)} ${node}  ${name}`))
   const total = confirmed.length + pending.length
@@ -131,9 +131,6 @@ function formatKeyStatus(status: KeyStatus): CommandResult {
     departed.length > 0 && 'A departed node may have the key, or still get it. Evict it if you do not know it.',
     isConfiguredKeyStale &&
       `This node was started with an earlier key. Members with a data directory restart without a change. For any other node, new, diskless or not listed here, configure the key that \`${programName} key export FILE\` writes. Renew the token of \`${programName} key metrics\` too.`,
-    bucket !== undefined &&
-      evicted.length > 0 &&
-      `Revoke the credentials that the evicted nodes have for ${bucket}. Until then they can still write through it.`,
   ].filter((note) => note !== false)
   const lines = [
     ...list('confirmed', confirmed),
@@ -149,12 +146,11 @@ function formatKeyStatus(status: KeyStatus): CommandResult {
   }
 }
 
-/** Returns the first key in a key file. */
 async function readKey(file: string): Promise<string> {
   const text = await readFile(file, 'utf8').catch((error: unknown) => {
     throw new SkeinError('file_failed', `${file} cannot be read`, {}, error)
   })
-  const [key] = parseKeyFile(text)
+  const key = parseKeyFile(text)
   if (key === undefined) throw new UsageError(`${file} has no key; \`${programName} key new\` creates one`)
   return key
 }

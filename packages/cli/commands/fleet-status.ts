@@ -143,7 +143,6 @@ export const fleetCommands: readonly Command[] = [
         ],
         ...unreachableSeedLines(status).map((line) => ['join', line]),
         ...(status.arbiter === undefined ? [] : [['arbiter', arbiterLine(status.arbiter)]]),
-        ...(status.bucket === undefined ? [] : [['bucket', bucketLine(status.bucket)]]),
         ['spaces', status.spaces.length === 0 ? 'none yet' : String(status.spaces.length)],
       ].map(([name = '', value = '']) => `${name.padEnd(8)}${name === 'synced' ? screen.paint(tone, value) : value}`)
       const spaces = rows.map(([, line = '']) => `        ${line}`)
@@ -327,11 +326,6 @@ function versionsLine({ version: own, peers: all }: Pick<NodeView, 'version' | '
     return `${version} on ${names.join(', ')}${group.length > maxNamedPeers ? ` and ${group.length - maxNamedPeers} more` : ''}`
   })
   return parts.length === 0 ? own : `${own}; other nodes differ: ${parts.join('; ')}`
-}
-
-function bucketLine({ name, requests, snapshotMs }: NonNullable<NodeView['bucket']>): string {
-  const snapshot = snapshotMs === undefined ? 'no snapshot yet' : `last snapshot ${agoText(Date.now() - snapshotMs)}`
-  return `${name}, ${snapshot}, ${countText(requests, 'request')} since startup`
 }
 
 function arbiterLine({ name, state, reason = 'it is not responding' }: ArbiterStatus): string {

@@ -8,7 +8,7 @@ export const upCommand: Command = {
   name: 'up',
   summary: 'run a node, until Ctrl-C or SIGTERM',
   description:
-    'By default it stores its data in ~/.skein and serves clients on this host: your own through its socket, others on a port that requires a token. In a git repository that has joined a fleet, it runs as the node of that fleet. Ctrl-C shuts it down gracefully. A second Ctrl-C exits immediately, as in a crash: durable writes are kept.',
+    'By default it stores its data in ~/.skein and serves clients on this host: your own through its socket, others on a port that requires a token. Ctrl-C shuts it down gracefully. A second Ctrl-C exits immediately, as in a crash: durable writes are kept.',
   options: {
     ...settingOptions,
     quarantine: { help: 'If the data directory is corrupt, rename it and start empty.' },
@@ -48,8 +48,8 @@ export const runCommand: Command = {
   args: [{ name: 'COMMAND', repeatable: true }],
   options: settingOptions,
   examples: [
-    'skein run --bucket s3://acme-agents/prod -- python job.py',
-    'skein run --bucket s3://acme-agents/prod -- sh -c \'skein set builds "$BUILD" state=green\'',
+    'skein run --join wss://host-a:7400 -- python job.py',
+    'skein run --join wss://host-a:7400 -- sh -c \'skein set builds "$BUILD" state=green\'',
   ],
   local: true,
   run: async (call) => (await import('./run-with-node.ts')).run(call),

@@ -10,7 +10,6 @@ export const mcpCommand: Command = {
       placeholder: 'SETS',
       help: 'Comma-separated tool sets: work, decide, memory, docs, query, wait, agents (work).',
     },
-    repository: { help: 'Serve a coding agent in a git repository, as `skein init` sets it up.' },
     dir: { placeholder: 'DIR', help: 'Use the node of this data directory, starting it if necessary.' },
   },
   examples: ['skein mcp', 'skein mcp --tools work,memory --agent reviewer'],
@@ -18,8 +17,6 @@ export const mcpCommand: Command = {
   async run(call) {
     rejectDirWithNode(call)
     // Loaded on demand: no other command needs the library for MCP.
-    if (!call.has('repository')) return (await import('./mcp-proxy.ts')).serve(call)
-    if (call.has('tools')) throw new UsageError('--repository has its own tools, so it excludes --tools')
-    return (await import('../commands/coding-agents/mcp.ts')).serveRepository(call)
+    return (await import('./mcp-proxy.ts')).serve(call)
   },
 }

@@ -24,18 +24,14 @@ import {
 } from '@skein/core/data-dir'
 import { openLog } from '../telemetry/log.ts'
 import { optionHashes, type NodeToStart } from '@skein/client/background-node'
-import { readFleetKey } from '@skein/client/discovery'
-import { startOtlpReceiver } from '@skein/coding-agents/daemon'
-import { start, stop, runFleetMember, pollUntilStop, type RunningNode } from './up.ts'
+import { start, stop, pollUntilStop, type RunningNode } from './up.ts'
 import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
 
 /**
  * How long the background node keeps running after its last client leaves. The default is long enough for a user to
- * read a reply and send the next prompt. The timeout is longer if work is pending: about a meal break for the issues of
- * coding agents, and a night for other tasks. Untuned.
+ * read a reply and send the next prompt. The timeout is longer if work is pending: about a night. Untuned.
  */
 const defaultIdleTimeout: IdleTimeout = { ms: 10 * 60_000 }
-const issuesIdleTimeout: IdleTimeout = { ms: 60 * 60_000, why: 'issues are waiting for agents' }
 const tasksIdleTimeout: IdleTimeout = { ms: 12 * 60 * 60_000, why: 'tasks are pending or running' }
 const pollIntervalMs = 250
 const recountIntervalMs = 10_000
@@ -46,7 +42,6 @@ const recountIntervalMs = 10_000
 const serveGraceMs = 2_000
 const lockTimeoutMs = 30_000
 const maxLogBytes = 1_000_000
-const keyChangedReason = 'the fleet key has changed'
 
 const shutdown = new AbortController()
 for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal, () => shutdown.abort())
@@ -54,17 +49,9 @@ for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal
 // on a full disk.
 for (const out of [process.stdout, process.stderr]) out.on('error', () => undefined)
 
-/**
- * Chooses the idle timeout. Pending issues get a shorter timeout than other tasks, because issues are also stored in
- * the repository, and any agent that takes an issue restarts the node.
- */
 async function idleTimeoutFor({ tasks }: SkeinNode): Promise<IdleTimeout> {
-  const countPending = async (isCounted: (name: string) => boolean): Promise<number> => {
-    const counts = await Promise.all([...tasks.inUse.values()].map((spaceTasks) => spaceTasks.countsByKind(isCounted)))
-    return counts.reduce((sum, { all }) => sum + all.ready + all.waiting + all.running, 0)
-  }
-  if ((await countPending((name) => name !== 'issue')) > 0) return tasksIdleTimeout
-  return (await countPending((name) => name === 'issue')) > 0 ? issuesIdleTimeout : defaultIdleTimeout
+  const counts = await Promise.all([...tasks.inUse.values()].map((spaceTasks) => spaceTasks.countsByKind(() => true)))
+  return counts.some(({ all }) => all.ready + all.waiting + all.running > 0) ? tasksIdleTimeout : defaultIdleTimeout
 }
 
 /**
@@ -94,9 +81,9 @@ async function openWhenUnlocked(dir: string, open: () => Promise<RunningNode>): 
   }
 }
 
-/** Runs the node until it should stop. Returns true if it must be reopened with a new fleet key. */
-async function run(request: NodeToStart, starter: string | undefined): Promise<boolean> {
-  const { dir, port, idleMs, repository, ...options } = request
+/** Runs the node until it should stop. */
+async function run(request: NodeToStart, starter: string | undefined): Promise<void> {
+  const { dir, port, idleMs, ...options } = request
   // Exit if the data directory is gone. The client that started this process created the directory, but it may have
   // been removed since.
   if (!existsSync(dir)) process.exit()
@@ -105,19 +92,14 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
   const log = openLog({ levels: config.log, pretty: true, colour: false, sink: process.stderr })
   const isTaken = port !== undefined && (await isListening({ host: '127.0.0.1', port }))
   const http = port === undefined ? undefined : { host: '127.0.0.1', port: isTaken ? 0 : port }
-  const fleetKey = repository && readFleetKey(dir)
-  const nodeOptions = fleetKey === undefined ? options : { ...options, fleetKey, keyRotation: false }
   const note = { startedBy: ownVersion(), ...(starter && { starter }), options: optionHashes(request) }
   const running = await openWhenUnlocked(dir, () =>
-    start({ ...config, dir, http, listen: undefined }, [], 'fail', log, nodeOptions, note),
+    start({ ...config, dir, http, listen: undefined }, [], 'fail', log, options, note),
   )
   const { node, http: server } = running
   rmSync(startingPath(dir), { force: true })
   log.node.info({ dir, http: server?.url, listen: running.listen }, 'ready')
   releaseStartupMemory()
-  const clone = process.cwd()
-  const stopped = new AbortController()
-  if (repository !== undefined) runFleetMember(node, dir, repository, stopped.signal)
   const fixedIdleTimeout = idleMs === undefined ? undefined : { ms: idleMs }
   let idleTimeout: IdleTimeout | undefined
   let nextCountMs = 0
@@ -125,10 +107,8 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
     // Exit at once if the data directory has been removed, because nothing can be persisted any more.
     if (!existsSync(dir)) process.exit()
     if (existsSync(stopRequestPath(dir))) return 'a stop was requested'
-    if (!existsSync(clone)) return 'its git clone was removed'
     if (node.hasLeft) return 'it has left its fleet'
     if (node.failure !== undefined) return node.failure.message
-    if (repository !== undefined && readFleetKey(dir) !== fleetKey) return keyChangedReason
     if (existsSync(portRequestPath(dir))) await openConsolePort(running, dir)
     if (performance.now() > nextCountMs) {
       nextCountMs = performance.now() + recountIntervalMs
@@ -141,12 +121,7 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
     return (server?.idleMs() ?? 0) < (idleTimeout?.ms ?? 0) ? undefined : 'the idle timeout expired'
   })
   log.node.info(stopReason ?? 'a stop was requested')
-  // Write the `starting` marker file, which makes clients wait for this process to reopen the node instead of starting
-  // another process.
-  if (stopReason === keyChangedReason) writeFileSync(startingPath(dir), '')
-  stopped.abort()
   await stop(running)
-  return stopReason === keyChangedReason
 }
 
 /** Opens a loopback port, which requires tokens, and publishes its URL in the owner file. */
@@ -168,8 +143,7 @@ const [, , dir = '', starter] = process.argv
 try {
   const node = deserialize(await buffer(process.stdin)) as NodeToStart
   limitHeapGrowth()
-  startOtlpReceiver()
-  while (await run(node, starter));
+  await run(node, starter)
   process.exit(0)
 } catch (error) {
   process.stderr.write(`${(error as Error).stack}\n`)

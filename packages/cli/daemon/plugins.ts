@@ -7,7 +7,6 @@ import { SkeinError } from '@skein/core/common'
 import { libp2pInstallCommand } from '@skein/core/libp2p-install-command'
 import type { Plugin } from '@skein/core/plugin'
 import { agentsPlugin } from '@skein/agents/plugin'
-import { codingAgentsPlugin } from '@skein/coding-agents/plugin'
 import { healthPlugin } from '@skein/health/plugin'
 import { memoryPlugin, type MemoryOptions } from '@skein/memory/plugin'
 import { driftPlugin } from '@skein/worker/plugin'
@@ -23,7 +22,6 @@ export function defaultPlugins({ hasConsole = true, embeddings }: DefaultPluginO
     memoryPlugin(embeddings && { embeddings }),
     driftPlugin,
     agentsPlugin,
-    codingAgentsPlugin,
     healthPlugin,
     benchPlugin,
     lazyLibp2pPlugin,

@@ -39,8 +39,7 @@ import { stopNode, waitForPendingStart } from '@skein/client/background-node'
 import type { WsTls } from '@skein/core/ws'
 import { expiryMs, watchCertificates, type Certificates } from '../certificates.ts'
 import { UnreachableError, UsageError, type CommandResult, type Call } from '../command.ts'
-import { FleetMember, startOtlpReceiver, type FleetRepository } from '@skein/coding-agents/daemon'
-import { nodeOfFleet, readFleetKey, readRepositorySpace, toDialableUrl } from '@skein/client/discovery'
+import { toDialableUrl } from '@skein/client/discovery'
 import { ControllerProcess } from './controller-process.ts'
 import { programName, quoted } from '../program-name.ts'
 import {
@@ -116,22 +115,9 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   if (isReplaced) writeFileSync(startingPath(config.dir), '')
   if (await stopNode(config.dir)) log.node.info('this node replaces the background node that its clients had started')
   startOtlpReceiver()
-  // In a clone that has joined a fleet, run as the node of that fleet.
-  const isRepositoryNode = sources.dir === 'default' && readRepositorySpace(config.dir) !== undefined
-  const fleet = isRepositoryNode ? await nodeOfFleet(config.dir, call.environment) : undefined
-  const { fleetKey, bucket, listen: fleetListen, repository } = fleet ?? {}
-  const fleetOptions = {
-    ...(fleetKey !== undefined && { fleetKey, keyRotation: false }),
-    ...(bucket !== undefined && { bucket }),
-    ...(fleetListen !== undefined && sources.listen === 'default' && { listen: fleetListen }),
-  }
-  const http = isRepositoryNode && sources.http === 'default' ? { host: '127.0.0.1', port: 0 } : config.http
-  const running = await start(
-    { ...config, http },
-    call.has('quarantine') ? 'quarantine' : 'fail',
-    log,
-    fleetOptions,
-  ).finally(() => isReplaced && rmSync(startingPath(config.dir), { force: true }))
+  const running = await start(config, call.has('quarantine') ? 'quarantine' : 'fail', log).finally(
+    () => isReplaced && rmSync(startingPath(config.dir), { force: true }),
+  )
   const readyMs = Math.round(performance.now() - startedMs)
   const { node, http: server, listen, advertise } = running
   const url = server?.port === 0 ? undefined : server?.url
@@ -151,17 +137,15 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
     agentsFile === undefined || address === undefined
       ? undefined
       : new ControllerProcess({ config: agentsFile, dir: config.dir, node: address, keyFiles, log })
-  if (repository !== undefined) runFleetMember(node, config.dir, repository, signal)
   let failed: SkeinError | undefined
   let hasLeft = false
   const reason = await pollUntilStop(signal, failureCheckMs, () => {
     // Stop one interval after the node has left, so that `skein leave` can exit before its container does.
     if (hasLeft) return 'left'
     hasLeft = node.hasLeft
-    const hasKeyChanged = isRepositoryNode && readFleetKey(config.dir) !== fleetKey
     const before = failed
     failed = node.failure
-    return hasKeyChanged ? new SkeinError('closed', 'the fleet key has changed') : before
+    return before
   })
   const failure = reason === 'left' ? undefined : reason
   await controller?.stop()
@@ -202,12 +186,11 @@ export async function start(
     transport: config.transport,
     libp2p: { relay: config.libp2pRelay === 'on', discover: config.libp2pDiscover === 'on' },
     advertise: advertise ?? [],
-    ...(config.bucket !== undefined && { bucket: config.bucket }),
     // A plain seed never implies TLS, because a fleet moves to TLS one node at a time.
     join: config.join.map((seed) => (config.transport === 'ws' && !/^dns:|\//.test(seed) ? `ws://${seed}` : seed)),
     // A daemon keeps trying to join, and meanwhile tells probes and clients why it has not.
     joinTimeoutMs: 0,
-    fleetKey: [config.fleetKey, ...config.oldFleetKeys].filter((key) => key !== undefined),
+    fleetKey: config.fleetKey,
     ...(tls !== undefined && { tls }),
     ...(config.name !== undefined && { name: config.name }),
     uniqueName: config.uniqueName === 'on',
@@ -425,14 +408,6 @@ export async function stop({ node, http, log }: RunningNode): Promise<void> {
     clearTimeout(deadline)
   }
   log.node.info('stopped')
-}
-
-/**
- * Runs this node's duties as a member of a git repository's fleet, in the background, until `signal` aborts. The
- * repository is the clone in the working directory.
- */
-export function runFleetMember(node: SkeinNode, dir: string, repository: FleetRepository, signal: AbortSignal): void {
-  void new FleetMember(node, dir, process.cwd(), repository).run(signal)
 }
 
 /**

@@ -1,3 +1,2 @@
-/** The entry point `@skein/client/background-node`: starts, shares and stops a background node. */
-export { shareNode } from './open-or-connect.ts'
+/** The entry point `@skein/client/background-node`: describes and stops a background node. */
 export { optionHashes, stopNode, waitForPendingStart, type NodeToStart } from './start-node.ts'

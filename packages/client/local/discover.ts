@@ -18,15 +18,6 @@ import {
   socketPath,
   waitForNode,
 } from '@skein/core/data-dir'
-import {
-  commonDirOf,
-  dataDirForFleet,
-  fleetDirOf,
-  readFleetKey,
-  spaceAt,
-  readRepositorySpace,
-} from './repository-data-dir.ts'
-import { git } from './git.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
@@ -52,12 +43,9 @@ export function resolveNodeAddress(node: string): string {
   return node.startsWith('.') || isAbsolute(node) ? `unix:${socketPath(node)}` : node
 }
 
-/**
- * Returns the data directory given by an option, the environment or the repository's fleet. Undefined means the user's
- * default directory.
- */
+/** Returns the data directory given by an option or the environment. Undefined means the user's default directory. */
 function explicitDirOf({ text, environment }: NodeSelector): string | undefined {
-  return text('dir') ?? (environment['SKEIN_DIR'] || fleetDirOf(process.cwd()))
+  return text('dir') ?? (environment['SKEIN_DIR'] || undefined)
 }
 
 /** Returns the data directory in which to run a node, or to work on its files. */
@@ -80,7 +68,6 @@ export function toDialableUrl(url: string): string {
  * asked for. `skein mcp` also starts the node of its `--dir`, and without that option, a node for a user who has no daemon.
  */
 function isStartedOnDemand(selector: NodeSelector): boolean {
-  if (readRepositorySpace(explicitDirOf(selector)) !== undefined) return true
   return selector.mayStart === true && (selector.text('dir') !== undefined || !hasDaemon())
 }
 
@@ -114,22 +101,11 @@ export async function connectToLocalNode(selector: NodeSelector, options: Connec
   if (named.length > 0) return connectToNodes(named, options)
   if (!isStartedOnDemand(selector))
     return connectToNodes([await waitForNode(() => nodeDirOf(selector), options.timeoutMs, options.signal)], options)
-  const initial = await startOptionsOf(selector)
-  // Compute the start options again before each restart of the node, because `skein init` may have joined this machine
-  // to a fleet in the meantime. If that fails, as when the working directory is gone, keep the initial options.
-  const refresh = async (): Promise<NodeToStart> => {
-    const current = await startOptionsOf(selector).catch(() => initial)
-    return current.dir === initial.dir ? current : initial
-  }
-  return (await import('./open-or-connect.ts')).shareNode(initial, options, refresh)
+  return (await import('./open-or-connect.ts')).shareNode(startOptionsOf(selector), options)
 }
 
-async function startOptionsOf(selector: NodeSelector): Promise<NodeToStart> {
-  const { environment } = selector
-  const dir = dirOf(selector)
-  const embeddings = embeddingsOf(environment)
-  const fleet = readRepositorySpace(dir) === undefined ? {} : await nodeOfFleet(dir, environment)
-  return { dir, ...fleet, ...embeddings }
+function startOptionsOf(selector: NodeSelector): NodeToStart {
+  return { dir: dirOf(selector), ...embeddingsOf(selector.environment) }
 }
 
 /**
@@ -139,27 +115,4 @@ async function startOptionsOf(selector: NodeSelector): Promise<NodeToStart> {
 function embeddingsOf(environment: Environment): Pick<NodeToStart, 'embeddings'> {
   const { SKEIN_EMBEDDINGS_MODEL: model, SKEIN_EMBEDDINGS_URL: url, SKEIN_EMBEDDINGS_KEY: key } = environment
   return model ? { embeddings: { model, ...(url && { url }), ...(key && { key }) } } : {}
-}
-
-/**
- * Returns the start options for a repository's node. A fleet's node listens on all interfaces, but admits only members
- * that have the fleet key. Local processes use the socket in its directory.
- */
-export async function nodeOfFleet(dir: string, environment: Environment): Promise<NodeToStart> {
-  const fleetKey = readFleetKey(dir)
-  if (fleetKey === undefined) return { dir }
-  const cwd = commonDirOf(process.cwd())
-  const common = { dir, fleetKey, listen: listenOf(environment) }
-  const space = environment['SKEIN_SPACE'] || (await spaceAt(process.cwd()))
-  if (cwd === undefined || space === undefined) return common
-  // A machine that joined by invitation does not replicate through its git remote, because that remote may differ from
-  // the one that the other members use.
-  const isInvited = dir === dataDirForFleet(fleetKey)
-  const hasRemote = (await git(cwd, 'remote', 'get-url', 'origin')) !== ''
-  const bucket = hasRemote && !isInvited ? { bucket: 'git:origin' } : {}
-  return { ...common, ...bucket, cwd, repository: { space, isInvited } }
-}
-
-export function listenOf(environment: Environment): string {
-  return `ws://${environment['SKEIN_LISTEN'] || '0.0.0.0:0'}`
 }

@@ -14,10 +14,7 @@ import { optionHashes, startNode, type NodeToStart } from './start-node.ts'
  * The options of `openOrConnect`. All processes that share a data directory should pass the same options, because any
  * of them may have to start the node.
  */
-export type OpenOrConnectOptions = Omit<
-  NodeToStart,
-  'cwd' | 'repository' | 'credentials' | 'observer' | 'onTransportEvent'
-> &
+export type OpenOrConnectOptions = Omit<NodeToStart, 'observer' | 'onTransportEvent'> &
   Pick<ConnectOptions, 'timeoutMs' | 'signal' | 'onEvent'>
 
 /**
@@ -29,14 +26,9 @@ export async function openOrConnect(options: OpenOrConnectOptions): Promise<Skei
   if (typeof nodeOptions.dir !== 'string' || nodeOptions.dir === '') {
     throw new SkeinError('invalid_argument', 'openOrConnect: dir is required', { argument: 'dir' })
   }
-  // Make paths absolute now, because the working directory may have changed by the time the node is restarted. If the
-  // bucket or the arbiter has a `git:` address, the node must also run in the current directory, because that address
-  // names a remote of the current clone.
-  const isInClone = [nodeOptions.bucket, nodeOptions.arbiter].some(
-    (address) => typeof address === 'string' && address.startsWith('git:'),
-  )
+  // Make paths absolute now, because the working directory may have changed by the time the node is restarted.
   const keys = nodeOptions.arbiterKeyFile === undefined ? {} : { arbiterKeyFile: resolve(nodeOptions.arbiterKeyFile) }
-  const node = { ...nodeOptions, ...keys, dir: resolve(nodeOptions.dir), ...(isInClone && { cwd: process.cwd() }) }
+  const node = { ...nodeOptions, ...keys, dir: resolve(nodeOptions.dir) }
   let requested: Record<string, string>
   try {
     requested = optionHashes(node)
@@ -61,14 +53,9 @@ const restartBackoffMs = 10_000
 type ConnectionOptions = { readonly [Name in keyof ConnectOptions]?: ConnectOptions[Name] | undefined }
 
 /**
- * Returns a client that restarts the node whenever it has exited, with the options that `refresh` returns at that time.
- * If the initial start fails, this rejects immediately with the cause.
+ * Returns a client that restarts the node whenever it has exited. If the initial start fails, this rejects immediately with the cause.
  */
-export async function shareNode(
-  node: NodeToStart,
-  options: ConnectionOptions = {},
-  refresh: () => Promise<NodeToStart> = async () => node,
-): Promise<SkeinClient> {
+export async function shareNode(node: NodeToStart, options: ConnectionOptions = {}): Promise<SkeinClient> {
   const path = socketPath(node.dir) ?? ''
   const [{ begin }, { dialFromNode }] = await Promise.all([import('../client.ts'), import('../connect-from-node.ts')])
   const { signal, timeoutMs = startTimeoutMs } = options
@@ -76,7 +63,7 @@ export async function shareNode(
   let hasStarted = false
   const resolveAddress = async (): Promise<StreamAddress> => {
     try {
-      await startNode(hasStarted ? await refresh() : node)
+      await startNode(node)
       hasStarted = true
     } catch (error) {
       failed.abort(error)

@@ -5,7 +5,7 @@
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { hash } from 'node:crypto'
-import { closeSync, existsSync, openSync, rmSync, statSync, statfsSync, symlinkSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, openSync, rmSync, statSync, statfsSync, writeFileSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -14,7 +14,6 @@ import { fileURLToPath } from 'node:url'
 import { serialize } from 'node:v8'
 import { SkeinError } from '@skein/core/common'
 import {
-  agentPath,
   isListening,
   liveOwner,
   logPath,
@@ -37,14 +36,8 @@ export interface NodeToStart extends Omit<OpenOptions, 'dir' | 'memory' | 'plugi
   readonly port?: number
   /** The embedding model for memory search. Without `url`, it runs on this host. */
   readonly embeddings?: { readonly model: string; readonly url?: string; readonly key?: string }
-  /** The working directory of the process. The default is the data directory. */
-  readonly cwd?: string
   /** The process exits this long after its last client disconnects. */
   readonly idleMs?: number
-  /**
-   * Set if the node belongs to the fleet of a git repository. The node then also admits other machines to that fleet.
-   */
-  readonly repository?: { readonly space: string; readonly isInvited: boolean }
 }
 
 const pollIntervalMs = 25
@@ -71,10 +64,9 @@ const reasonBytes = 4096
 
 /**
  * Starts the directory's node if necessary, and resolves once the node responds, even if another client started it.
- * With `waitUntilReady: false`, resolves as soon as the node's process is spawned. If the node cannot start, rejects
- * with the reason, even if the failed attempt was another client's.
+ * If the node cannot start, rejects with the reason, even if the failed attempt was another client's.
  */
-export async function startNode(node: NodeToStart, { waitUntilReady = true } = {}): Promise<void> {
+export async function startNode(node: NodeToStart): Promise<void> {
   const { dir } = node
   const path = socketPath(dir)
   if (path === undefined) {
@@ -90,15 +82,13 @@ export async function startNode(node: NodeToStart, { waitUntilReady = true } = {
     if ((await isListening({ path })) && !(await stopOutdatedNode(dir))) {
       // The node is up, so a later exit of its process must not be reported as a failed start.
       child?.removeAllListeners('exit')
-      return linkSshAgent(dir)
+      return
     }
     if (failure !== undefined) throw failure
     if (!tryLockStart(dir, sinceMs)) continue
-    linkSshAgent(dir)
     // Check again now that the start lock is held: another client may have just started the node and released the lock.
     if (await isListening({ path })) rmSync(startingPath(dir), { force: true })
     else child = await spawnNode(node, (error) => (failure = error))
-    if (!waitUntilReady) return
   }
 }
 
@@ -136,7 +126,7 @@ function tryLockStart(dir: string, sinceMs: number): boolean {
   return false
 }
 
-async function spawnNode({ cwd, ...node }: NodeToStart, onFailure: (error: SkeinError) => void): Promise<ChildProcess> {
+async function spawnNode(node: NodeToStart, onFailure: (error: SkeinError) => void): Promise<ChildProcess> {
   const { dir } = node
   const log = openLog(dir)
   const file = fileURLToPath(import.meta.resolve('@skein/cli/node-process'))
@@ -144,13 +134,12 @@ async function spawnNode({ cwd, ...node }: NodeToStart, onFailure: (error: Skein
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))
   const env = {
     ...Object.fromEntries(inherited),
-    ...(process.platform !== 'win32' && { SSH_AUTH_SOCK: agentPath(dir) }),
     NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] ?? compileCacheDir(),
   }
   const [, script = 'an application', command = ''] = process.argv
   const starter = /^skein(\.js)?$/.test(basename(script)) ? `skein ${command}` : basename(script)
   const child = spawn(process.execPath, [file, dir, starter], {
-    cwd: cwd ?? dir,
+    cwd: dir,
     detached: true,
     windowsHide: true,
     env,
@@ -202,23 +191,6 @@ function openLog(dir: string): number | 'ignore' {
 }
 
 /**
- * Points a symlink in the data directory at this client's SSH agent. The node needs an SSH agent for git remotes, but
- * it may run for longer than the login session whose agent it started with. The node therefore uses the symlink, which
- * each client updates.
- */
-function linkSshAgent(dir: string): void {
-  const { SSH_AUTH_SOCK: agent } = process.env
-  const link = agentPath(dir)
-  if (process.platform === 'win32' || !agent || agent === link || !existsSync(agent)) return
-  try {
-    rmSync(link, { force: true })
-    symlinkSync(agent, link)
-  } catch {
-    // Ignore the error, which occurs if another client creates the symlink at the same time.
-  }
-}
-
-/**
  * Stops the background node if an older version of Skein started it, so that an upgrade takes effect. Returns true if
  * it stopped the node.
  */
@@ -228,10 +200,7 @@ async function stopOutdatedNode(dir: string): Promise<boolean> {
   return isOlder && stopNode(dir)
 }
 
-/**
- * Waits until any start of the directory's node that is in progress has finished. A start can still be in progress
- * because `skein init` does not wait for the node that it starts.
- */
+/** Waits until any start of the directory's node that is in progress has finished. */
 export async function waitForPendingStart(dir: string): Promise<void> {
   for (const untilMs = Date.now() + pendingStartTimeoutMs; readStartStatus(dir) === '' && Date.now() < untilMs;)
     await sleep(pollIntervalMs)
@@ -253,7 +222,7 @@ export async function stopNode(dir: string): Promise<boolean> {
 }
 
 /** Options that may differ between the processes sharing a node. */
-const perProcessOptions: ReadonlySet<string> = new Set(['dir', 'cwd', 'agent', 'repository'])
+const perProcessOptions: ReadonlySet<string> = new Set(['dir', 'agent'])
 
 /**
  * Returns a short hash of each option on which all processes that share a node should agree. Hashes are compared

@@ -237,11 +237,7 @@ function agentRow({ agent, space, task, tasks = 1, doing }: Agents['agents'][num
 }
 
 function nextRow({ space, all: { ready, waiting } }: Counts[number]): readonly Row[] {
-  const [, repository] = /^repo\/[^/]*\/(.*)/.exec(space) ?? []
-  const label =
-    repository === undefined
-      ? `${count(ready + waiting, 'task')} in ${space}`
-      : `${count(ready, 'unassigned issue')} in ${repository}`
+  const label = `${count(ready + waiting, 'task')} in ${space}`
   const details = waiting > 0 ? [`${ready} ready, ${waiting} waiting.`] : []
   return ready + waiting === 0 ? [] : [{ is: 'hold', label, href: to(['tasks'], { space }), details }]
 }
@@ -253,7 +249,7 @@ function doneRow({ space, task: { id, title, attempts, receipt, doneAt } }: Comp
 }
 
 const gettingStarted = [
-  ['Coding agents in a repository', 'They share issues and files.', 'skein', 'init'],
+  ['Coding agents', 'They share tasks over MCP.', 'claude', 'mcp', 'add', 'skein', '--', 'skein', 'mcp'],
   ['Customers who pay for agents', 'Each agent is declared in a manifest.', 'skein', 'apply', 'agents', 'plans'],
   ['Tasks with external effects', 'Refunds, emails and orders happen once.', 'npx', 'node', 'examples/tasks/refund.ts'],
 ].map(([label = '', details, ...words]): Row => {

@@ -1,4 +1,4 @@
-/** Verifies that a storage backend enforces conditional writes. Some S3 servers ignore the conditions. */
+/** Verifies that a storage backend enforces conditional writes. An application may pass a backend of its own. */
 import { randomUUID } from 'node:crypto'
 import { number, object, string, type ValueOf } from '../../base/schema.ts'
 import type { Arbiter } from './arbiter-interface.ts'

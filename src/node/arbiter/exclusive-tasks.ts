@@ -72,7 +72,6 @@ export class ExclusiveWork {
   readonly arbiter: VerifiedArbiter | undefined
   readonly links: ArbiterRpc
   readonly #node: ExclusiveHost
-  readonly #isFleetBucket: boolean
   readonly #sessionMs: number
   readonly #claims: TaskLocks | undefined
   #timer: NodeJS.Timeout | undefined
@@ -82,7 +81,6 @@ export class ExclusiveWork {
   /** Without an `arbiter` in the configuration, exclusive tasks are rejected. */
   constructor(node: ExclusiveHost, { arbiter: source, sessionMs = defaultSessionMs, observer }: ArbiterConfig) {
     this.#node = node
-    this.#isFleetBucket = source?.isFleetBucket === true
     this.#sessionMs = sessionMs
     const { store } = node
     const rows: ArbiterRows = {
@@ -197,7 +195,7 @@ export class ExclusiveWork {
     let remaining = beyond
     for (const { node, spaces: peerSpaces } of machine.links.peers) {
       if (remaining.length === 0) break
-      if (machine.replicaSets.buckets.has(node) || !spaces.every(({ id }) => peerSpaces?.has(id))) continue
+      if (!spaces.every(({ id }) => peerSpaces?.has(id))) continue
       const late = await Promise.race([this.links.exchange(node), sleep(relayMs, undefined, { ref: false })])
       if (late !== undefined) remaining = remaining.filter((member) => late.includes(member))
     }
@@ -212,7 +210,7 @@ export class ExclusiveWork {
   async #announce({ arbiter, isForced }: Announcement): Promise<boolean> {
     const node = this.#node
     const { replica, fleet } = node
-    let isCertain = !this.#isFleetBucket
+    let isCertain = true
     // If this node knows of no space with exclusive tasks, start with an extra round (-1), in which it may learn of
     // such spaces from the other members.
     for (let round = this.#spaces.length === 0 ? -1 : 0; round < 2; round++) {

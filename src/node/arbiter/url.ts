@@ -1,22 +1,18 @@
-/**
- * Arbiter addresses: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database` or `node:NAME`. The displayed
- * form never contains a secret.
- */
+/** Arbiter addresses: `postgres://user@host/database` or `node:NAME`. The displayed form never contains a secret. */
 import { readFile } from 'node:fs/promises'
 import { SkeinError } from '../../base/errors.ts'
-import { parseBucketUrl, storageAt, type BucketLocation, type Variables } from '../../object-store/url.ts'
 import type { Arbiter } from './arbiter-interface.ts'
 import { postgresArbiter } from './postgres.ts'
-import { storageArbiter } from './object-store-arbiter.ts'
+
+type Variables = Readonly<Record<string, string | undefined>>
 
 type ArbiterLocation =
-  | ({ readonly kind: 'bucket' } & BucketLocation)
   | { readonly kind: 'postgres'; readonly name: string; readonly url: string }
   | { readonly kind: 'node'; readonly name: string; readonly node: string }
 
 /** Parses an arbiter address. Throws a `TypeError` that does not quote the input, since it may contain a password. */
 export function parseArbiterUrl(text: string): ArbiterLocation {
-  const usage = 'must be s3://BUCKET/PREFIX, git:REMOTE, postgres://USER@HOST/DATABASE or node:NODE'
+  const usage = 'must be postgres://USER@HOST/DATABASE or node:NODE'
   if (text.startsWith('node:')) {
     const node = text.slice('node:'.length)
     if (!/^[0-9a-f]{16}$/.test(node))
@@ -25,7 +21,6 @@ export function parseArbiterUrl(text: string): ArbiterLocation {
   }
   if (!URL.canParse(text)) throw new TypeError(usage)
   const url = new URL(text)
-  if (url.protocol === 's3:' || url.protocol === 'git:') return { kind: 'bucket', ...parseBucketUrl(text) }
   if (url.protocol !== 'postgres:' && url.protocol !== 'postgresql:') throw new TypeError(usage)
   const user = url.username === '' ? '' : `${url.username}@`
   return { kind: 'postgres', name: `postgres://${user}${url.host}${url.pathname}`, url: text }
@@ -37,7 +32,7 @@ export function hasPassword(address: string): boolean {
 
 interface ArbiterSecrets {
   readonly environment: Variables
-  /** A file of lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`, which take precedence over the environment. */
+  /** A file of the form `PGPASSWORD=…`, which takes precedence over the environment. */
   readonly keyFile?: string | undefined
 }
 
@@ -45,7 +40,7 @@ interface ArbiterSecrets {
 export function openExternalArbiter(
   location: Exclude<ArbiterLocation, { readonly kind: 'node' }>,
   { environment, keyFile }: ArbiterSecrets,
-): Promise<Arbiter & Partial<AsyncDisposable>> | Arbiter {
+): Promise<Arbiter & AsyncDisposable> {
   /**
    * Returns the environment merged with the key file. The file is read on every use, because credentials may be rotated
    * while the node runs.
@@ -57,16 +52,9 @@ export function openExternalArbiter(
     })
     return { ...environment, ...parseVariables(text) }
   }
-  if (location.kind === 'postgres') {
-    const hasSecretSource = keyFile !== undefined || environment['PGPASSWORD'] !== undefined
-    const password = async (): Promise<string> => (await secrets())['PGPASSWORD'] ?? ''
-    return postgresArbiter({ url: location.url, ...(hasSecretSource && !hasPassword(location.url) && { password }) })
-  }
-  const missing = (message: string): SkeinError =>
-    new SkeinError('arbiter_unreachable', `${message}, or arbiterKeyFile`)
-  const storage = storageAt(location, { environment, keysIn: secrets, missing })
-  // A git remote may also hold the files through which nodes sync, so arbiter keys get a prefix to keep them apart.
-  return storageArbiter(storage, location.remote === undefined ? '' : 'arbiter/')
+  const hasSecretSource = keyFile !== undefined || environment['PGPASSWORD'] !== undefined
+  const password = async (): Promise<string> => (await secrets())['PGPASSWORD'] ?? ''
+  return postgresArbiter({ url: location.url, ...(hasSecretSource && !hasPassword(location.url) && { password }) })
 }
 
 function parseVariables(text: string): Variables {

@@ -21,11 +21,6 @@ export interface ArbiterSource {
   /** A display name, without secrets. */
   readonly name: string
   /**
-   * Whether the arbiter is the same bucket through which the members sync. Such a bucket is known to belong to this
-   * fleet, so checking it can wait until a task first needs the arbiter.
-   */
-  readonly isFleetBucket?: boolean
-  /**
    * Opens the backend. If a node of the fleet hosts the arbiter, the implementation calls `memberArbiter` with that
    * node's id.
    */
@@ -34,7 +29,7 @@ export interface ArbiterSource {
 
 type OpenArbiter = Arbiter & Partial<AsyncDisposable>
 
-interface VerifiedArbiterHost extends Omit<FleetArbiterHost, 'name' | 'isFleetBucket'> {
+interface VerifiedArbiterHost extends Omit<FleetArbiterHost, 'name'> {
   readonly source: ArbiterSource
   /** The response timeout. */
   readonly responseTimeoutMs: number
@@ -76,10 +71,9 @@ export class VerifiedArbiter implements AsyncDisposable {
   #state: { readonly isUp: boolean; readonly sinceMs: number; readonly reason?: string }
 
   constructor(host: VerifiedArbiterHost) {
-    const { name, isFleetBucket = false } = host.source
     this.#host = host
     this.#state = { isUp: true, sinceMs: host.now() }
-    this.fleet = new FleetArbiter({ ...host, name, isFleetBucket })
+    this.fleet = new FleetArbiter({ ...host, name: host.source.name })
   }
 
   get name(): string {
@@ -182,9 +176,7 @@ export class VerifiedArbiter implements AsyncDisposable {
   async #prove(): Promise<void> {
     this.#provedMs = performance.now()
     const backend = this.#timed(await this.#open())
-    // Skip the conditional-write check for git remotes. Every git server updates a ref by compare-and-swap, and the
-    // check's writes would be slow, because servers accept only a low rate of pushes.
-    const fault = this.name.startsWith('git:') ? undefined : await findArbiterFault(backend, `check/${this.#host.node}`)
+    const fault = await findArbiterFault(backend, `check/${this.#host.node}`)
     const message = `${this.name} cannot be the arbiter: ${fault}. Use storage with conditional writes`
     if (fault !== undefined) throw new SkeinError('arbiter_unsupported', message)
     this.#unsupported = undefined

@@ -13,7 +13,6 @@ import { checkName } from '../../crdt/handles/write-settings.ts'
 import { isActive, protocolMinor } from '../../gossip/member-table.ts'
 import { keyRotationMinor } from '../../wire/fleet-key-frames.ts'
 import type { NodeId, Rotation } from '../../wire/frame-types.ts'
-import { isBucket } from '../../wire/short-ids.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { Peer } from '../machine/links.ts'
 import type { NodeCore } from '../node-core-interface.ts'
@@ -55,15 +54,11 @@ export const keyStatus = object({
     ...boolean,
     description: 'The node was started with an earlier key, with which no new node can join.',
   },
-  'bucket?': { ...string, description: 'The bucket of the node. Its other users get no key over a link.' },
 })
 export interface KeyStatus extends ValueOf<typeof keyStatus> {}
 
 export interface RotateOptions {
-  /**
-   * The new key, from `newFleetKey`. By default the node creates one. A fleet with a bucket requires it, because the
-   * members that use only the bucket must get the key beforehand.
-   */
+  /** The new key, from `newFleetKey`. By default the node creates one. */
   readonly key?: string
   /** The agent that the audit log names. */
   readonly agent?: string
@@ -76,15 +71,13 @@ export interface RotateOptions {
 export interface FleetKeysConfig {
   /** Undefined if the node's links do not use a fleet key. */
   readonly keyring?: Keyring | undefined
-  /** False if another mechanism distributes the key. */
-  readonly keyRotation?: boolean | undefined
 }
 
 interface FleetKeysHost extends Pick<
   NodeCore,
   'id' | 'settings' | 'replica' | 'machine' | 'isOpen' | 'now' | 'checkReadable' | 'requestCommit'
 > {
-  readonly driver: Pick<Driver, 'step' | 'transports'>
+  readonly driver: Pick<Driver, 'step'>
   readonly peers: Pick<Peers, 'members' | 'names' | 'nameOf' | 'identify'>
 }
 
@@ -116,7 +109,6 @@ export class FleetKeys {
     const names = new Map([...machine.retired.all.map(({ node, name }) => [node, name] as const), ...peers.names()])
     const named = (nodes: readonly NodeId[]): KeyStatus['confirmed'] =>
       nodes.toSorted().map((node) => ({ node, name: peers.nameOf(node, names) || node }))
-    const bucket = this.#bucket
     const confirmed = state?.confirmed ?? []
     const pending = this.#pending
     const reported = new Set([...confirmed, ...pending])
@@ -127,18 +119,13 @@ export class FleetKeys {
       pending: named(pending),
       departed: named([...members.keys()].filter((node) => !reported.has(node))),
       evicted: named(state === undefined ? [] : evictedBy(state)),
-      isConfiguredKeyStale: !configured.some((key) => equalBytes(key, current)),
-      ...(bucket !== undefined && { bucket }),
+      isConfiguredKeyStale: !equalBytes(configured, current),
     }
   }
 
-  /**
-   * Returns the value of `fleetKey` for a new node: the current key and, if the fleet has a bucket, the earlier keys
-   * that its objects may still need.
-   */
-  export(): string[] {
-    const { current, bucketKeys } = this.#keyring
-    return (this.#bucket === undefined ? [current] : bucketKeys.slice(0, limits.fleetKeys)).map(fleetKeyText)
+  /** Returns the current key, which is the value of `fleetKey` for a new node. */
+  export(): string {
+    return fleetKeyText(this.#keyring.current)
   }
 
   /**
@@ -166,11 +153,6 @@ export class FleetKeys {
     if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
     signal?.throwIfAborted()
     const keyring = this.#keyring
-    if (this.#config.keyRotation === false) {
-      const message =
-        'the key of this fleet is not distributed by its nodes. In a repository, run `skein init --new-key`'
-      throw new SkeinError('invalid_argument', message)
-    }
     const listed = [...keyring.members.keys()]
     const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
     check?.(evicted)
@@ -208,10 +190,6 @@ export class FleetKeys {
     return keyring
   }
 
-  get #bucket(): string | undefined {
-    return this.#node.driver.transports.find((transport) => transport.bucket !== undefined)?.bucket?.name
-  }
-
   /** The members that have not confirmed, without retired ones and without diskless ones that have gone. */
   get #pending(): NodeId[] {
     const { members, state } = this.#keyring
@@ -224,11 +202,6 @@ export class FleetKeys {
   }
 
   #newKey(text: string | undefined): Uint8Array {
-    const bucket = this.#bucket
-    if (text === undefined && bucket !== undefined) {
-      const message = `members that use only ${bucket} cannot get a key over a link. Create one with \`skein key new\`, add it to their keys, and pass it with --key-file`
-      throw new SkeinError('invalid_argument', message)
-    }
     const key = text === undefined ? Uint8Array.from(randomBytes(secretBytes)) : parseFleetKey(text)
     if (this.#keyring.hasUsed(key)) {
       throw new SkeinError('fleet_key_invalid', `the fleet has used key ${fleetKeyName(key)} before: create a new one`)
@@ -241,7 +214,7 @@ export class FleetKeys {
     const { machine, peers } = this.#node
     const known = peers
       .members()
-      .filter(({ node, address, linked }) => !isBucket(address) && (linked || !machine.retired.has(node as NodeId)))
+      .filter(({ node, linked }) => linked || !machine.retired.has(node as NodeId))
       .map(({ node }) => node as NodeId)
     const nodes = [...new Set([this.#self, ...known, ...this.#pending])].filter((node) => !evicted.includes(node))
     const outdated = nodes.filter((node) => {
@@ -357,7 +330,7 @@ export class FleetKeys {
     this.#flushTimer ??= setTimeout(() => this.#flush(), delayMs).unref()
   }
 
-  /** The only place where keys leave this node. A bucket, or a link without a handshake, has no `fleetKey`. */
+  /** The only place where keys leave this node. A link without a handshake has no `fleetKey`. */
   #sendTo(peer: Peer): void {
     const { node, fleetKey, minor } = peer
     const { keyring } = this.#config

@@ -58,8 +58,7 @@ interface TicketHost extends Pick<NodeCore, 'replica' | 'machine' | 'requestComm
   readonly exclusive: { readonly links: { ticket(peer: NodeId, presented: string): Promise<string | undefined> } }
 }
 
-const peersOf = ({ machine }: TicketHost): readonly NodeId[] =>
-  [...machine.links.peers].flatMap(({ node }) => (machine.replicaSets.buckets.has(node) ? [] : [node]))
+const peersOf = ({ machine }: TicketHost): readonly NodeId[] => [...machine.links.peers].map(({ node }) => node)
 
 async function requestTicket(node: TicketHost, peer: NodeId, presented: string): Promise<string | undefined> {
   const response = node.exclusive.links.ticket(peer, presented).catch(() => undefined)

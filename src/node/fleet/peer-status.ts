@@ -12,7 +12,6 @@ import { decodeMemberMeta, decodeRelease, type Member } from '../../gossip/membe
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
-import { isBucket } from '../../wire/short-ids.ts'
 import type { Journal } from '../history/journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../node-core-interface.ts'
@@ -165,15 +164,11 @@ export class Peers {
   }
 
   static addresses(records: readonly PeerRecord[]): string[] {
-    return (
-      records
-        // Leave out remembered bucket addresses. A node must use a bucket only while its current configuration names
-        // that bucket.
-        .filter(({ address }) => address !== '' && !isBucket(address))
-        .sort((a, b) => Number(a.isDiskless === true) - Number(b.isDiskless === true) || b.lastMs - a.lastMs)
-        .slice(0, triedAddresses)
-        .map(({ address }) => address)
-    )
+    return records
+      .filter(({ address }) => address !== '')
+      .sort((a, b) => Number(a.isDiskless === true) - Number(b.isDiskless === true) || b.lastMs - a.lastMs)
+      .slice(0, triedAddresses)
+      .map(({ address }) => address)
   }
 
   static roster(records: readonly PeerRecord[], own: string): string[] {
@@ -228,25 +223,19 @@ export class Peers {
     const blockers = new Map(machine.blockers.map(({ node, ageMs }) => [node, ageMs]))
     const roster = new Set(this.roster)
     const clocks = new Map<string, number>(machine.replica.wall.skewedPeers)
-    const nodes = new Set([
-      ...clocks.keys(),
-      ...machine.replicaSets.buckets.keys(),
-      ...members.keys(),
-      ...this.#hosts(),
-    ])
+    const nodes = new Set([...clocks.keys(), ...members.keys(), ...this.#hosts()])
     return [...nodes].sort().map((node) => {
       const member = members.get(node)
       const record = this.#records.get(node)
       const link = machine.links.peer(node as NodeId)
       const { zone, problem } = decodeMemberMeta(member?.zone ?? '')
       const aheadMs = clocks.get(node)
-      // A bucket takes no part in the membership protocol, so it counts as alive while it is linked.
-      const state = member?.state ?? (link === undefined ? 'unknown' : 'alive')
+      const state = member?.state ?? 'unknown'
       const lostMs =
         state === 'dead' ? this.#suspectedMs.get(node as NodeId) : state === 'unknown' ? record?.lastMs : undefined
       return {
         node,
-        address: member?.address ?? record?.address ?? machine.replicaSets.buckets.get(node as NodeId) ?? '',
+        address: member?.address ?? record?.address ?? '',
         state,
         zone,
         ...(problem !== '' && { problem }),

@@ -264,12 +264,10 @@ export class Fleet {
 
   /** Lists unconfirmed members for an error message. If some of them cannot respond, says why, and what to do. */
   #describe(nodes: readonly NodeId[]): string {
-    const { membership, replicaSets } = this.#node.machine
+    const { membership } = this.#node.machine
     const reachable = new Set(this.#reachableMembers())
     let isAnyAbsent = false
     const descriptions = nodes.map((node) => {
-      const bucket = replicaSets.buckets.get(node)
-      if (bucket !== undefined) return `${node} (${bucket})`
       const member = membership.member(node)
       let problem = ''
       if (member?.state === 'left') problem = 'stopped'
@@ -283,12 +281,9 @@ export class Fleet {
     return descriptions.join(', ') + (isAnyAbsent ? advice : '')
   }
 
-  /**
-   * Counts the replicas that receive a change promptly: live members and buckets, but not git remotes, which accept
-   * only a few pushes a minute.
-   */
-  countPromptReplicas(space: Space): number {
-    return this.#reachableReplicas(space).filter(({ address }) => !address.startsWith('git:')).length
+  /** Counts the live replicas that this node can reach. */
+  countReachableReplicas(space: Space): number {
+    return this.#reachableReplicas(space).length
   }
 
   /**
@@ -544,17 +539,14 @@ export class Fleet {
    * Returns false if that takes too long.
    */
   async fetchLatest(name: string, answerTimeoutMs: number): Promise<boolean> {
-    const { links, replica, replicaSets } = this.#node.machine
+    const { links, replica } = this.#node.machine
     const round = this.#rollCall.begin()
     // Diskless members are not dialled for this, because many of them may have been killed.
     const isAwaited = (node: NodeId): boolean => !this.#node.machine.isDiskless(node) || links.peer(node) !== undefined
     await this.discover(answerTimeoutMs, isAwaited, round)
     const space = replica.find(name)
     if (space === undefined) return true
-    const holders = (): NodeId[] =>
-      this.linkedHolders(space).filter(
-        (node) => !replicaSets.buckets.has(node) && this.#rollCall.hasAnswered(node, round),
-      )
+    const holders = (): NodeId[] => this.linkedHolders(space).filter((node) => this.#rollCall.hasAnswered(node, round))
     if (holders().length === 0) return true
     return isEmpty(await this.#exchange([space], holders, 'alive', reachTimeoutMs, undefined, 'receive'))
   }
@@ -564,7 +556,7 @@ export class Fleet {
     await this.#exchange(spaces, sourcesOf, 'alive', Infinity, undefined, 'receive')
   }
 
-  /** Returns the linked members and buckets that list the space. */
+  /** Returns the linked members that list the space. */
   linkedHolders({ id }: Space): NodeId[] {
     return [...this.#node.machine.links.peers].flatMap(({ node, spaces }) => (spaces?.has(id) === true ? [node] : []))
   }
@@ -653,7 +645,6 @@ export class Fleet {
       bySpace.set(space, stage)
       const replicas = this.#reachableReplicas(space)
       const open = dots.filter((dot) => replicas.some(({ node }) => !this.#hasStored(space, node, [dot])))
-      // A bucket answers no pings, so its first report must be the complete one.
       this.#requestStored(space, [])
       if (open.length > 0) this.#requestStored(space, open)
       driver.step(() => machine.compare(space, this.#node.now()))
@@ -791,31 +782,30 @@ export class Fleet {
   }
 
   #isAlive(node: NodeId): boolean {
-    if (this.#node.machine.replicaSets.buckets.has(node)) return this.#node.machine.links.peer(node) !== undefined
     const state = this.#node.machine.membership.member(node)?.state
     return state === 'alive' || state === 'suspect'
   }
 
   #replicas(space: Space): readonly ReplicaMember[] {
     if (this.#closed) throw new SkeinError('closed', 'the node is closed')
-    return this.#node.machine.replicaSets.withBuckets(space).sort((a, b) => (a.node < b.node ? -1 : 1))
+    return this.#node.machine.replicaSets.of(space).sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
-  /** Returns the roster, the live members, the diskless members that have not been dropped, and the buckets. */
+  /** Returns the roster, the live members, and the diskless members that have not been dropped. */
   #allMembers(): NodeId[] {
     if (this.#closed) throw new SkeinError('closed', 'the node is closed')
-    const { membership, replica, replicaSets, disklessMembers } = this.#node.machine
+    const { membership, replica, disklessMembers } = this.#node.machine
     const live = [...membership.members()].filter(isActive).map(({ node }) => node)
-    return [...new Set([...replica.frontier.roster, ...live, ...disklessMembers, ...replicaSets.buckets.keys()])].sort()
+    return [...new Set([...replica.frontier.roster, ...live, ...disklessMembers])].sort()
   }
 
-  /** Returns the buckets, and the live members that have a link to this node or can be dialled. */
+  /** Returns the live members that have a link to this node or can be dialled. */
   #reachableMembers(): NodeId[] {
-    const { membership, links, replicaSets } = this.#node.machine
+    const { membership, links } = this.#node.machine
     const reachable = [...membership.members()].filter(
       (member) => isActive(member) && (member.address !== '' || links.peer(member.node) !== undefined),
     )
-    return [...reachable.map(({ node }) => node), ...replicaSets.buckets.keys()].sort()
+    return reachable.map(({ node }) => node).sort()
   }
 
   /**
@@ -826,10 +816,7 @@ export class Fleet {
     const { replicaSets } = this.#node.machine
     const awaited = new Set(this.#expectedReplicas(space))
     return this.#allMembers().filter(
-      (node) =>
-        replicaSets.buckets.has(node) ||
-        (replicaSets.holds(space, node) ?? awaited.has(node)) ||
-        !this.#rollCall.hasAnswered(node, round),
+      (node) => (replicaSets.holds(space, node) ?? awaited.has(node)) || !this.#rollCall.hasAnswered(node, round),
     )
   }
 

@@ -150,7 +150,7 @@ export class Replication {
   async #refresh(space: Space): Promise<void> {
     const nowMs = performance.now()
     if (this.#refreshesPaidMs > nowMs + burstMs) return
-    const entries = this.#node.machine.replicaSets.withBuckets(space).length * (space.vector.size + 1)
+    const entries = this.#node.machine.replicaSets.of(space).length * (space.vector.size + 1)
     const costMs = (1000 * Math.max(entries, minEntriesPerRefresh)) / entriesPerSecond
     this.#refreshesPaidMs = Math.max(this.#refreshesPaidMs, nowMs) + costMs
     await this.#node.fleet.refreshReports(space, refreshTimeoutMs)

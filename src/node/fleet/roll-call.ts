@@ -53,10 +53,8 @@ export class RollCall {
     if (round <= this.#round && !this.hasAnswered(node, round)) this.#answered.set(node, round)
   }
 
-  /** Reports whether the member has answered this round or a later one. A bucket answers by being linked. */
+  /** Reports whether the member has answered this round or a later one. */
   hasAnswered(node: NodeId, round: number): boolean {
-    const { replicaSets, links } = this.#node.machine
-    if (replicaSets.buckets.has(node)) return links.peer(node)?.spaces !== undefined
     return (this.#answered.get(node) ?? 0) >= round
   }
 }

@@ -16,7 +16,6 @@ import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { originOfWriterName } from '../../crdt/writer-names.ts'
 import { isActive } from '../../gossip/member-table.ts'
 import type { Space } from '../../replica/space.ts'
-import { retiredMinor } from '../../wire/codec.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { periodsOf } from '../api/budget-periods.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
@@ -86,10 +85,7 @@ export class StrandedRights {
     if (machine.retired.has(node)) return 'gone'
     const member = machine.membership.member(node)
     if (member !== undefined) return isActive(member) ? 'reachable' : 'unreachable'
-    if (replica.frontier.roster.includes(node)) return 'unreachable'
-    // Members that have only a bucket are not in the membership, so an unknown writer may be one of them.
-    const mayUseBucket = machine.replicaSets.buckets.size > 0 && node === nodeOf(origin as OriginId)
-    return mayUseBucket ? 'unreachable' : 'gone'
+    return replica.frontier.roster.includes(node) ? 'unreachable' : 'gone'
   }
 
   /** See `SkeinNode.reclaimBudgets`. */
@@ -160,15 +156,14 @@ export class StrandedRights {
 
   /** A node of release 0.3 cannot see that a reservation was released, and would report its amount as overspent. */
   #hasOutdatedPeer(): boolean {
-    const { links, replicaSets } = this.#node.machine
-    return [...links.peers].some(({ node, minor }) => minor < retiredMinor && !replicaSets.buckets.has(node))
+    return this.#node.machine.outdatedPeers.length > 0
   }
 
   /** Reports whether a member has a disk and is not forgotten. A forgotten host may still be listed as a member. */
   #isHost(node: NodeId): boolean {
     const { machine } = this.#node
     const isForgotten = machine.retired.has(node) && machine.links.peer(node) === undefined
-    return !isForgotten && !machine.isDiskless(node) && !machine.replicaSets.buckets.has(node)
+    return !isForgotten && !machine.isDiskless(node)
   }
 
   async #execute(space: Space, first: Plan, options: ReclaimOptions): Promise<BudgetReclaim> {

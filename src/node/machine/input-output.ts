@@ -26,7 +26,7 @@ import type { ListUpdate } from './space-lists.ts'
 
 export interface MachineConfig
   extends
-    Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'beforeCreate' | 'outdatedMember'>,
+    Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'outdatedMember'>,
     Pick<ConflictsConfig, 'capabilities' | 'auditMs'> {
   /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string

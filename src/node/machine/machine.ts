@@ -141,7 +141,6 @@ export class Machine {
       changed: (change) => this.#changed(change),
       beforeWrite: (wallMs) => this.#beforeWrite(wallMs),
       unconfirmedRights: (space, key, received) => this.names.borrower?.unconfirmedRights(space, key, received) ?? 0,
-      beforeCreate: () => this.#beforeCreate(),
       outdatedMember: () => this.#outdatedMember(),
     })
     const holders = (space: Space): NodeId[] => this.replicaSets.of(space).map((member) => member.node)
@@ -175,7 +174,6 @@ export class Machine {
       isDiskless: config.isDiskless === true,
       peers: () => this.#links.peers,
       roster: () => replica.frontier.roster,
-      isBucket: (other) => this.replicaSets.buckets.has(other),
       hasConfirmed: (space, other, dot) => this.hasConfirmed(space, other, dot),
     })
     this.conflicts = new Conflicts({
@@ -207,7 +205,7 @@ export class Machine {
       isRetired: (other) => this.retired.has(other),
     })
     this.replicaSets = new ReplicaSets({
-      ...config,
+      address,
       members: this.membership,
       roster: this.#rings,
       peer: (other) => this.#links.peer(other),
@@ -245,7 +243,6 @@ export class Machine {
       replica,
       links: this.#links,
       rules: config.lending ?? {},
-      peers: () => [...this.#links.peers].filter((peer) => !this.replicaSets.buckets.has(peer.node)),
       ownBudgets: () => this.rights.own,
     })
     this.#sender = new DeltaSender({ ...config, replica, links: this.#links, broadcast: this.#broadcast })
@@ -287,17 +284,6 @@ export class Machine {
     return [...this.membership.members()].find(
       (member) => (this.#links.peer(member.node)?.minor ?? protocolMinor(member) ?? Infinity) < spaceChangesMinor,
     )?.node
-  }
-
-  /** Rejects a new space that a bucket, or a member of release 0.3, would have no room for. */
-  #beforeCreate(): void {
-    const limit = limits.frameSpaces
-    if (this.replica.spaceCount < limit) return
-    const outdated = this.#outdatedMember()
-    if (outdated === undefined && this.replicaSets.buckets.size === 0) return
-    const reason =
-      outdated === undefined ? 'it joins a bucket' : `member ${outdated} runs Skein 0.3: upgrade or forget that member`
-    throw new SkeinError('too_large', `a node can have at most ${limit} spaces while ${reason}`, { limit })
   }
 
   #wall(nowMs: number): number {
@@ -422,7 +408,7 @@ export class Machine {
 
   /** Asks the live replicas to report when they have stored these dots. Responses arrive as events, and may be lost. */
   requestStored(space: Space, vector: readonly Dot[], wallMs: number): readonly Output[] {
-    for (const { node, address } of this.replicaSets.withBuckets(space)) {
+    for (const { node, address } of this.replicaSets.of(space)) {
       this.#links.send(node, { kind: 'stored-request', space: space.id, vector }, address)
     }
     return this.#finishStep(this.#monotonic(wallMs))
@@ -504,7 +490,7 @@ export class Machine {
   }
 
   compare(space: Space, wallMs: number): readonly Output[] {
-    for (const { node, address } of this.replicaSets.withBuckets(space)) {
+    for (const { node, address } of this.replicaSets.of(space)) {
       if (this.#links.peer(node) === undefined) this.#links.connect(node, address)
       else this.#sync.compare(node, space)
     }
@@ -532,9 +518,7 @@ export class Machine {
 
   /** The linked nodes of release 0.3, which neither store retirements nor say whether they have a disk. */
   get outdatedPeers(): NodeId[] {
-    return [...this.#links.peers]
-      .filter(({ node, minor }) => minor < retiredMinor && !this.replicaSets.buckets.has(node))
-      .map(({ node }) => node)
+    return [...this.#links.peers].filter(({ minor }) => minor < retiredMinor).map(({ node }) => node)
   }
 
   get blockers(): Blocker[] {
@@ -635,8 +619,8 @@ export class Machine {
     this.#sendRetired(peer, this.#config.hasUniqueName === true ? (this.#config.name ?? '') : '')
     this.#event({ kind: 'peer', node, state: 'up' })
     const version = peer.isDiskless ? versionNumber({ ...protocol, minor: peer.minor }, '', true) : 0
-    if (!this.replicaSets.buckets.has(node)) this.#stepMembership({ kind: 'linked', node, address, version }, nowMs)
-    if (!this.replicaSets.buckets.has(node)) this.names.linkUp(peer)
+    this.#stepMembership({ kind: 'linked', node, address, version }, nowMs)
+    this.names.linkUp(peer)
     this.#sync.linkUp(node, nowMs)
     this.#stepPresence({ kind: 'linked', node, epoch: peer.epoch }, nowMs)
   }
@@ -996,11 +980,6 @@ export class Machine {
       fresh,
       lender,
     )
-    for (const to of this.replicaSets.buckets.keys()) {
-      const shouldPush =
-        !('from' in source && source.from === to) && this.#links.peer(to)?.spaces?.has(space.id) === true
-      if (shouldPush) this.#sender.push({ kind: 'push', to, space: space.id, dot, sizeBytes: body.length }, fresh)
-    }
   }
 
   /** `informed` is a peer that already has the delta of an `applied` input. */

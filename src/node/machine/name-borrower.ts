@@ -33,7 +33,6 @@ interface BorrowerConfig {
   readonly node: NodeId
   readonly replica: Replica
   readonly gate: OutputGate
-  /** The linked peers, without buckets. */
   peers(): readonly Peer[]
   /** Whether some join address has neither led to a member nor failed yet. */
   isDiallingSeeds(): boolean

@@ -66,7 +66,6 @@ interface LenderConfig {
   readonly node: NodeId
   readonly replica: Replica
   readonly rules: LendingRules
-  /** The linked peers, without buckets. */
   peers(): readonly Peer[]
   send(to: NodeId, frame: NameFrame): void
 }

@@ -4,14 +4,12 @@ import type { Member } from '../../gossip/member-table.ts'
 import type { NeighbourRings } from '../../gossip/neighbour-rings.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId, SpaceId } from '../../wire/frame-types.ts'
-import { bucketIdOf, isBucket } from '../../wire/short-ids.ts'
 import type { Peer } from './links.ts'
 
 export type ReplicaMember = Pick<Member, 'node' | 'address'>
 
 interface ReplicaSetsHost {
   readonly address: string
-  readonly join: readonly string[]
   readonly members: Membership
   readonly roster: NeighbourRings
   peer(node: NodeId): Peer | undefined
@@ -28,11 +26,6 @@ export class ReplicaSets {
   readonly #host: ReplicaSetsHost
   readonly ownSpaces: Set<SpaceId> = new Set()
   /**
-   * The buckets that this node joins. They store and relay deltas but do none of the fleet's work, so they are not
-   * members.
-   */
-  readonly buckets: ReadonlyMap<NodeId, string>
-  /**
    * The spaces that this node announced less than `joinsMs` ago, with the time of the announcement. Peers may not have
    * listed these spaces yet, even if they will replicate them.
    */
@@ -40,7 +33,6 @@ export class ReplicaSets {
 
   constructor(host: ReplicaSetsHost) {
     this.#host = host
-    this.buckets = new Map(host.join.filter(isBucket).map((at) => [bucketIdOf(at), at]))
   }
 
   announced(space: SpaceId, nowMs: number): void {
@@ -53,14 +45,6 @@ export class ReplicaSets {
       if (nowMs < announcedMs + joinsMs) break
       this.#newSpaces.delete(space)
     }
-  }
-
-  /**
-   * Returns everything that stores the space: its replicas, and this node's buckets, even while those are unreachable.
-   */
-  withBuckets(space: Space): ReplicaMember[] {
-    const buckets = [...this.buckets].map(([node, address]) => ({ node, address }))
-    return [...this.of(space), ...buckets]
   }
 
   /** Reports whether the space is so new here that the members that will replicate it may not have listed it yet. */

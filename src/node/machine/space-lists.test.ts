@@ -147,17 +147,6 @@ test.each([0, 1])('[S10] a delayed list precedes the frames of a roll call by no
   expect(sent(cluster, 0).slice(0, 2)).toMatchObject([{ kind: 'spaces' }, { seq: firstRollCallSeq }])
 })
 
-test('[S10] no space beyond the limit of an earlier release is created while a member runs it', () => {
-  const { cluster, current } = mixedPair()
-  create(cluster, 0, limits.frameSpaces)
-  expect(() => current.replica.open('one more')).toThrow(`while member ${nodeAt(1)} runs Skein 0.3`)
-  cluster.legacyNodes.clear()
-  cluster.partition(1)
-  cluster.heal(1)
-  cluster.advanceMs(1000)
-  expect(current.replica.open('one more').name).toBe('one more')
-})
-
 test('[S10] a peer of an earlier release that joins a larger fleet still shares its own spaces', () => {
   const cluster = new TestCluster()
   const current = cluster.add()

@@ -2,8 +2,8 @@
  * Keeps each end of a link informed of the spaces that the other replicates. A node sends its whole list when the link
  * opens, and then only the changes. See docs/internals/decisions/many-spaces.md.
  *
- * Nodes of release 0.3 and buckets understand only whole lists of at most `limits.frameSpaces` spaces. They get the
- * list again after changes, at a rate that falls as the list grows.
+ * Nodes of release 0.3 understand only whole lists of at most `limits.frameSpaces` spaces. They get the list again
+ * after changes, at a rate that falls as the list grows.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -142,7 +142,7 @@ export class SpaceLists {
     if (!this.#truncated.has(peer)) {
       this.#truncated.add(peer)
       const limit = limits.frameSpaces
-      const message = `${node} can replicate only ${limit} of this node's ${all.length} spaces, because it runs Skein 0.3 or is a bucket`
+      const message = `${node} can replicate only ${limit} of this node's ${all.length} spaces, because it runs Skein 0.3`
       this.#config.failed(new SkeinError('too_large', message, { node, limit }))
     }
     const isShared = ({ id }: ReplicatedSpace): boolean =>

@@ -14,7 +14,6 @@ interface SuccessorsHost {
   readonly isDiskless: boolean
   peers(): Iterable<Peer>
   roster(): readonly NodeId[]
-  isBucket(node: NodeId): boolean
   hasConfirmed(space: Space, node: NodeId, dot: Dot): boolean
 }
 
@@ -36,25 +35,23 @@ export class Successors {
   }
 
   /**
-   * Returns the peers that stay, and will tell the absent hosts of this node's retirement. A bucket or a diskless node
-   * cannot be relied on for that, so it counts only if there are no other hosts.
+   * Returns the peers that stay, and will tell the absent hosts of this node's retirement. A diskless node cannot be
+   * relied on for that, so it counts only if there are no other hosts.
    */
   witnesses(round: number): NodeId[] {
-    const host = this.#host
-    const isOnlyHost = host.roster().every((node) => host.isBucket(node))
+    const isOnlyHost = this.#host.roster().length === 0
     return this.#staying(round)
-      .filter((peer) => isOnlyHost || !(host.isBucket(peer.node) || peer.isDiskless))
+      .filter((peer) => isOnlyHost || !peer.isDiskless)
       .map(({ node }) => node)
   }
 
   /**
-   * Returns the linked buckets, and the peers that have answered the round and are not leaving. A peer of release 0.3
-   * never counts, because it does not say whether it has a disk.
+   * Returns the peers that have answered the round and are not leaving. A peer of release 0.3 never counts,
+   * because it does not say whether it has a disk.
    */
   #staying(round: number): Peer[] {
-    return [...this.#host.peers()].filter((peer) => {
-      if (this.#host.isBucket(peer.node)) return peer.spaces !== undefined
-      return peer.minor >= retiredMinor && peer.answeredRound >= round && !peer.isLeaving
-    })
+    return [...this.#host.peers()].filter(
+      (peer) => peer.minor >= retiredMinor && peer.answeredRound >= round && !peer.isLeaving,
+    )
   }
 }

@@ -22,10 +22,8 @@ interface WriterNamesConfig {
   readonly node: NodeId
   readonly isDiskless: boolean
   readonly replica: Replica
-  readonly links: Pick<Links, 'gate' | 'sendUngated' | 'isDiallingSeeds'>
+  readonly links: Pick<Links, 'gate' | 'peers' | 'sendUngated' | 'isDiallingSeeds'>
   readonly rules: Partial<LendingRules>
-  /** The linked peers, without buckets. */
-  readonly peers: () => readonly Peer[]
   /** The budgets that this node has written to. */
   ownBudgets(): Iterable<BudgetKey>
 }
@@ -49,8 +47,8 @@ export class WriterNames {
 
   constructor(config: WriterNamesConfig) {
     this.#config = config
-    const { node, replica, links, peers } = config
-    const common = { node, replica, peers, send: links.sendUngated.bind(links) }
+    const { node, replica, links } = config
+    const common = { node, replica, peers: () => [...links.peers], send: links.sendUngated.bind(links) }
     if (config.isDiskless) {
       this.borrower = new NameBorrower({
         ...common,

@@ -15,8 +15,7 @@ import { SkeinNode } from '../node.ts'
 import { matchesSpacePattern, type NetworkConfig } from '../config.ts'
 import type { ArbiterSource } from '../arbiter/verified-arbiter.ts'
 import { removeOwner, writeOwner, readOwner } from '../storage/data-dir-files.ts'
-import { isLoopback } from '../../base/loopback.ts'
-import { parseFleetKeys } from '../security/fleet-key.ts'
+import { parseFleetKey } from '../security/fleet-key.ts'
 import { Keyring } from '../security/keyring.ts'
 import { ephemeralIdentity, openIdentity } from '../security/identity.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
@@ -34,10 +33,6 @@ import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../trans
 import type { Identity, Transport, TransportEvent } from '../../transport/transport-interface.ts'
 import type { Arbiter } from '../arbiter/arbiter-interface.ts'
 import { openExternalArbiter, parseArbiterUrl } from '../arbiter/url.ts'
-import { storageArbiter } from '../arbiter/object-store-arbiter.ts'
-import { bucketAt, parseBucketUrl, storageAt, type Variables } from '../../object-store/url.ts'
-import type { BucketStoreOptions } from '../../transport/bucket/request-executor.ts'
-import type { BucketTransport, BucketTransportOptions } from '../../transport/bucket/transport.ts'
 import type { WsTls } from '../../transport/ws.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 
@@ -85,16 +80,6 @@ export interface OpenOptions {
    */
   readonly advertise?: string | readonly string[]
   /**
-   * A bucket through which this node exchanges changes with all other nodes that use it: `s3://bucket/prefix`, or
-   * `git:origin` for a remote of the clone in which the application runs. Without a `dir`, it implies `memory: true`.
-   */
-  readonly bucket?: string
-  /**
-   * Returns the bucket's credentials. By default they are found as the AWS SDK finds them: in environment variables, a
-   * profile, or the role of the pod, task or instance.
-   */
-  readonly credentials?: () => Promise<Credentials> | Credentials
-  /**
    * Nodes to contact first, such as `host-a:7400`. This node learns of the other members from them, and remembers their
    * addresses. A directory that was restored from a backup links to no peer until it has been opened with `join` once.
    */
@@ -108,13 +93,10 @@ export interface OpenOptions {
   /** The name of the fleet, which must be the same on all its nodes. Nodes of other fleets are rejected. */
   readonly fleet?: string
   /**
-   * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. If there
-   * are several, all are accepted and the first is preferred. After `node.keys.rotate()`, the key in `dir` takes
-   * precedence over the one that it replaced.
+   * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. After
+   * `node.keys.rotate()`, the key in `dir` takes precedence over the one that it replaced.
    */
-  readonly fleetKey?: string | readonly string[]
-  /** With `false`, this node refuses to start a key rotation. Set it if the application distributes the key itself. */
-  readonly keyRotation?: boolean
+  readonly fleetKey?: string | undefined
   /** Certificates for `wss:` addresses, as PEM. */
   readonly tls?: WsTls
   /**
@@ -171,32 +153,18 @@ export interface OpenOptions {
    */
   readonly conflicts?: ConflictEndpointOptions
   /**
-   * Decides which node may run an exclusive task: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database`,
-   * `node:` followed by a node id, or storage of your own. All nodes of the fleet must use the same one. The default is
-   * the `bucket`, if there is one.
+   * Decides which node may run an exclusive task: `postgres://user@host/database`, `node:` followed by a node id, or
+   * storage of your own. All nodes of the fleet must use the same one.
    */
   readonly arbiter?: string | Arbiter
-  /**
-   * A file with the arbiter's credentials, as lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they
-   * come from the environment, or for a bucket from an AWS profile or role.
-   */
+  /** A file with the arbiter's password, in a line `PGPASSWORD=…`. By default it comes from the environment. */
   readonly arbiterKeyFile?: string
-  /**
-   * How long an unreachable node keeps its exclusive tasks: 60,000 by default, or 600,000 with a git remote. Must be
-   * the same on all nodes.
-   */
+  /** How long an unreachable node keeps its exclusive tasks: 60,000 by default. Must be the same on all nodes. */
   readonly arbiterSessionMs?: number
   /** Callbacks for logs and metrics, or a function that returns them for the id of the node. */
   readonly observer?: Observer | ((node: string) => Observer)
   /** Called when a connection between nodes is rejected or ends with an error. */
   readonly onTransportEvent?: (event: TransportEvent) => void
-}
-
-/** Credentials in the shape that the AWS SDK returns. */
-interface Credentials {
-  readonly accessKeyId: string
-  readonly secretAccessKey: string
-  readonly sessionToken?: string
 }
 
 /**
@@ -222,13 +190,10 @@ export const openOptionsSchema = object({
   'onCorruption?': oneOf(['fail', 'quarantine']),
   'listen?': anything,
   'advertise?': anything,
-  'bucket?': string,
-  'credentials?': anything,
   'join?': anything,
   'joinTimeoutMs?': amount,
   'fleet?': string,
-  'fleetKey?': anything,
-  'keyRotation?': boolean,
+  'fleetKey?': string,
   'tls?': anything,
   'transport?': oneOf(['ws', 'libp2p']),
   'libp2p?': object({ 'node?': anything, 'relay?': boolean, 'discover?': boolean }),
@@ -249,11 +214,6 @@ export const openOptionsSchema = object({
 
 const dayMs = 24 * 60 * 60 * 1000
 
-/**
- * The default `arbiterSessionMs` if the arbiter is a git remote. It is long because a node that holds exclusive tasks
- * writes to the arbiter four times in this period, and a git remote accepts only a low rate of pushes.
- */
-const remoteSessionMs = 600_000
 /** Maximum length of a node's name. It fits a host name label, which has at most 63 bytes. Untuned. */
 const maxNameBytes = 64
 
@@ -300,9 +260,8 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     throw invalid('options must be an object with dir or memory: true')
   check(openOptionsSchema, options, 'openNode')
   const {
-    bucket,
     dir: named,
-    memory = named === undefined && bucket !== undefined,
+    memory = false,
     agent,
     onCorruption = 'fail',
     cacheBytes = 32 * 1024 * 1024,
@@ -317,15 +276,11 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   if (memory && durability !== 'memory')
     throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
   const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024, ...options.log }
-  const fleetKeys = parseFleetKeys(listOf('fleetKey', options.fleetKey))
-  const keyring = fleetKeys.length === 0 ? undefined : new Keyring(fleetKeys)
-  const bucketStore = bucketOf(options, keyring?.bucketKeys ?? [])
-  const networking = networkingOf(options, keyring, bucketStore)
+  const keyring = options.fleetKey === undefined ? undefined : new Keyring(parseFleetKey(options.fleetKey))
+  const networking = networkingOf(options, keyring)
   const conflictEndpoints = options.conflicts && endpointsOf(options.conflicts)
-  const { observer } = options
-  const arbiter = arbiterOf(options, bucketStore)
-  const isRemote = arbiter?.name.startsWith('git:') === true
-  const { arbiterSessionMs: sessionMs = isRemote ? remoteSessionMs : undefined } = options
+  const { observer, arbiterSessionMs: sessionMs } = options
+  const arbiter = arbiterOf(options)
   const plugins = checkPlugins(options.plugins ?? [])
   const hooks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHooks?.() ?? []))
   let opened: SkeinNode | undefined
@@ -346,11 +301,11 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       isAlive: (node) => opened?.machine.membership.member(node as NodeId)?.state === 'alive',
     }
     const network = await networking?.(identity, isDetached ? undefined : discovery)
-    const id = network?.name ?? identity.node
+    const id = identity.node
     opened = await SkeinNode.open({
       store,
       node: id,
-      agent: agent ?? (networking === undefined ? 'local' : `local-${identity.node}`),
+      agent: agent ?? (networking === undefined ? 'local' : `local-${id}`),
       durability,
       retention,
       ...(auditMs !== undefined && { auditMs }),
@@ -374,33 +329,13 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     })
     whenOpened.resolve(opened)
     if (joinTimeoutMs > 0) await opened.firstCatchUp.whenJoined(joinTimeoutMs)
-    if (network?.name !== undefined) await resumeInheritedOrigin(opened, network.name)
-    else if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
+    if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
     if (dir !== undefined) writeOwner(dir, { pid: process.pid, since: new Date().toISOString() })
     return opened
   } catch (error) {
     await (opened ?? store).close().catch(() => undefined)
     throw error
   }
-}
-
-/**
- * A node that syncs only through a bucket may take over the id of an earlier node. This is how long it then waits to
- * download that node's deltas; see `resumeInheritedOrigin`. Untuned: long enough to receive a gigabyte.
- */
-const historyMs = 60_000
-
-/**
- * Lets this node continue writing under the origin of an earlier node, whose id it has inherited through a bucket. This
- * avoids adding another origin to the version vector of each space. The node switches to that origin only after it has
- * received all deltas written under it.
- */
-async function resumeInheritedOrigin(node: SkeinNode, name: string): Promise<void> {
-  const isSynced = await node.synced({ peers: 'alive', timeoutMs: historyMs }).then(
-    () => true,
-    () => false,
-  )
-  if (isSynced) node.driver.feed({ kind: 'epoch', epoch: name })
 }
 
 /** How long a diskless node waits for a writer name and its history. Untuned. */
@@ -467,15 +402,8 @@ function isolateObserver(observer: Observer): Observer {
   })
 }
 
-function arbiterOf(
-  { arbiter, arbiterKeyFile: keyFile }: OpenOptions,
-  bucket: BucketStoreOptions | undefined,
-): ArbiterSource | undefined {
-  if (arbiter === undefined) {
-    if (bucket === undefined) return undefined
-    const { name, storage } = bucket
-    return { name, isFleetBucket: true, open: () => storageArbiter(storage, 'arbiter/') }
-  }
+function arbiterOf({ arbiter, arbiterKeyFile: keyFile }: OpenOptions): ArbiterSource | undefined {
+  if (arbiter === undefined) return undefined
   if (typeof arbiter !== 'string') {
     const isArbiter = typeof arbiter?.read === 'function' && typeof arbiter.write === 'function'
     if (!isArbiter) throw invalid('arbiter must be a URL, or an object with read and write methods')
@@ -499,24 +427,13 @@ function checkNodeName(name: string): string {
 
 type DiscoveryHooks = Omit<NonNullable<Libp2pTransportOptions['discover']>, 'name'>
 
-interface Networking extends NetworkConfig {
-  /**
-   * Set if this node connects only through a bucket and has inherited the id of an earlier node that did the same. The
-   * inherited id serves as both the node id and the epoch.
-   */
-  readonly name?: string | undefined
-}
-
 /**
  * Returns a function that opens the network once the node's identity is known. Undefined for a node without a network.
  */
 function networkingOf(
   options: OpenOptions,
   keyring: Keyring | undefined,
-  bucket: BucketStoreOptions | undefined,
-):
-  | ((identity: Identity & { readonly node: string }, discovery: DiscoveryHooks | undefined) => Promise<Networking>)
-  | undefined {
+): ((identity: Identity, discovery: DiscoveryHooks | undefined) => Promise<NetworkConfig>) | undefined {
   const fleetKeys = keyring?.linkKeys ?? []
   // Custom transports define their own address syntax.
   const join = listOf('join', options.join).map((at) =>
@@ -553,7 +470,7 @@ function networkingOf(
   const needsLibp2p = isMounted || options.libp2p?.discover === true
   // The node has no network only if none of the network options is set. `listen: []` counts as set: such a node does
   // not listen, but still dials the peers that it remembers.
-  if (options.listen === undefined && join.length === 0 && transports === undefined && !needsLibp2p && !bucket) {
+  if (options.listen === undefined && join.length === 0 && transports === undefined && !needsLibp2p) {
     return undefined
   }
   const holds = (space: string): boolean => matchesSpacePattern(names, space)
@@ -568,23 +485,13 @@ function networkingOf(
     hasUniqueName: options.uniqueName === true,
     // Custom transports do not use the node's keys.
     keyring: transports === undefined ? keyring : undefined,
-    keyRotation: options.keyRotation,
   }
-  const { dir, onTransportEvent: onEvent } = options
-  const common = { fleet: base.fleet, holds, isHost: dir !== undefined, ...(onEvent && { onEvent }) }
-  const hasOnlyBucket =
-    dir === undefined && transports === undefined && listen.length + join.length === 0 && !needsLibp2p
-  return async (identity, discovery) => {
-    if (bucket !== undefined && hasOnlyBucket) {
-      const bucketTransport = await openBucket({ ...common, ...bucket, member: { id: identity.node as NodeId } })
-      return { ...base, transports: [bucketTransport], join: [bucket.name], name: await bucketTransport.takeName() }
-    }
-    const networkTransports =
-      transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, discovery }, options))
-    if (bucket === undefined) return { ...base, transports: networkTransports, join }
-    const bucketTransport = await openBucket({ ...common, ...bucket })
-    return { ...base, transports: [...networkTransports, bucketTransport], join: [...join, bucket.name] }
-  }
+  return async (identity, discovery) => ({
+    ...base,
+    join,
+    transports:
+      transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, discovery }, options)),
+  })
 }
 
 /** Rejects the options that only apply to a libp2p node that Skein creates. */
@@ -608,30 +515,6 @@ function checkPlugins(plugins: readonly NodePlugin[]): readonly NodePlugin[] {
     names.add(plugin.name)
   }
   return plugins
-}
-
-function bucketOf(
-  { bucket, credentials }: OpenOptions,
-  fleetKeys: readonly Uint8Array[],
-): BucketStoreOptions | undefined {
-  if (bucket === undefined) return undefined
-  const missing = (message: string): SkeinError => new SkeinError('bucket_rejected', message)
-  const keysIn = async (): Promise<Variables> => {
-    if (credentials === undefined) return process.env
-    const { accessKeyId, secretAccessKey, sessionToken } = await credentials()
-    return { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey, AWS_SESSION_TOKEN: sessionToken }
-  }
-  try {
-    const location = parseBucketUrl(bucket)
-    const keys = { environment: process.env, keysIn, missing }
-    const isLocal = location.remote === undefined && isLoopback(new URL(bucketAt(location, keys).url).hostname)
-    if (fleetKeys.length === 0 && !isLocal) {
-      throw new TypeError('a fleetKey is required, or anyone who can read the bucket could read all spaces')
-    }
-    return { name: location.name, storage: storageAt(location, keys), fleetKeys }
-  } catch (error) {
-    throw invalid(`bucket: ${(error as Error).message}`)
-  }
 }
 
 /** Reports whether an address is a bare `host:port`, as the command line accepts. */
@@ -692,11 +575,6 @@ async function openTransports(
     opened.push(kind === defaultKind ? withDnsAddresses(wrapped, scheme) : wrapped)
   }
   return opened
-}
-
-async function openBucket(options: BucketTransportOptions): Promise<BucketTransport> {
-  const { openBucketTransport } = await import('../../transport/bucket/transport.ts')
-  return openBucketTransport(options)
 }
 
 async function openWs(

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
-import { fleetKeyName, newFleetKey, parseFleetKey, parseFleetKeys } from './fleet-key.ts'
+import { fleetKeyName, newFleetKey, parseFleetKey } from './fleet-key.ts'
 
 test('a new fleet key is random, and parses to 32 bytes', () => {
   const [one, two] = [newFleetKey(), newFleetKey()]
@@ -8,7 +8,6 @@ test('a new fleet key is random, and parses to 32 bytes', () => {
   expect(parseFleetKey(one).length).toBe(32)
   expect(parseFleetKey(` ${one}\n`)).toEqual(parseFleetKey(one))
   expect(parseFleetKey(one)).not.toEqual(parseFleetKey(two))
-  expect(parseFleetKeys([one, two]).length).toBe(2)
   expect(fleetKeyName(parseFleetKey(one))).toMatch(/^[\da-f]{8}$/)
 })
 
@@ -38,5 +37,4 @@ test('a corrupt fleet key is rejected, and the error does not contain it', () =>
     expect((error as SkeinError).code).toBe('fleet_key_invalid')
     expect((error as SkeinError).message).not.toContain(key.slice(10, 20))
   }
-  expect(() => parseFleetKeys(Array.from({ length: 13 }, newFleetKey))).toThrow(/at most 12/)
 })

@@ -1,7 +1,6 @@
 /** Fleet keys: 32 random bytes that only the nodes of a fleet know. */
 import { createHash, randomBytes } from 'node:crypto'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { parseSecretText, secretBytes, secretText } from './secret-encoding.ts'
 
 /** Stands for "Skein fleet key, format 1". */
@@ -20,14 +19,6 @@ export function parseFleetKey(text: string): Uint8Array {
   const key = parseSecretText(prefix, text)
   if (typeof key === 'string') throw new SkeinError('fleet_key_invalid', `invalid fleet key: ${key}`)
   return key
-}
-
-/** The keys that a node accepts, the preferred one first. */
-export function parseFleetKeys(texts: readonly string[]): readonly Uint8Array[] {
-  if (texts.length > limits.fleetKeys) {
-    throw new SkeinError('invalid_argument', `at most ${limits.fleetKeys} fleet keys are allowed, got ${texts.length}`)
-  }
-  return texts.map(parseFleetKey)
 }
 
 /** Returns a short fingerprint of a key, for logs and display. It does not reveal the key. */

@@ -30,7 +30,7 @@ const admits = (state: RotationState, node: string, proven: Uint8Array): boolean
   isEntitled(knownKeys(state), membersOf(state).get(node as NodeId), proven)
 
 test('[K16] a node that was left out stays out, even if a later rotation lists it', () => {
-  const first = { ...firstRotation([key(0)], request(1, 'abp')), confirmed: ['a', 'b'] as NodeId[] }
+  const first = { ...firstRotation(key(0), request(1, 'abp')), confirmed: ['a', 'b'] as NodeId[] }
   const second = nextRotation(first, request(2, 'abpe'))
   const third = nextRotation(second, request(3, 'abpe'))
   for (const state of [second, third]) {
@@ -43,8 +43,8 @@ test('[K16] a node that was left out stays out, even if a later rotation lists i
 })
 
 test('[K18] an evicted node cannot impose a key through a member that was offline', () => {
-  const honest = firstRotation([key(0)], request(1, 'abp'))
-  let forged = firstRotation([key(0)], request(66, 'eabp'))
+  const honest = firstRotation(key(0), request(1, 'abp'))
+  let forged = firstRotation(key(0), request(66, 'eabp'))
   for (const fill of [67, 68, 69]) forged = nextRotation(forged, request(fill, 'eabp'))
   const merged = mergeStates(honest, forged)
   for (const { key: known } of knownKeys(forged)) {
@@ -57,8 +57,8 @@ test('[K18] an evicted node cannot impose a key through a member that was offlin
 test.for([1, 1_000, maxKeyGeneration])(
   '[K16] a key that an evicted node has planted with generation %i admits no node that a later rotation lists',
   (generation) => {
-    const honest = firstRotation([key(0)], request(1, 'abp'))
-    const planted = firstRotation([key(0)], request(66, 'eabp'))
+    const honest = firstRotation(key(0), request(1, 'abp'))
+    const planted = firstRotation(key(0), request(66, 'eabp'))
     const forged = {
       rotations: planted.rotations.map((rotation) => ({ ...rotation, generation })),
       previous: [...planted.previous, { key: key(67), generation: maxKeyGeneration }],
@@ -91,7 +91,7 @@ test('[K18] concurrent evictions end with one key, of which the evicted nodes to
       const state = states.get(node)
       const members = (state ? [...membersOf(state).keys()] : nodes).filter((other) => other !== without)
       const next = { ...request(++fills, members.join('')), node }
-      adopt(node, state ? nextRotation(state, next) : firstRotation([key(0)], next))
+      adopt(node, state ? nextRotation(state, next) : firstRotation(key(0), next))
     }
     const gossip = (): void => {
       const [from, to] = [nodes[random.below(8)], nodes[random.below(8)]] as [NodeId, NodeId]

@@ -60,9 +60,9 @@ export function evictedBy({ rotations }: RotationState): NodeId[] {
 }
 
 /** Returns the first state of a fleet. `configured` are the keys that its nodes have accepted so far. */
-export function firstRotation(configured: readonly Uint8Array[], request: RotationRequest): RotationState {
+export function firstRotation(configured: Uint8Array, request: RotationRequest): RotationState {
   const members = request.members.map((member) => ({ ...member, minGeneration: 0 }))
-  const previous = configured.filter((key) => !equalBytes(key, request.key)).map((key) => ({ key, generation: 0 }))
+  const previous = [{ key: configured, generation: 0 }]
   return { rotations: [{ ...request, generation: 1, members }], previous, confirmed: [] }
 }
 

@@ -1,5 +1,5 @@
 /**
- * The fleet keys of one node: those in its configuration, and those that rotations have brought since. The latter are
+ * The fleet keys of one node: the one in its configuration, and those that rotations have brought since. The latter are
  * stored in a file of their own in the data directory. They are not in the store, which backups copy.
  */
 import { createHash } from 'node:crypto'
@@ -17,21 +17,18 @@ import { replaceSecretFile } from './secret-file.ts'
 const fileName = 'fleet-keys'
 
 export class Keyring {
-  /** The keys in the node's configuration, the preferred one first. There is at least one. */
-  readonly configured: readonly Uint8Array[]
+  /** The key in the node's configuration. */
+  readonly configured: Uint8Array
   /** The keys for the handshake, the current one first. Transports share this array, which is updated in place. */
   readonly linkKeys: Uint8Array[]
-  /** Like `linkKeys`, for a bucket. It has all known keys, because old objects stay encrypted with old keys. */
-  readonly bucketKeys: Uint8Array[]
   #state: RotationState | undefined
   #keys: readonly PreviousKey[] = []
   #members: ReadonlyMap<NodeId, RotationMember> = new Map()
   #dir: string | undefined
 
-  constructor(configured: readonly Uint8Array[]) {
+  constructor(configured: Uint8Array) {
     this.configured = configured
-    this.linkKeys = [...configured]
-    this.bucketKeys = [...configured]
+    this.linkKeys = [configured]
   }
 
   /** Undefined until this node has learned of a rotation. */
@@ -86,7 +83,7 @@ export class Keyring {
   /** Stores a state durably. Does nothing on a diskless node. Throws `file_failed`. */
   save(state: RotationState): void {
     if (this.#dir === undefined) return
-    const configuredName = fleetKeyName(this.configured[0] as Uint8Array)
+    const configuredName = fleetKeyName(this.configured)
     const encoded = Buffer.from(encodePacket([{ ...state, kind: 'fleet-keys' }])).toString('base64')
     const text = `${configuredName}\n${encoded}\n${checksumOf(configuredName, encoded)}\n`
     replaceSecretFile(join(this.#dir, fileName), text, this.#dir)
@@ -101,7 +98,6 @@ export class Keyring {
     const keys = this.#keys.map(({ key }) => key)
     const isComplete = confirmed.size === this.#members.size
     this.linkKeys.splice(0, Infinity, ...keys.slice(0, isComplete ? 1 : limits.fleetKeys))
-    this.bucketKeys.splice(0, Infinity, ...keys, ...this.configured.filter((key) => !this.hasUsed(key)))
   }
 }
 

@@ -219,14 +219,6 @@ export function portRequestPath(dir: string): string {
   return join(dir, 'open-port')
 }
 
-/**
- * Returns the path of a link to the SSH agent of the most recent client. The node uses that agent to authenticate to
- * git remotes.
- */
-export function agentPath(dir: string): string {
-  return join(dir, 'ssh-agent')
-}
-
 function backupPath(dir: string): string {
   return join(dir, 'last-backup')
 }

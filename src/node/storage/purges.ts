@@ -17,11 +17,9 @@ import { beginPurge, purgeLog, recordPurgesDone } from '../../replica/purge.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
-import type { NodeId } from '../../wire/frame-types.ts'
 import { nextTurn } from '../driver/group-commit.ts'
 import type { ReachOptions } from '../fleet/replication-progress.ts'
 import type { NodeCore } from '../node-core-interface.ts'
-import type { Driver } from '../driver/driver.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { NodeConflicts } from '../conflicts/conflicts-api.ts'
 import { removeDroppedIndexes } from '../conflicts/secondary-index-builder.ts'
@@ -44,7 +42,6 @@ interface PurgeHost extends Pick<
   NodeCore,
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'now' | 'checkWritable' | 'requestCommit' | 'flush'
 > {
-  readonly driver: Pick<Driver, 'transports'>
   readonly scans: Pick<EntryScans, 'entries'>
   readonly conflicts: Pick<NodeConflicts, 'list'> & { purged(space: Space, purge: Purge): void }
 }
@@ -58,7 +55,6 @@ export class Purges implements NodeHooks {
   readonly #waiting = new Map<Space, Set<string>>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
-  #isPurgingBuckets = false
 
   constructor(node: PurgeHost) {
     this.#node = node
@@ -121,7 +117,7 @@ export class Purges implements NodeHooks {
     const { purges, done } = this.#read(space, record)
     // If the entry was never purged, report no members at all.
     if (purges.length === 0) return { done: [], waiting: [] }
-    const members = [this.#node.id, ...this.#replicas(space)]
+    const members = [this.#node.id, ...this.#node.machine.replicaSets.of(space).map(({ node }) => node)]
     const isDone = (node: string): boolean => this.#isDoneBy(space, record, node)
     return {
       done: [...new Set([...members, ...done.keys()])].filter(isDone).sort(),
@@ -218,7 +214,7 @@ export class Purges implements NodeHooks {
     const isOpen = (record: string): boolean =>
       !this.#isDoneBy(space, record, node.id) || this.#read(space, record).purges.some(isDue)
     const open = [...records].filter(isOpen)
-    if (open.length === 0) return void this.#purgeBuckets(space, [...records])
+    if (open.length === 0) return
     // Postpone the purge during a snapshot transfer. The incoming snapshot is staged in separate rows, which are
     // removed only once it has been merged.
     if (space.catchingUp || space.staging !== undefined) return this.#retryLater(space, open)
@@ -266,42 +262,6 @@ export class Purges implements NodeHooks {
       beginPurge(node.replica, space, key, [], { nowMs: node.now(), agent: 'skein', reason: undefined }).batch,
       'os',
     )
-  }
-
-  /**
-   * Erases the purged values from the buckets, once all members have executed the purge. If this were done earlier, a
-   * member could write the values back to a bucket in a snapshot. Called again whenever a member reports that it is
-   * done.
-   */
-  async #purgeBuckets(space: Space, records: readonly string[]): Promise<void> {
-    const node = this.#node
-    const { replica } = node
-    const { buckets } = node.machine.replicaSets
-    const members = this.#replicas(space).filter((member) => !buckets.has(member))
-    const due = records.filter(
-      (record) =>
-        members.every((member) => this.#isDoneBy(space, record, member)) &&
-        [...buckets.keys()].some((bucket) => !this.#isDoneBy(space, record, bucket)),
-    )
-    if (due.length === 0 || this.#isPurgingBuckets) return
-    this.#isPurgingBuckets = true
-    const isDone = await Promise.all(node.driver.transports.map(async (transport) => transport.purge?.())).then(
-      () => true,
-      () => false,
-    )
-    this.#isPurgingBuckets = false
-    if (!node.isOpen || space.deleted) return
-    if (!isDone) return this.#retryLater(space, due)
-    const done = due.map((record) => ({ record, dots: this.#read(space, record).purges.map(({ dot }) => dot) }))
-    for (const bucket of buckets.keys())
-      node.requestCommit(recordPurgesDone(replica, space, bucket, done, node.now()).batch, 'os')
-    // More purges may have been requested meanwhile.
-    await this.#scanRecords(space)
-  }
-
-  /** Returns the space's live replicas other than this node, and this node's buckets. */
-  #replicas(space: Space): readonly NodeId[] {
-    return this.#node.machine.replicaSets.withBuckets(space).map((replica) => replica.node)
   }
 
   async #flush(): Promise<void> {

@@ -18,7 +18,6 @@ import type { EntryScans } from '../api/entry-scans.ts'
 import type { NodeConflicts } from '../conflicts/conflicts-api.ts'
 import type { ExclusiveWork } from '../arbiter/exclusive-tasks.ts'
 import type { NodeTasks } from './node-tasks.ts'
-import type { NodeStatus } from '../status.ts'
 import type { Observer } from '../metrics/observer-interface.ts'
 import { decideTask, compensateStep } from '../../tasks/decisions.ts'
 import type { DispatcherOperation, DispatcherOutput, AppliedTransaction } from '../../tasks/dispatcher/input-output.ts'
@@ -79,13 +78,12 @@ const catchUpTimeoutMs = 3_000
 export interface SpaceTasksHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'hasSeeds' | 'now'> {
   readonly tasks: Pick<NodeTasks, 'run' | 'retentionMs'>
   readonly scans: Pick<EntryScans, 'entries' | 'view'>
-  readonly fleet: Pick<Fleet, 'isStoredEverywhere' | 'countPromptReplicas'>
-  readonly peers: Pick<Peers, 'isMember' | 'roster' | 'list'>
+  readonly fleet: Pick<Fleet, 'isStoredEverywhere' | 'countReachableReplicas'>
+  readonly peers: Pick<Peers, 'isMember' | 'roster'>
   readonly exclusive: Pick<ExclusiveWork, 'locks' | 'request'>
   readonly conflicts: Pick<NodeConflicts, 'resolve'>
   readonly drift: Pick<DriftMetrics, 'done'>
   handleOf(space: Space): SpaceHandle
-  status(): Pick<NodeStatus, 'join'>
   synced(options: ReachOptions & { readonly spaces?: readonly string[] }): Promise<void>
 }
 
@@ -256,7 +254,7 @@ export class SpaceTasks {
         return receiptOf(output.write).durable
       case 'replicated':
         return receiptOf(output.write)
-          .reached({ peers: this.#node.fleet.countPromptReplicas(this.#of), timeoutMs: output.timeoutMs })
+          .reached({ peers: this.#node.fleet.countReachableReplicas(this.#of), timeoutMs: output.timeoutMs })
           .catch(() => undefined)
       case 'time':
         return sleep(output.ms)
@@ -275,10 +273,7 @@ export class SpaceTasks {
 
   /** Resolves once this node has caught up with a live peer, or after a short timeout if there is none. */
   async #catchUp(): Promise<void> {
-    const addresses = [...this.#node.status().join, ...this.#node.peers.list().map(({ address }) => address)]
-    // Do not wait if there are no peers, or if they are reachable only through git remotes, which are too slow to
-    // deliver changes within the timeout.
-    if (this.#isAlone || addresses.every((address) => address.startsWith('git:'))) return
+    if (this.#isAlone) return
     await this.#node.synced({ spaces: [this.#of.name], peers: 1, timeoutMs: catchUpTimeoutMs }).catch(() => undefined)
   }
 

@@ -163,8 +163,6 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
     path: '/v1/peers/0123456789abcdef/address',
     init: { body: { address: 'ws://127.0.0.1:1' } },
   },
-  'GET /v1/spaces/{space}/assignments': { path: '/v1/spaces/s/assignments' },
-  'POST /v1/telemetry/metrics': { path: '/v1/telemetry/metrics', init: { body: { resourceMetrics: [] } } },
   'PUT /v1/spaces/{space}/presence/{agent}': {
     path: '/v1/spaces/s/presence/agent-a',
     init: { body: { value: { doing: 't-1' }, ttlMs: 1000 } },

@@ -39,14 +39,14 @@ export const fleetKeyOperations = [
   operation({
     name: 'exportKey',
     http: 'POST /v1/fleet-key/export',
-    summary: "Returns the keys that a new node needs. Only on the node's socket.",
+    summary: "Returns the key that a new node needs. Only on the node's socket.",
     permission: 'admin',
     parameters: object({}),
-    response: object({ keys: listOf(string) }),
+    response: object({ key: string }),
     codes: ['fleet_key_required'],
     run({ node }, caller) {
       requireSocket(caller)
-      return { keys: node.keys.export() }
+      return { key: node.keys.export() }
     },
   }),
   operation({

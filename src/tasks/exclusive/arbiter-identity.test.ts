@@ -23,7 +23,6 @@ class Fixture {
     return new FleetArbiter({
       node,
       name: 'it',
-      isFleetBucket: false,
       sessionMs: 10_000,
       monotonicMs: () => this.nowMs,
       unique: () => `${node}${this.nowMs}`,

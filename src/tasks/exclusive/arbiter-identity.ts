@@ -81,12 +81,6 @@ export interface FleetArbiterHost {
   readonly node: string
   /** The arbiter's name for messages. It contains no secrets. */
   readonly name: string
-  /**
-   * Whether the arbiter is also the bucket through which the members replicate. Such a bucket certainly belongs to this
-   * fleet, so it is trusted even if an unknown node wrote its `fleet` object. Its identity is also not checked until a
-   * task needs a lock.
-   */
-  readonly isFleetBucket: boolean
   /** How long an arbiter lock stays valid without a heartbeat from the node that holds it. */
   readonly sessionMs: number
   readonly monotonicMs: () => number
@@ -206,8 +200,7 @@ export class FleetArbiter {
    * if `sessionMs` is short.
    */
   *tick(): Generator<ArbiterRequest | Pause | Announcement, void, unknown> {
-    const { sessionMs, isFleetBucket, monotonicMs } = this.#host
-    if (isFleetBucket && this.id === undefined && this.rejection === undefined && !this.isUnreachable) return
+    const { sessionMs, monotonicMs } = this.#host
     const intervalMs = this.rejection === undefined ? sessionMs / 4 : checkRetryMs
     if (monotonicMs() - this.#checkedMs < intervalMs && !this.isUnreachable) return
     yield* this.check()
@@ -250,14 +243,8 @@ export class FleetArbiter {
   }
 
   #isOurs({ id, by }: FleetObject): boolean {
-    const { node, isFleetBucket, isMember, recordedIds } = this.#host
-    return (
-      isFleetBucket ||
-      id === this.id ||
-      by === node ||
-      isMember(by) ||
-      recordedIds().some((arbiter) => arbiter.id === id)
-    )
+    const { node, isMember, recordedIds } = this.#host
+    return id === this.id || by === node || isMember(by) || recordedIds().some((arbiter) => arbiter.id === id)
   }
 
   /** Reports whether another node has started a recovery first. */

@@ -25,7 +25,6 @@ function locksOf(node: string): TaskLocks {
   const shared = { node, sessionMs: 1_000, unique: () => String(names++) }
   const fleet = {
     name: 'it',
-    isFleetBucket: false,
     monotonicMs: () => nowMs,
     recordedIds: () => [],
     isMember: () => true,

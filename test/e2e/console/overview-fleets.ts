@@ -1,14 +1,12 @@
 /** Fixtures for the Overview screen: a busy, an unhealthy, an idle and a fresh fleet. */
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
-import { newIssue } from '../../../packages/coding-agents/assignments.ts'
 import { writeManagedAgents } from './managed-agents.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 export const fleetNames = ['busy', 'unhealthy', 'idle', 'fresh'] as const
 export type FleetName = (typeof fleetNames)[number]
 
-const repository = 'repo/github.com/acme/shop'
 const hourMs = 3_600_000
 
 export async function openOverviewFleet(name: FleetName): Promise<AsyncDisposable & { url: string; node: SkeinNode }> {
@@ -54,24 +52,12 @@ async function startTasks(node: SkeinNode): Promise<void> {
   await shop.tasks.add('refund/4712', { input: { order: '4712', amount: 9 }, effect: {}, leaseMs: hourMs })
   await shop.as({ agent: 'shop-1' }).tasks.next(['refund'])
   for (const order of ['4713', '4714']) await shop.tasks.add(`refund/${order}`, { input: { order, amount: 5 } })
-  const issues = node.space(repository)
+  const issues = node.space('web')
   for (const [at, title] of ['Slow search', 'Refund fails', 'Dark colours', 'A typing error'].entries())
-    await issues.tasks.add(`issue/${at}`, { ...newIssue(title), leaseMs: hourMs })
-  for (const [agent, branch, file] of [
-    ['codex-92bd', 'search', 'index.ts'],
-    ['claude-8a9a', 'fix-311', 'pay.ts'],
-  ] as const) {
+    await issues.tasks.add(`issue/${at}`, { input: { title }, leaseMs: hourMs })
+  for (const agent of ['codex-92bd', 'claude-8a9a']) {
     const { presence, tasks } = issues.as({ agent })
-    const taken = await tasks.next(['issue'])
-    const since = Date.now()
-    presence.set({
-      host: 'oslo',
-      dir: '/shop',
-      session: agent,
-      branch,
-      issue: taken?.id ?? '',
-      since,
-      files: { [file]: since },
-    })
+    await tasks.next(['issue'])
+    presence.set({ doing: 'running the tests' })
   }
 }

@@ -91,7 +91,7 @@ const pages: Readonly<
     ['Budgets', 'Drift', 'Audit'],
   ],
   idle: ['All tasks are done', ['Recently completed: Refund 4711, amount 40'], ['Audit']],
-  fresh: ['This node is running, but has had no agent activity yet', [': Coding agents in a repository'], []],
+  fresh: ['This node is running, but has had no agent activity yet', [': Coding agents'], []],
 }
 
 const firstLines = `Array.from(document.querySelectorAll('.row-list'), (list) =>

@@ -27,7 +27,6 @@ export const rules = {
   effect: 'An effect happens once, or its task is escalated.',
   exclusive:
     'An exclusive refund is made once, unless a process stalls for longer than its session, in which case Skein reports it. The budget is charged for all refunds that exist.',
-  bucket: 'Writes that the bucket acknowledged survive, counts are exact, and all replicas converge.',
   full: 'A full disk rejects writes with store_full, serves reads, and recovers automatically.',
 } as const
 

@@ -26,15 +26,14 @@ import { skippedExitCode } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- crash [PHASE[:JOB]] [options]
 
-  PHASE         only kills, cuts, flips, full, tasks, exclusive or bucket; with the number of a job as printed with a violation: kills:3
+  PHASE         only kills, cuts, flips, full, tasks or exclusive; with the number of a job as printed with a violation: kills:3
 
   --points N    SIGKILLs of a process that writes (300)
   --cuts M      power cuts, derived from the states of scripted runs (2000)
   --flips K     bits flipped or files truncated, synced parts too (400)
   --full R      times that a small disk is filled (3; needs root on Linux)
   --tasks T     effects whose process is killed at each step of their protocol (1332)
-  --refunds N   exclusive refunds that both sides of a partition add (1000; needs PostgreSQL, and MinIO for a bucket)
-  --members B   short-lived members that have only a bucket (200; needs MinIO)
+  --refunds N   exclusive refunds that both sides of a partition add (1000; half of them need PostgreSQL)
   --seed S      for all choices (1); moments of kills still differ from run to run
   --workers N   parallel worker processes (2)
   --case ID     one effect of a job of tasks, as printed with a violation
@@ -53,12 +52,11 @@ const pointsPerJob: Readonly<Record<Phase, number>> = {
   full: 1_000,
   tasks: killed.length,
   exclusive: 250,
-  bucket: 100,
 }
 
 /**
  * The number of job variants in a phase, so that even a short run covers each: the followers of `tasks`, and the
- * servers of `exclusive`.
+ * arbiters of `exclusive`.
  */
 const turns: Readonly<Partial<Record<Phase, number>>> = { tasks: followers.length, exclusive: 2 }
 
@@ -90,7 +88,6 @@ function settingsOf(args: readonly string[]): Settings {
       seed: text,
       tasks: text,
       refunds: text,
-      members: text,
       workers: text,
       case: text,
       json: text,
@@ -132,7 +129,6 @@ function settingsOf(args: readonly string[]): Settings {
       full: integerOption('full', 3),
       tasks: integerOption('tasks', 1332),
       exclusive: integerOption('refunds', 1000),
-      bucket: integerOption('members', 200),
     },
     seed: integerOption('seed', 1),
     only,
@@ -244,7 +240,7 @@ function progressReporter(total: Readonly<Record<Phase, number>>): (figures: Cou
   return (figures) => {
     if (Date.now() - lastMs < (isTerminal ? 100 : 10_000)) return
     lastMs = Date.now()
-    const line = `kills ${figures['kills'] ?? 0}/${total.kills}  cuts ${figures['cuts'] ?? 0}/${total.cuts}  flips ${figures['flips'] ?? 0}/${total.flips}  tasks ${figures['tasks'] ?? 0}/${total.tasks}  refunds ${figures['refunds'] ?? 0}/${total.exclusive}  members ${figures['members'] ?? 0}/${total.bucket}`
+    const line = `kills ${figures['kills'] ?? 0}/${total.kills}  cuts ${figures['cuts'] ?? 0}/${total.cuts}  flips ${figures['flips'] ?? 0}/${total.flips}  tasks ${figures['tasks'] ?? 0}/${total.tasks}  refunds ${figures['refunds'] ?? 0}/${total.exclusive}`
     process.stderr.write(isTerminal ? `\r${line}\u001b[K` : `${line}\n`)
   }
 }
@@ -253,7 +249,7 @@ function progressReporter(total: Readonly<Record<Phase, number>>): (figures: Cou
 const maxPrinted = 20
 
 function printViolations(violations: readonly Violation[], { seed, points }: Settings): void {
-  const amounts = `--points ${points.kills} --cuts ${points.cuts} --flips ${points.flips} --full ${points.full} --tasks ${points.tasks} --refunds ${points.exclusive} --members ${points.bucket}`
+  const amounts = `--points ${points.kills} --cuts ${points.cuts} --flips ${points.flips} --full ${points.full} --tasks ${points.tasks} --refunds ${points.exclusive}`
   for (const { rule, message, phase, job, point, kept, case: id } of violations.slice(0, maxPrinted)) {
     process.stdout.write(
       `\nVIOLATION of "${rule}": ${rules[rule]}\n  ${message}\n  at      ${phase}:${job}, ${point}\n` +

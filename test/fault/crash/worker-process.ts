@@ -1,7 +1,6 @@
 /** A worker process. It takes one job at a time from its parent, and responds with a report. */
 import { mkdirSync } from 'node:fs'
 import type { Counters, Job, Phase, Report, RunPhase } from './jobs.ts'
-import { runBucket } from './bucket/run.ts'
 import { runCuts } from './cuts.ts'
 import { runFlips } from './flips.ts'
 import { runExclusive } from './exclusive/run.ts'
@@ -22,7 +21,6 @@ const run: Readonly<Record<Phase, RunPhase>> = {
   full: runFull,
   tasks: runTasks,
   exclusive: runExclusive,
-  bucket: runBucket,
 }
 
 function send(message: WorkerMessage): void {

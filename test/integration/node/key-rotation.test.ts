@@ -173,7 +173,7 @@ test('[K19] the new key is stored only in a private file, and not in the store, 
   const observer = { event: (event: unknown) => events.push(event) }
   await using b = await open({ dir: folder.path('b'), fleetKey, join: addressOf(a), joinTimeoutMs: 60_000, observer })
   await a.keys.rotate({ key, ...wait })
-  expect(b.keys.export()).toEqual([key])
+  expect(b.keys.export()).toBe(key)
   await backup(b, folder.path('backup'))
   const raw = Buffer.from(parseFleetKey(key))
   const files = readdirSync(folder.dir, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
@@ -234,9 +234,9 @@ test('a stored key outlives a configuration that is older than all the keys that
   const fleetKey = newFleetKey()
   await using node = await open({ dir: folder.dir, fleetKey })
   for (let round = 0; round < 15; round++) await node.keys.rotate()
-  const keyring = new Keyring([parseFleetKey(fleetKey)])
+  const keyring = new Keyring(parseFleetKey(fleetKey))
   await keyring.load(folder.dir)
-  expect(keyring.linkKeys).toEqual(node.keys.export().map(parseFleetKey))
+  expect(keyring.linkKeys).toEqual([parseFleetKey(node.keys.export())])
 })
 
 test('a rotation is refused while a member runs 0.3, but that member can be evicted', async () => {
@@ -254,8 +254,6 @@ test('a rotation is refused while a member runs 0.3, but that member can be evic
   await until(() => expect(old.isClosed).toBe(true))
   expect(old.received).not.toContain('fleet-keys')
 
-  await using unmanaged = await open({ memory: true, fleetKey, keyRotation: false })
-  await expect(unmanaged.keys.rotate()).rejects.toThrow('skein init --new-key')
   await using keyless = await open({ memory: true })
   await expect(keyless.keys.rotate()).rejects.toMatchObject({ code: 'fleet_key_required' })
 })

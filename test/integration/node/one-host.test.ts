@@ -1,7 +1,7 @@
 /** Several processes share one data directory. The first starts the node, which runs as a separate process. */
 import { fork, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync, readlinkSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
@@ -165,13 +165,7 @@ test('ten concurrent clients start one node process, and a client with different
   const warned = once(process, 'warning') as Promise<[Error]>
   await using other = await openOrConnect({ dir, zone: 'b' })
   expect((await warned)[0].message).toMatch(/was started by .* with different options: zone/)
-  // The next client makes its SSH agent available to a node that was started from another login.
-  const agent = join(folder.dir, 'agent')
-  writeFileSync(agent, '')
-  vi.stubEnv('SSH_AUTH_SOCK', agent)
-  await using later = await openOrConnect({ dir })
-  vi.unstubAllEnvs()
-  expect([other.node, later.node, readlinkSync(join(dir, 'ssh-agent'))]).toEqual([other.node, other.node, agent])
+  expect(other.node).toBe(clients[0]?.node)
   await Promise.all(clients.map((client) => client.close()))
 })
 

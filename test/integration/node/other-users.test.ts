@@ -3,7 +3,6 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, test } from 'vitest'
-import { costPort, costRoute, costSettingsPath, costUrl } from '../../../packages/coding-agents/cost-metrics.ts'
 import { checkout, cli, sharedHost, whyNoSharedHost, type User } from '../../support/shared-host.test-kit.ts'
 
 const obstacle = whyNoSharedHost()
@@ -164,23 +163,6 @@ print(prefer_own_socket('${url}'))`
   expect(listener.out()).toBe('listening\n')
 })
 
-test("a repository's node has no port, and another user cannot redirect commands with a .git directory", async () => {
-  await using host = await sharedHost()
-  const { ann, ben, tempDir } = host
-  const cwd = join(ann.home, 'secret')
-  await ann.run(['sh', '-c', 'git init -q secret && git -C secret remote add origin /nowhere/secret.git'])
-  expect((await ann.skein(['init', '--local'], { cwd })).code).toBe(0)
-  expect((await ann.skein(['issue', 'client X was hacked'], { cwd })).code).toBe(0)
-  expect(host.listeningPorts()).toEqual([])
-
-  const trap = join(tempDir, 'trap')
-  await ben.run(['sh', '-c', `mkdir .git && echo ${trap} > .git/skein`], { cwd: tempDir })
-  const below = join(tempDir, 'work')
-  mkdirSync(below)
-  const { out } = await ann.skein(['down', '--json'], { cwd: below })
-  expect(JSON.parse(out)).toMatchObject({ dir: join(ann.home, '.skein') })
-})
-
 test('[K30] without a fleet key, nodes of different users do not link in either direction', async () => {
   await using host = await sharedHost()
   const { ann, ben } = host
@@ -207,20 +189,4 @@ test('[K30] without a fleet key, nodes of different users do not link in either 
   await ben.start(listener('ws://[::1]:7500'))
   expect((await ann.start(dialler('ws://[::1]:7500'))).out()).toBe('peer_unauthenticated\n')
   expect((await ben.start(dialler('ws://[::1]:7500'))).out()).toBe('linked\n')
-})
-
-test('the cost receiver accepts reports only from its own user', async () => {
-  await using host = await sharedHost()
-  const { ann, ben } = host
-  mkdirSync(join(ann.home, '.claude'))
-  writeFileSync(join(ann.home, costSettingsPath), JSON.stringify({ costUrl }))
-  await ann.start(
-    script(`
-      import { startOtlpReceiver } from ${JSON.stringify(join(checkout, 'packages/coding-agents/otlp-receiver.ts'))}
-      startOtlpReceiver()
-      setInterval(() => console.log('running'), 100)`),
-  )
-  const headers = { 'content-type': 'application/json' }
-  const report = { host: '127.0.0.1', port: costPort, method: 'POST', path: costRoute, headers }
-  expect([await statusFor(ann, report), await statusFor(ben, report)]).toEqual(['200', 'ECONNRESET'])
 })

@@ -150,22 +150,11 @@ export const layers: readonly Layer[] = [
     packages: [{ name: 'level', reason: 'the default store' }],
     purpose: 'The storage engine: the store interface, and its adapters for LevelDB and for memory.',
   },
-  {
-    path: 'src/object-store/',
-    packages: [{ name: '@aws-sdk/credential-provider-node', reason: 'finds AWS profiles and roles, loaded on demand' }],
-    purpose: 'Object storage with conditional writes: S3 buckets and git remotes.',
-  },
   { path: 'src/transport/transport-interface.ts', purpose: 'The transport interface.' },
-  {
-    path: 'src/transport/bucket/peer/',
-    pure: true,
-    purpose: "The state machine that acts as a peer on behalf of a bucket, and the layout of the bucket's objects.",
-  },
   {
     path: 'src/transport/',
     packages: [ws],
-    purpose:
-      'Connections between nodes: the transport interface, its adapters for WebSocket and buckets, and the handshake.',
+    purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and the handshake.',
   },
   {
     path: 'src/node/machine/',
@@ -276,12 +265,6 @@ export const layers: readonly Layer[] = [
     packages: [yaml],
     purpose:
       'Managed agents: the manifest schemas, the child resources derived from a manifest, and the controller that reconciles them.',
-  },
-  {
-    path: 'packages/coding-agents/',
-    packages: [{ name: 'jsonc-parser', reason: 'edits the configuration of other tools and preserves its formatting' }],
-    purpose:
-      'Coordination of coding agents in a git repository: issue assignment, overlapping edits, and the hooks of their clients.',
   },
   {
     path: 'packages/health/',

@@ -8,7 +8,7 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{- include "skein.selectorLabels" . | nindent 6 }}
-  # Egress stays open: nodes call DNS, the Kubernetes API, and any bucket or webhook that you configure.
+  # Egress stays open: nodes call DNS, the Kubernetes API, and any arbiter or webhook that you configure.
   policyTypes: [Ingress]
   ingress:
     - ports: [{ port: 7400 }]

@@ -1,30 +1,27 @@
 /**
- * Exclusive refunds that all sides of a partition add, with a real server as the arbiter. Three nodes run them while
- * they are partitioned, their connections to the arbiter fail, and processes are killed or stalled. PostgreSQL also
- * fails over to a standby that lags by some seconds, and is restored from a backup. In the end, each refund must exist
- * once, and the budget must have paid for exactly those that exist.
+ * Exclusive refunds that all sides of a partition add. Three nodes run them while they are partitioned, their
+ * connections to the arbiter fail, and processes are killed or stalled. The arbiter is PostgreSQL, which also fails over
+ * to a standby that lags by some seconds and is restored from a backup, or a fourth node, which is also killed and
+ * stalled. In the end, each refund must exist once, and the budget must have paid for exactly those that exist.
  */
-import { chmodSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { bucketKeys, postgres, postgresStandby, s3Server } from '../../../../bench/tasks/effects/servers.ts'
+import { postgres } from '../../../../bench/tasks/effects/servers.ts'
 import { prng, type Prng } from '../../../../src/base/prng.ts'
 import type { TaskView } from '../../../../packages/worker/index.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
 import { Link } from '../tasks/link.ts'
 import { Worker } from '../tasks/worker.ts'
+import { faultMs, sessionMs, startHost, startPostgres, type ArbiterFault, type TestArbiter } from './arbiters.ts'
 import type { Commands, ChildConfig } from './child.ts'
-import { conditions, FaultyProxy } from './faulty-proxy.ts'
+import { conditions, type FaultyProxy } from './faulty-proxy.ts'
 import { names, Refunds } from './provider.ts'
 
 const program = new URL('child.ts', import.meta.url)
 
-/** Long enough for a busy machine, and short for a test. */
-const sessionMs = 4_000
 /** Refunds are added in groups of this size, and a fault follows each. */
 const groupSize = 5
-const faultMs = 2_000
 /** After all faults have healed, each refund must be done within this time. */
 const overMs = 90_000
 
@@ -32,9 +29,6 @@ const agents = ['ann', 'bob', 'cat'] as const
 type Agent = (typeof agents)[number]
 
 const faults = ['killed', 'suspended', ...conditions.filter((condition) => condition !== 'open')] as const
-/** The ways in which PostgreSQL loses data. */
-const losses = ['failed over', 'restored'] as const
-type Loss = (typeof losses)[number]
 
 interface Side {
   readonly proxy: FaultyProxy
@@ -45,49 +39,34 @@ interface Side {
 }
 
 export async function runExclusive(job: Job, progress: Progress): Promise<Report> {
-  // Jobs alternate between the two servers.
-  const isBucket = job.number % 2 === 0
-  const server = isBucket ? s3Server : postgres
-  const missing = server.missing()
+  // Jobs alternate between the two arbiters.
+  const isHosted = job.number % 2 === 0
+  const missing = isHosted ? undefined : postgres.missing()
   if (missing !== undefined) return { figures: {}, violations: [], skipped: missing }
   const random = prng(job.seed)
-  // PostgreSQL runs as its own user, who cannot enter the job's directory.
-  await using scratch = temporary()
-  const folder = (): string => mkdtempSync(join(scratch.dir, 'server-'))
   await using resources = new AsyncDisposableStack()
-  let running = await server.start(folder())
-  resources.defer(() => running[Symbol.asyncDispose]())
+  const arbiter = isHosted ? await startHost(resources, join(job.dir, 'arbiter')) : await startPostgres(resources)
   await using provider = new Refunds(random)
   const providerUrl = await provider.open()
   const links = { ann: resources.use(new Link()), bob: resources.use(new Link()), cat: resources.use(new Link()) }
   const addresses = { ann: await links.ann.open(), bob: await links.bob.open(), cat: await links.cat.open() }
   const sideOf = async (agent: Agent): Promise<Side> => {
-    const proxy = resources.use(new FaultyProxy(Number(new URL(running.url).port)))
-    const url = new URL(running.url)
-    url.port = String(await proxy.open())
+    const route = await arbiter.route()
     const config: ChildConfig = {
       dir: join(job.dir, agent),
       agent,
       provider: providerUrl,
-      arbiter: isBucket ? 's3://skein/refunds' : url.href,
+      arbiter: route.arbiter,
       sessionMs,
       exclusive: job.inject !== 'ordinary',
       advertise: addresses[agent],
-      join: agents.filter((peer) => peer !== agent).map((peer) => addresses[peer]),
+      join: [...route.join, ...agents.filter((peer) => peer !== agent).map((peer) => addresses[peer])],
     }
-    const keys = { AWS_ACCESS_KEY_ID: bucketKeys.id, AWS_SECRET_ACCESS_KEY: bucketKeys.secret }
-    const start = () => new Worker<Commands>(program, config, { ...keys, AWS_ENDPOINT_URL: url.origin })
-    return { proxy, link: links[agent], start, worker: start() }
+    const start = () => new Worker<Commands>(program, config)
+    return { proxy: route.proxy, link: links[agent], start, worker: start() }
   }
   const sides = { ann: await sideOf('ann'), bob: await sideOf('bob'), cat: await sideOf('cat') }
-  const replace = async (loss: Loss): Promise<void> => {
-    const copy = await postgresStandby(running.url, folder())
-    await sleep(faultMs)
-    await running[Symbol.asyncDispose]()
-    running = await (loss === 'restored' ? copy.restore() : copy.takeOver())
-    for (const agent of agents) sides[agent].proxy.target = Number(new URL(running.url).port)
-  }
-  const run = new Run({ job, random, provider, sides, ...(!isBucket && { replace }) })
+  const run = new Run({ job, random, provider, sides, arbiter })
   try {
     const report = await run.run(progress)
     if (report.violations.length === 0) rmSync(job.dir, { recursive: true, force: true })
@@ -97,19 +76,12 @@ export async function runExclusive(job: Job, progress: Progress): Promise<Report
   }
 }
 
-function temporary(): { readonly dir: string } & AsyncDisposable {
-  const dir = mkdtempSync(join(tmpdir(), 'skein-arbiter-'))
-  chmodSync(dir, 0o755)
-  return { dir, [Symbol.asyncDispose]: async () => rmSync(dir, { recursive: true, force: true }) }
-}
-
 interface Parts {
   readonly job: Job
   readonly random: Prng
   readonly provider: Refunds
   readonly sides: Readonly<Record<Agent, Side>>
-  /** Replaces the arbiter with a copy that lacks the last few seconds of writes. */
-  readonly replace?: (loss: Loss) => Promise<void>
+  readonly arbiter: TestArbiter
 }
 
 class Run {
@@ -120,13 +92,13 @@ class Run {
   /** The ids of the tasks that were escalated. */
   readonly #escalated = new Set<string>()
   /** These faults come first. */
-  readonly #due: (Loss | (typeof faults)[number])[]
+  readonly #due: (ArbiterFault | (typeof faults)[number])[]
   readonly #figures: Counters = {}
   readonly #violations: Violation[] = []
 
   constructor(parts: Parts) {
     this.#parts = parts
-    this.#due = parts.replace === undefined ? [] : [...losses, 'killed', 'suspended']
+    this.#due = [...(Object.keys(parts.arbiter.faults) as ArbiterFault[]), 'killed', 'suspended']
     this.#ids = Array.from({ length: parts.job.points }, (_, at) => `${names[at % names.length] ?? ''}/${at}`)
   }
 
@@ -188,7 +160,9 @@ class Run {
         return
       }
       case 'failed over':
-        return this.#parts.replace?.(kind)
+      case 'arbiter killed':
+      case 'arbiter suspended':
+        return this.#parts.arbiter.faults[kind]?.()
       case 'restored':
         return this.#restore(side)
       default:
@@ -202,7 +176,7 @@ class Run {
   async #restore({ worker }: Side): Promise<void> {
     await sleep(this.#parts.random.below(faultMs))
     await this.#all('work', false)
-    await this.#parts.replace?.('restored')
+    await this.#parts.arbiter.faults.restored?.()
     this.#cut(false)
     // A node may still be unreachable, or run the recovery concurrently. The operator is then told to retry the
     // command.

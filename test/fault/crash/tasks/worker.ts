@@ -21,10 +21,8 @@ export class Worker<Commands extends { readonly [Name in keyof Commands]: Method
   #number = 0
 
   /** `config` is the child's configuration. */
-  constructor(program: URL, config: object, environment: Readonly<Record<string, string>> = {}) {
-    const env = { ...process.env, ...environment }
+  constructor(program: URL, config: object) {
     this.#child = fork(fileURLToPath(program), [JSON.stringify(config)], {
-      env,
       stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
     })
     running.add(this.#child)

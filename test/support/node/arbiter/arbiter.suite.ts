@@ -6,11 +6,6 @@ import type { Arbiter } from '../../../../src/node/arbiter/arbiter-interface.ts'
 export interface ArbiterSuiteOptions {
   /** Why the backend cannot run here. */
   readonly missing?: string | undefined
-  /**
-   * The backend creates a missing object when asked to replace it. That is safe, because arbiter objects are never
-   * deleted.
-   */
-  readonly recreates?: boolean
   readonly rounds?: number
   readonly writers?: number
 }
@@ -18,7 +13,7 @@ export interface ArbiterSuiteOptions {
 export function arbiterSuite(
   name: string,
   open: () => Promise<Arbiter> | Arbiter,
-  { missing, recreates = false, rounds = 100, writers = 20 }: ArbiterSuiteOptions = {},
+  { missing, rounds = 100, writers = 20 }: ArbiterSuiteOptions = {},
 ): void {
   const of = `suite/${randomUUID()}`
 
@@ -63,7 +58,6 @@ export function arbiterSuite(
 
   check('an object that does not exist is not replaced', async (arbiter) => {
     const version = await arbiter.write(`${of}/other`, '1')
-    if (recreates) return
     expect(await arbiter.write(`${of}/none`, '1', version)).toBeUndefined()
     expect(await arbiter.read(`${of}/none`)).toBeUndefined()
   })
