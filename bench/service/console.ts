@@ -4,13 +4,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
 import { daemon } from '../../test/support/cli/cli.test-kit.ts'
 import { connect, type SkeinClient } from '../../packages/client/index.ts'
-import { createHttp } from '../../src/service/http/create-http-api.ts'
 import { Journal, minuteMs } from '../../src/node/history/journal.ts'
 import { openBrowser } from '../../test/e2e/console/browser.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { exactly, spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario, Suite } from '../harness/scenario.ts'
-import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 /** The design's budget. Only CPU time and paint time depend on the machine. */
 const goals = {

@@ -1,5 +1,4 @@
 /** Listing agents and their activity over HTTP. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { encodeRecordedState } from '../../src/tasks/drift/resource-state-codec.ts'
 import type { Difference } from '../../src/tasks/drift/drift-types.ts'

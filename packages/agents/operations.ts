@@ -18,7 +18,6 @@ import {
 import { agentStates } from './agent-view.ts'
 import { listAgents } from './list-agents.ts'
 import { listCustomers } from './list-customers.ts'
-import { taskPrefix } from '@skein/core/tasks'
 import { authorship, operation, paging, versionConditions as versions } from '@skein/core/plugin'
 import { anything, boolean, integer, listOf, object, oneOf, string, type Schema } from '@skein/core/schema'
 

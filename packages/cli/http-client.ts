@@ -35,7 +35,6 @@ const readOperations: ReadonlySet<string> = new Set<CallName>([
   'agent',
   'agentHistory',
   'agents',
-  'assignments',
   'audit',
   'authors',
   'benchProgress',

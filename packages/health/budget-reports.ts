@@ -35,7 +35,6 @@ export async function listBudgets(
   caller: Caller,
   spaceFilter: string | undefined,
 ): Promise<readonly BudgetView[]> {
-  const { node } = service
   const names = service.spacesToReport(spaceFilter)
   const views: BudgetView[] = []
   for (const space of names) {

@@ -142,7 +142,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const plugins: readonly Plugin[] = node.plugins
   const checks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHealthChecks?.() ?? []))
   const peers = await service.fleet.peers()
-  const redundancy = node.isPointInTime ? { unavailable: [], single: [] } : node.holders.redundancy()
+  const redundancy = node.holders.redundancy()
   const fleet = fleetProblems(service, peers, redundancy)
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
   const agents = (await Promise.all(spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))).flat()

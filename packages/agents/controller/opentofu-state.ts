@@ -2,11 +2,10 @@
  * Stores the infrastructure that OpenTofu modules create for agents: their state files, which are replicated encrypted,
  * and their outputs, which agents receive as secrets.
  */
-import { createHmac } from 'node:crypto'
+import { createCipheriv, createDecipheriv, createHmac, hkdfSync, randomBytes } from 'node:crypto'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { asFields, type Fields, type Value } from '@skein/core/common'
 import type { ClientSpace } from '@skein/client'
-import { Seal } from '@skein/core/keys'
 import type { InfrastructureState, InfrastructureStore } from '@skein/worker/internal'
 import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts'
 
@@ -17,12 +16,14 @@ export const infrastructurePrefix = 'outside/'
  * derived from it with a fast function that does not slow down guessing.
  */
 const minPassphraseLength = 32
+const nonceBytes = 12
+const tagBytes = 16
 
 export class OpenTofuStateStore {
   readonly #space: ClientSpace
   readonly #entries: WatchedEntries
   readonly #passphrase: string
-  readonly #seal: Seal
+  readonly #key: Uint8Array
 
   constructor(space: ClientSpace, entries: WatchedEntries, passphrase: string) {
     if (passphrase.length < minPassphraseLength)
@@ -30,7 +31,7 @@ export class OpenTofuStateStore {
     this.#space = space
     this.#entries = entries
     this.#passphrase = passphrase
-    this.#seal = new Seal([Buffer.from(passphrase)])
+    this.#key = new Uint8Array(hkdfSync('sha256', passphrase, 'skein', 'opentofu state', 32))
   }
 
   storeFor(module: string): InfrastructureStore {
@@ -87,15 +88,22 @@ export class OpenTofuStateStore {
     return { variables: {}, ...(Object.fromEntries(parts) as object), state: this.#decrypt(state) }
   }
 
+  /** Returns the nonce, the ciphertext of the compressed state, and the authentication tag, in base64. */
   #encrypt(state: string): string {
-    return Buffer.from(this.#seal.seal(infrastructurePrefix, gzipSync(state))).toString('base64')
+    const nonce = randomBytes(nonceBytes)
+    const cipher = createCipheriv('aes-256-gcm', this.#key, nonce)
+    return Buffer.concat([nonce, cipher.update(gzipSync(state)), cipher.final(), cipher.getAuthTag()]).toString('base64')
   }
 
-  #decrypt(sealed: unknown): string {
-    if (typeof sealed !== 'string') return ''
-    const plain = this.#seal.open(infrastructurePrefix, Buffer.from(sealed, 'base64'))
-    if (typeof plain === 'string')
-      throw new Error('cannot decrypt the OpenTofu state: agents.adapters.opentofu.passphrase is wrong')
-    return gunzipSync(plain).toString()
+  #decrypt(encrypted: unknown): string {
+    if (typeof encrypted !== 'string') return ''
+    const bytes = Buffer.from(encrypted, 'base64')
+    try {
+      const decipher = createDecipheriv('aes-256-gcm', this.#key, bytes.subarray(0, nonceBytes), { authTagLength: tagBytes })
+      decipher.setAuthTag(bytes.subarray(-tagBytes))
+      return gunzipSync(Buffer.concat([decipher.update(bytes.subarray(nonceBytes, -tagBytes)), decipher.final()])).toString()
+    } catch (error) {
+      throw new Error('cannot decrypt the OpenTofu state: agents.adapters.opentofu.passphrase is wrong', { cause: error })
+    }
   }
 }

@@ -12,7 +12,7 @@
 import { randomBytes } from 'node:crypto'
 import { setImmediate as nextTick, setTimeout as sleep } from 'node:timers/promises'
 import { countText, durationText, SkeinError } from '@skein/core/common'
-import { isBucket, type Dot, type NodeId, type Service, type Space } from '@skein/core/plugin'
+import { type Dot, type NodeId, type Service, type Space } from '@skein/core/plugin'
 import { LagRecorder } from './lag-recorder.ts'
 import { maxWrites, maxWrittenBytes, type BenchProgress, type BenchResult, type BenchSettings } from './result.ts'
 
@@ -106,7 +106,7 @@ export class LagProbe {
   }
 
   #selectMembers(): Member[] {
-    const members = this.#node.peers.list().filter(({ state, address }) => state !== 'left' && !isBucket(address))
+    const members = this.#node.peers.list().filter(({ state }) => state !== 'left')
     if (members.length === 0) throw new SkeinError('peer_unreachable', 'this node has no peers to measure')
     const { peers: selected = [] } = this.#settings
     const isNamed = ({ node }: Member, name: string): boolean => node === name || this.#service.nameOf(node) === name

@@ -20,7 +20,7 @@ export const upCommand: Command = {
 
 export const downCommand: Command = {
   name: 'down',
-  summary: 'stop a background node, which `skein mcp`, `skein init` or `openOrConnect` started',
+  summary: 'stop a background node, which `skein mcp` or `openOrConnect` started',
   description:
     'A background node exits a few minutes after its last client disconnects, and those that started it restart it on demand. Its log is `node.log` in its data directory. Exits with 1 if the node was started otherwise, and keeps running.',
   options: nodeDirOption,

@@ -1,4 +1,4 @@
-import { UsageError, rejectDirWithNode, type Command } from '../command.ts'
+import { rejectDirWithNode, type Command } from '../command.ts'
 
 export const mcpCommand: Command = {
   name: 'mcp',

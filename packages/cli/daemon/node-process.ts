@@ -94,7 +94,7 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<v
   const http = port === undefined ? undefined : { host: '127.0.0.1', port: isTaken ? 0 : port }
   const note = { startedBy: ownVersion(), ...(starter && { starter }), options: optionHashes(request) }
   const running = await openWhenUnlocked(dir, () =>
-    start({ ...config, dir, http, listen: undefined }, [], 'fail', log, options, note),
+    start({ ...config, dir, http, listen: undefined }, 'fail', log, options, note),
   )
   const { node, http: server } = running
   rmSync(startingPath(dir), { force: true })

@@ -21,7 +21,7 @@ export async function run(call: Call): Promise<undefined> {
   const { config: configured, errors, warnings, sources } = await resolveSettings(call)
   if (errors.length > 0) throw new UsageError(errors.map(formatConfigProblem).join('\n'))
   const isDefault = (name: keyof ConfigValues): boolean => sources[name] === 'default'
-  const hasPeers = configured.bucket !== undefined || configured.join.length > 0
+  const hasPeers = configured.join.length > 0
   const { SKEIN_NODE: named } = call.environment
   if (named && !hasPeers && isDefault('dir')) {
     throw new UsageError(

@@ -89,7 +89,7 @@ export interface RunningNode {
 export async function up(call: Call): Promise<CommandResult | undefined> {
   const startedMs = performance.now()
   limitHeapGrowth()
-  const { config, agentsFile, errors, warnings, sources } = await resolveSettings(call)
+  const { config, agentsFile, errors, warnings } = await resolveSettings(call)
   if (errors.length > 0) {
     throw new UsageError(
       `${errors.map(formatConfigProblem).join('\n')}\n\`${programName} config check\` shows all settings`,
@@ -114,7 +114,6 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   const isReplaced = liveOwner(config.dir)?.startedBy !== undefined
   if (isReplaced) writeFileSync(startingPath(config.dir), '')
   if (await stopNode(config.dir)) log.node.info('this node replaces the background node that its clients had started')
-  startOtlpReceiver()
   const running = await start(config, call.has('quarantine') ? 'quarantine' : 'fail', log).finally(
     () => isReplaced && rmSync(startingPath(config.dir), { force: true }),
   )

@@ -1,7 +1,7 @@
 /**
  * Node discovery, for commands and for `connect`. The options, the environment and the registry of this user's nodes
  * determine one node. If it is down, the caller waits briefly and fails: no other node takes its place. A node is started
- * only if the user has asked for that, with `skein init` or `skein mcp`. The code that starts it is loaded lazily.
+ * only if the user has asked for that, with `skein mcp`. The code that starts it is loaded lazily.
  *
  * Discovery yields only Unix sockets in this user's directories, never a port: any user of the host can listen on one.
  */
@@ -64,8 +64,8 @@ export function toDialableUrl(url: string): string {
 }
 
 /**
- * Reports whether the caller starts the node of its directory. That holds for a repository's node, which `skein init`
- * asked for. `skein mcp` also starts the node of its `--dir`, and without that option, a node for a user who has no daemon.
+ * Reports whether the caller starts the node of its directory. `skein mcp` starts the node of its `--dir`, and without
+ * that option, a node for a user who has no daemon.
  */
 function isStartedOnDemand(selector: NodeSelector): boolean {
   return selector.mayStart === true && (selector.text('dir') !== undefined || !hasDaemon())
@@ -75,10 +75,7 @@ function isStartedOnDemand(selector: NodeSelector): boolean {
  * Returns the addresses of the nodes that the user has named, without checking them. If there are none, returns the
  * socket of the local node, once that accepts connections.
  */
-export async function findNodes(
-  selector: NodeSelector,
-  options?: { readonly waitUntilReady: boolean },
-): Promise<readonly string[]> {
+export async function findNodes(selector: NodeSelector): Promise<readonly string[]> {
   const named = namedNodesOf(selector)
   if (named.length > 0) return named
   if (!isStartedOnDemand(selector)) return [await waitForNode(() => nodeDirOf(selector), commandWaitMs)]
@@ -86,7 +83,7 @@ export async function findNodes(
   const socket = socketPath(dir)
   const { startedBy = ownVersion() } = liveOwner(dir) ?? {}
   const isReady = socket !== undefined && startedBy === ownVersion() && (await isListening({ path: socket }))
-  if (!isReady) await (await import('./start-node.ts')).startNode(await startOptionsOf(selector), options)
+  if (!isReady) await (await import('./start-node.ts')).startNode(startOptionsOf(selector))
   return [`unix:${socket}`]
 }
 

@@ -38,8 +38,7 @@ export type HostContext = NetworkContext &
   Pick<
     Simulation,
     'changed' | 'opened' | 'event' | 'notified' | 'diskLost' | 'stored' | 'peerFault' | 'stepped' | 'sent'
-  > &
-  Partial<Pick<Simulation, 'functions'>>
+  >
 
 /**
  * `maintenanceMs` is how often the driver removes the rows of deleted spaces. `retryMs` is how soon it retries a write

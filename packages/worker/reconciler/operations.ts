@@ -1,5 +1,5 @@
 /** Operations on drift: external resources that differ from their desired state. */
-import { recordedStatePrefix, taskId, taskView } from '@skein/core/tasks'
+import { taskId, taskView } from '@skein/core/tasks'
 import { listDrift } from './drift-report.ts'
 import { describeResource } from './resource-details.ts'
 import { verifyTask } from '../verify-outcome.ts'

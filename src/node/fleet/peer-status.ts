@@ -256,7 +256,7 @@ export class Peers {
   hosts(): MemberStatus[] {
     const { retired } = this.#node.machine
     return this.members().filter(
-      ({ node, address, diskless }) => diskless !== true && !isBucket(address) && !retired.has(node as NodeId),
+      ({ node, diskless }) => diskless !== true && !retired.has(node as NodeId),
     )
   }
 

@@ -108,7 +108,7 @@ export class SpaceHolders {
       space = { id, name, generation, holders: new Set() }
       this.#foreign.set(name, space)
     }
-    if (isDiskless || machine.replicaSets.buckets.has(node) || space.holders.has(node)) return
+    if (isDiskless || space.holders.has(node)) return
     space.holders.add(node)
     this.#save(space)
   }

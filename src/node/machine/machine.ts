@@ -436,12 +436,8 @@ export class Machine {
 
   /** Tells all peers how far this node is in joining its fleet. */
   announceJoining(frame: Joining, wallMs: number): readonly Output[] {
-    for (const peer of this.#links.peers) this.#sendJoining(peer, frame)
+    for (const peer of this.#links.peers) this.#links.sendAll(peer, [frame])
     return this.#finishStep(this.#monotonic(wallMs))
-  }
-
-  #sendJoining(peer: Peer, frame: Joining): void {
-    if (!this.replicaSets.buckets.has(peer.node)) this.#links.sendAll(peer, [frame])
   }
 
   /** Dials a join address once more, to find out whether it also leads to another node. */
@@ -610,7 +606,7 @@ export class Machine {
   #up(peer: Peer, nowMs: number): void {
     const { node, address } = peer
     const joining = this.#config.announcements?.joining?.()
-    if (joining !== undefined) this.#sendJoining(peer, joining)
+    if (joining !== undefined) this.#links.sendAll(peer, [joining])
     const list = this.#lists.wholeList(peer, nowMs)
     // Each leading part gets its own packet, because the peer handles a packet in one step.
     for (const part of list.slice(0, -1)) this.#links.sendAll(peer, [part])

@@ -291,7 +291,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     // an identity key there.
     const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, readNodeId(store))
     if (dir !== undefined) await keyring?.load(dir)
-    const isDetached = isRestored(store) && listOf('join', options.join).length === 0 && bucket === undefined
+    const isDetached = isRestored(store) && listOf('join', options.join).length === 0
     const discovery: DiscoveryHooks = {
       // The transports start before the node does, so a discovery may have to wait for it.
       found: (node, address) =>

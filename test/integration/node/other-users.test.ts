@@ -1,6 +1,6 @@
 /** What a second user of a host can do to the nodes of the first. Both are real accounts, so this requires root. */
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, test } from 'vitest'
 import { checkout, cli, sharedHost, whyNoSharedHost, type User } from '../../support/shared-host.test-kit.ts'
