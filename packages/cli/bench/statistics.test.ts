@@ -24,7 +24,7 @@ function record(farCount: number = 100): BenchResult {
   }
   const totals = recorder.finish(8_000)
   const peers = Array.from(roundTrips, ([node, roundTripMs]) => {
-    return { node, name: node, version: '0.4.0', roundTripMs, ...recorder.resultOf(node) }
+    return { node, name: node, version: '0.5.0', roundTripMs, ...recorder.resultOf(node) }
   })
   const settings = { rate: 100, valueBytes: 128, durationMs: 1_000, timeoutMs: 2_000 }
   return { node: 'own', name: 'own', settings, interrupted: false, ...totals, peers, unreachable: [] }
