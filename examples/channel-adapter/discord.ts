@@ -5,7 +5,8 @@
 // exist on the host, or the controller does not connect it.
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { channel, RejectedError, type ChannelOptions, type ResourceAdapter } from 'skein/worker'
+import { channel, type ChannelOptions } from 'skein/agents'
+import { RejectedError, type ResourceAdapter } from 'skein/worker'
 
 interface Application {
   readonly id: string

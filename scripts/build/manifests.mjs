@@ -34,7 +34,7 @@ export const includedPackages = [
 const clientExports = {
   '.': './packages/client/index.ts',
   './memory': './packages/memory/client.ts',
-  ...pick(skein.exports, ['./worker', './ai', './claude', './langgraph', './openai', './package.json']),
+  ...pick(skein.exports, ['./worker', './agents', './ai', './claude', './langgraph', './openai', './package.json']),
 }
 const webClient = 'packages/client/web.ts'
 const libp2pExports = { ...libp2p.exports, '.': posix.join('packages/libp2p', libp2p.exports['.']) }

@@ -18,19 +18,16 @@ import {
   type DriftClass,
 } from '@skein/core/tasks'
 import { PartialListError } from '@skein/worker/effect'
-import {
-  docker,
-  dockerLeftovers,
-  keyPool,
-  processes,
-  rest,
-  telegram,
-  withHeartbeats,
-  type ReconcilerOptions,
-  type ResourceAdapter,
-  type StripeOptions,
-} from '@skein/worker'
-import { findSandbox, openTofu, Stripe, subscriptionPath, type Subscription } from '@skein/worker/internal'
+import { docker, dockerLeftovers } from '../adapters/docker.ts'
+import { keyPool } from '../adapters/model-api-keys.ts'
+import { processes } from '../adapters/processes.ts'
+import { rest } from '../adapters/rest.ts'
+import { telegram } from '../adapters/telegram.ts'
+import { withHeartbeats } from '../adapters/heartbeats.ts'
+import type { ReconcilerOptions, ResourceAdapter } from '@skein/worker'
+import { findSandbox } from '../adapters/sandbox.ts'
+import { openTofu } from '../adapters/opentofu.ts'
+import { Stripe, subscriptionPath, type StripeOptions, type Subscription } from '../adapters/stripe.ts'
 import { createRuntimeCheck, withRuntimeCheck, type RuntimeCheck } from './allowed-runtimes.ts'
 import type { WatchedEntries } from './watched-entry-cache.ts'
 import { readAgentSnapshot } from './agent-recorded-state.ts'

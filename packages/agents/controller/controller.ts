@@ -45,13 +45,8 @@ import {
   type Difference,
 } from '@skein/core/tasks'
 import { sleep } from '@skein/core/util'
-import {
-  createWorker,
-  type ReconcilerOptions,
-  type ResourceAdapter,
-  type SendEmail,
-  type TaskWorker,
-} from '@skein/worker'
+import { createWorker, type ReconcilerOptions, type ResourceAdapter, type TaskWorker } from '@skein/worker'
+import type { SendEmail } from '../adapters/email.ts'
 import { errorText } from '@skein/worker/effect'
 import type { RepairDecision } from '@skein/worker/internal'
 import { IdleDetector } from './idle-detector.ts'

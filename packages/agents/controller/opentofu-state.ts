@@ -6,7 +6,7 @@ import { createCipheriv, createDecipheriv, createHmac, hkdfSync, randomBytes } f
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { asFields, type Fields, type Value } from '@skein/core/common'
 import type { ClientSpace } from '@skein/client'
-import type { InfrastructureState, InfrastructureStore } from '@skein/worker/internal'
+import type { InfrastructureState, InfrastructureStore } from '../adapters/opentofu.ts'
 import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts'
 
 /** Key prefix of the stored OpenTofu states: `outside/<module>/<agent>`. */
@@ -92,18 +92,26 @@ export class OpenTofuStateStore {
   #encrypt(state: string): string {
     const nonce = randomBytes(nonceBytes)
     const cipher = createCipheriv('aes-256-gcm', this.#key, nonce)
-    return Buffer.concat([nonce, cipher.update(gzipSync(state)), cipher.final(), cipher.getAuthTag()]).toString('base64')
+    return Buffer.concat([nonce, cipher.update(gzipSync(state)), cipher.final(), cipher.getAuthTag()]).toString(
+      'base64',
+    )
   }
 
   #decrypt(encrypted: unknown): string {
     if (typeof encrypted !== 'string') return ''
     const bytes = Buffer.from(encrypted, 'base64')
     try {
-      const decipher = createDecipheriv('aes-256-gcm', this.#key, bytes.subarray(0, nonceBytes), { authTagLength: tagBytes })
+      const decipher = createDecipheriv('aes-256-gcm', this.#key, bytes.subarray(0, nonceBytes), {
+        authTagLength: tagBytes,
+      })
       decipher.setAuthTag(bytes.subarray(-tagBytes))
-      return gunzipSync(Buffer.concat([decipher.update(bytes.subarray(nonceBytes, -tagBytes)), decipher.final()])).toString()
+      return gunzipSync(
+        Buffer.concat([decipher.update(bytes.subarray(nonceBytes, -tagBytes)), decipher.final()]),
+      ).toString()
     } catch (error) {
-      throw new Error('cannot decrypt the OpenTofu state: agents.adapters.opentofu.passphrase is wrong', { cause: error })
+      throw new Error('cannot decrypt the OpenTofu state: agents.adapters.opentofu.passphrase is wrong', {
+        cause: error,
+      })
     }
   }
 }

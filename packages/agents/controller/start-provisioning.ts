@@ -1,6 +1,7 @@
 /** Starts provisioning agents for paying customers, if the settings name a payment provider. */
-import { resend, Stripe } from '@skein/worker/internal'
-import type { SendEmail } from '@skein/worker'
+import { resend } from '../adapters/email.ts'
+import { Stripe } from '../adapters/stripe.ts'
+import type { SendEmail } from '../adapters/email.ts'
 import { Provisioner, type ProvisionerOptions } from '../provisioning/workflow.ts'
 import { hostLinkSecret, ResubscribeLinks } from '../provisioning/resubscribe-links.ts'
 import { pollPayments, serveWebhook } from '../provisioning/stripe-webhooks.ts'

@@ -4,7 +4,7 @@ import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { freePort } from '../../../test/cluster/ports.ts'
-import type { Stripe } from '../../worker/adapters/stripe.ts'
+import type { Stripe } from '../adapters/stripe.ts'
 import { pollPayments, serveWebhook } from './stripe-webhooks.ts'
 
 test('stalled unauthenticated clients hold at most 256 connections, and cannot lock out a Stripe event', async () => {

@@ -5,7 +5,7 @@
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { subscriptionPath, type Stripe, type StripeEvent, type Subscription } from '@skein/worker/internal'
+import { subscriptionPath, type Stripe, type StripeEvent, type Subscription } from '../adapters/stripe.ts'
 import { sleep } from '@skein/core/util'
 import { errorText } from '@skein/worker/effect'
 

@@ -4,8 +4,9 @@
  * decides what to do. Several controllers may call it at any time. It is idempotent, because the id of each task that
  * it adds is derived from the subscription.
  */
-import type { Attempt, Callable, EffectResult, Email, SendEmail, TaskWorker } from '@skein/worker'
-import { subscriptionPath, type Charge, type Stripe, type StripeEvent, type Subscription } from '@skein/worker/internal'
+import type { Attempt, Callable, EffectResult, TaskWorker } from '@skein/worker'
+import type { Email, SendEmail } from '../adapters/email.ts'
+import { subscriptionPath, type Charge, type Stripe, type StripeEvent, type Subscription } from '../adapters/stripe.ts'
 import { asFields, valueText, type Fields } from '@skein/core/common'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import { desiredStatePrefix, isEqual, systemTaskPrefix } from '@skein/core/tasks'

@@ -1,5 +1,5 @@
 /**
- * The adapter interface between a reconciler and an external provider. packages/worker/adapters contains ready-made
+ * The adapter interface between a reconciler and an external provider. packages/agents/adapters contains ready-made
  * adapters.
  */
 import type { Fields } from '@skein/core/common'

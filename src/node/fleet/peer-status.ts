@@ -255,9 +255,7 @@ export class Peers {
   /** @internal The other members that keep their data on a disk, live or not. */
   hosts(): MemberStatus[] {
     const { retired } = this.#node.machine
-    return this.members().filter(
-      ({ node, diskless }) => diskless !== true && !retired.has(node as NodeId),
-    )
+    return this.members().filter(({ node, diskless }) => diskless !== true && !retired.has(node as NodeId))
   }
 
   /** Returns the display name of a node. If the node is unreachable, the journal may still have its name. */

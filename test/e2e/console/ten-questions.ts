@@ -4,13 +4,9 @@
  * `node test/e2e/console/ten-questions.ts [PORT]` prints the URL, and finally the score.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import {
-  createWorker,
-  stripeSubscriptions,
-  type ObservedResource,
-  type ResourceAdapter,
-} from '../../../packages/worker/index.ts'
-import { fakeStripe } from '../../../packages/testing/fakes/stripe.ts'
+import { createWorker, type ObservedResource, type ResourceAdapter } from '../../../packages/worker/index.ts'
+import { stripeSubscriptions } from '../../../packages/agents/adapters/index.ts'
+import { fakeStripe } from '../../../packages/agents/fakes/stripe.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'

@@ -9,7 +9,7 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'vitest'
 import type { Fields, ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
-import { fakeModels } from '../../../packages/testing/index.ts'
+import { fakeModels } from '../../../packages/agents/fakes/index.ts'
 import { conditions, openFleet, soon } from '../../support/controller.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 

@@ -9,7 +9,7 @@ import type { KindReport } from '../../../packages/worker/reconciler/drift-repor
 import { conditions, openFleet, soon } from '../../support/controller.test-kit.ts'
 import { test } from 'vitest'
 import { isDeepStrictEqual } from 'node:util'
-import { fakeDocker, fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
+import { fakeDocker, fakeModels, fakeStripe, fakeTelegram } from '../../../packages/agents/fakes/index.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { writeFile } from 'node:fs/promises'
 

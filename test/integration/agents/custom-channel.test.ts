@@ -2,7 +2,7 @@
 import { writeFile } from 'node:fs/promises'
 import { describe, expect, test } from 'vitest'
 import { adapters, discord, discordFromSecrets } from '../../../examples/channel-adapter/discord.ts'
-import { Fake, type FakeApi } from '../../../packages/testing/fakes/fake-server.ts'
+import { Fake, type FakeApi } from '../../../packages/agents/fakes/fake-server.ts'
 import { adapterSuite } from '../../../packages/testing/index.ts'
 import type { ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'

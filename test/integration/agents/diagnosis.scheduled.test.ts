@@ -9,14 +9,14 @@ import { expect, test } from 'vitest'
 import type { Fields, ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
-import { fakeDocker, fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
+import { fakeDocker, fakeModels, fakeStripe, fakeTelegram } from '../../../packages/agents/fakes/index.ts'
 import type {
   Fake,
   FakeDockerState,
   FakeModelsState,
   FakeStripeState,
   FakeTelegramState,
-} from '../../../packages/testing/index.ts'
+} from '../../../packages/agents/fakes/index.ts'
 import { openFleet, type RunningController } from '../../support/controller.test-kit.ts'
 
 interface FaultContext {

@@ -3,8 +3,9 @@
  * loop.
  */
 import { expect, test } from 'vitest'
-import { docker, type ObservedResource, type ResourceAdapter } from '../../../packages/worker/index.ts'
-import { processes } from '../../../packages/worker/adapters/processes.ts'
+import { docker } from '../../../packages/agents/adapters/index.ts'
+import type { ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
+import { processes } from '../../../packages/agents/adapters/processes.ts'
 import { conditions, openFleet } from '../../support/controller.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { engineRequest, dockerEngine } from '../../support/adapters/real-services.test-kit.ts'

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { expect, test, vi } from 'vitest'
-import type { FakeSubscription } from '../../../packages/testing/index.ts'
+import type { FakeSubscription } from '../../../packages/agents/fakes/index.ts'
 import { welcomed, emailsTo, openShop, signatureOf, type Shop } from '../../support/provisioning.test-kit.ts'
 import { RejectedError } from '../../../packages/worker/effect.ts'
 import { keyOfTask } from '../../../src/tasks/task-record.ts'

@@ -1,4 +1,4 @@
-/** The `table` adapter with Postgres. The SQLite tests are in `packages/worker/adapters/sql-table.test.ts`. */
+/** The `table` adapter with Postgres. The SQLite tests are in `packages/agents/adapters/sql-table.test.ts`. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,7 +6,8 @@ import openPostgres from 'postgres'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { postgres, type RunningServer } from '../../../bench/tasks/effects/servers.ts'
 import { adapterSuite } from '../../../packages/testing/adapter-suite.ts'
-import { table, type ObservedResource, type TableOptions } from '../../../packages/worker/index.ts'
+import { table, type TableOptions } from '../../../packages/agents/adapters/index.ts'
+import type { ObservedResource } from '../../../packages/worker/index.ts'
 
 const missing = postgres.missing()
 let dir = ''

@@ -1,7 +1,7 @@
 /** Faults in tasks. */
 import type { Fault } from '../fault.ts'
 
-const tests = ['src/tasks', 'packages/worker', 'packages/worker/adapters', 'src/node/tasks']
+const tests = ['src/tasks', 'packages/worker', 'packages/agents/adapters', 'src/node/tasks']
 const escalations = ['src/conflicts/resolve/task-escalations.test.ts', 'src/node/tasks/escalations.test.ts']
 
 export const taskFaults: readonly Fault[] = [

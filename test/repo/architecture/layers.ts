@@ -243,7 +243,7 @@ export const layers: readonly Layer[] = [
   {
     path: 'packages/worker/',
     purpose:
-      'The worker library: typed tasks, effects, workflows, and reconcilers that detect and repair drift in providers such as Stripe and Docker.',
+      'The worker library: typed tasks, effects, workflows, and reconcilers that detect and repair drift in external resources.',
   },
   {
     path: 'packages/memory/',

@@ -10,7 +10,7 @@ import { request, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { sleep } from '../../../src/base/async/timers.ts'
-import { commandOutput } from '../../../packages/worker/adapters/run-command.ts'
+import { commandOutput } from '../../../packages/agents/adapters/run-command.ts'
 
 export interface RealService extends AsyncDisposable {
   /** The command that invokes its CLI, or the socket of a Docker engine. */

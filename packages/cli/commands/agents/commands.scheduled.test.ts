@@ -1,7 +1,7 @@
 /** The commands for managed agents, run as an operator or a pipeline would run them. */
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { createWorker } from '../../../worker/index.ts'
-import { fakeStripe } from '../../../testing/index.ts'
+import { fakeStripe } from '../../../agents/fakes/index.ts'
 import { connect } from '../../../client/index.ts'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { temporaryDir } from '../../../../test/support/service/http/server.test-kit.ts'

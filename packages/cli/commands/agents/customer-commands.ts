@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises'
 import { systemTaskPrefix } from '@skein/core/tasks'
 import type { ResponseOf } from '@skein/core/plugin'
 import { isSubscriptionPaying, moneyText, refundManually, refundSecondPayment } from '@skein/agents'
-import type { Stripe, StripeObject, Subscription } from '@skein/worker/internal'
+import type { Stripe, StripeObject, Subscription } from '@skein/agents/stripe'
 import { asFields, countText } from '@skein/core/common'
 import { ifFound } from '../../http-client.ts'
 import { UsageError, type CommandResult, type Call, type Command, type Tone } from '../../command.ts'
@@ -51,7 +51,7 @@ async function openStripe(call: Call): Promise<Stripe> {
   const [{ parseAgentsSettings }, { Secrets }, { Stripe }] = await Promise.all([
     import('@skein/agents/settings'),
     import('@skein/agents/settings'),
-    import('@skein/worker/internal'),
+    import('@skein/agents/stripe'),
   ])
   const { secrets, adapters } = parseAgentsSettings(section ?? {})
   if (adapters?.stripe === undefined)

@@ -1,0 +1,13 @@
+/** The exports of `skein/agents`: resource adapters for providers and process managers. See docs/reference/adapters.md. */
+export { keyPool, keys, type KeyPoolOptions, type KeyState, type KeysOptions } from './model-api-keys.ts'
+export type { Email, SendEmail } from './email.ts'
+export { stripeCheckouts, stripeSubscriptions, type StripeOptions, type SubscriptionOptions } from './stripe.ts'
+export { rest, type RestOptions } from './rest.ts'
+export { table, type TableOptions } from './sql-table.ts'
+export { taskStates, type TaskStatesOptions } from './task-states.ts'
+export { channel, type Bot, type Channel, type ChannelOptions, type ChannelState } from './messaging-channel.ts'
+export { telegram, type TelegramBot, type TelegramOptions } from './telegram.ts'
+export { withHeartbeats, type HeartbeatOptions, type HeartbeatSpace } from './heartbeats.ts'
+export { docker, dockerLeftovers, type DockerOptions } from './docker.ts'
+export type { RuntimeOptions } from './runtime-fields.ts'
+export { processes, type ProcessOptions } from './processes.ts'
