@@ -7,7 +7,6 @@ import { IncomingConnections, type ConnectionRejectionReason, type SocketLimits 
 import { InvalidProofError, type Proof } from './fleet-key-proof.ts'
 import { provenProtocol, type OwnedConnections } from './host.ts'
 import { beforeData, IncomingLibp2pSocket } from './incoming-socket.ts'
-import type { LegacyProofs } from './legacy-proof.ts'
 
 /** What an unauthenticated connection may send. Noise and the proof take about 1 KiB, and an identify push up to 8. */
 const maxUnauthenticatedBytes = 32_768
@@ -17,7 +16,6 @@ const maxUnauthenticatedStreams = 32
 interface GuardConfig {
   readonly limits: SocketLimits
   readonly hasFleetKey: boolean
-  readonly legacy: LegacyProofs
   readonly onRejected: (remote: string, reason: ConnectionRejectionReason, message: string) => void
   /** Whether the connection may carry a relay reservation, which needs no open stream. */
   readonly hasReservation: (connection: Connection) => boolean
@@ -86,12 +84,6 @@ export class ConnectionGuard implements OwnedConnections {
   opened(connection: Connection): void {
     const state = this.#states.get(connection.timeline)
     if (state !== undefined) state.upgraded = connection
-    const proof = this.legacyProof(connection)
-    if (proof !== undefined) this.admit(connection, proof)
-  }
-
-  legacyProof(connection: Connection): Proof | undefined {
-    return this.#config.legacy.of(connection)
   }
 
   fleetKeyOf(connection: Connection): Uint8Array | undefined {

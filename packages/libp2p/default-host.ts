@@ -41,7 +41,6 @@ import { ConnectionGuard } from './connection-guard.ts'
 import type { Credentials } from './fleet-key-proof.ts'
 import type { Libp2pHost, OnCandidate } from './host.ts'
 import { remoteHost } from './incoming-socket.ts'
-import { LegacyProofs, withLegacyRedial } from './legacy-proof.ts'
 import { guardMuxer } from './yamux-guard.ts'
 
 interface DefaultHostConfig {
@@ -78,7 +77,6 @@ const unlimited = Number.MAX_SAFE_INTEGER
 export class DefaultHost implements Libp2pHost {
   readonly connections: ConnectionGuard
   readonly #config: DefaultHostConfig
-  readonly #legacy: LegacyProofs
   readonly #challenges = new WeakMap<Connection, Promise<void>>()
   /** The connections that were dialled for a link. They end with it, even if they lead to this node's relay. */
   readonly #linkConnections = new WeakSet<Connection>()
@@ -96,12 +94,10 @@ export class DefaultHost implements Libp2pHost {
   private constructor(config: DefaultHostConfig) {
     const { credentials, limits, onRejected } = config
     this.#config = config
-    this.#legacy = new LegacyProofs(credentials)
     this.connections = new ConnectionGuard({
       limits,
       onRejected,
       hasFleetKey: credentials.fleetKeys.length > 0,
-      legacy: this.#legacy,
       hasReservation: (connection) => this.#mayCarryReservation(connection),
     })
   }
@@ -135,17 +131,14 @@ export class DefaultHost implements Libp2pHost {
       nodeInfo: { name: 'skein', version: '1', userAgent: 'skein' },
       addresses: { listen: [] },
       transports: [
-        withLegacyRedial(
-          tcp({
-            // Skein detects half-open links with its own pings. The library's timeout would close idle links.
-            inboundSocketInactivityTimeout: 0,
-            outboundSocketInactivityTimeout: 0,
-            maxConnections: limits.inboundLinks + limits.unauthenticated,
-          }),
-        ),
-        withLegacyRedial(circuitRelayTransport({ reservationCompletionTimeout: timeoutMs })),
+        tcp({
+          // Skein detects half-open links with its own pings. The library's timeout would close idle links.
+          inboundSocketInactivityTimeout: 0,
+          outboundSocketInactivityTimeout: 0,
+          maxConnections: limits.inboundLinks + limits.unauthenticated,
+        }),
+        circuitRelayTransport({ reservationCompletionTimeout: timeoutMs }),
       ],
-      connectionProtector: () => this.#legacy,
       connectionEncrypters: [noise()],
       streamMuxers: [
         guardMuxer(
@@ -159,10 +152,9 @@ export class DefaultHost implements Libp2pHost {
       ],
       connectionGater: {
         denyInboundConnection: (raw) => this.#isClosed || !this.connections.addIncoming(raw),
-        denyInboundEncryptedConnection: (peer, raw) => this.#legacy.isForwarded(peer, raw),
-        denyOutboundEncryptedConnection: (peer, raw) => {
+        denyOutboundEncryptedConnection: (_peer, raw) => {
           this.connections.addOutgoing(raw)
-          return this.#legacy.isForwarded(peer, raw)
+          return false
         },
       },
       connectionManager: {

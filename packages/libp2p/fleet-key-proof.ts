@@ -84,7 +84,7 @@ export async function exchangeProofs(
  * Passes the unused bytes of a stream to `parse` whenever more arrive, until it returns a result or throws. The bytes
  * that it has not used by then are left for the stream's next reader.
  */
-export function readPrefix<T>(
+function readPrefix<T>(
   stream: MessageStream,
   signal: AbortSignal | undefined,
   parse: (bytes: Uint8Array) => { readonly usedBytes: number; readonly result?: T },

@@ -7,7 +7,7 @@ import type { Proof } from './fleet-key-proof.ts'
 
 /** A stream that starts with the proof of the fleet key. */
 export const provenProtocol = '/skein/2'
-/** A stream without a proof of its own: the fleet has no key, or the connection has the proof of release 0.3. */
+/** A stream of a fleet without a key. */
 export const plainProtocol = '/skein/1'
 
 /** Called with the id of a peer that may be a member, and the addresses at which to try it. */
@@ -27,8 +27,6 @@ export interface Libp2pHost {
 }
 
 export interface OwnedConnections {
-  /** Returns what the peer proved before Noise, if the connection was set up as in release 0.3. */
-  legacyProof(connection: Connection): Proof | undefined
   /** Records that a stream was authenticated. Returns false, and closes the connection, if there are too many. */
   admit(connection: Connection, proof: Proof): boolean
   /** Reports that a stream has ended or could not be opened. Closes the connection unless it has another use. */

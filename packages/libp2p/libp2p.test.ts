@@ -1,12 +1,10 @@
 import { connect, type Socket } from 'node:net'
 import { circuitRelayServer, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
-import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { identify } from '@libp2p/identify'
-import type { MessageStream, StreamMuxer } from '@libp2p/interface'
+import type { StreamMuxer } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { afterEach, describe, expect, test } from 'vitest'
 import { ephemeralIdentity, identityOf } from '../../src/node/security/identity.ts'
-import { exchangeProofs } from './fleet-key-proof.ts'
 import { openLibp2pTransport, type Libp2pTransportOptions } from './libp2p.ts'
 import {
   garbage,
@@ -181,30 +179,11 @@ describe('libp2p', () => {
     }
   })
 
-  test('[K44] with the proof of release 0.3, a peer that shows another key to Noise is rejected', async () => {
-    const victim = await listening(secured(1))
-    const meets = async (ownsKey: boolean): Promise<boolean> => {
-      const privateKey = await generateKeyPairFromSeed('Ed25519', key(ownsKey ? 5 : 6))
-      const credentials = { fleetKeys: [key(1)], identity: identityOf(key(5)) }
-      const protect = async (stream: MessageStream): Promise<MessageStream> => {
-        await exchangeProofs(stream, credentials, new Uint8Array(0))
-        return stream
-      }
-      const peer = await stockNode({ privateKey, connectionProtector: () => ({ protect }) })
-      return (await codeOf(peer.dialProtocol(multiaddr(victim.address), '/skein/1'))) === 'none'
-    }
-    expect(await meets(false)).toBe(false)
-    expect(await meets(true)).toBe(true)
-    await until(() => victim.ends.length === 1)
-    expect(victim.reasons()).toEqual(['request'])
-  })
-
-  test('[K44] the stream of release 0.3 is refused on a connection without its proof', async () => {
+  test('[K44] a node with a fleet key does not serve the stream that has no proof', async () => {
     const server = await listening(secured(1))
-    const stranger = await stockNode()
-    await codeOf(stranger.dialProtocol(multiaddr(server.address), '/skein/1'))
-    await until(() => server.events.length + server.ends.length > 0)
-    expect([server.reasons(), server.ends]).toEqual([['proof'], []])
+    const dialling = (await stockNode()).dialProtocol(multiaddr(server.address), '/skein/1')
+    await expect(dialling).rejects.toMatchObject({ name: 'UnsupportedProtocolError' })
+    expect(server.ends).toEqual([])
   })
 
   test('[K42] a stock peer can connect, but only for a bounded number of bytes and streams', async () => {

@@ -120,8 +120,8 @@ class Libp2pTransport extends SocketTransport implements Transport {
   async #mount(): Promise<Libp2pHost> {
     const { node } = this.#options
     const host = node === undefined ? await this.#openDefaultHost() : new MountedHost(node as Libp2p)
-    const protocols = [...(this.hasFleetKey ? [provenProtocol] : []), ...(node === undefined ? [plainProtocol] : [])]
-    await host.libp2p.handle(protocols, (stream, connection) => this.#handle(host, connection, stream), streamOptions)
+    const protocol = this.hasFleetKey ? provenProtocol : plainProtocol
+    await host.libp2p.handle(protocol, (stream, connection) => this.#handle(host, connection, stream), streamOptions)
     return host
   }
 
@@ -169,17 +169,13 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (encryption === undefined || encryption.startsWith('/plaintext/')) {
       throw new InvalidProofError('the libp2p connection must be encrypted, for example with Noise or TLS')
     }
-    if (stream.protocol === provenProtocol) {
-      if (!this.hasFleetKey) throw new DialFailure('peer_rejected', 'proof', 'the peer requires a fleet key')
+    if (this.hasFleetKey) {
       const self = host.libp2p.peerId
       const binding = stream.direction === 'outbound' ? peerBinding(self, remotePeer) : peerBinding(remotePeer, self)
       return exchangeProofs(stream, this.#credentials, binding, signal)
     }
-    if (this.hasFleetKey) {
-      const proof = host.connections?.legacyProof(connection)
-      if (proof === undefined) throw new InvalidProofError('the peer has not proven a fleet key')
-      return proof
-    }
+    if (stream.protocol === provenProtocol)
+      throw new DialFailure('peer_rejected', 'proof', 'the peer requires a fleet key')
     if (remotePeer.publicKey?.type !== 'Ed25519') throw new InvalidProofError('the peer id must be an Ed25519 key')
     return { publicKey: remotePeer.publicKey.raw, fleetKey: undefined }
   }
@@ -227,7 +223,8 @@ class Libp2pTransport extends SocketTransport implements Transport {
       cancellation.throwIfAborted()
       const connection = typeof target === 'string' ? await host.connect(target, dialling.signal) : target
       cleanUp = () => host.connections?.release(connection)
-      const protocols = this.#protocolsFor(host, connection)
+      // A node without a fleet key offers both protocols, so that it can tell why a peer with a key would reject it.
+      const protocols = this.hasFleetKey ? [provenProtocol] : [provenProtocol, plainProtocol]
       const stream = await connection.newStream(protocols, { ...streamOptions, signal: dialling.signal })
       if (!releaseOnClose(host, connection, stream)) throw new PeerClosedError()
       cleanUp = (error) => stream.abort(error)
@@ -242,12 +239,6 @@ class Libp2pTransport extends SocketTransport implements Transport {
     } finally {
       cancellation.removeEventListener('abort', abortDial)
     }
-  }
-
-  #protocolsFor(host: Libp2pHost, connection: Connection): string[] {
-    // Only a peer with a fleet key accepts the first, so a node without one can tell why it would be rejected.
-    if (!this.hasFleetKey) return [provenProtocol, plainProtocol]
-    return [host.connections?.legacyProof(connection) === undefined ? provenProtocol : plainProtocol]
   }
 
   #dialFailure(error: Error, signal: AbortSignal, timeout: AbortSignal): DialFailure {
