@@ -93,7 +93,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return this.mainSession.router?.sessionFor(this.space) ?? this.mainSession
   }
 
-  /** The argument that asks for the local state. It is omitted by default, because older nodes reject it. */
+  /** The argument that asks for the local state. */
   get #local(): { readonly local?: true } {
     return this.settings.local === true ? { local: true } : {}
   }

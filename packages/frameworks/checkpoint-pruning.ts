@@ -2,7 +2,6 @@
  * Garbage collection for a LangGraph thread. Deletes old checkpoints, along with the task results and the pieces of
  * long strings (see chunked-strings.ts) that only those checkpoints refer to.
  */
-import { SkeinError } from '@skein/core/common'
 import type { ClientSpace } from '@skein/client'
 import {
   deleteKeys,
@@ -86,7 +85,7 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
     const piece = key.slice(parts.length + unusedMark.length)
     return key.startsWith(parts + unusedMark) && !referenced.has(piece) ? [{ key, version, piece }] : []
   })
-  if (due.length === 0 || !(await passesBarrier(space))) return
+  if (due.length === 0 || !(await space.barrier(barrierTimeoutMs))) return
   // Read the thread again. The barrier has synced all members, so this read sees every reference to a piece that any
   // host has written. A host that adds a new reference from now on also rewrites the piece, and that write survives the
   // deletion below.
@@ -105,17 +104,6 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
       // this batch was deleted. The next pruning deletes the pieces that are still unused.
       if (!isVersionMismatch(error)) throw error
     })
-  }
-}
-
-async function passesBarrier(space: ClientSpace): Promise<boolean> {
-  try {
-    return await space.barrier(barrierTimeoutMs)
-  } catch (error) {
-    // A version 0.3 node does not have the barrier operation. Unused pieces are not deleted until that node is
-    // upgraded.
-    if (error instanceof SkeinError && error.code === 'invalid_argument') return false
-    throw error
   }
 }
 

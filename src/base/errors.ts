@@ -284,10 +284,6 @@ const rows = {
     meaning: 'The value is not a fleet key, or the key was truncated or altered.',
     action: 'Copy the complete key; it starts with `skf1_`.',
   },
-  peer_outdated: {
-    meaning: 'A member runs a release that lacks this feature.',
-    action: 'Upgrade the members that the message names.',
-  },
   identity_corrupt: {
     meaning: 'The identity key in the data directory is missing or corrupt.',
     state: 'nothing was overwritten',

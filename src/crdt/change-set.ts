@@ -49,7 +49,6 @@ export interface Entry {
 interface Stamp extends Pick<Change, 'origin' | 'seq' | 'time' | 'nowMs' | 'agent' | 'retired'> {
   unchangedMs(key: string, write: Dot): number
   unconfirmedRights?(key: string, received: () => number): number
-  outdatedMember?(): string | undefined
   readonly bases?: Bases | undefined
   readonly reason?: string | undefined
   /** Returns another entry of the same space. */
@@ -703,10 +702,6 @@ class EntryChange implements Change {
 
   unconfirmedRights(received: () => number): number {
     return this.#stamp.unconfirmedRights?.(this.#staged.name, received) ?? 0
-  }
-
-  outdatedMember(): string | undefined {
-    return this.#stamp.outdatedMember?.()
   }
 
   unchangedMs(write: Dot): number {

@@ -129,8 +129,6 @@ export interface Change {
    * report it as durable.
    */
   markPending(): void
-  /** Returns the id of a member of the fleet that runs version 0.3, if this node knows of one. */
-  outdatedMember(): string | undefined
   /** Opens the entry's sidecar; see `CrdtType.sidecar`. Undefined if there is none, as for an entry outside a space. */
   sidecar(): OpenSidecar | undefined
 }

@@ -2,10 +2,8 @@
  * The table of known members, and the order in which they are probed. It only holds state; the protocol is in
  * swim.ts.
  */
-import { utf8Length } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import type { Prng } from '../base/prng.ts'
-import type { MemberState, MemberUpdate, NodeId } from '../wire/frame-types.ts'
+import type { MemberInfo, MemberState, MemberUpdate, NodeId } from '../wire/frame-types.ts'
 import type { Suspicion } from './suspicion.ts'
 
 /**
@@ -17,68 +15,25 @@ export interface Member extends Omit<MemberUpdate, 'by'> {
   readonly sinceMs: number
 }
 
-/**
- * Encodes a member's zone, name and health problem as one NUL-separated string, which is sent in the `zone` field of
- * membership updates. The problem is a single word, such as `full` for a full disk. Older Skein releases treat the
- * whole string as the zone, and forward it unchanged.
- */
-export function encodeMemberMeta(zone: string, name: string, problem: string = ''): string {
-  const text = [zone, name, problem].join('\0').replace(/\0+$/, '')
-  const fits = text.length <= limits.memberTextLength && utf8Length(text) <= limits.zoneBytes
-  return fits ? text : zone
+/** The information about a member that has not advertised any yet. */
+export const emptyMemberInfo: MemberInfo = {
+  address: '',
+  zone: '',
+  name: '',
+  problem: '',
+  release: '',
+  isDiskless: false,
 }
 
-export function decodeMemberMeta(text: string): Readonly<Record<'zone' | 'name' | 'problem', string>> {
-  const [zone = '', name = '', problem = ''] = text.split('\0')
-  return { zone, name, problem }
+const infoFields = Object.keys(emptyMemberInfo) as (keyof MemberInfo)[]
+
+/** Copies only the advertised fields of a member or an update. */
+export function memberInfoOf({ address, zone, name, problem, release, isDiskless }: MemberInfo): MemberInfo {
+  return { address, zone, name, problem, release, isDiskless }
 }
 
-/**
- * A member advertises its Skein release and its protocol version in one number: release * `releaseMultiplier` +
- * protocol version.
- */
-const releaseMultiplier = 1_000_000
-
-/**
- * A diskless member adds this to its version number. Older releases ignore that digit and forward the number unchanged,
- * so the flag also reaches members that have no link to the diskless one.
- */
-const disklessFlag = 500_000
-
-export function versionNumber(
-  protocol: { readonly major: number; readonly minor: number },
-  release: string,
-  isDiskless: boolean = false,
-): number {
-  const [, major = 0, minor = 0, patch = 0] = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})/.exec(release) ?? []
-  const number = (Number(major) * 1000 + Number(minor)) * 1000 + Number(patch)
-  return number * releaseMultiplier + (isDiskless ? disklessFlag : 0) + 1000 * protocol.major + protocol.minor
-}
-
-/** Returns the minor protocol version that a member has advertised, or undefined if it has advertised none. */
-export function protocolMinor({ version }: Pick<Member, 'version'>): number | undefined {
-  return version === 0 ? undefined : version % 1000
-}
-
-/** Reports whether a member has advertised that it keeps its data only in memory. */
-export function isDiskless({ version }: Pick<Member, 'version'>): boolean {
-  return version % releaseMultiplier >= disklessFlag
-}
-
-/** Returns the Skein release that a member runs, or '' if it has not advertised a version yet. */
-export function decodeRelease(version: number): string {
-  if (version === 0) return ''
-  const number = Math.floor(version / releaseMultiplier)
-  return [number / 1_000_000, (number / 1000) % 1000, number % 1000].map(Math.floor).join('.')
-}
-
-/** The oldest release that may be a peer, 0.3.0, encoded as major * 1,000,000 + minor * 1,000 + patch. */
-const minPeerRelease = 3000
-
-/** Reports whether a member runs a release that is too old to be a peer. One that advertises no release is accepted. */
-export function isReleaseTooOld(version: number): boolean {
-  const release = Math.floor(version / releaseMultiplier)
-  return release > 0 && release < minPeerRelease
+export function hasSameInfo(a: MemberInfo, b: MemberInfo): boolean {
+  return infoFields.every((field) => a[field] === b[field])
 }
 
 type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
@@ -131,12 +86,11 @@ export class MemberTable {
     return this.#probeOrder.filter(isActive)
   }
 
-  add({ node, address, zone, version, incarnation }: Omit<Member, 'state' | 'sinceMs'>, nowMs: number): KnownMember {
+  add(info: Omit<Member, 'state' | 'sinceMs'>, nowMs: number): KnownMember {
+    const { node, incarnation } = info
     const member: KnownMember = {
       node,
-      address,
-      zone,
-      version,
+      ...memberInfoOf(info),
       incarnation,
       state: 'alive',
       sinceMs: nowMs,

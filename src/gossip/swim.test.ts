@@ -1,4 +1,4 @@
-import { decodeMemberMeta } from './member-table.ts'
+import { emptyMemberInfo } from './member-table.ts'
 import { describe, expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
@@ -15,12 +15,12 @@ const b = nodeId(2)
 const c = nodeId(3)
 
 function update(node: NodeId, state: MemberState, incarnation: number, by: NodeId = node): MemberUpdate {
-  return { node, address: `ws://${node}`, incarnation, state, zone: '', version: 1000, by }
+  return { ...emptyMemberInfo, node, address: `ws://${node}`, incarnation, state, release: '1.0.0', by }
 }
 
 /** A machine with links to some others, none of which answers. */
 function alone(others: readonly NodeId[] = [b, c]): Membership {
-  const self = { node: a, address: 'ws://a', zone: 'z', version: 1000 }
+  const self = { ...emptyMemberInfo, node: a, address: 'ws://a', zone: 'z', release: '1.0.0' }
   const machine = new Membership({ self, random: prng(1) })
   for (const node of others) machine.handle({ kind: 'linked', node, address: `ws://${node}` }, 0)
   return machine
@@ -52,10 +52,12 @@ function percentile(values: readonly number[], share: number): number {
   return values.toSorted((x, y) => x - y)[Math.floor((values.length - 1) * share)] ?? Number.NaN
 }
 
-test('[G20] the zone and version of a member that is known only from a link are reported once they arrive', () => {
+test('[G20] the zone and release of a member that is known only from a link are reported once they arrive', () => {
   const machine = alone([b])
   const known = deliverUpdates(machine, b, [{ ...update(b, 'alive', 0), zone: 'east' }], 1)
-  expect(known).toMatchObject([{ kind: 'described', member: { node: b, zone: 'east', version: 1000, state: 'alive' } }])
+  expect(known).toMatchObject([
+    { kind: 'described', member: { node: b, zone: 'east', release: '1.0.0', state: 'alive' } },
+  ])
   expect(deliverUpdates(machine, c, [{ ...update(b, 'alive', 1), zone: 'east' }], 2)).toEqual([])
 })
 
@@ -69,7 +71,10 @@ test('a node that left and comes back is notified at once that it must refute th
 })
 
 test('[G21] a member without an address or a link is probed through other members, and stays alive', () => {
-  const machine = new Membership({ self: { node: a, address: '', zone: 'z', version: 1000 }, random: prng(1) })
+  const machine = new Membership({
+    self: { ...emptyMemberInfo, node: a, zone: 'z', release: '1.0.0' },
+    random: prng(1),
+  })
   machine.handle({ kind: 'linked', node: b, address: 'ws://b' }, 0)
   const leaves = Array.from({ length: 12 }, (_, at) => nodeId(10 + at))
   deliverUpdates(
@@ -166,9 +171,9 @@ describe('a fleet', () => {
     fleet.run(20_000)
     for (const node of nodes) {
       expect(fleet.machine(node).size).toBe(100)
-      expect([...fleet.machine(node).members()].every(({ zone, version }) => zone === 'here' && version === 1000)).toBe(
-        true,
-      )
+      expect(
+        [...fleet.machine(node).members()].every(({ zone, release }) => zone === 'here' && release === '1.0.0'),
+      ).toBe(true)
     }
     expect(fleet.seen.every(({ state }) => state === 'alive')).toBe(true)
   })
@@ -407,7 +412,7 @@ describe('one member', () => {
       'updates' in frame ? frame.updates : frame.kind === 'members' ? frame.members : [],
     )
     const own = updates.find(({ node }) => node === a)
-    expect([own?.incarnation, decodeMemberMeta(own?.zone ?? '').problem]).toEqual([1, 'full'])
+    expect([own?.incarnation, own?.problem]).toEqual([1, 'full'])
   })
 
   test('raises its local health score when no member responds, and after a stall', () => {
@@ -526,7 +531,7 @@ describe('one member', () => {
 
   test('[G7] an awaited member is still pinged after a week, until it is no longer awaited', () => {
     let awaited = [b]
-    const self = { node: a, address: 'ws://a', zone: '', version: 1000 }
+    const self = { ...emptyMemberInfo, node: a, address: 'ws://a', zone: '', release: '1.0.0' }
     const machine = new Membership({ self, random: prng(1), isAwaited: (node) => awaited.includes(node) })
     for (const node of [b, c]) machine.handle({ kind: 'linked', node, address: `ws://${node}` }, 0)
     pass(machine, 60_000)
@@ -603,8 +608,11 @@ describe('hostile input', () => {
       address: fc.constantFrom('', 'ws://x', 'y'.repeat(5000)),
       incarnation: number,
       state: fc.constantFrom<MemberState>('alive', 'suspect', 'dead', 'left'),
-      zone: fc.constantFrom('', 'z', 'z'.repeat(5000)),
-      version: number,
+      zone: fc.constantFrom('', 'z'),
+      name: fc.constantFrom('', 'n'),
+      problem: fc.constantFrom('', 'full'),
+      release: fc.constant('1.0.0'),
+      isDiskless: fc.boolean(),
       by: node,
     })
     const updates = fc.array(anyUpdate, { maxLength: 6 })

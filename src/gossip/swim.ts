@@ -27,14 +27,24 @@
  */
 import { limits } from '../base/limits.ts'
 import type { Prng } from '../base/prng.ts'
-import type { Ack, Members, MemberState, MemberUpdate, Nack, NodeId, Ping, PingRequest } from '../wire/frame-types.ts'
+import type {
+  Ack,
+  MemberInfo,
+  Members,
+  MemberState,
+  MemberUpdate,
+  Nack,
+  NodeId,
+  Ping,
+  PingRequest,
+} from '../wire/frame-types.ts'
 import { LocalHealth } from './local-health.ts'
 import {
+  emptyMemberInfo,
+  hasSameInfo,
   isActive,
-  isDiskless,
+  memberInfoOf,
   MemberTable,
-  decodeMemberMeta,
-  encodeMemberMeta,
   type KnownMember,
   type Member,
 } from './member-table.ts'
@@ -43,8 +53,10 @@ import { PendingPings, type Probe } from './pending-pings.ts'
 import { Suspicion } from './suspicion.ts'
 import { lanTiming, type MembershipTiming } from './swim-timing.ts'
 
-/** The local node's own member record. The address is empty if peers cannot dial this node. */
-type Self = Pick<MemberUpdate, 'node' | 'address' | 'zone' | 'version'>
+/** The local node's own member record. */
+interface Self extends MemberInfo {
+  readonly node: NodeId
+}
 
 interface MembershipConfig {
   readonly self: Self
@@ -61,15 +73,15 @@ export type MembershipFrame = Ping | Ack | PingRequest | Nack | Members
 export type MembershipInput =
   | { readonly kind: 'timer' }
   | { readonly kind: 'message'; readonly from: NodeId; readonly frame: MembershipFrame }
-  /** The first link to the node is up, and its hello has arrived. `version` applies until the node states its own. */
-  | { readonly kind: 'linked'; readonly node: NodeId; readonly address: string; readonly version?: number }
+  /** The first link to the node is up, and its hello has arrived. */
+  | { readonly kind: 'linked'; readonly node: NodeId; readonly address: string; readonly isDiskless?: boolean }
   /** A member has been retired. */
   | { readonly kind: 'retired' }
   /** The last link to the node is down. */
   | { readonly kind: 'unlinked'; readonly node: NodeId }
   /** The event loop was late by this much. */
   | { readonly kind: 'lag'; readonly lagMs: number }
-  /** Sets the health problem that this node advertises. See `encodeMemberMeta`. */
+  /** Sets the health problem that this node advertises. */
   | { readonly kind: 'problem'; readonly code: string }
   /** This node is about to stop and should announce that it leaves. */
   | { readonly kind: 'leave' }
@@ -87,7 +99,7 @@ export type MembershipOutput =
     }
   /** A member's state changed. `before` is the previous state, or undefined for a new member. */
   | { readonly kind: 'changed'; readonly member: Member; readonly before: MemberState | undefined }
-  /** The member's zone, address or version changed, but not its state. */
+  /** The member's `MemberInfo` changed, but not its state. */
   | { readonly kind: 'described'; readonly member: Member }
   /** The member was dropped, was dead for long, or was evicted from a full table. */
   | { readonly kind: 'forgotten'; readonly node: NodeId }
@@ -196,7 +208,7 @@ export class Membership {
         this.#receive(input.from, input.frame)
         break
       case 'linked':
-        this.#linked(input.node, input.address, input.version ?? 0)
+        this.#linked(input.node, input.address, input.isDiskless === true)
         break
       case 'retired':
         this.#due.dropMs = this.#now
@@ -207,13 +219,11 @@ export class Membership {
       case 'lag':
         if (input.lagMs > this.#timing.stallMs) this.#health.stalled(input.lagMs, this.#now)
         break
-      case 'problem': {
-        const { zone, name } = decodeMemberMeta(this.#self.zone)
-        this.#self = { ...this.#self, zone: encodeMemberMeta(zone, name, input.code) }
+      case 'problem':
+        this.#self = { ...this.#self, problem: input.code }
         this.#incarnation++
         this.#piggyback.add(this.#ownUpdate('alive'))
         break
-      }
       case 'leave':
         this.#leave()
         break
@@ -419,12 +429,12 @@ export class Membership {
     this.#ping(member, seq)
   }
 
-  #linked(node: NodeId, address: string, version: number): void {
+  #linked(node: NodeId, address: string, isDiskless: boolean): void {
     if (node === this.#self.node) return
     const existing = this.#members.get(node)
     const isNew = existing === undefined || !isActive(existing) || existing.incarnation < 0
     const usable = address.length <= limits.memberTextLength ? address : ''
-    const member = existing ?? this.#add({ node, address: usable, zone: '', version, incarnation: -1 })
+    const member = existing ?? this.#add({ ...emptyMemberInfo, node, address: usable, isDiskless, incarnation: -1 })
     if (member === undefined) return
     this.#members.link(member)
     if (!isNew) return
@@ -471,10 +481,10 @@ export class Membership {
     }
   }
 
-  #applyToSelf({ state, incarnation, address, zone, version, by }: MemberUpdate, from: NodeId): void {
+  #applyToSelf(update: MemberUpdate, from: NodeId): void {
     if (this.#isLeaving) return
-    const self = this.#self
-    const isSame = address === self.address && zone === self.zone && version === self.version
+    const { state, incarnation, by } = update
+    const isSame = hasSameInfo(update, this.#self)
     // Decide whether this node must raise its incarnation, since peers accept a correction only with a higher
     // incarnation than the one they know. There are two reasons to raise it. Either the update says that this node is
     // not alive, or the update is left over from an earlier run and has a higher incarnation or different metadata.
@@ -512,7 +522,7 @@ export class Membership {
     }
     if (incarnation < member.incarnation) return
     const isPresumedDown = (state === 'suspect' || state === 'dead') && incarnation === member.incarnation
-    if (isPresumedDown && member.state === 'left' && isDiskless(member)) {
+    if (isPresumedDown && member.state === 'left' && member.isDiskless) {
       // The sender has missed the departure, and member lists would not tell it either.
       return this.#send(from, {
         kind: 'members',
@@ -616,7 +626,7 @@ export class Membership {
   /** Returns when a member that is dead or has left is due to be dropped, or Infinity if it is expected to return. */
   #dropAt(member: KnownMember): number {
     if (this.#isRetired(member.node)) return this.#now
-    if (!isDiskless(member)) return Infinity
+    if (!member.isDiskless) return Infinity
     return member.state === 'left' ? this.#now : member.sinceMs + this.#timing.dropDisklessMs
   }
 
@@ -648,13 +658,10 @@ export class Membership {
     if (!member.isDropped) this.#outputs.push({ kind: 'forgotten', node: member.node })
   }
 
-  #describe(member: KnownMember, { incarnation, address, zone, version }: MemberUpdate): void {
-    if (incarnation <= member.incarnation) return
-    const isChanged = address !== member.address || zone !== member.zone || version !== member.version
-    member.address = address
-    member.zone = zone
-    member.version = version
-    if (isChanged) this.#outputs.push({ kind: 'described', member: snapshot(member) })
+  #describe(member: KnownMember, update: MemberUpdate): void {
+    if (update.incarnation <= member.incarnation || hasSameInfo(member, update)) return
+    Object.assign(member, memberInfoOf(update))
+    this.#outputs.push({ kind: 'described', member: snapshot(member) })
   }
 
   // --- dissemination --------------------------------------------------------------------------------------------
@@ -716,7 +723,7 @@ export class Membership {
     for (const member of this.#members.all()) {
       const isListed = isComplete || isActive(member) || this.#now - member.sinceMs < this.#timing.departedListedMs
       // Departed diskless members can be very many. The list of a node that joins must not grow with their number.
-      const isOmitted = member !== recipient && !isActive(member) && isDiskless(member)
+      const isOmitted = member !== recipient && !isActive(member) && member.isDiskless
       if (member.incarnation >= 0 && isListed && !isOmitted) {
         list.push(this.#memberUpdate(member, member.state, member.suspicion?.reporters[0] ?? this.#self.node))
       }
@@ -756,14 +763,13 @@ export class Membership {
   }
 
   #ownUpdate(state: MemberState): MemberUpdate {
-    const { node, address, zone, version } = this.#self
-    return { node, address, zone, version, incarnation: this.#incarnation, state, by: node }
+    return { ...this.#self, incarnation: this.#incarnation, state, by: this.#self.node }
   }
 
   #memberUpdate(member: KnownMember, state: MemberState, by: NodeId): MemberUpdate {
-    const { node, address, zone, version } = member
+    const { node } = member
     const reporter = state === 'left' ? node : by
-    return { node, address, zone, version, incarnation: Math.max(0, member.incarnation), state, by: reporter }
+    return { node, ...memberInfoOf(member), incarnation: Math.max(0, member.incarnation), state, by: reporter }
   }
 
   #send(to: NodeId, frame: MembershipFrame): void {
@@ -771,20 +777,19 @@ export class Membership {
   }
 }
 
-function snapshot({ node, address, zone, version, incarnation, state, sinceMs }: KnownMember): Member {
-  return { node, address, zone, version, incarnation, state, sinceMs }
+function snapshot(member: KnownMember): Member {
+  const { node, incarnation, state, sinceMs } = member
+  return { node, ...memberInfoOf(member), incarnation, state, sinceMs }
 }
 
 /** Validates an update's semantics. The codec has already checked its shape. */
-function isValid({ node, incarnation, address, state, zone, version, by }: MemberUpdate): boolean {
+function isValid({ node, incarnation, address, state, by }: MemberUpdate): boolean {
   return (
     // Only a member itself can announce that it left.
     (state !== 'left' || by === node) &&
     Number.isSafeInteger(incarnation) &&
     incarnation >= 0 &&
     incarnation < maxIncarnation &&
-    Number.isSafeInteger(version) &&
-    address.length <= limits.memberTextLength &&
-    zone.length <= limits.memberTextLength
+    address.length <= limits.memberTextLength
   )
 }

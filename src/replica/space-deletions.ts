@@ -30,14 +30,14 @@ export interface SpaceDeletion {
 
 /** Where a deletion came from, for the audit log. */
 export interface DeletionSource {
-  /** As the peers report it. Undefined if the report came from version 0.3, or the space was empty. */
+  /** As the peers report it. Undefined if they do not know it, or the space was empty. */
   readonly deleter?: Deleter | undefined
   /** The peer that reported the deletion to this node. */
   readonly reportedBy?: NodeId
 }
 
 interface DeletedSpace extends SpaceIdentity {
-  /** What the deleting node had seen. Undefined if the deletion came from version 0.3, which does not record that. */
+  /** What the deleting node had seen. Undefined if the peer that reported the deletion did not know it. */
   deletion: SpaceDeletion | undefined
   touch(): void
 }

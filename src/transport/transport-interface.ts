@@ -38,8 +38,6 @@ export interface Connection {
   readonly node: string | undefined
   /** The fleet key that the peer proved in the handshake. It is set only if the connection is encrypted. */
   readonly fleetKey?: Uint8Array | undefined
-  /** Reports that the peer understands key updates. From then on, the connection may renew its sending key. */
-  enableKeyUpdates?(): void
 }
 
 /** Handlers are never called during `send` or `close`, nor after `closed`. */

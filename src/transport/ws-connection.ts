@@ -45,7 +45,6 @@ function frameOf(payload: Uint8Array, isMasked: boolean): Uint8Array {
 
 export class WsConnection extends SocketConnection<WsParts> {
   #isCorked = false
-  #canUpdateKey = false
   /** The bytes that were encrypted with the current sending key. */
   #sealedBytes = 0
 
@@ -84,10 +83,6 @@ export class WsConnection extends SocketConnection<WsParts> {
     return this.parts.socket.writableLength
   }
 
-  enableKeyUpdates(): void {
-    this.#canUpdateKey = true
-  }
-
   override check(nowMs: number, lateMs: number): void {
     if (this.state === 'open' && nowMs - this.keyedMs >= this.parts.limits.keyUpdateMs) this.#updateKey()
     super.check(nowMs, lateMs)
@@ -95,7 +90,7 @@ export class WsConnection extends SocketConnection<WsParts> {
 
   #updateKey(): void {
     const { seals } = this.parts
-    if (seals === undefined || !this.#canUpdateKey) return
+    if (seals === undefined) return
     this.#write(seals.updateKey())
     this.keyedMs = performance.now()
     this.#sealedBytes = 0

@@ -164,8 +164,6 @@ describe('ws', () => {
       await vi.waitFor(() => expect(server.ends).toHaveLength(1), 60_000)
       derive.mockClear()
       await sendAll(8)
-      expect(derive).not.toHaveBeenCalled()
-      connection.enableKeyUpdates?.()
       await sendAll(16)
       await vi.waitFor(() => expect(derive.mock.calls.length).toBeGreaterThanOrEqual(6), 60_000)
       await sendAll(24)
@@ -180,7 +178,6 @@ describe('ws', () => {
     const transport = open({ ...secured(1), limits: { keyUpdateBytes: 100 } })
     await transport.dial(server.address, (opened) => (ends[0] = new End(opened)), never)
     const { connection } = ends[0] as End
-    connection.enableKeyUpdates?.()
     for (const fill of [1, 2, 3, 4]) connection.send(new Uint8Array(200_000).fill(fill))
     connection.send(Uint8Array.of(9), true)
     await vi.waitFor(() => expect(server.ends[0]?.received).toHaveLength(5), 60_000)

@@ -7,8 +7,8 @@ import { encodeValue } from '../base/encoding/encode-value.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import { prng } from '../base/prng.ts'
 import { originId, type OriginId } from '../crdt/version-vector.ts'
-import { decodePacket, encodePacket, encodePackets, frameCodecs, protocol } from './codec.ts'
-import type { Frame, NodeId } from './frame-types.ts'
+import { decodePacket, encodePacket, encodePackets, frameCodecs, protocolVersion } from './codec.ts'
+import type { Frame, MemberUpdate, NodeId } from './frame-types.ts'
 import { anyFrame, framesOfKind } from '../../test/support/wire/frames.test-kit.ts'
 import { originHashHex, originHash, spaceIdOf } from './short-ids.ts'
 import { fc } from '../../test/support/fast-check.ts'
@@ -73,7 +73,7 @@ describe.each(kinds)('%s', (kind) => {
     )
   })
 
-  test('[P3] fields of a later minor version are skipped', () => {
+  test('[P3] fields of a later release are skipped', () => {
     const frame = fc.sample(arbitrary, { numRuns: 1, seed: 7 })[0] as Frame
     const packet = encodePacket([frame])
     const grown = written((writer) => {
@@ -103,7 +103,7 @@ describe('a packet', () => {
         const packet = encodePacket(frames).slice()
         for (const [at, byte] of changes) packet[at % packet.length] = byte
         const { frames: taken } = decodePacket(packet)
-        const known = taken.filter((frame) => frame.kind !== 'hello' || frame.major === protocol.major)
+        const known = taken.filter((frame) => frame.kind !== 'hello' || frame.version === protocolVersion)
         expect(decodePacket(encodePacket(known))).toEqual({ frames: known, fault: undefined })
       }),
       { numRuns: 2000 },
@@ -138,6 +138,40 @@ describe('a packet', () => {
     expect(decodePacket(packet)).toEqual({ frames: [nack], fault: undefined })
   })
 
+  test('[P3] skips the unknown fields of each record in a list', () => {
+    const packet = encodeValue([
+      0x03,
+      [
+        ['a', 1, { later: [null] }, 'more'],
+        ['b', 2],
+      ],
+    ])
+    const spaces = [
+      { name: 'a', generation: 1 },
+      { name: 'b', generation: 2 },
+    ]
+    expect(decodePacket(packet)).toEqual({ frames: [{ kind: 'tombstones', spaces }], fault: undefined })
+  })
+
+  test('holds a full member list of the largest updates', () => {
+    const node = 'f'.repeat(16) as NodeId
+    const update: MemberUpdate = {
+      node,
+      by: node,
+      incarnation: 2 ** 48,
+      state: 'alive',
+      isDiskless: true,
+      address: 'a'.repeat(limits.addressBytes),
+      zone: 'z'.repeat(limits.zoneBytes),
+      name: 'n'.repeat(limits.nodeNameBytes),
+      problem: 'p'.repeat(64),
+      release: 'r'.repeat(64),
+    }
+    const members = Array.from({ length: limits.updatesPerFrame }, () => update)
+    const frame: Frame = { kind: 'members', members, wantsReply: true }
+    expect(decodePacket(encodePacket([frame])).frames).toEqual([frame])
+  })
+
   test('is rejected if it is too long or has too many frames', () => {
     expect(faultOf(new Uint8Array(limits.packetBytes + 1))).toBe('too_large')
     const nack: Frame = { kind: 'nack', seq: 1 }
@@ -169,14 +203,14 @@ describe('a packet', () => {
   })
 })
 
-describe('a hello of another major version', () => {
+describe('a hello of another protocol version', () => {
   test('[P4] is read only up to its version, and ends the packet', () => {
     const packet = written((writer) => {
-      writer.raw(encodeValue([0, 2, 7, { nothing: 'that we know' }]))
+      writer.raw(encodeValue([0, 9, { nothing: 'that we know' }]))
       writer.raw(encodeValue(['nor', 'this']))
     })
-    expect(decodePacket(packet)).toMatchObject({ frames: [{ kind: 'hello', major: 2, minor: 7 }], fault: undefined })
-    expect(decodePacket(written((writer) => writer.raw(encodeValue([0, 2, 7])))).frames).toHaveLength(1)
+    expect(decodePacket(packet)).toMatchObject({ frames: [{ kind: 'hello', version: 9 }], fault: undefined })
+    expect(decodePacket(written((writer) => writer.raw(encodeValue([0, 9])))).frames).toHaveLength(1)
   })
 })
 
@@ -184,6 +218,7 @@ describe('frames that are not in canonical form are rejected', () => {
   const table = (...origins: string[]): Uint8Array => fromHex(`0123456701234567${origins.join('')}`)
   const [a, b] = ['a'.repeat(32), 'b'.repeat(32)]
   const body = new Uint8Array(3)
+  const id = new Uint8Array(8)
   const short = (...bytes: number[]): unknown[] => [0x19, table(), 2, Uint8Array.of(...bytes)]
 
   test.each<[title: string, frame: unknown[]]>([
@@ -213,9 +248,8 @@ describe('frames that are not in canonical form are rejected', () => {
     ['a short origin beyond 32 bits', short(0x80, 0x80, 0x80, 0x80, 0x20, 1)],
     ['a digest without a count', [0x18, new Uint8Array(25)]],
     ['a digest whose count has leading zeros', [0x18, new Uint8Array(27)]],
-    ['a member that is named as its own accuser', [0x08, 1, [new Uint8Array(16), '', 0, 0, '', 0]]],
-    ['a member in an unknown state', [0x08, 1, [new Uint8Array(8), '', 0, 4, '', 0]]],
-    ['an incomplete statement', [0x08, 1, [new Uint8Array(8)]]],
+    ['a member in an unknown state', [0x08, 1, [[id, id, 0, 4, 0, '', '', '', '', '']]]],
+    ['an incomplete statement', [0x08, 1, [[id, id, 0, 0, 0, '', '', '', ''], '']]],
     ['an incomplete leaf sum', [0x20, table(), [], 1, new Uint8Array(7), '']],
     ['a chain hash of the wrong length', [0x1b, table(a), [1], 0, new Uint8Array(15)]],
     [
@@ -224,7 +258,7 @@ describe('frames that are not in canonical form are rejected', () => {
     ],
     ['an offer with an unused origin', [0x21, table(a), [0], body.subarray(3), [], [], 1, body, 1, body]],
     ['a request for rights by two origins', [0x28, table(a, b), 'k', 1]],
-    ['a fractional time', [0, 1, 0, body, body, body, 0.5, '']],
+    ['a fractional time', [0, protocolVersion, 0, id, id, id, 0.5, '']],
     ['a kind that is not a number', ['hello']],
     ['no kind', []],
   ])('%s', (_, frame) => {
@@ -245,7 +279,8 @@ describe('frames that are not in canonical form are rejected', () => {
   test.each<[title: string, frame: unknown[]]>([
     ['an address', [0x0a, 1, new Uint8Array(8), 'x'.repeat(limits.addressBytes + 1), []]],
     ['a reason', [0x01, '', 'x'.repeat(limits.rejectReasonBytes + 1)]],
-    ['a space name', [0x02, ['x'.repeat(limits.spaceNameBytes + 1), 1]]],
+    ['a space name', [0x02, 0, [['x'.repeat(limits.spaceNameBytes + 1), 1]]]],
+    ['a node name', [0x08, 1, [[id, id, 0, 0, 0, '', '', 'x'.repeat(limits.nodeNameBytes + 1), '', '']]]],
     ['a table', [0x11, new Uint8Array(8 + 16 * (limits.frameOrigins + 1)), []]],
     ['leaf sums', [0x20, table(), [], new Uint8Array(0), 1, new Uint8Array(limits.leafSumBytes + 8), '']],
     ['deltas', [0x10, table(a), 0, [0, 1, 20_000, ...Array.from({ length: 20_000 }, () => body)]]],

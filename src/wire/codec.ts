@@ -3,7 +3,7 @@
  * array [kind, field, …], as specified in docs/internals/protocol.md. The table below has a codec for each kind.
  *
  * Decoding accepts arbitrary bytes, and returns the frames and any fault. The end of each frame is found from the
- * MessagePack headers before its fields are read, so kinds and fields of a later minor version are skipped.
+ * MessagePack headers before its fields are read, so kinds and fields of a later release are skipped.
  */
 import { assert } from '../base/assert.ts'
 import { concatBytes } from '../base/encoding/bytes.ts'
@@ -14,14 +14,7 @@ import { deltaFrames } from './broadcast-frames.ts'
 import { compressPacket, compressedCode, decompressPacket } from './compression.ts'
 import { bounded, type FrameCodec, type FrameCodecs } from './frame-fields.ts'
 import type { Frame } from './frame-types.ts'
-import {
-  compactEncodingMinor,
-  deletionMinor,
-  memberFrames,
-  protocol,
-  retiredMinor,
-  spaceChangesMinor,
-} from './hello-and-membership-frames.ts'
+import { memberFrames, protocolVersion } from './hello-and-membership-frames.ts'
 import { arbiterFrames } from './arbiter-frames.ts'
 import { fleetKeyFrames } from './fleet-key-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
@@ -45,7 +38,7 @@ interface DecodedPacket {
   readonly fault: WireFault | undefined
 }
 
-export { compactEncodingMinor, deletionMinor, protocol, retiredMinor, spaceChangesMinor }
+export { protocolVersion }
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
@@ -126,7 +119,7 @@ function frameToBytes(frame: Frame): Uint8Array {
 
 /**
  * Decodes a packet, and never throws. The frames refer to the packet's bytes, so the caller must not modify it
- * afterwards. Decoding stops after a `hello` frame that announces another major protocol version, because the frames
+ * afterwards. Decoding stops after a `hello` frame that announces another protocol version, because the frames
  * after it may have a different meaning.
  */
 export function decodePacket(packet: Uint8Array): DecodedPacket {
@@ -140,7 +133,7 @@ export function decodePacket(packet: Uint8Array): DecodedPacket {
       const end = skipValue(bytes, at)
       const frame = decodeFrame(new Reader(bytes, at, end))
       if (frame !== undefined) frames.push(frame)
-      if (frame?.kind === 'hello' && frame.major !== protocol.major) break
+      if (frame?.kind === 'hello' && frame.version !== protocolVersion) break
       at = end
     }
     return { frames, fault: undefined }

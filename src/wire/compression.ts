@@ -50,7 +50,7 @@ function plainBytes(bytes: Uint8Array): Uint8Array {
 /** Decompresses a packet. An uncompressed packet is returned without being copied. */
 export function decompressPacket(packet: Uint8Array): Uint8Array {
   // Return the packet as it is unless it is compressed. A compressed packet is a MessagePack array whose first item is
-  // `compressedCode`. The array has three items today, but up to 15 are accepted for later minor versions.
+  // `compressedCode`. The array has three items today, but up to 15 are accepted for later releases.
   if (packet[1] !== compressedCode || ((packet[0] as number) & 0xf0) !== 0x90) return plainBytes(packet)
   const end = skipValue(packet, 0)
   const reader = new Reader(packet, 1, end)

@@ -4,16 +4,12 @@ import { bool, frameOf, listPart, nodeId, readBytes, recordPart, textPart, uint,
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import type { PreviousKey, Rotation, RotationMember } from './frame-types.ts'
 
-/** The first minor version of the protocol that has this frame, and whose links renew their traffic keys. */
-export const keyRotationMinor = 3
-
 /** Generations stop growing here, so that a faulty peer cannot push one out of the encodable range. */
 export const maxKeyGeneration: number = 2 ** 32 - 1
 
 const keyBytes = 32
 
 const key: Part<Uint8Array> = {
-  items: 1,
   write: (writer, value) => writeBytes(writer, value, keyBytes),
   // Copy the key, because it outlives the packet.
   read: (reader) => Uint8Array.from(readBytes(reader, keyBytes)),

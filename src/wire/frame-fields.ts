@@ -10,7 +10,7 @@ import { assert } from '../base/assert.ts'
 import { idText, utf8Length } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { Writer, type Reader } from '../base/encoding/msgpack.ts'
+import { skipValue, Writer, type Reader } from '../base/encoding/msgpack.ts'
 import { originBytes, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Frame, NodeId, SpaceId } from './frame-types.ts'
 
@@ -18,7 +18,7 @@ import type { Frame, NodeId, SpaceId } from './frame-types.ts'
 export interface FrameCodec<F extends Frame> {
   /** The kind's number on the wire. It never changes. */
   readonly code: number
-  /** The number of fields written. Further fields, from a later minor version, are skipped by readers. */
+  /** The number of fields written. Further fields, from a later release, are skipped by readers. */
   readonly fields: number
   write(writer: Writer, frame: F): void
   read(reader: Reader): F
@@ -220,9 +220,8 @@ export function writeInside(writer: Writer, write: (inner: Writer) => void): voi
   writer.bin(inner.finish())
 }
 
-/** A codec for one value, which occupies `items` MessagePack items. */
+/** A codec for one value, which occupies one MessagePack item. */
 export interface Part<T> {
-  readonly items: number
   write(writer: Writer, value: T): void
   read(reader: Reader): T
 }
@@ -230,28 +229,24 @@ export interface Part<T> {
 type PartsOf<T> = { readonly [Name in keyof T]: Part<T[Name]> }
 
 export const uint: Part<number> = {
-  items: 1,
   write: (writer, value) => writer.number(value),
   read: (reader) => reader.uint(),
 }
 
 export const bool: Part<boolean> = {
-  items: 1,
   write: (writer, value) => writeFlags(writer, value),
   read: (reader) => (readFlags(reader) & 1) !== 0,
 }
 
 export const bin: Part<Uint8Array> = {
-  items: 1,
   write: (writer, value) => writer.bin(value),
   read: (reader) => reader.bin(),
 }
 
-export const nodeId: Part<NodeId> = { items: 1, write: writeId, read: (reader) => readId(reader) as NodeId }
+export const nodeId: Part<NodeId> = { write: writeId, read: (reader) => readId(reader) as NodeId }
 
 /** The codec for a list of node ids, which are concatenated in one byte string. */
 export const nodeIds: Part<readonly NodeId[]> = {
-  items: 1,
   write(writer, ids) {
     assert(ids.length <= limits.ihaveDots, 'a frame holds no more ids than the limit')
     writer.binHeader(idBytes * ids.length)
@@ -270,11 +265,10 @@ export const nodeIds: Part<readonly NodeId[]> = {
   },
 }
 
-export const spaceId: Part<SpaceId> = { items: 1, write: writeTable, read: readSpace }
+export const spaceId: Part<SpaceId> = { write: writeTable, read: readSpace }
 
 export function textPart(limit: number, label: string): Part<string> {
   return {
-    items: 1,
     write(writer, value) {
       assert(
         value.isWellFormed() && utf8Length(value) <= limit,
@@ -290,11 +284,11 @@ export function textPart(limit: number, label: string): Part<string> {
   }
 }
 
-/** Encodes the properties of an object, in the order of `parts`. */
-export function recordPart<T extends object>(parts: PartsOf<T>): Part<T> {
+/** Encodes the properties of an object as consecutive fields, in the order of `parts`. */
+function fieldsOf<T extends object>(parts: PartsOf<T>): Part<T> & { readonly count: number } {
   const entries = Object.entries(parts) as [keyof T, Part<T[keyof T]>][]
   return {
-    items: entries.reduce((sum, [, { items }]) => sum + items, 0),
+    count: entries.length,
     write(writer, value) {
       for (const [name, part] of entries) part.write(writer, value[name])
     },
@@ -306,19 +300,33 @@ export function recordPart<T extends object>(parts: PartsOf<T>): Part<T> {
   }
 }
 
-/** Encodes a list as one flat array of the items of all its values. */
+/** Encodes an object as an array of its properties. Further fields, from a later release, are skipped by readers. */
+export function recordPart<T extends object>(parts: PartsOf<T>): Part<T> {
+  const fields = fieldsOf(parts)
+  return {
+    write(writer, value) {
+      writer.array(fields.count)
+      fields.write(writer, value)
+    },
+    read(reader) {
+      const count = reader.array()
+      if (count < fields.count) reader.fail('an incomplete record')
+      const value = fields.read(reader)
+      for (let at = fields.count; at < count; at++) reader.at = skipValue(reader.bytes, reader.at)
+      return value
+    },
+  }
+}
+
 export function listPart<T>(part: Part<T>, limit: number, label: string): Part<readonly T[]> {
   return {
-    items: 1,
     write(writer, values) {
       assert(values.length <= limit, `a frame holds no more ${label} than the limit`)
-      writer.array(part.items * values.length)
+      writer.array(values.length)
       for (const value of values) part.write(writer, value)
     },
     read(reader) {
-      const count = reader.array() / part.items
-      if (!Number.isInteger(count)) reader.fail(`incomplete ${label}`)
-      bounded(count, limit, `${label} of a frame`)
+      const count = bounded(reader.array(), limit, `${label} of a frame`)
       const values: T[] = []
       while (values.length < count) values.push(part.read(reader))
       return values
@@ -332,10 +340,10 @@ export function frameOf<K extends Frame['kind']>(
   code: number,
   parts: PartsOf<Omit<Extract<Frame, { readonly kind: K }>, 'kind'>>,
 ): FrameCodec<Extract<Frame, { readonly kind: K }>> {
-  const fields = recordPart(parts)
+  const fields = fieldsOf(parts)
   return {
     code,
-    fields: fields.items,
+    fields: fields.count,
     write: (writer, frame) => fields.write(writer, frame),
     read: (reader) => ({ kind, ...fields.read(reader) }) as Extract<Frame, { readonly kind: K }>,
   }

@@ -2,8 +2,8 @@
  * The types of the frames that nodes exchange. A message on a link holds one or more frames, which codec.ts encodes and
  * decodes. docs/internals/protocol.md specifies them precisely enough for a second implementation.
  *
- * Frame codes below 0x40 belong to protocol 1. A reader skips unknown kinds, and unknown fields at the end of a frame,
- * so a later minor version may add both.
+ * A reader skips unknown kinds, and unknown fields at the end of a frame or of a record in a list. A later release may
+ * therefore add both without changing `protocolVersion`.
  */
 import type { Dot, OriginId } from '../crdt/version-vector.ts'
 
@@ -20,8 +20,10 @@ export type SpaceId = string & { readonly [spaceBrand]: true }
 /** The first frame in each direction. Frames before it are ignored. */
 export interface Hello {
   readonly kind: 'hello'
-  readonly major: number
-  readonly minor: number
+  /** The sender's `protocolVersion`. If it differs from this node's, the other fields are empty. */
+  readonly version: number
+  /** Whether the sender keeps its data only in memory. */
+  readonly isDiskless: boolean
   /** 16 hexadecimal digits. Nodes of different fleets reject each other. */
   readonly fleet: string
   readonly node: NodeId
@@ -34,8 +36,6 @@ export interface Hello {
   readonly nowMs: number
   /** The address at which the sender can be dialled, or empty. */
   readonly address: string
-  /** Set if the sender keeps its data only in memory. Senders before protocol 1.3 never set it. */
-  readonly isDiskless?: true
 }
 
 /** The last frame on a link, with the reason for closing it. */
@@ -57,21 +57,17 @@ export interface ReplicatedSpace extends Generation {
   readonly id: SpaceId
 }
 
-/** All spaces that the sender replicates, together with those of any preceding `spaces-part` frames. */
+/** All spaces that the sender replicates. A long list takes several frames. */
 export interface Spaces {
   readonly kind: 'spaces'
   readonly spaces: readonly ReplicatedSpace[]
-}
-
-/** A leading part of a list that is too long for one `spaces` frame. Since protocol version 1.3. */
-export interface SpacesPart {
-  readonly kind: 'spaces-part'
-  readonly spaces: readonly ReplicatedSpace[]
+  /** Whether the list continues in the next `spaces` frame. */
+  readonly more: boolean
 }
 
 /**
  * Changes to the sender's list of spaces. A removal says only that the sender no longer replicates the space, not that
- * the space was deleted. Since protocol version 1.3.
+ * the space was deleted.
  */
 export interface SpaceChanges {
   readonly kind: 'space-changes'
@@ -99,9 +95,7 @@ export interface DeletedSpaces {
   readonly spaces: readonly Generation[]
 }
 
-/**
- * Reports a deleted space, with the version vector that the deleting node had at the time. Since protocol version 1.2.
- */
+/** Reports a deleted space, with the version vector that the deleting node had at the time. */
 export interface DeletionFrame {
   readonly kind: 'deletion'
   readonly space: SpaceId
@@ -115,7 +109,7 @@ export interface DeletionFrame {
   readonly next: number
   /** Whether the sender replicates the generation `next`. */
   readonly isHeld: boolean
-  /** Absent before protocol 1.3, and if the sender does not know it. */
+  /** Absent if the sender does not know it. */
   readonly deleter?: Deleter
 }
 
@@ -179,22 +173,30 @@ export interface RotationMember {
 
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
+/** What a member advertises about itself. It raises its incarnation whenever a field changes. */
+export interface MemberInfo {
+  /** Empty if the member cannot be dialled. */
+  readonly address: string
+  readonly zone: string
+  /** The display name, or empty. */
+  readonly name: string
+  /** The member's health problem as a single word, such as `full` for a full disk, or empty. */
+  readonly problem: string
+  /** The release of Skein that the member runs. */
+  readonly release: string
+  /** Whether the member keeps its data only in memory. */
+  readonly isDiskless: boolean
+}
+
 /**
  * A SWIM membership update. Of two updates about one member, the higher incarnation wins. At equal incarnations, the
  * worse state wins.
  */
-export interface MemberUpdate {
+export interface MemberUpdate extends MemberInfo {
   readonly node: NodeId
-  readonly address: string
   /** SWIM's incarnation number, which is unrelated to an origin's epoch. */
   readonly incarnation: number
   readonly state: MemberState
-  readonly zone: string
-  /**
-   * The member's protocol version, as major * 1000 + minor. Higher decimal digits of the same number may encode the
-   * member's Skein release, and that it is diskless; see `versionNumber`.
-   */
-  readonly version: number
   /**
    * The node that issued the update. Lifeguard, an extension of SWIM, uses it to count how many different nodes confirm
    * a suspicion.
@@ -589,7 +591,6 @@ export type Frame =
   | Hello
   | RejectFrame
   | Spaces
-  | SpacesPart
   | SpaceChanges
   | Joining
   | DeletedSpaces

@@ -9,7 +9,6 @@ import type { PresenceUpdate } from './frame-types.ts'
 const leftMs: Part<number> = { ...uint, read: (reader) => reader.uint(limits.presenceMs) }
 
 const value: Part<Uint8Array> = {
-  items: 1,
   write(writer, bytes) {
     assert(bytes.length <= limits.presenceBytes, 'a presence is within its limit')
     writer.bin(bytes)

@@ -4,17 +4,12 @@ import { frameOf, listPart, nodeId, nodeIds, recordPart, spaceId, uint } from '.
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import { nameSteps, type NameFrame, type NameHead, type NameRights, type NameStep } from './frame-types.ts'
 
-/** The first minor version of the protocol that has this frame. */
-export const writerNamesMinor = 3
-
 const step: Part<NameStep> = {
-  items: 1,
   write: (writer, value) => uint.write(writer, nameSteps.indexOf(value)),
   read: (reader) => nameSteps[reader.uint(nameSteps.length - 1)] as NameStep,
 }
 
 const key: Part<string> = {
-  items: 1,
   write: (writer, value) => writer.string(value),
   read: (reader) => reader.string(),
 }

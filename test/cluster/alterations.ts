@@ -14,9 +14,8 @@ export interface Alteration {
 
 export const alterations: Readonly<Record<string, Alteration>> = {
   'later-version': {
-    description: 'speaks a later minor version: every packet has an additional frame that other nodes do not know',
+    description: 'acts as a later release: every packet has an additional frame that other nodes do not know',
     edits: [
-      { file: 'src/wire/hello-and-membership-frames.ts', from: 'major: 1, minor: 3 }', to: 'major: 1, minor: 4 }' },
       {
         file: 'src/node/machine/links.ts',
         from: "else this.outputs.push({ kind: 'send', link, bytes })",

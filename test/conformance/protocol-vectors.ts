@@ -20,7 +20,7 @@ import { digestSibling, leafOf } from '../../src/replica/merkle-tree.ts'
 import { Handshake, type HandshakeOutput } from '../../src/transport/handshake.ts'
 import { keyPairOf, sealsOf } from '../../src/transport/crypto.ts'
 import { encodeCompactDelta } from '../../src/wire/compact-delta.ts'
-import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
+import { decodePacket, encodePacket, protocolVersion } from '../../src/wire/codec.ts'
 import type { ChainHead, Frame, NodeId } from '../../src/wire/frame-types.ts'
 import { originHashHex, spaceIdOf } from '../../src/wire/short-ids.ts'
 
@@ -196,7 +196,16 @@ function cellsOfTypes(): unknown {
 function frames(): Frame[] {
   const id = spaceIdOf('tasks', 1)
   const bytes = (length: number, first: number): Uint8Array => Uint8Array.from({ length }, (_, at) => first + at)
-  const member = { node: nodeB, address: 'ws://b:7400', incarnation: 3, zone: 'eu', version: 1000 } as const
+  const member = {
+    node: nodeB,
+    address: 'ws://b:7400',
+    incarnation: 3,
+    zone: 'eu',
+    name: 'host-b',
+    problem: 'full',
+    release: '1.2.3',
+    isDiskless: false,
+  } as const
   const dots = [
     { origin: a, seq: 7 },
     { origin: b, seq: 300 },
@@ -206,8 +215,8 @@ function frames(): Frame[] {
   return [
     {
       kind: 'hello',
-      major: 1,
-      minor: 0,
+      version: protocolVersion,
+      isDiskless: false,
       fleet: '00'.repeat(8),
       node: nodeA,
       epoch: '0000000000000001',
@@ -215,7 +224,7 @@ function frames(): Frame[] {
       address: 'ws://a:7400',
     },
     { kind: 'reject', code: 'fleet', reason: 'this node belongs to another fleet' },
-    { kind: 'spaces', spaces: [{ id, name: 'tasks', generation: 1 }] },
+    { kind: 'spaces', more: false, spaces: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'tombstones', spaces: [{ name: 'drafts', generation: 2 }] },
     { kind: 'deletion', space: id, seen: [{ origin: a, seq: 7 }], isKnown: true, isHeld: false, next: 2 },
     {
@@ -238,7 +247,6 @@ function frames(): Frame[] {
       previous: [{ key: new Uint8Array(32).fill(0x11), generation: 0 }],
       confirmed: [nodeA],
     },
-    { kind: 'spaces-part', spaces: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'joining', hasJoined: false, seeds: [nodeA, nodeB] },
     { kind: 'space-changes', added: [], removed: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'ping', seq: 5, updates: [{ ...member, state: 'alive', by: nodeB }] },
@@ -411,7 +419,8 @@ const refused: readonly (readonly [why: string, packet: string, code: string])[]
 const skipping: readonly (readonly [what: string, packet: string])[] = [
   ['a kind that nobody knows, then a nack', '923ea178920b05'],
   ['a nack with a field of a later version', '930b05a178'],
-  ['a hello of another major version; the frames after it are not read', '9400020781a16101c1'],
+  ['a tombstone with a field of a later version', '92039193a16101a178'],
+  ['a hello of another version; the frames after it are not read', '93000981a16101c1'],
 ]
 
 function fromPairs(hex: string): Uint8Array {

@@ -8,7 +8,7 @@ import { expect, test } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
 import { fromHex } from '../../src/base/encoding/bytes.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
-import { decodePacket, frameCodecs, protocol } from '../../src/wire/codec.ts'
+import { decodePacket, frameCodecs, protocolVersion } from '../../src/wire/codec.ts'
 import { protocolVectors } from './protocol-vectors.ts'
 
 const docs = join(import.meta.dirname, '../../docs/internals')
@@ -39,7 +39,7 @@ test('[P7] docs/internals/protocol.md lists each kind and type with its number a
   const byName = ([one]: readonly unknown[], [other]: readonly unknown[]): number =>
     String(one) < String(other) ? -1 : 1
   expect(rows.sort(byName)).toEqual(coded.sort(byName))
-  expect(text).toContain(`version ${protocol.major}.${protocol.minor}`)
+  expect(text).toContain(`version ${protocolVersion} of the protocol`)
   const numbered = [...text.matchAll(/^\| (\d+) \| ([a-z]+) \|/gm)].map(([, id, name]) => [Number(id), name])
   expect(numbered).toEqual(types.map(({ id, name }) => [id, name]))
   // The page refers to limits by name, and docs/reference/limits.md has their values.

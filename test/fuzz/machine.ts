@@ -16,7 +16,7 @@ import type { Input, MachineEvent, Output } from '../../src/node/machine/input-o
 import { MapRows, faults } from '../support/replica/rows.test-kit.ts'
 import { spaceRange, table } from '../../src/replica/row-keys.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { decodePacket, encodePackets, protocol } from '../../src/wire/codec.ts'
+import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
 import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { Broken, hold, taken, type Target } from './target.ts'
@@ -262,10 +262,18 @@ function summary(event: MachineEvent): string {
 const hostile = 'b'.repeat(16) as NodeId
 
 function helloPackets(nowMs: number): Uint8Array[] {
-  const { major, minor } = protocol
   const frames: Frame[] = [
-    { kind: 'hello', major, minor, fleet, node: hostile, epoch: 'b'.repeat(16), nowMs, address: 'peer-b' },
-    { kind: 'spaces', spaces: [{ id: spaceId(), name: 's', generation: 1 }] },
+    {
+      kind: 'hello',
+      version: protocolVersion,
+      isDiskless: false,
+      fleet,
+      node: hostile,
+      epoch: 'b'.repeat(16),
+      nowMs,
+      address: 'peer-b',
+    },
+    { kind: 'spaces', spaces: [{ id: spaceId(), name: 's', generation: 1 }], more: false },
   ]
   return encodePackets(frames)
 }

@@ -21,7 +21,7 @@ import { crc32c, maskCrc } from '../../src/store/crc32c.ts'
 import { catchRejection } from '../../src/base/encoding/bounded-reader.ts'
 import { readLevelLog, snappyDecode } from '../../src/store/level-files.ts'
 import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from '../../src/wire/compact-delta.ts'
-import { decodePacket, encodePackets, protocol } from '../../src/wire/codec.ts'
+import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
 import type { Frame } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { spaceIdOf } from '../../src/wire/short-ids.ts'
@@ -99,7 +99,7 @@ const packet: Target = {
   },
   run(bytes) {
     const { frames, fault } = decodePacket(bytes)
-    const known = frames.filter((frame) => frame.kind !== 'hello' || frame.major === protocol.major)
+    const known = frames.filter((frame) => frame.kind !== 'hello' || frame.version === protocolVersion)
     const again = encodePackets(known)
     hold(
       isDeepStrictEqual(

@@ -44,12 +44,6 @@ function progressText({ elapsedMs, writes, converged, lag }: BenchProgress, { du
 function explain(error: CommandRejectedError): CommandRejectedError {
   const { code, message } = error
   switch (code) {
-    case 'not_found':
-      return new CommandRejectedError(
-        code,
-        'this node cannot run benchmarks, which require Skein 0.4',
-        'Upgrade this node, or name another with --node. Its peers may keep running 0.3.',
-      )
     case 'peer_unreachable':
       return new CommandRejectedError(
         code,

@@ -79,15 +79,9 @@ export function lagCells({ p50, p90, p99, max, count }: Lag): string[] {
 const minSamplesForP99 = 100
 
 /** Returns what a reader must know to interpret this particular run. */
-export function caveats({ lag, peers, settings }: Report): string[] {
+export function caveats({ lag, settings }: Report): string[] {
   const notes: string[] = []
   if (lag.count < minSamplesForP99) notes.push(`With fewer than ${minSamplesForP99} samples, p99 is the maximum.`)
   if (settings.rate === undefined) notes.push('At the maximum rate, lag is mostly time spent in queues.')
-  const outdated = peers.filter(({ version }) => version.startsWith('0.3')).map(({ name }) => name)
-  if (outdated.length > 0) {
-    notes.push(
-      `Skein 0.3 (${listText(outdated)}) delays acknowledgements while writes arrive faster than its disk syncs, which overstates the lag at high rates.`,
-    )
-  }
   return notes
 }

@@ -147,7 +147,6 @@ function reclaimLines(entry: ReclaimReport['budgets'][number], isDryRun: boolean
   const outcomes = [
     ...(entry.amount > 0 ? [`${reclaimed} ${entry.amount}${holders && ` from ${holders}`}`] : []),
     ...(entry.covered > 0 ? [`${covered} an overdraft of ${entry.covered}`] : []),
-    ...(entry.keptReserved > 0 ? [`${entry.keptReserved} stay reserved until no peer runs Skein 0.3`] : []),
   ]
   const lines = outcomes.length > 0 ? outcomes : ['nothing was reclaimed or covered']
   return lines.map((outcome) => oneLine(`${entry.space} ${entry.key}: ${outcome}`))
@@ -155,14 +154,12 @@ function reclaimLines(entry: ReclaimReport['budgets'][number], isDryRun: boolean
 
 /** Offers to reclaim the budget rights of nodes that were just forgotten. Returns undefined if they hold none. */
 export async function reclaimOffer(client: Client, nodes: readonly string[]): Promise<string | undefined> {
-  // The nodes are forgotten even if this fails, for example on a node of an earlier version.
+  // The nodes are forgotten even if this fails.
   const report = await client.call('reclaimBudgets', { from: nodes, dryRun: true }).catch(() => undefined)
-  const stranded = (report?.budgets ?? []).filter(({ amount, keptReserved }) => amount + keptReserved > 0)
+  const stranded = (report?.budgets ?? []).filter(({ amount }) => amount > 0)
   if (stranded.length === 0) return undefined
   return [
-    ...stranded.map((entry) =>
-      oneLine(`It holds ${entry.amount + entry.keptReserved} of budget ${entry.space} ${entry.key}.`),
-    ),
+    ...stranded.map((entry) => oneLine(`It holds ${entry.amount} of budget ${entry.space} ${entry.key}.`)),
     `To take that back: skein budget reclaim --from ${nodes.join(',')} --yes`,
     reclaimRisk,
   ].join('\n')

@@ -59,11 +59,6 @@ const basedOnOption: Options = {
 /** Maximum number of entries that a node returns in one response. */
 const pageSize = 1000
 
-/** Returns the argument for `--local`. It is omitted by default, because older nodes reject it. */
-function localOf(call: Call): { readonly local?: true } {
-  return call.has('local') ? { local: true } : {}
-}
-
 function valuesCommand(op: string, type: string, summary: string, example: string): Command {
   return {
     name: op,
@@ -89,7 +84,7 @@ export const entryCommands: readonly Command[] = [
     },
     examples: ['skein get tasks t-42', 'skein get tasks t-42 --json', 'skein get runs notes --newest 20'],
     async run(call) {
-      const query = { ...entryOf(call), type: call.text('type'), after: call.text('after'), ...localOf(call) }
+      const query = { ...entryOf(call), type: call.text('type'), after: call.text('after'), local: call.has('local') }
       const [siblings, newest] = [call.has('siblings'), integerOption(call, 'newest')]
       const request = call.client().call('get', { ...query, siblings, newest })
       const entry = await ifFound(
@@ -235,7 +230,7 @@ export const entryCommands: readonly Command[] = [
         prefix,
         after: call.text('after'),
         maxEntries,
-        ...localOf(call),
+        local: call.has('local'),
       })) {
         // Print a table page by page, so that the first entries appear at once. This is not done for `--json`, whose
         // output must be a single value.
@@ -332,7 +327,7 @@ export async function* listEntriesPaged(
     readonly prefix?: string | undefined
     readonly after?: string | undefined
     readonly maxEntries?: number
-    readonly local?: true
+    readonly local?: boolean
   },
 ): AsyncGenerator<Entry, void, void> {
   let remaining = maxEntries

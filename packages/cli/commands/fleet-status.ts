@@ -109,8 +109,7 @@ export const fleetCommands: readonly Command[] = [
     async run(call) {
       const client = call.client()
       const { status, isFlowing } = await sampleSyncStatus(() => statusOf(client))
-      // Tolerate an error or missing fields: nodes of older versions lack the `health` operation, or name its fields
-      // differently.
+      // The status is useful without the health report, which only a node with the health plugin serves.
       const { summary = '', problems: [worst] = [] } = (await client.call('health').catch(() => undefined)) ?? {}
       const owner = namedNodesOf(call).length === 0 ? liveOwner(nodeDirOf(call)) : undefined
       // The Python client finds its node through `address`.
@@ -204,15 +203,12 @@ export const fleetCommands: readonly Command[] = [
       const timeoutMs = parseDurationArgument(call.text('timeout') ?? '10s', 's')
       call.screen.progress('handing over …')
       const data = await call.client().call('leave', { timeoutMs }, { timeoutMs: longRequestTimeoutMs })
-      const { node, confirmedBy, outdatedPeers, keptBudgets } = data
-      const notes = [
-        ...outdatedPeers.map((peer) => `${peer} runs Skein 0.3: run \`skein peers forget ${node}\` there.`),
-        ...keptBudgets.map(({ space, key }) =>
-          oneLine(
-            `${node} still has rights or reservations in ${space} ${key}: run \`skein budget reclaim\` on another host.`,
-          ),
+      const { node, confirmedBy, keptBudgets } = data
+      const notes = keptBudgets.map(({ space, key }) =>
+        oneLine(
+          `${node} still has rights or reservations in ${space} ${key}: run \`skein budget reclaim\` on another host.`,
         ),
-      ]
+      )
       return {
         data,
         text: `${node} has left the fleet. Its data is on ${confirmedBy.join(', ')}.`,

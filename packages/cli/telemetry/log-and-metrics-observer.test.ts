@@ -1,5 +1,5 @@
 /** The observer: traces across two nodes, metrics of peer failures and tasks, and deduplication of log lines. */
-import { encodeMemberMeta } from '../../../src/gossip/member-table.ts'
+import { emptyMemberInfo } from '../../../src/gossip/member-table.ts'
 import { trace } from '@opentelemetry/api'
 import { afterEach, expect, test, vi } from 'vitest'
 import { SkeinError } from '../../../src/base/errors.ts'
@@ -153,10 +153,9 @@ test('rejections are logged with node names instead of ids', () => {
   const node = 'a'.repeat(16) as NodeId
   const nodeObserver = observer('one', openMetrics(), lines)
   const member = {
+    ...emptyMemberInfo,
     node,
-    address: '',
-    zone: encodeMemberMeta('eu', 'oslo'),
-    version: 0,
+    name: 'oslo',
     incarnation: 0,
     state: 'alive',
   } as const
@@ -217,7 +216,7 @@ test('unauthenticated clients cannot flood the log: each rejection is counted, b
 test('a dead member is logged as a warning, and one that leaves gracefully is not', () => {
   const lines: string[] = []
   const nodeObserver = observer('one', openMetrics(), lines)
-  const member = { node: 'a'.repeat(16) as NodeId, address: '', zone: '', version: 1, incarnation: 1, sinceMs: 0 }
+  const member = { ...emptyMemberInfo, node: 'a'.repeat(16) as NodeId, incarnation: 1, sinceMs: 0 }
   for (const state of ['left', 'dead'] as const)
     nodeObserver.event?.({ kind: 'member', member: { ...member, state }, before: 'alive' })
   const records = lines.map((line) => JSON.parse(line) as { level: string; msg: string })

@@ -1,6 +1,5 @@
 /** Translates a node's events into log lines and metrics. All event messages are worded here. */
 import {
-  decodeMemberMeta,
   memberStates,
   type Commit,
   type MachineEvent,
@@ -153,7 +152,7 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
     watcherFellBehind: () => droppedWatcher(),
     event(event) {
       if (event.kind === 'peer' && event.state === 'up') rejections.clear()
-      if (event.kind === 'member') names.set(event.member.node, decodeMemberMeta(event.member.zone).name)
+      if (event.kind === 'member') names.set(event.member.node, event.member.name)
       if (event.kind !== 'rejected') return reportEvent(event, log, metrics)
       const { code, reason } = event
       log.transport[levelOf(rejections, reason)]({ code }, `rejected by a peer: ${withNodeNames(reason)}`)

@@ -6,7 +6,7 @@ import { compressedCode, decodePacket } from '@skein/core/internal'
 const unknownFrame = Uint8Array.of(0x93, 0x3e, 0x01, 0xa1, 0x78)
 
 /**
- * Appends a frame of an unknown kind to a packet, as a newer minor version of the protocol might. Readers must skip
+ * Appends a frame of an unknown kind to a packet, as a later release might. Readers must skip
  * such a frame. A compressed packet is returned unchanged.
  */
 export function withUnknownFrame(bytes: Uint8Array): Uint8Array {

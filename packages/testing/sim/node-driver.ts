@@ -460,7 +460,7 @@ export class Host implements NetworkHost {
     }
   }
 
-  /** Whether the node speaks a newer protocol version, as half of the nodes do after a restart. */
+  /** Whether the node acts as a later release, as half of the nodes do after a restart. */
   get #isUpgraded(): boolean {
     return this.#context.options.upgrades && this.index % 2 === 0 && this.nodeRun > 1
   }

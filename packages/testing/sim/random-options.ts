@@ -49,7 +49,7 @@ export interface SimOptions {
   readonly restartAll: boolean
   /** Nodes start without spaces, and open each one that they replicate when they first write to it or hear of it. */
   readonly opensLazily: boolean
-  /** Some nodes restart with a newer protocol version that has additional frames. */
+  /** Some nodes restart as a later release that sends additional frames. */
   readonly upgrades: boolean
   /** Nodes that never recover: they stay down, or can receive but not send. The others must converge without them. */
   readonly lost: readonly { readonly node: number; readonly how: 'down' | 'mute' }[]

@@ -2,14 +2,12 @@ import { expect, test } from 'vitest'
 import { State } from '../../../test/support/crdt/state.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { asList } from '../../base/encoding/value.ts'
 import { prng, type Prng } from '../../base/prng.ts'
 import type { Cells, TypeOperation } from '../crdt-type-interface.ts'
 import { nodeOf, originId, type Dot, type OriginId } from '../version-vector.ts'
 import { budget, type BudgetState } from './budget.ts'
 import { poolOrigin } from './budget-ledger.ts'
 import { claimReclaim, reclaimOperation, type Reclaimed } from './budget-reclaim.ts'
-import { valueOfPath } from './cell-helpers.ts'
 
 const key = 'money'
 const hex = (number: number): string => number.toString(16).padStart(16, '0')
@@ -53,8 +51,8 @@ class Node {
     return { dot: { origin: this.origin, seq: delta?.seq ?? 0 }, result }
   }
 
-  reclaim(from: OriginId, claim = this.run(claimReclaim).dot, releasesReservations = true): Reclaimed {
-    return this.run(reclaimOperation({ claim, from: [from], releasesReservations })).result as Reclaimed
+  reclaim(from: OriginId, claim = this.run(claimReclaim).dot): Reclaimed {
+    return this.run(reclaimOperation({ claim, from: [from] })).result as Reclaimed
   }
 }
 
@@ -71,13 +69,6 @@ function startFleet(): [Node, Node, Node, Node] {
   return nodes
 }
 
-/** Reads the budget as release 0.3 does, which ignores the kinds of cell that it does not know. */
-function valueInRelease03({ cells }: Node): BudgetState {
-  const known = [...cells.all()].filter(([path]) => 'stxpr'.includes(asList(valueOfPath(path))[0] as string))
-  const visible: Pick<Cells, 'all' | 'get'> = { all: () => known, get: (path) => cells.get(path) }
-  return budget.read(visible as Cells).value
-}
-
 /** Runs `act`, and returns false if it is rejected with this code. */
 function succeeds(code: string, act: () => unknown): boolean {
   try {
@@ -90,17 +81,17 @@ function succeeds(code: string, act: () => unknown): boolean {
 }
 
 /** One reclaim, which yields between its steps: the claim, a push to and a pull from each host, and the reclaim. */
-function* reclaimSteps(host: Node, hosts: readonly Node[], lost: Node, releases: boolean): Generator<void, void> {
+function* reclaimSteps(host: Node, hosts: readonly Node[], lost: Node): Generator<void, void> {
   const { dot } = host.run(claimReclaim)
   const others = hosts.filter((other) => other !== host)
   for (const other of others) yield other.pull(host)
   for (const other of others) yield host.pull(other)
-  succeeds('busy', () => host.reclaim(lost.origin, dot, releases))
+  succeeds('busy', () => host.reclaim(lost.origin, dot))
 }
 
 /** Interleaves spending, gossip and several reclaims, and returns the total that was spent. */
-function runRandomly(random: Prng, hosts: Node[], lost: Node, isAlive: boolean, releases: boolean): number {
-  const reclaims = Array.from({ length: 4 }, () => reclaimSteps(random.pick(hosts), hosts, lost, releases))
+function runRandomly(random: Prng, hosts: Node[], lost: Node, isAlive: boolean): number {
+  const reclaims = Array.from({ length: 4 }, () => reclaimSteps(random.pick(hosts), hosts, lost))
   let spent = 0
   for (let step = 0; step < 50; step++) {
     const node = random.pick(isAlive ? [...hosts, lost] : hosts)
@@ -110,7 +101,6 @@ function runRandomly(random: Prng, hosts: Node[], lost: Node, isAlive: boolean, 
     else if (choice === 1 && node !== lost) node.pull(random.pick(hosts.filter((other) => other !== node)))
     else random.pick(reclaims).next()
     if (!isAlive) expect(node.value.overspent).toBe(0)
-    if (!releases) expect(valueInRelease03(node)).toEqual(node.value)
   }
   return spent
 }
@@ -124,10 +114,10 @@ test.each(seeds(30, 2_000))(
     lost.run('reserve', { amount: 20 })
     // Only one host knows of these writes.
     c.pull(lost)
-    let spent = 7 + runRandomly(prng(seed), hosts, lost, false, seed % 2 === 0)
-    Array.from(reclaimSteps(a, hosts, lost, true))
+    let spent = 7 + runRandomly(prng(seed), hosts, lost, false)
+    Array.from(reclaimSteps(a, hosts, lost))
     converge(hosts)
-    Array.from(reclaimSteps(a, hosts, lost, true))
+    Array.from(reclaimSteps(a, hosts, lost))
     for (const host of hosts) {
       const amount = host.rights
       if (amount > 0) host.run('spend', { amount })
@@ -142,12 +132,11 @@ test.each(seeds(30, 2_000))(
   (seed) => {
     const [a, b, c, lost] = startFleet()
     const nodes = [a, b, c, lost]
-    const spent = runRandomly(prng(seed), [a, b, c], lost, true, false)
+    const spent = runRandomly(prng(seed), [a, b, c], lost, true)
     converge(nodes)
     const stillHeld = nodes.reduce((sum, node) => sum + Math.max(0, node.rights), 0)
     for (const node of nodes) {
       expect(node.value).toMatchObject({ spent, overspent: spent + stillHeld - 200 })
-      expect(valueInRelease03(node)).toEqual(node.value)
     }
   },
 )

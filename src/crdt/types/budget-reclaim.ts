@@ -2,8 +2,8 @@
  * Reclaims the escrow rights of origins that are gone. See docs/internals/decisions/budget.md.
  *
  * Rights move in two steps of one delta: from each origin to the *pool*, and from the pool to the reclaiming origin. Both
- * are ordinary transfer cells, so nodes of earlier versions compute the same rights. Concurrent writes to a transfer
- * cell merge to their maximum, so an origin loses its rights once, however many nodes reclaim them.
+ * are ordinary transfer cells. Concurrent writes to a transfer cell merge to their maximum, so an origin
+ * loses its rights once, however many nodes reclaim them.
  *
  * Only one node at a time may draw on the pool. It writes a claim, exchanges state with all hosts, and reclaims only if
  * its claim is still the latest. These operations are not among the budget's public ones, which would skip the exchange.
@@ -33,10 +33,8 @@ const maxRecordedWriters = 20
 export interface ReclaimRequest {
   /** The delta in which this node ran `claimReclaim`. */
   readonly claim: Dot
-  /** The origins to take rights from. What the pool holds already is taken only if it is listed too. */
+  /** The origins to take rights and reservations from. What the pool holds already is taken only if it is listed too. */
   readonly from: readonly OriginId[]
-  /** Whether to release the reservations of these origins, and reclaim the reserved amounts too. */
-  readonly releasesReservations: boolean
 }
 
 export type Reclaimed = {
@@ -68,7 +66,7 @@ export function reclaimOperation(request: ReclaimRequest): TypeOperation {
   return { parameters: [], run: (cells, change) => reclaim(cells, change, request) }
 }
 
-function reclaim(cells: Cells, change: Change, { claim, from, releasesReservations }: ReclaimRequest): Reclaimed {
+function reclaim(cells: Cells, change: Change, { claim, from }: ReclaimRequest): Reclaimed {
   checkClaim(cells, claim)
   const ledger = decodeLedger(cells)
   const { rights } = sumsOf(ledger)
@@ -87,7 +85,7 @@ function reclaim(cells: Cells, change: Change, { claim, from, releasesReservatio
   const writers = new Set<string>()
   for (const origin of new Set(from)) {
     if (origin === poolOrigin || origin === change.origin) continue
-    const balance = rightsOf(origin) + (releasesReservations ? releaseReservations(ledger, change, origin) : 0)
+    const balance = rightsOf(origin) + releaseReservations(ledger, change, origin)
     balances.set(origin, balance)
     if (balance <= 0) continue
     transfer(origin, poolOrigin, balance)

@@ -543,7 +543,6 @@ class Bench implements Cells {
       clear: () => undefined,
       mayHold: () => undefined,
       markPending: () => undefined,
-      outdatedMember: () => undefined,
     }
     list.operations[name]?.run(this, change, args)
   }

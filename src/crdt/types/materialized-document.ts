@@ -172,7 +172,7 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   /** Reports whether this is the path of a compacted cell rather than an edit. */
   protected abstract isCompacted(path: Path): boolean
   /** Encodes the whole document. Returns undefined if the result is too large or would not load identically. */
-  protected abstract snapshot(change: Change): readonly S[] | undefined
+  protected abstract snapshot(): readonly S[] | undefined
   /** Encodes the content of these readable cells in as few cells as possible. Returns none if it cannot. */
   protected abstract merged(segment: readonly LoadedCell<S>[]): readonly S[]
   /** The compaction threshold. With this many cells or fewer, compaction costs more than it saves. */
@@ -400,7 +400,7 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     written: readonly S[],
   ): { readonly compacted: readonly S[]; readonly isWhole: boolean } {
     const plan = this.#planCompaction(written, change)
-    const whole = plan?.whole === true ? this.snapshot(change) : undefined
+    const whole = plan?.whole === true ? this.snapshot() : undefined
     if (whole !== undefined) {
       this.#supersede(change, (cell) => this.unreadReason(cell) === undefined)
       return { compacted: whole, isWhole: true }

@@ -54,15 +54,7 @@ import { readRoots } from './yjs-text-roots.ts'
 import { checkUpdate, structKind, type Section, type Update } from './yjs-check.ts'
 import { Feed, UpdateSource, coversUpdates, surrogatePattern, maxTypeDepth, type Flaw } from './yjs-apply-updates.ts'
 import { Authorship, claimsOf } from './yjs-authors.ts'
-import {
-  joinFragments,
-  needsFragments,
-  parseCell,
-  sourcesOf,
-  tableCells,
-  updateCells,
-  type TextCell,
-} from './yjs-cells.ts'
+import { joinFragments, parseCell, sourcesOf, tableCells, updateCells, type TextCell } from './yjs-cells.ts'
 import { contentRanges, deletedRanges, encodePart, encodeStructs, splitsPair, splitUpdate } from './yjs-encode.ts'
 import { estimateMemory } from './yjs-memory.ts'
 
@@ -504,11 +496,6 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
    */
   put(change: Change, sources: readonly UpdateSource[], isOwn: boolean = false): void {
     if (sources.length === 0) return
-    const outdated = sources.some(needsFragments) ? change.outdatedMember() : undefined
-    if (outdated !== undefined) {
-      const problem = `Skein 0.3 cannot read a value of more than ${limits.valueBytes} bytes in a text`
-      throw new SkeinError('peer_outdated', `${problem}: upgrade or forget ${outdated}`, { nodes: [outdated] })
-    }
     this.since = this.#sinceByAgent.get(change.agent)
     // Record the claims before compacting, because a snapshot contains these updates.
     const claims = claimsOf(contentRanges(sources.map(({ update }) => update)), change)
@@ -525,11 +512,9 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     if (!this.waits(cell)) cell.source?.settle()
   }
 
-  protected override snapshot(change: Change): readonly TextCell[] | undefined {
+  protected override snapshot(): readonly TextCell[] | undefined {
     const compacted = this.#compactedCells(yjs().encodeStateAsUpdate(this.doc))
     if (compacted === undefined) return undefined
-    // Yjs joins adjacent array elements into one struct, so a snapshot may need fragments although no edit did.
-    if (sourcesOf(compacted.cells).some(needsFragments) && change.outdatedMember() !== undefined) return undefined
     return this.#roundTrips(compacted.update) ? compacted.cells : undefined
   }
 

@@ -6,7 +6,7 @@
  * - A *table* of authors, which a compaction writes for the cells that it replaces.
  *
  * The last two begin with an empty update. No valid update has further bytes after that, so a writer cannot submit
- * them, and a node of version 0.3 treats them as malformed: it skips them when it reads, and keeps them when it compacts.
+ * them.
  */
 import { concatBytes, toHex, utf8 } from '../../base/encoding/bytes.ts'
 import { BoundedReader, catchRejection, rejectBytes } from '../../base/encoding/bounded-reader.ts'
@@ -126,14 +126,10 @@ export function updatesIn(values: readonly Uint8Array[]): Update[] {
   return sourcesOf(cells).map(({ update }) => update)
 }
 
-export function needsFragments({ bytes }: UpdateSource): boolean {
-  return bytes.length > maxUpdateBytes
-}
-
 /** Returns the cells that store an update: one, or its fragments. */
 export function updateCells(source: UpdateSource): TextCell[] {
   const { bytes } = source
-  if (!needsFragments(source)) return [new TextCell(bytes, { source })]
+  if (bytes.length <= maxUpdateBytes) return [new TextCell(bytes, { source })]
   const digest = sha256(bytes)
   // Fragments of equal size are all too large to become part of a segment, which would separate them.
   const count = Math.ceil(bytes.length / maxCompactedCellBytes)

@@ -15,8 +15,7 @@ import type { Driver } from '../driver/driver.ts'
 const exchangeKey = 'exchange'
 /**
  * A special request key, which does not refer to a stored object. A node sends a read request for this key to obtain or
- * redeem a ticket: the single-use token that lets it reuse its origin after a restart (see `origin-resumption.ts`). A
- * version 0.2 peer does not know tickets, and responds that there is no such object.
+ * redeem a ticket: the single-use token that lets it reuse its origin after a restart (see `origin-resumption.ts`).
  */
 const ticketKey = 'ticket'
 /**

@@ -5,7 +5,6 @@ import type { Row } from '../../base/row-interfaces.ts'
 import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import type { Connection, ConnectionHandlers, Transport } from '../../transport/transport-interface.ts'
-import { keyRotationMinor } from '../../wire/fleet-key-frames.ts'
 import type { FleetKeysFrame, NodeId } from '../../wire/frame-types.ts'
 import { Inbox } from './inbox.ts'
 import { LinkTampering } from './link-tampering.ts'
@@ -243,10 +242,7 @@ export class Driver {
 
   #linked(node: NodeId): void {
     const peer = this.#machine.links.peer(node)
-    if (peer === undefined) return
-    // The version comes from the peer's hello, which is authenticated, so no party on the path can suppress updates.
-    if (peer.minor >= keyRotationMinor) this.#connections.get(peer.link)?.enableKeyUpdates?.()
-    this.#node.keys.linked(peer)
+    if (peer !== undefined) this.#node.keys.linked(peer)
   }
 
   #send({ link, bytes, isUrgent }: Output & { readonly kind: 'send' }): void {

@@ -10,8 +10,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
-import { isActive, protocolMinor } from '../../gossip/member-table.ts'
-import { keyRotationMinor } from '../../wire/fleet-key-frames.ts'
+import { isActive } from '../../gossip/member-table.ts'
 import type { NodeId, Rotation } from '../../wire/frame-types.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { Peer } from '../machine/links.ts'
@@ -130,8 +129,7 @@ export class FleetKeys {
 
   /**
    * Replaces the fleet key on all members, without closing their links. Resolves once the live members have confirmed,
-   * or the timeout has passed. A member that is offline gets the key when it returns. Rejects with `peer_outdated` if a
-   * member runs release 0.3.
+   * or the timeout has passed. A member that is offline gets the key when it returns.
    */
   async rotate(options: RotateOptions = {}): Promise<KeyStatus> {
     return this.evict([], options)
@@ -209,7 +207,7 @@ export class FleetKeys {
     return key
   }
 
-  /** Lists the members that get the new key. Throws if one of them is known to be unable to receive it. */
+  /** Lists the members that get the new key. */
   #recipients(evicted: readonly NodeId[]): RotationRequest['members'] {
     const { machine, peers } = this.#node
     const known = peers
@@ -217,16 +215,6 @@ export class FleetKeys {
       .filter(({ node, linked }) => linked || !machine.retired.has(node as NodeId))
       .map(({ node }) => node as NodeId)
     const nodes = [...new Set([this.#self, ...known, ...this.#pending])].filter((node) => !evicted.includes(node))
-    const outdated = nodes.filter((node) => {
-      const member = machine.membership.member(node)
-      const minor = machine.links.peer(node)?.minor ?? (member && protocolMinor(member))
-      return minor !== undefined && minor < keyRotationMinor
-    })
-    if (outdated.length > 0) {
-      const names = outdated.map((node) => peers.nameOf(node)).join(', ')
-      const message = `Skein 0.3 cannot receive a key: upgrade, forget or evict ${names}. The key has not changed`
-      throw new SkeinError('peer_outdated', message, { nodes: outdated })
-    }
     if (nodes.length > limits.frameMembers || evicted.length > limits.retiredMembers) {
       const message = `a rotation covers at most ${limits.frameMembers} members and ${limits.retiredMembers} evictions`
       throw new SkeinError('too_large', message)
@@ -235,12 +223,11 @@ export class FleetKeys {
   }
 
   /** @internal Returns the reason to reject a new link on which the peer has proven `key`, if there is one. */
-  rejectionOf(node: NodeId, key: Uint8Array, minor: number): string | undefined {
+  rejectionOf(node: NodeId, key: Uint8Array): string | undefined {
     const { keyring } = this.#config
     if (keyring?.state === undefined || equalBytes(key, keyring.current)) return undefined
     const isWaiting = !keyring.state.confirmed.includes(node) && !this.#node.machine.retired.has(node)
-    if (!isWaiting || !keyring.isEntitled(node, key)) return `${node} is not admitted: ${replacedReason}`
-    return minor < keyRotationMinor ? `${node} must be upgraded to receive the new fleet key` : undefined
+    return isWaiting && keyring.isEntitled(node, key) ? undefined : `${node} is not admitted: ${replacedReason}`
   }
 
   /** @internal Called when a link has come up. */
@@ -280,9 +267,7 @@ export class FleetKeys {
     const { state: before, current: keyBefore } = keyring
     keyring.adopt(state)
     for (const peer of Array.from(machine.links.peers)) {
-      if (peer.fleetKey === undefined) continue
-      const canFollow = peer.minor >= keyRotationMinor || equalBytes(peer.fleetKey, keyring.current)
-      if (canFollow && keyring.isEntitled(peer.node, peer.fleetKey)) continue
+      if (peer.fleetKey === undefined || keyring.isEntitled(peer.node, peer.fleetKey)) continue
       const reason = `${peer.node} is not admitted: ${replacedReason}`
       driver.step(() => machine.rejectPeer(peer, reason, this.#node.now()))
     }
@@ -332,10 +317,10 @@ export class FleetKeys {
 
   /** The only place where keys leave this node. A link without a handshake has no `fleetKey`. */
   #sendTo(peer: Peer): void {
-    const { node, fleetKey, minor } = peer
+    const { node, fleetKey } = peer
     const { keyring } = this.#config
     const state = keyring?.state
-    if (state === undefined || fleetKey === undefined || minor < keyRotationMinor) return
+    if (state === undefined || fleetKey === undefined) return
     if (keyring?.isEntitled(node, fleetKey) !== true) return
     const { machine, driver } = this.#node
     driver.step(() => machine.sendToPeer(peer, { ...state, kind: 'fleet-keys' }, this.#node.now()))

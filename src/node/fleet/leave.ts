@@ -27,10 +27,6 @@ export type LeaveOptions = Pick<ReachOptions, 'signal'> & {
 export const leaveReport = object({
   node: string,
   confirmedBy: { ...listOf(string), description: 'The peers that confirmed that they have the data of the node.' },
-  outdatedPeers: {
-    ...listOf(string),
-    description: 'Peers of release 0.3, which keep the node on their roster until they are upgraded or forget it.',
-  },
   keptBudgets: {
     ...listOf(object({ space: string, key: string })),
     description: 'Budgets in which the node still has reservations, or rights that it could not hand over.',
@@ -80,7 +76,6 @@ export async function leaveFleet(node: LeaveHost, options: LeaveOptions): Promis
     return {
       node: node.id,
       confirmedBy,
-      outdatedPeers: machine.outdatedPeers,
       keptBudgets: budgets
         .filter((entry) => hasRights(node, entry))
         .map(({ space, key }) => ({ space: space.name, key })),

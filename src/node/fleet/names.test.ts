@@ -1,13 +1,8 @@
 /** Node names and versions, as spread by gossip. */
 import { expect, test } from 'vitest'
-import {
-  decodeMemberMeta,
-  encodeMemberMeta,
-  decodeRelease,
-  isDiskless,
-  versionNumber,
-} from '../../gossip/member-table.ts'
+import { limits } from '../../base/limits.ts'
 import { openNode } from '../open/open.ts'
+import { ownVersion } from '../package-version.ts'
 
 test("nodes learn each other's names and zones, and an id prefix disambiguates duplicate names", async () => {
   await using one = await openNode({ memory: true, name: 'oslo', zone: 'eu', listen: 'ws://127.0.0.1:0' })
@@ -27,26 +22,9 @@ test("nodes learn each other's names and zones, and an id prefix disambiguates d
   await expect(openNode({ memory: true, name: 'a\u0000b' })).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
-test('member metadata without a name, as from an older node, is just the zone', () => {
-  expect([encodeMemberMeta('eu', ''), decodeMemberMeta('eu')]).toEqual(['eu', { zone: 'eu', name: '', problem: '' }])
-  expect(decodeMemberMeta(encodeMemberMeta('eu', 'oslo'))).toEqual({ zone: 'eu', name: 'oslo', problem: '' })
-  // The name is omitted if it does not fit, because peers would ignore oversized metadata.
-  expect(encodeMemberMeta('z'.repeat(250), 'oslo-17')).toBe('z'.repeat(250))
-})
-
-test('the version number encodes both the Skein release and the protocol version', () => {
-  const protocol = { major: 1, minor: 1 }
-  const versions = ['0.2.0', '12.34.56', '999.999.999']
-  expect(versions.map((version) => decodeRelease(versionNumber(protocol, version)))).toEqual(versions)
-  expect(Number.isSafeInteger(versionNumber(protocol, '999.999.999'))).toBe(true)
-  expect([versionNumber(protocol, ''), decodeRelease(0)]).toEqual([1001, ''])
-})
-
-test('the version number tells whether a member is diskless, and keeps its release readable', () => {
-  const [host, job] = [false, true].map((flag) => versionNumber({ major: 1, minor: 3 }, '0.4.0', flag)) as [
-    number,
-    number,
-  ]
-  expect([isDiskless({ version: host }), isDiskless({ version: job })]).toEqual([false, true])
-  expect(decodeRelease(job)).toBe('0.4.0')
+test('the longest name and zone reach a peer together, with the release and whether the node is diskless', async () => {
+  const [name, zone] = ['n'.repeat(limits.nodeNameBytes), 'z'.repeat(limits.zoneBytes)]
+  await using one = await openNode({ memory: true, name, zone, listen: 'ws://127.0.0.1:0' })
+  await using two = await openNode({ memory: true, join: one.status().addresses })
+  await expect.poll(() => two.peers.list()).toMatchObject([{ name, zone, version: ownVersion(), diskless: true }])
 })

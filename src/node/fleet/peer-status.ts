@@ -8,7 +8,7 @@ import { limits } from '../../base/limits.ts'
 import { listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { tryParseJson, asList } from '../../base/encoding/value.ts'
-import { decodeMemberMeta, decodeRelease, type Member } from '../../gossip/member-table.ts'
+import { emptyMemberInfo, type Member } from '../../gossip/member-table.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
@@ -228,7 +228,7 @@ export class Peers {
       const member = members.get(node)
       const record = this.#records.get(node)
       const link = machine.links.peer(node as NodeId)
-      const { zone, problem } = decodeMemberMeta(member?.zone ?? '')
+      const { zone, problem, release } = member ?? emptyMemberInfo
       const aheadMs = clocks.get(node)
       const state = member?.state ?? 'unknown'
       const lostMs =
@@ -242,7 +242,7 @@ export class Peers {
         ...(aheadMs !== undefined && { aheadMs }),
         linked: link !== undefined,
         ...(machine.isDiskless(node as NodeId) && { diskless: true }),
-        version: decodeRelease(member?.version ?? 0),
+        version: release,
         onRoster: roster.has(node),
         ...(lostMs !== undefined && { unreachableForMs: Math.max(0, nowMs - lostMs) }),
         blocksMs: blockers.get(node as NodeId),
@@ -269,9 +269,7 @@ export class Peers {
    * id are appended.
    */
   names(): ReadonlyMap<string, string> {
-    const members = [...this.#node.machine.membership.members()].map(({ node, zone }) => {
-      return { node: node as string, name: decodeMemberMeta(zone).name }
-    })
+    const members = this.#node.machine.membership.members()
     const { id, settings } = this.#node
     const named = Map.groupBy([{ node: id, name: settings.name }, ...members], ({ name }) => name)
     named.delete('')
@@ -403,7 +401,7 @@ export class Peers {
 
   /** Returns the name that a member has advertised, in this run of the node or an earlier one. Empty if unknown. */
   #advertisedName(node: string): string {
-    const { name } = decodeMemberMeta(this.#node.machine.membership.member(node as NodeId)?.zone ?? '')
+    const name = this.#node.machine.membership.member(node as NodeId)?.name
     return name || (this.#records.get(node)?.name ?? '')
   }
 

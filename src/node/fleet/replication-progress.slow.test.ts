@@ -14,7 +14,7 @@ import type { Store } from '../../store/store-interface.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import type { Transport } from '../../transport/transport-interface.ts'
 import { openWsTransport } from '../../transport/ws.ts'
-import { decodePacket, encodePacket, protocol } from '../../wire/codec.ts'
+import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { Frame, NodeId } from '../../wire/frame-types.ts'
 import { SkeinNode } from '../node.ts'
 import type { NodeConfig, NetworkConfig } from '../config.ts'
@@ -755,39 +755,6 @@ test('lag is measured from when the node learned of the missing deltas, not from
   expect(gaps).toBe(1)
   expect(lagMs).toBeGreaterThanOrEqual(100)
   expect(a.fleet.health()).toMatchObject({ gaps: 0, lagMs: 0 })
-})
-
-test('a node of another major protocol version is rejected with a reason', async () => {
-  const faults: string[] = []
-  const node = await open(ws(), [], { observer: { fault: ({ code }) => void faults.push(code) } })
-  await using later = openWsTransport()
-  const received: Frame[] = []
-  await later.dial(
-    node.status().addresses[0] ?? '',
-    (connection) => {
-      const hello = {
-        kind: 'hello',
-        major: protocol.major + 1,
-        minor: 0,
-        fleet: 'f1ee7f1ee7f1ee70',
-        node: '00000000000000ee' as NodeId,
-        epoch: '00000000000000ff',
-        nowMs: Date.now(),
-        address: '',
-      } as const
-      connection.send(encodePacket([hello]))
-      const message = (bytes: Uint8Array): void => void received.push(...decodePacket(bytes).frames)
-      return { message, drained: () => undefined, closed: () => undefined }
-    },
-    new AbortController().signal,
-  )
-  await until(() => received.some(({ kind }) => kind === 'reject'))
-  expect(received.at(-1)).toMatchObject({
-    code: 'version',
-    reason: expect.stringMatching(/^protocol version mismatch: the peer uses version \d+, /) as string,
-  })
-  expect(faults).toEqual(['version'])
-  expect(node.peers.list()).toEqual([])
 })
 
 test('a node still redials after its clock was set back by an hour', async () => {

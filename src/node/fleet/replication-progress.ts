@@ -16,7 +16,7 @@ import type { NodeId } from '../../wire/frame-types.ts'
 import { GapAges } from './missing-delta-ages.ts'
 import { RollCall } from './roll-call.ts'
 import { SpaceRequests } from './space-requests.ts'
-import { decodeMemberMeta, isActive } from '../../gossip/member-table.ts'
+import { isActive } from '../../gossip/member-table.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
 
@@ -274,7 +274,7 @@ export class Fleet {
       else if (member === undefined || member.state === 'dead') problem = 'down or partitioned'
       else if (!reachable.has(node)) problem = 'not linked to this node, and has no address'
       isAnyAbsent ||= problem !== ''
-      const details = [decodeMemberMeta(member?.zone ?? '').name, problem].filter((text) => text !== '')
+      const details = [member?.name ?? '', problem].filter((text) => text !== '')
       return details.length === 0 ? node : `${node} (${details.join(': ')})`
     })
     const advice = ". Pass peers: 'alive' to wait only for reachable members, or forget those that will not return"
@@ -355,9 +355,7 @@ export class Fleet {
       witnesses().length === 0
         ? 'no host that stays in the fleet responded'
         : `no other host confirmed that it has all of ${listText(spaces)}`
-    const hasOutdatedPeers = machine.outdatedPeers.length > 0
-    const hint = hasOutdatedPeers ? ' (nodes of version 0.3 cannot take over: upgrade one first)' : ''
-    const message = `could not leave within ${timeoutMs} ms: ${reason}${hint}. This node is still a member: keep its data`
+    const message = `could not leave within ${timeoutMs} ms: ${reason}. This node is still a member: keep its data`
     throw new SkeinError('replication_timeout', message, { spaces })
   }
 

@@ -67,7 +67,7 @@ test('[FL31] [FL32] two operators reclaim a lost host and a killed job at once, 
   await expect.poll(() => money(b).get().value).toMatchObject({ available: 900, spendable: 0, stranded: 1_000 })
   expect(b.space('shop').transact((tx) => tx.budget('money').get().value.spendable).result).toBe(0)
   expect((await b.reclaimBudgets({ dryRun: true, from: [lost.id] })).budgets).toEqual([
-    { space: 'shop', key: 'money', amount: 900, covered: 0, keptReserved: 0, from: [lost.id] },
+    { space: 'shop', key: 'money', amount: 900, covered: 0, from: [lost.id] },
   ])
 
   await fleet.delay(50)
@@ -124,16 +124,4 @@ test('[FL31] the reservations of a host that has dropped the space can be reclai
   await expect.poll(() => money(a).get().value).toMatchObject({ spendable: 70, stranded: 30 })
   expect((await a.reclaimBudgets(patient)).budgets).toMatchObject([{ amount: 30, from: [b.id] }])
   expect(money(a).get().value).toMatchObject({ spendable: 100, stranded: 0, overspent: 0 })
-})
-
-test('[FL34] reservations are not released while a peer runs release 0.3', async () => {
-  await using fleet = await cluster(3)
-  const [a, , lost] = fleet.nodes
-  await money(lost).grant(100).durable
-  await money(lost).reserve(30).reached(patient)
-  await fleet.kill(2)
-  await forget(a, lost)
-  for (const peer of a.machine.links.peers) Object.assign(peer, { minor: 2 })
-  expect((await a.reclaimBudgets(patient)).budgets).toMatchObject([{ amount: 70, keptReserved: 30 }])
-  expect(money(a).get().value).toMatchObject({ held: 30, spendable: 70, stranded: 30 })
 })

@@ -43,7 +43,6 @@ const budgetReclaim = object({
   key: string,
   amount: { ...integer, description: 'The amount that becomes spendable again, including released reservations.' },
   covered: { ...integer, description: "The overdraft of an earlier reclaim that is paid from this node's rights." },
-  keptReserved: { ...integer, description: 'Reservations that stay open, because a peer still runs release 0.3.' },
   from: {
     ...listOf(string),
     description: 'The nodes that held the amount, except for jobs whose writer names were lent again.',
@@ -98,7 +97,7 @@ export class StrandedRights {
     const budgets: BudgetReclaim[] = []
     for await (const { space, key } of this.#find(options)) {
       const plan = this.#plan(space, key, (origin) => from?.includes(this.holderOf(origin)) ?? true)
-      if (plan.report.amount + plan.report.covered + plan.report.keptReserved === 0) continue
+      if (plan.report.amount + plan.report.covered === 0) continue
       budgets.push(dryRun ? plan.report : await this.#execute(space, plan, options))
     }
     return { dryRun, budgets }
@@ -137,26 +136,18 @@ export class StrandedRights {
     const reserved = Object.values(reservations)
       .map(({ origin, amount }): Holding => [origin, amount])
       .filter(isStranded)
-    const releasesReservations = !this.#hasOutdatedPeer()
-    const taken = releasesReservations ? [...free, ...reserved] : free
+    const taken = [...free, ...reserved]
     const origins = [...new Set(taken.map(([origin]) => origin as OriginId))]
     const report = {
       space: space.name,
       key,
       amount: sumOf(taken),
       covered: reclaimOverdraft(cells),
-      keptReserved: releasesReservations ? 0 : sumOf(reserved),
       from: [...new Set(origins.filter((origin) => origin !== poolOrigin).map((origin) => this.holderOf(origin)))],
     }
     const ledger = decodeLedger(cells)
-    const holders = new Set([...free, ...reserved].map(([origin]) => origin as OriginId))
-    const selected = new Map([...holders].map((origin) => [origin, receivedByName(ledger, origin)]))
-    return { report, origins, selected, releasesReservations }
-  }
-
-  /** A node of release 0.3 cannot see that a reservation was released, and would report its amount as overspent. */
-  #hasOutdatedPeer(): boolean {
-    return this.#node.machine.outdatedPeers.length > 0
+    const selected = new Map(origins.map((origin) => [origin, receivedByName(ledger, origin)]))
+    return { report, selected }
   }
 
   /** Reports whether a member has a disk and is not forgotten. A forgotten host may still be listed as a member. */
@@ -187,8 +178,8 @@ export class StrandedRights {
     // received more rights may have a new holder that this node has not heard of yet.
     const ledger = decodeLedger(space.entry(key).cells(budget.id))
     const isSelected = (origin: OriginId): boolean => first.selected.get(origin) === receivedByName(ledger, origin)
-    const { report, origins, releasesReservations } = this.#plan(space, key, isSelected)
-    const operation = reclaimOperation({ claim: claim.dot as Dot, from: origins, releasesReservations })
+    const { report, selected } = this.#plan(space, key, isSelected)
+    const operation = reclaimOperation({ claim: claim.dot as Dot, from: [...selected.keys()] })
     const receipt = handle.runInternal(key, budget, operation)
     await receipt.durable
     return { ...report, ...(receipt.result as Reclaimed) }
@@ -214,9 +205,6 @@ interface Plan {
   readonly report: BudgetReclaim
   /** The origins that are gone, were selected by the caller, and hold rights or reservations, with `receivedByName`. */
   readonly selected: ReadonlyMap<OriginId, number>
-  /** Those of them that have something that can be reclaimed. */
-  readonly origins: readonly OriginId[]
-  readonly releasesReservations: boolean
 }
 
 function sumOf(holdings: readonly Holding[]): number {

@@ -25,9 +25,7 @@ import type { LendingRules } from './name-lender.ts'
 import type { ListUpdate } from './space-lists.ts'
 
 export interface MachineConfig
-  extends
-    Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'outdatedMember'>,
-    Pick<ConflictsConfig, 'capabilities' | 'auditMs'> {
+  extends Omit<ReplicaConfig, 'changed' | 'beforeWrite'>, Pick<ConflictsConfig, 'capabilities' | 'auditMs'> {
   /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string
   /** Where other nodes can dial this one; empty if they cannot. */
@@ -65,7 +63,7 @@ export interface MachineConfig
   /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
   /** Returns the reason to reject a new link on which the peer has proven this fleet key, if there is one. */
-  checkFleetKey?(node: NodeId, key: Uint8Array, minor: number): string | undefined
+  checkFleetKey?(node: NodeId, key: Uint8Array): string | undefined
   readonly announcements?: AnnouncementObserver | undefined
 }
 
@@ -143,9 +141,7 @@ export type Input =
   | { readonly kind: 'lag'; readonly lagMs: number }
   /** A node was discovered by other means than membership, such as on the local network. */
   | { readonly kind: 'discovered'; readonly node: NodeId; readonly address: string }
-  /**
-   * The health problem that this node advertises, such as `full`, or empty if there is none. See `encodeMemberMeta`.
-   */
+  /** The health problem that this node advertises, such as `full`, or empty if there is none. */
   | { readonly kind: 'problem'; readonly code: string }
   /** Tell all peers that this node is stopping. It stays on their rosters. */
   | { readonly kind: 'leave' }
@@ -187,7 +183,7 @@ export type Output =
 export type MachineEvent =
   | { readonly kind: 'peer'; readonly node: NodeId; readonly state: 'up' | 'down' }
   | { readonly kind: 'member'; readonly member: Member; readonly before: MemberState | undefined }
-  /** A member's name, zone, address or version changed. */
+  /** What a member advertises has changed, such as its name or address. */
   | { readonly kind: 'member-described'; readonly member: Member }
   /** The membership protocol no longer lists the node. */
   | { readonly kind: 'member-dropped'; readonly node: NodeId }

@@ -2,12 +2,11 @@
  * Maintains at most one link to each peer. This file dials addresses, exchanges `hello` frames, and sends the frames of
  * the other protocols without interpreting them.
  */
-import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { PeerQueue } from '../../gossip/delta-send-queue.ts'
 import type { Space } from '../../replica/space.ts'
 import type { WallClock } from '../../replica/wall-clock.ts'
-import { compactEncodingMinor, decodePacket, encodePackets, frameCodecs, protocol } from '../../wire/codec.ts'
+import { decodePacket, encodePackets, frameCodecs, protocolVersion } from '../../wire/codec.ts'
 import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { isGated, OutputGate } from './output-gate.ts'
 import type { FreshDelta } from './push-frames.ts'
@@ -56,7 +55,6 @@ export interface Peer {
    * transit time.
    */
   readonly skewMs: number
-  readonly minor: number
   /**
    * The newest fleet key that the peer has proven on this link, in the handshake or by sending it. Undefined if the link
    * had no handshake.
@@ -181,7 +179,6 @@ export class Links {
   readonly #opened = new Map<LinkId, OpenLink>()
   readonly #byLink = new Map<LinkId, Peer>()
   readonly #peers = new Map<NodeId, Peer>()
-  readonly #outdated = new Map<NodeId, { readonly epoch: string; readonly reason: string }>()
   readonly #targets = new Map<string, Target>()
   /**
    * Links that were dialled only to discover which node is behind a join address. On these links, this node waits for
@@ -292,7 +289,7 @@ export class Links {
 
   /** Sends a new delta directly. The peer's queue must be empty. */
   sendFresh(peer: Peer, fresh: FreshDelta): void {
-    const isBrief = peer.minor >= compactEncodingMinor && peer.pendingFullDeltas === 0
+    const isBrief = peer.pendingFullDeltas === 0
     if (peer.pendingFullDeltas > 0) peer.pendingFullDeltas--
     const bytes = fresh.packet(this.#config.compress(peer.node), isBrief)
     peer.queue.sent(bytes.length)
@@ -330,12 +327,13 @@ export class Links {
   }
 
   #sendHello(link: LinkId, nowMs: number): void {
-    const { node, fleet, address, isDiskless } = this.#config
+    const { node, fleet, address, isDiskless = false } = this.#config
     const epoch = this.#config.epoch()
     const wallMs = this.#config.wall(nowMs)
     this.#helloTimes.add(wallMs)
-    const hello: Hello = { kind: 'hello', ...protocol, fleet, node, epoch, nowMs: wallMs, address }
-    this.#send(link, [isDiskless === true ? { ...hello, isDiskless } : hello])
+    this.#send(link, [
+      { kind: 'hello', version: protocolVersion, isDiskless, fleet, node, epoch, nowMs: wallMs, address },
+    ])
   }
 
   /** Handles a link that has closed or could not be dialled. */
@@ -380,6 +378,9 @@ export class Links {
     if (opened === undefined) return
     if (this.#byLink.has(link)) return this.fault(link, 'protocol', 'duplicate hello', nowMs)
     const { node, fleet } = this.#config
+    if (hello.version !== protocolVersion) {
+      return this.reject(link, 'version', versionReason(opened.proven ?? 'the peer', hello.version, node), nowMs)
+    }
     // Drop the link if this process has dialled itself, that is, if it sent this very hello. A matching node id does
     // not prove that. A node started from a copy of the data directory has the same id, so compare the epoch too. A
     // clone of the running process even has the same epoch, so also compare the hello's timestamp.
@@ -393,31 +394,22 @@ export class Links {
       this.#sendHello(link, nowMs)
     }
     const skewMs = hello.nowMs - this.#config.wall(nowMs)
-    // A hello of a later major version may lack the node id.
-    const remote = hello.node || opened.proven || 'the peer'
+    const remote = hello.node
     const other = this.#peers.get(hello.node)
-    const outdated = this.#outdated.get(hello.node)
-    const keyRejection = opened.fleetKey && this.#config.checkFleetKey?.(hello.node, opened.fleetKey, hello.minor)
+    const keyRejection = opened.fleetKey && this.#config.checkFleetKey?.(hello.node, opened.fleetKey)
     // The reason is sent to the peer and logged on both sides, so it names both nodes by id.
     const rejection: readonly [code: string, reason: string] | undefined =
-      hello.major !== protocol.major
-        ? [
-            'version',
-            `protocol version mismatch: ${remote} uses version ${hello.major}, ${node} version ${protocol.major}`,
-          ]
-        : hello.fleet !== fleet
-          ? ['fleet', `${remote} and ${node} belong to different fleets`]
-          : hello.node === node
-            ? ['self', `${node} connected to a copy of itself`]
-            : opened.proven !== undefined && hello.node !== opened.proven
-              ? ['identity', `${remote} does not match the identity key that it presented`]
-              : keyRejection !== undefined
-                ? ['key', keyRejection]
-                : Math.abs(skewMs) > maxAheadMs
-                  ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
-                  : outdated?.epoch === hello.epoch
-                    ? ['version', outdated.reason]
-                    : this.#rejectClone(other, hello, nowMs)
+      hello.fleet !== fleet
+        ? ['fleet', `${remote} and ${node} belong to different fleets`]
+        : hello.node === node
+          ? ['self', `${node} connected to a copy of itself`]
+          : opened.proven !== undefined && hello.node !== opened.proven
+            ? ['identity', `${remote} does not match the identity key that it presented`]
+            : keyRejection !== undefined
+              ? ['key', keyRejection]
+              : Math.abs(skewMs) > maxAheadMs
+                ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
+                : this.#rejectClone(other, hello, nowMs)
     if (rejection === undefined || rejection[0] === 'clock') this.#config.clock.observe(hello.node, skewMs)
     if (rejection !== undefined) {
       this.#send(link, [{ kind: 'reject', code: rejection[0], reason: rejection[1] }])
@@ -443,9 +435,8 @@ export class Links {
       address,
       outgoing,
       skewMs,
-      minor: hello.minor,
       fleetKey: opened.fleetKey,
-      isDiskless: hello.isDiskless === true,
+      isDiskless: hello.isDiskless,
       isLeaving: false,
       joiningSeeds: undefined,
       answeredRound: 0,
@@ -500,20 +491,13 @@ export class Links {
     this.outputs.push({
       kind: 'fault',
       link,
-      node: node || this.#opened.get(link)?.proven,
+      node: node ?? this.#opened.get(link)?.proven,
       address: address || dialled?.address,
       code,
       message,
     })
     if (dialled !== undefined) dialled.lastError = message
     this.drop(link, nowMs)
-  }
-
-  /** Rejects a peer whose release is too old. Its later hellos are rejected too, until it restarts. */
-  rejectOutdated({ node, epoch, link }: Peer, reason: string, nowMs: number): void {
-    if (this.#outdated.size >= limits.members) this.#outdated.clear()
-    this.#outdated.set(node, { epoch, reason })
-    this.reject(link, 'version', reason, nowMs)
   }
 
   /** Tells the peer why its link is closed, and closes it. */
@@ -694,6 +678,13 @@ export function isProbePacket(packet: Uint8Array): boolean {
   if (!probeCodes.has(packet[1])) return false
   const { frames, fault } = decodePacket(packet)
   return fault === undefined && frames.length === 1 && frames.every(isProbe)
+}
+
+function versionReason(remote: string, version: number, node: NodeId): string {
+  const mismatch = `${remote} uses protocol version ${version}, but ${node} uses version ${protocolVersion}`
+  return version < protocolVersion
+    ? `${mismatch}. Nodes of Skein 0.4 and earlier cannot join: move their data with \`skein export\` and \`skein import\``
+    : `${mismatch}. Upgrade ${node}`
 }
 
 function detachedReason(node: NodeId): string {

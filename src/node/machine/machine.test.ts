@@ -10,7 +10,7 @@ import { register } from '../../crdt/types/register.ts'
 import type { Conflict } from '../../conflicts/resolve/evidence.ts'
 import { declareRules } from '../../conflicts/rule-set.ts'
 import { isCompactDelta } from '../../wire/compact-delta.ts'
-import { decodePacket, encodePacket, protocol } from '../../wire/codec.ts'
+import { decodePacket, encodePacket, protocolVersion } from '../../wire/codec.ts'
 import type { Frame, NodeId } from '../../wire/frame-types.ts'
 import { spaceIdOf } from '../../wire/short-ids.ts'
 import type { Machine } from './machine.ts'
@@ -105,18 +105,17 @@ function pushed(cluster: TestCluster, value: string): { full: number; compact: n
   return { full: bodies.length - compact, compact }
 }
 
-function fleetOfWriters(legacyNodes: readonly number[] = []): TestCluster {
+function fleetOfWriters(): TestCluster {
   const cluster = new TestCluster()
-  for (const at of legacyNodes) cluster.legacyNodes.add(at)
   for (let i = 0; i < 8; i++) cluster.add()
   cluster.advanceMs(3000)
   for (let turn = 0; turn < 2; turn++) for (let at = 0; at < 8; at++) set(cluster, at, `k-${at}`, turn)
   return cluster
 }
 
-test('[P8] a delta with a long context is sent in the compact encoding, except to peers with an older version', () => {
-  const cluster = fleetOfWriters([3])
-  expect(pushed(cluster, 'all')).toEqual({ full: 1, compact: 6 })
+test('[P8] a delta with a long context is sent in the compact encoding', () => {
+  const cluster = fleetOfWriters()
+  expect(pushed(cluster, 'all')).toEqual({ full: 0, compact: 7 })
   expect(cluster.machines.map((_, at) => valueAt(cluster, at, 'k'))).toEqual(Array.from({ length: 8 }, () => 'all'))
 })
 
@@ -258,7 +257,7 @@ test('a member that announces the highest possible generation does not break any
     const frame =
       kind === 'tombstones'
         ? { kind, spaces: [announced] }
-        : { kind, spaces: [{ ...announced, id: spaceIdOf('s', last) }] }
+        : { kind, spaces: [{ ...announced, id: spaceIdOf('s', last) }], more: false }
     cluster.send(1, 0, [frame])
     cluster.advanceMs(1000)
     second.replica.deleteSpace('s')
@@ -439,7 +438,8 @@ test('a flood of rights requests is rate-limited to one transfer per interval', 
   const node = '00000000000000ee' as NodeId
   const hello = {
     kind: 'hello',
-    ...protocol,
+    version: protocolVersion,
+    isDiskless: false,
     fleet: '00000000000000aa',
     node,
     epoch: '00000000000000ff',
@@ -500,20 +500,6 @@ test('nodes of other fleets and nodes with a large clock skew are rejected with 
   )
   set(other, 0, 'k', 1)
   expect(valueAt(other, 1, 'k')).toBeUndefined()
-})
-
-test('a peer of release 0.2 is rejected with a reason, and is accepted once it runs 0.3', () => {
-  const cluster = new TestCluster()
-  cluster.add({ release: '0.4.0' })
-  const { origin } = cluster.add({ release: '0.2.0' }).replica
-  expect(cluster.faults()).toContain('0 version')
-  set(cluster, 0, 'k', 1)
-  cluster.advanceMs(10_000)
-  expect(valueAt(cluster, 1, 'k')).toBeUndefined()
-  cluster.partition(1)
-  cluster.add({ node: origin.slice(0, 16) as NodeId, epoch: '00000000000000ef', release: '0.3.0' })
-  cluster.advanceMs(10_000)
-  expect(valueAt(cluster, 2, 'k')).toBe(1)
 })
 
 test('a copy that receives later writes of its original switches to a new epoch', () => {
@@ -606,7 +592,8 @@ test('a member with an address that is too long is ignored and not passed on', (
   const address = `a${'😀'.repeat(190)}`
   const hello = {
     kind: 'hello',
-    ...protocol,
+    version: protocolVersion,
+    isDiskless: false,
     fleet: '00000000000000aa',
     node,
     epoch,
@@ -614,7 +601,11 @@ test('a member with an address that is too long is ignored and not passed on', (
     address,
   }
   cluster.feed(0, { kind: 'opened', link: 99, outgoing: false })
-  cluster.feed(0, { kind: 'message', link: 99, bytes: encodePacket([hello as Frame, { kind: 'spaces', spaces: [] }]) })
+  cluster.feed(0, {
+    kind: 'message',
+    link: 99,
+    bytes: encodePacket([hello as Frame, { kind: 'spaces', spaces: [], more: false }]),
+  })
   // It does not answer, so the other members are asked to probe it.
   cluster.advanceMs(5_000)
   expect(cluster.machines[0]?.membership.member(node)).toMatchObject({ address: '', state: 'suspect' })

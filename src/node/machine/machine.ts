@@ -18,20 +18,10 @@ import type { Space } from '../../replica/space.ts'
 import { Broadcast, type BroadcastInput } from '../../gossip/plumtree.ts'
 import { Membership, type MembershipInput } from '../../gossip/swim.ts'
 import { lanTiming } from '../../gossip/swim-timing.ts'
-import {
-  decodeMemberMeta,
-  decodeRelease,
-  encodeMemberMeta,
-  isActive,
-  isDiskless,
-  isReleaseTooOld,
-  protocolMinor,
-  versionNumber,
-  type Member,
-} from '../../gossip/member-table.ts'
+import { isActive, memberInfoOf, type Member } from '../../gossip/member-table.ts'
 import { Presence, type Present, type PresenceInput } from '../../gossip/presence.ts'
 import { NeighbourRings } from '../../gossip/neighbour-rings.ts'
-import { decodePacket, protocol, retiredMinor, spaceChangesMinor } from '../../wire/codec.ts'
+import { decodePacket } from '../../wire/codec.ts'
 import type {
   ArbiterResponseFrame,
   ArbiterRequestFrame,
@@ -45,7 +35,6 @@ import type {
   RightsRequest,
   SpaceChanges,
   Spaces,
-  SpacesPart,
   StoredRequest,
   SyncDigest,
 } from '../../wire/frame-types.ts'
@@ -65,9 +54,9 @@ import { Links, type LinkId, type Peer } from './links.ts'
 import { BudgetRights } from './escrow-transfer-scheduler.ts'
 import { DeletedSpaceRescue, rescueScan } from './deleted-space-rescue.ts'
 import { RetiredMembers } from './retired-members.ts'
-import { SpaceAnnouncements, readableBy } from './space-announcements.ts'
+import { SpaceAnnouncements } from './space-announcements.ts'
 import { Successors } from './successors.ts'
-import { SpaceLists } from './space-lists.ts'
+import { changeFrames, SpaceLists } from './space-lists.ts'
 import { WriterNames } from './writer-names.ts'
 
 /** Interval of the periodic checks in `#checkRound`. */
@@ -141,7 +130,6 @@ export class Machine {
       changed: (change) => this.#changed(change),
       beforeWrite: (wallMs) => this.#beforeWrite(wallMs),
       unconfirmedRights: (space, key, received) => this.names.borrower?.unconfirmedRights(space, key, received) ?? 0,
-      outdatedMember: () => this.#outdatedMember(),
     })
     const holders = (space: Space): NodeId[] => this.replicaSets.of(space).map((member) => member.node)
     this.replica = replica
@@ -155,10 +143,7 @@ export class Machine {
       failed: (error) => this.#failed(error),
     })
     this.rights = new BudgetRights(replica, config.isDiskless === true, {
-      mayAsk: (writer, { id }) => {
-        const peer = this.#links.peer(this.names.memberOf(writer))
-        return peer?.spaces?.has(id) === true && this.names.borrower?.mayAskForRights(peer) !== false
-      },
+      mayAsk: (writer, { id }) => this.#links.peer(this.names.memberOf(writer))?.spaces?.has(id) === true,
       isDiskless: (writer) => this.isDiskless(this.names.memberOf(writer)),
       replicas: (space) => this.replicaSets.of(space),
     })
@@ -197,8 +182,11 @@ export class Machine {
       self: {
         node,
         address,
-        zone: encodeMemberMeta(zone, config.name ?? ''),
-        version: versionNumber(protocol, config.release ?? '', config.isDiskless),
+        zone,
+        name: config.name ?? '',
+        problem: '',
+        release: config.release ?? '',
+        isDiskless: config.isDiskless === true,
       },
       random: random.fork(2),
       isAwaited: (other) => this.replica.frontier.roster.includes(other),
@@ -229,14 +217,14 @@ export class Machine {
       join: config.join,
       isDiskless: config.isDiskless === true,
       isDetached: config.isDetached === true,
-      checkFleetKey: (other, key, minor) => config.checkFleetKey?.(other, key, minor),
+      checkFleetKey: (other, key) => config.checkFleetKey?.(other, key),
       random: random.fork(3),
       epoch: () => this.replica.ownOrigin.slice(16),
       wall: (nowMs) => this.#wall(nowMs),
       clock: replica.wall,
       compress: (other) => config.compress === true && this.#isInOtherZone(other),
     })
-    this.#lists = new SpaceLists({ replica, links: this.#links, failed: (error) => this.#failed(error) })
+    this.#lists = new SpaceLists(replica)
     this.names = new WriterNames({
       node,
       isDiskless: config.isDiskless === true,
@@ -253,7 +241,7 @@ export class Machine {
     if (this.#isHalted) return Infinity
     const ours = Math.min(this.#checkAt, this.#links.wakeAt, this.conflicts.wakeAt, this.presence.wakeAt)
     const next = Math.min(ours, this.membership.wakeAt, this.#broadcast.wakeAt, this.#sync.wakeAt, this.#rescue.wakeAt)
-    return Math.min(Math.min(next, this.#lists.wakeAt, this.names.wakeAt) - this.#aheadMs, this.#expiry.wakeAt)
+    return Math.min(Math.min(next, this.names.wakeAt) - this.#aheadMs, this.#expiry.wakeAt)
   }
 
   /**
@@ -277,13 +265,6 @@ export class Machine {
    */
   #beforeWrite(wallMs: number): void {
     if (wallMs + this.#aheadMs - this.#lastMs >= suspendedMs) this.names.borrower?.lostLender()
-  }
-
-  /** Returns a member that runs release 0.3, if there is one. */
-  #outdatedMember(): NodeId | undefined {
-    return [...this.membership.members()].find(
-      (member) => (this.#links.peer(member.node)?.minor ?? protocolMinor(member) ?? Infinity) < spaceChangesMinor,
-    )?.node
   }
 
   #wall(nowMs: number): number {
@@ -387,7 +368,7 @@ export class Machine {
 
   /** Selects the origin of a live peer that can take this node's escrow rights in a space. */
   #heirOf({ id }: Space, kind: 'host' | 'any'): OriginId | undefined {
-    const candidates = [...this.#links.peers].filter(
+    const heir = [...this.#links.peers].find(
       (peer) =>
         (kind === 'any' || !peer.isDiskless) &&
         peer.spaces?.has(id) === true &&
@@ -395,8 +376,6 @@ export class Machine {
         !peer.isLeaving &&
         !this.names.isBorrower(peer),
     )
-    // A peer of release 0.3 may be diskless without saying so.
-    const heir = candidates.find(({ minor }) => minor >= retiredMinor) ?? candidates[0]
     return heir && originId(heir.node + heir.epoch)
   }
 
@@ -424,12 +403,8 @@ export class Machine {
     for (const node of nodes) {
       const member = this.membership.member(node)
       if (member === undefined || !isActive(member)) continue
-      const peer = this.#links.peer(node)
-      if (peer === undefined) this.#links.connect(node, member.address)
-      else {
-        this.#lists.flush(peer, nowMs)
-        this.#links.send(node, { kind: 'ping', seq, updates: [] })
-      }
+      if (this.#links.peer(node) === undefined) this.#links.connect(node, member.address)
+      else this.#links.send(node, { kind: 'ping', seq, updates: [] })
     }
     return this.#finishStep(nowMs)
   }
@@ -474,11 +449,16 @@ export class Machine {
     const nowMs = this.#monotonic(wallMs)
     const member = this.membership.member(node)
     if (node !== this.#config.node && !this.retired.has(node)) {
-      this.retired.retire(node, decodeMemberMeta(member?.zone ?? '').name, this.replica.wall.now(wallMs))
+      this.retired.retire(node, member?.name ?? '', this.replica.wall.now(wallMs))
     }
     if (member !== undefined) {
-      const { address, incarnation, zone, version } = member
-      const update = { node, by: node, address, incarnation, zone, version, state: 'left' } as const
+      const update = {
+        ...memberInfoOf(member),
+        node,
+        by: node,
+        incarnation: member.incarnation,
+        state: 'left',
+      } as const
       const frame: Members = { kind: 'members', members: [update], wantsReply: false }
       this.#stepMembership({ kind: 'message', from: node, frame }, nowMs)
     }
@@ -493,28 +473,19 @@ export class Machine {
     return this.#finishStep(this.#monotonic(wallMs))
   }
 
-  /**
-   * Reports whether a node keeps its data only in memory. The node may be this one. False for an unknown node, and for
-   * a node of release 0.3, which does not say.
-   */
+  /** Reports whether a node keeps its data only in memory. The node may be this one. False for an unknown node. */
   isDiskless(node: NodeId): boolean {
     if (node === this.#config.node) return this.#config.isDiskless === true
-    const member = this.membership.member(node)
-    return this.#links.peer(node)?.isDiskless ?? (member !== undefined && isDiskless(member))
+    return (this.#links.peer(node) ?? this.membership.member(node))?.isDiskless === true
   }
 
   /** The diskless members that have not been dropped yet, including those that are dead. */
   get disklessMembers(): NodeId[] {
-    return [...this.membership.members()].filter(isDiskless).map(({ node }) => node)
+    return [...this.membership.members()].filter(({ isDiskless }) => isDiskless).map(({ node }) => node)
   }
 
   get departure(): DepartureStage {
     return this.#departure
-  }
-
-  /** The linked nodes of release 0.3, which neither store retirements nor say whether they have a disk. */
-  get outdatedPeers(): NodeId[] {
-    return [...this.#links.peers].filter(({ minor }) => minor < retiredMinor).map(({ node }) => node)
   }
 
   get blockers(): Blocker[] {
@@ -582,7 +553,6 @@ export class Machine {
     if (nowMs >= this.#sync.wakeAt) this.#sync.timer(nowMs)
     if (nowMs >= this.presence.wakeAt) this.#stepPresence({ kind: 'timer' }, nowMs)
     if (nowMs >= this.#checkAt) this.#checkRound(nowMs)
-    this.#lists.timer(nowMs)
     this.replicaSets.timer(nowMs)
   }
 
@@ -604,18 +574,16 @@ export class Machine {
   }
 
   #up(peer: Peer, nowMs: number): void {
-    const { node, address } = peer
+    const { node, address, isDiskless } = peer
     const joining = this.#config.announcements?.joining?.()
     if (joining !== undefined) this.#links.sendAll(peer, [joining])
-    const list = this.#lists.wholeList(peer, nowMs)
+    const list = this.#lists.wholeList()
     // Each leading part gets its own packet, because the peer handles a packet in one step.
     for (const part of list.slice(0, -1)) this.#links.sendAll(peer, [part])
     this.#links.sendAll(peer, [...list.slice(-1), ...this.announcements.recentTombstones])
-    if (peer.minor < retiredMinor) this.retired.reinstate(node)
     this.#sendRetired(peer, this.#config.hasUniqueName === true ? (this.#config.name ?? '') : '')
     this.#event({ kind: 'peer', node, state: 'up' })
-    const version = peer.isDiskless ? versionNumber({ ...protocol, minor: peer.minor }, '', true) : 0
-    this.#stepMembership({ kind: 'linked', node, address, version }, nowMs)
+    this.#stepMembership({ kind: 'linked', node, address, isDiskless }, nowMs)
     this.names.linkUp(peer)
     this.#sync.linkUp(node, nowMs)
     this.#stepPresence({ kind: 'linked', node, epoch: peer.epoch }, nowMs)
@@ -624,7 +592,6 @@ export class Machine {
   #down(peer: Peer, nowMs: number): void {
     const { node } = peer
     this.#sender.forget(peer)
-    this.#lists.forget(peer)
     this.#event({ kind: 'peer', node, state: 'down' })
     const member = this.membership.member(node)
     if (member !== undefined) this.#updateRings(member)
@@ -668,25 +635,21 @@ export class Machine {
   /** Sends all records of retirements to a peer, unless there is nothing to send. */
   #sendRetired(peer: Peer, uniqueName: string = ''): void {
     const members = this.retired.all
-    if (peer.minor < retiredMinor || (members.length === 0 && uniqueName === '')) return
+    if (members.length === 0 && uniqueName === '') return
     this.#links.sendAll(peer, [{ kind: 'retired', members, uniqueName }])
   }
 
   /** Passes on the latest retirements, to the peers and to the membership protocol. */
   #spreadRetirements(nowMs: number): void {
     if (!this.retired.hasUnsent) return
-    // A peer of an earlier version cannot override its retirement itself, but its link shows that it is running.
-    for (const { node, minor } of this.#links.peers) if (minor < retiredMinor) this.retired.reinstate(node)
     const members = this.retired.takeUnsent()
-    for (const peer of this.#links.peers) {
-      if (peer.minor >= retiredMinor) this.#links.sendAll(peer, [{ kind: 'retired', members, uniqueName: '' }])
-    }
+    for (const peer of this.#links.peers) this.#links.sendAll(peer, [{ kind: 'retired', members, uniqueName: '' }])
     if (members.some(({ isRetired }) => isRetired)) this.#stepMembership({ kind: 'retired' }, nowMs)
   }
 
   #isInOtherZone(node: NodeId): boolean {
     const { zone } = this.#config
-    const theirs = zone === '' ? '' : decodeMemberMeta(this.membership.member(node)?.zone ?? '').zone
+    const theirs = zone === '' ? '' : (this.membership.member(node)?.zone ?? '')
     return theirs !== '' && theirs !== zone
   }
 
@@ -721,7 +684,6 @@ export class Machine {
       case 'fleet-keys':
         return void this.#out.push({ kind: 'fleet-keys', peer, frame })
       case 'spaces':
-      case 'spaces-part':
       case 'space-changes':
         return this.#spaces(peer, frame, nowMs)
       case 'tombstones':
@@ -730,10 +692,7 @@ export class Machine {
         return this.announcements.deleted(from, frame, this.#wall(nowMs))
       case 'ping':
         // The sender of a roll call relies on receiving this node's new spaces before the ack.
-        if (frame.seq >= firstRollCallSeq) {
-          this.#announce(nowMs)
-          this.#lists.flush(peer, nowMs)
-        }
+        if (frame.seq >= firstRollCallSeq) this.#announce(nowMs)
         return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'ack':
         if (frame.seq >= firstRollCallSeq) {
@@ -743,9 +702,8 @@ export class Machine {
         return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'ping-request':
       case 'nack':
-        return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'members':
-        return this.#onMembers(peer, frame, nowMs)
+        return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'ihave':
       case 'prune':
         return this.#stepBroadcast({ kind: 'message', from, frame }, nowMs)
@@ -772,20 +730,6 @@ export class Machine {
         break
     }
     this.#guarded(() => this.#sync.handle(from, frame, nowMs))
-  }
-
-  /**
-   * Handles a membership frame, and rejects the peer if its release is too old. This check cannot be made on the peer's
-   * hello, because releases 0.2 and 0.3 have the same protocol version. The release is first stated in the peer's
-   * membership update about itself, which follows the hello.
-   */
-  #onMembers(peer: Peer, frame: Members, nowMs: number): void {
-    const own = frame.members.find(({ node }) => node === peer.node)
-    if (own !== undefined && isReleaseTooOld(own.version)) {
-      const reason = `${peer.node} runs Skein ${decodeRelease(own.version)}, but peers must run 0.3 or later: upgrade it`
-      return this.#links.rejectOutdated(peer, reason, nowMs)
-    }
-    this.#stepMembership({ kind: 'message', from: peer.node, frame }, nowMs)
   }
 
   #stepMembership(input: MembershipInput, nowMs: number): void {
@@ -840,12 +784,7 @@ export class Machine {
     if (peer !== undefined && peer.spaces === undefined) return
     const dialable = address !== '' || this.#config.address !== ''
     // If there is no link to the member at present, keep the list of spaces that it last announced.
-    this.#rings.set({
-      node,
-      zone: decodeMemberMeta(zone).zone,
-      spaces: peer?.spaces ?? this.#rings.get(node)?.spaces,
-      dialable,
-    })
+    this.#rings.set({ node, zone, spaces: peer?.spaces ?? this.#rings.get(node)?.spaces, dialable })
   }
 
   /** Announces to all peers when a space was added or removed. */
@@ -864,17 +803,15 @@ export class Machine {
       this.#stepPresence({ kind: 'drop', space: id }, nowMs)
       this.#sync.drop(id)
     }
-    for (const peer of this.#links.peers) {
-      const frames = [...deletions, ...this.#lists.changes(peer, changes, nowMs), ...tombstones]
-      this.#links.sendAll(peer, readableBy(peer, frames))
-    }
+    const frames = [...deletions, ...changeFrames(changes), ...tombstones]
+    for (const peer of this.#links.peers) this.#links.sendAll(peer, frames)
   }
 
-  #spaces(peer: Peer, frame: Spaces | SpacesPart | SpaceChanges, nowMs: number): void {
+  #spaces(peer: Peer, frame: Spaces | SpaceChanges, nowMs: number): void {
     const update = this.#lists.receive(peer, frame)
     if (update === 'too_large') return this.#links.fault(peer.link, update, 'the peer lists too many spaces', nowMs)
     const { node, spaces } = peer
-    if (frame.kind === 'spaces-part' && spaces === undefined) {
+    if (frame.kind === 'spaces' && frame.more && spaces === undefined) {
       this.announcements.createMissing(peer, frame.spaces)
       // Only a full part counts as progress, so a peer cannot postpone the end of its list forever.
       if (frame.spaces.length === limits.frameSpaces) this.#links.extendListTimeout(peer, nowMs)
@@ -884,7 +821,7 @@ export class Machine {
     const changed = [...added, ...removed]
     this.announcements.follow(peer, update, this.#wall(nowMs))
     this.#config.announcements?.holds(peer, update)
-    this.#links.sendAll(peer, readableBy(peer, this.announcements.deletionsAmong(update)))
+    this.#links.sendAll(peer, this.announcements.deletionsAmong(update))
     if (isFirst) this.rights.peerAnnounced(spaces)
     this.#announce(nowMs)
     const member = this.membership.member(node)
@@ -1108,8 +1045,7 @@ export class Machine {
     // stayed up. A long list is resent only every few checks.
     const every = Math.ceil((this.replica.spaces.length + 1) / spacesPerCheck)
     const peer = [...this.#links.peers][Math.floor(this.#checks / every) % this.#links.count]
-    if (peer !== undefined && this.#checks++ % every === 0)
-      this.#links.sendAll(peer, this.#lists.wholeList(peer, nowMs))
+    if (peer !== undefined && this.#checks++ % every === 0) this.#links.sendAll(peer, this.#lists.wholeList())
     // Do the same with the retired members.
     const turn = this.#checkRounds / checksPerRetiredList
     const next = Number.isInteger(turn) ? [...this.#links.peers][turn % this.#links.count] : undefined

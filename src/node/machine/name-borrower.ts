@@ -18,7 +18,7 @@ import { transferRights } from '../../replica/escrow-transfer.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId, StoredRequest } from '../../wire/frame-types.ts'
-import { nameFrame, writerNamesMinor } from '../../wire/writer-name-frames.ts'
+import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 import type { OutputGate } from './output-gate.ts'
 
@@ -116,11 +116,6 @@ export class NameBorrower {
   /** Reports whether a peer's confirmation of this dot could be about another holder's write. */
   isTentative(space: Space, { origin, seq }: Dot): boolean {
     return this.#tentative.length > 0 && origin === this.#lease?.origin && seq > (this.#confirmed.get(space.id) ?? 0)
-  }
-
-  /** Reports whether this node may request budget rights from a peer. An earlier version rejects requests for a name. */
-  mayAskForRights({ minor }: Peer): boolean {
-    return this.#state !== 'writing' || minor >= writerNamesMinor
   }
 
   /** Implements `Change.unconfirmedRights`. The next step asks the lender to confirm such rights. */
@@ -288,7 +283,7 @@ export class NameBorrower {
    */
   #search(nowMs: number): void {
     const { replica } = this.#config
-    const hosts = this.#config.peers().filter(({ isDiskless, minor }) => !isDiskless && minor >= writerNamesMinor)
+    const hosts = this.#config.peers().filter(({ isDiskless }) => !isDiskless)
     const announced = hosts.filter(({ spaces }) => spaces !== undefined)
     this.#chooseAt = announced.length === 0 ? Infinity : Math.min(this.#chooseAt, nowMs + chooseWithinMs)
     const hasAll = announced.length === hosts.length && !this.#config.isDiallingSeeds()

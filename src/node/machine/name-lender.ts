@@ -25,7 +25,7 @@ import { isReclaimPending } from '../../crdt/types/budget-reclaim.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
-import { nameFrame, writerNamesMinor } from '../../wire/writer-name-frames.ts'
+import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 
 export interface LendingRules {
@@ -126,16 +126,13 @@ export class NameLender {
   }
 
   #newLease(peer: Peer): LentName | undefined {
-    const peers = this.#config.peers()
-    // A node of an earlier version cannot tell which peer holds the budget rights of a name.
-    if (peers.some(({ minor }) => minor < writerNamesMinor)) return undefined
     const previous = this.#leases.choose((lent) => this.#canContinue(lent, peer))
     const history = previous ?? this.#create(peer)
     if (history === undefined) return undefined
     if (previous?.state === 'revoked') strandRights(previous)
     forgetEmptyBudgets(history)
     const isRevocable = this.#abandoned >= this.#config.rules.maxAbandoned && !history.hasUnknownBudgets
-    const hosts = isRevocable ? peers.filter(({ isDiskless }) => !isDiskless) : []
+    const hosts = isRevocable ? this.#config.peers().filter(({ isDiskless }) => !isDiskless) : []
     const lent: LentName = {
       ...history,
       lease: (previous?.lease ?? 0) + 1,

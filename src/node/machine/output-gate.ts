@@ -76,7 +76,6 @@ export function isGated(frame: Frame): boolean {
     case 'reject':
     case 'fleet-keys':
     case 'spaces':
-    case 'spaces-part':
     case 'tombstones':
     case 'members':
     case 'ping-request':

@@ -44,8 +44,8 @@ export class FreshDelta {
   }
 
   /**
-   * Returns the encoded packet. `compressed` compresses it, for links where bytes are expensive. `compact` is for peers
-   * that can read the compact encoding.
+   * Returns the encoded packet. `compressed` compresses it, for links where bytes are expensive. `compact` allows the
+   * compact encoding.
    */
   packet(compressed: boolean, compact: boolean): Uint8Array {
     const at = (compressed ? 1 : 0) + (compact ? 2 : 0)

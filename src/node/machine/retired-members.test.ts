@@ -72,15 +72,14 @@ test('[FL18] a node that joins is not sent the diskless members that have closed
   expect(list?.members.map(({ node }) => node)).toEqual([idOf(0)])
 })
 
-test('[FL20] a running member overrides its retirement, and its peers do so for one of release 0.3', () => {
+test('[FL20] a running member overrides its retirement', () => {
   const cluster = new TestCluster()
-  cluster.legacyNodes.add(2)
-  const [, current, legacy] = [cluster.add(), cluster.add(), cluster.add()]
+  for (let at = 0; at < 3; at++) cluster.add()
   cluster.advanceMs(2_000)
   for (const member of [1, 2]) forget(cluster, 0, idOf(member))
   for (const { retired } of cluster.machines)
     expect([retired.has(idOf(1)), retired.has(idOf(2))]).toEqual([false, false])
-  expect([current.retired.all.length, legacy.retired.all.length]).toEqual([2, 0])
+  expect(cluster.machines.map(({ retired }) => retired.all.length)).toEqual([2, 2, 2])
 })
 
 test('[FL19] more retirements than the limit end with the newest ones on every node', () => {
@@ -132,15 +131,6 @@ test('[FL22] a leaving node is no successor even if the table is full of newer r
   // The next record evicts that of the leaving node, which is the oldest.
   retireAhead(limits.retiredMembers)
   expect([retired.has(idOf(1)), successors(cluster)]).toEqual([false, []])
-})
-
-test('[FL22] a node of release 0.3 is neither successor nor witness, because it may be diskless', () => {
-  const cluster = new TestCluster()
-  cluster.legacyNodes.add(1)
-  const [leaving] = [cluster.add(), cluster.add(), cluster.add()]
-  set(cluster, 0, 'k', 1)
-  cluster.advanceMs(2_000)
-  expect([successors(cluster), leaving.successors.witnesses(lastRound)]).toEqual([[idOf(2)], [idOf(2)]])
 })
 
 test.each([

@@ -1,26 +1,6 @@
 import { expect, test } from 'vitest'
 import { TestCluster, set, valueAt } from '../../../test/support/machine/machine.test-kit.ts'
-import { decodePacket } from '../../wire/codec.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
-
-test('a space is deleted on a peer of an older protocol version without the deletion frame', () => {
-  for (const isUsedAgain of [false, true]) {
-    const cluster = new TestCluster()
-    cluster.legacyNodes.add(0).add(1)
-    const [first, second] = [cluster.add(), cluster.add()]
-    set(cluster, 0, 'k', 'old')
-    first.replica.deleteSpace('s')
-    if (isUsedAgain) set(cluster, 0, 'next', 1)
-    cluster.feed(0, { kind: 'local' })
-    cluster.advanceMs(20_000)
-    expect(second.replica.find('s')?.generation).toBe(isUsedAgain ? 2 : undefined)
-    expect([valueAt(cluster, 1, 'k'), second.replica.reclaimable]).toEqual([undefined, [0]])
-    const sent = cluster.outputs.flatMap(({ output }) =>
-      output.kind === 'send' ? decodePacket(output.bytes).frames : [],
-    )
-    expect(sent.map(({ kind }) => kind)).not.toContain('deletion')
-  }
-})
 
 test('[FL17] a returning member does not delete a space that was created long ago in its absence', () => {
   const cluster = new TestCluster()

@@ -7,10 +7,10 @@
  *   one was deleted.
  * - `tombstones` lists deleted spaces whose names have not been reused. It goes to all peers at the time of the
  *   deletion, and later to each new peer.
- * - `deletion` (protocol version 1.2) answers a list that includes a deleted space. It carries the version
- *   vector that the deleting node had seen. A node waits for this frame before it deletes a space that it shared with
- *   the peer, so that it can rescue the writes beyond that vector (deleted-space-rescue.ts). The list is resent
- *   periodically, so a lost `deletion` is sent again too.
+ * - `deletion` answers a list that includes a deleted space. It carries the version vector that the deleting node had
+ *   seen. A node waits for this frame before it deletes a space that it shared with the peer, so that it can rescue the
+ *   writes beyond that vector (deleted-space-rescue.ts). The list is resent periodically, so a lost `deletion` is sent
+ *   again too.
  *
  * Each node counts generations independently, so a reported deletion may concern an unrelated space of the same name.
  * For example, a joining node may once have deleted a space of its own, and that must not delete the fleet's space. A
@@ -25,7 +25,6 @@ import { migrateToGeneration, maxMigrationAgeMs, type SystemKeys } from '../../r
 import type { Replica } from '../../replica/replica.ts'
 import { indexesKey } from '../../replica/field-indexes.ts'
 import type { Space } from '../../replica/space.ts'
-import { deletionMinor } from '../../wire/codec.ts'
 import type {
   DeletionFrame,
   DeletedSpaces,
@@ -65,7 +64,6 @@ interface NameCollision {
 
 interface PeerInfo {
   readonly node: NodeId
-  readonly minor: number
   /** Names of the peer's spaces that this node wants to replicate but could not create. */
   unreplicatedSpaces: Set<string>
 }
@@ -193,14 +191,13 @@ export class SpaceAnnouncements {
       const local = replica.find(name)
       if (local !== undefined && generation < local.generation)
         this.#noteDifference(local, node, generation, nowMs, followMs)
-      else if (local !== undefined && generation > local.generation && awaitsDeletion(local, peer)) return
+      else if (local !== undefined && generation > local.generation && awaitsDeletion(local, node)) return
       else if (local !== undefined && generation > local.generation && !isShared(local, node)) {
         if (migrateToGeneration(replica, local, generation, systemKeysMoved, nowMs)) return
         replica.beginAfter(name, generation - 1)
-        // The peer has a different generation of this space, so report a name collision. If the peer's protocol version
-        // supports `deletion` frames, delay the report, because such a frame may still arrive and remove the local
-        // space.
-        this.#noteDifference(local, node, generation, nowMs, peer.minor >= deletionMinor ? followMs : 0)
+        // The peer has a different generation of this space, so report a name collision. Delay the report, because a
+        // `deletion` frame may still arrive and remove the local space.
+        this.#noteDifference(local, node, generation, nowMs, followMs)
       } else {
         this.#collisions.delete(`${node} ${name}`)
         const space = replica.openGeneration(name, generation, { reportedBy: node })
@@ -242,7 +239,7 @@ export class SpaceAnnouncements {
       // Record the deleted generation even if the local space is kept. If the space is recreated here later, its
       // generation must be higher than every generation that any node considers deleted.
       replica.beginAfter(name, generation)
-      if (local === undefined || local.generation > generation || awaitsDeletion(local, peer)) return
+      if (local === undefined || local.generation > generation || awaitsDeletion(local, node)) return
       if (isShared(local, node)) replica.deleteSpace(name, false, undefined, { reportedBy: node })
       else if (!migrateToGeneration(replica, local, generation + 1, systemKeysMoved, nowMs))
         this.#noteDifference(local, node, generation, nowMs, 0)
@@ -350,8 +347,7 @@ export class SpaceAnnouncements {
       try {
         const before = replica.find(space.name)
         follow(space)
-        const willSendDeletion =
-          peer !== undefined && peer.minor >= deletionMinor && this.#awaitingDeletion.size < limits.spaces
+        const willSendDeletion = peer !== undefined && this.#awaitingDeletion.size < limits.spaces
         if (willSendDeletion && before?.deleted === true) this.#awaitingDeletion.add(before.id)
       } catch (error) {
         if (!(error instanceof SkeinError)) throw error
@@ -372,20 +368,12 @@ export class SpaceAnnouncements {
   }
 }
 
-/** Filters out frames that the peer's protocol version does not support. */
-export function readableBy({ minor }: PeerInfo, frames: readonly Frame[]): readonly Frame[] {
-  return minor >= deletionMinor ? frames : frames.filter(({ kind }) => kind !== 'deletion')
-}
-
 /**
- * Reports whether this node should wait for the peer's `deletion` frame before deleting the space. All of the following
- * must hold:
- * - The peer's protocol version has that frame.
- * - The space has content or other replicas.
- * - The peer has replicated or written to the space.
+ * Reports whether this node should wait for the peer's `deletion` frame before deleting the space: the space has
+ * content or other replicas, and the peer has replicated or written to it.
  */
-function awaitsDeletion(space: Space, { node, minor }: PeerInfo): boolean {
-  return minor >= deletionMinor && space.vector.size + space.replicaSet.size > 0 && isShared(space, node)
+function awaitsDeletion(space: Space, node: NodeId): boolean {
+  return space.vector.size + space.replicaSet.size > 0 && isShared(space, node)
 }
 
 /**

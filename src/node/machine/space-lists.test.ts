@@ -24,13 +24,6 @@ function sent(cluster: TestCluster, from: number): (Frame & { readonly isUrgent:
   )
 }
 
-/** A node, and a peer that it takes for one of an earlier release. */
-function mixedPair(): { cluster: TestCluster; current: Machine; old: Machine } {
-  const cluster = new TestCluster()
-  cluster.legacyNodes.add(1)
-  return { cluster, current: cluster.add(), old: cluster.add() }
-}
-
 test('[S9] a burst of 1,000 new spaces does not make a slow peer look dead', () => {
   const cluster = new TestCluster()
   const [, second] = [cluster.add(), cluster.add()]
@@ -108,7 +101,7 @@ test('[S9] a joining node creates the spaces of a long list over several steps, 
   expect(unfetched).toBe(count)
 })
 
-test.each(['spaces-part', 'space-changes'] as const)('a peer that lists ever more spaces in %s is cut off', (kind) => {
+test.each(['spaces', 'space-changes'] as const)('a peer that lists ever more spaces in %s is cut off', (kind) => {
   const cluster = new TestCluster()
   cluster.add({ holds: () => false })
   cluster.add()
@@ -118,51 +111,10 @@ test.each(['spaces-part', 'space-changes'] as const)('a peer that lists ever mor
       return { id: spaceIdOf(name, 1), name, generation: 1 }
     })
   const frames = Array.from({ length: 21 }, (_, number): Frame =>
-    kind === 'spaces-part' ? { kind, spaces: part(number) } : { kind, added: part(number), removed: [] },
+    kind === 'spaces' ? { kind, spaces: part(number), more: true } : { kind, added: part(number), removed: [] },
   )
   cluster.send(1, 0, frames)
   expect(cluster.faults()).toEqual(['0 too_large'])
-})
-
-test('[S10] a peer of an earlier release gets whole lists, and few of them during a burst', () => {
-  const { cluster, old } = mixedPair()
-  create(cluster, 0, 200)
-  cluster.outputs.length = 0
-  for (let job = 0; job < 300; job++) create(cluster, 0, 1)
-  cluster.advanceMs(500)
-  const lists = sent(cluster, 0).filter(({ kind }) => kind.startsWith('space'))
-  expect(lists.map(({ kind }) => kind)).toEqual(['spaces'])
-  expect(old.replica.spaceCount).toBe(500)
-})
-
-test.each([0, 1])('[S10] a delayed list precedes the frames of a roll call by node %i', (caller) => {
-  const { cluster, old } = mixedPair()
-  create(cluster, 0, 200)
-  create(cluster, 0, 1)
-  expect(old.replica.spaceCount).toBe(200)
-  cluster.outputs.length = 0
-  const machine = cluster.machines[caller] as Machine
-  cluster.execute(caller, machine.ping([nodeAt(1 - caller)], firstRollCallSeq, cluster.nowMs))
-  cluster.feed(caller, { kind: 'local' })
-  expect(sent(cluster, 0).slice(0, 2)).toMatchObject([{ kind: 'spaces' }, { seq: firstRollCallSeq }])
-})
-
-test('[S10] a peer of an earlier release that joins a larger fleet still shares its own spaces', () => {
-  const cluster = new TestCluster()
-  const current = cluster.add()
-  create(cluster, 0, limits.frameSpaces + 1)
-  set(cluster, 0, 'k', 1)
-  cluster.legacyNodes.add(1)
-  const old = cluster.add({ join: [], holds: (name) => name === 's' })
-  set(cluster, 1, 'l', 2)
-  cluster.feed(1, { kind: 'discovered', node: nodeAt(0), address: 'node-0' })
-  cluster.advanceMs(3000)
-  expect(old.replicaSets.holds(current.replica.open('s'), nodeAt(0))).toBe(true)
-  expect([valueAt(cluster, 1, 'k'), valueAt(cluster, 0, 'l')]).toEqual([1, 2])
-  const failures = cluster.outputs.flatMap(({ output }) =>
-    output.kind === 'event' && output.event.kind === 'failed' ? [output.event.reason] : [],
-  )
-  expect(failures).toEqual([expect.stringContaining("can replicate only 1000 of this node's 1002 spaces")])
 })
 
 test('a lost write reaches its peer in the next round, however many idle spaces there are', () => {

@@ -6,7 +6,6 @@
  */
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
-import { retiredMinor } from '../../wire/codec.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import type { Peer } from './links.ts'
 
@@ -45,13 +44,8 @@ export class Successors {
       .map(({ node }) => node)
   }
 
-  /**
-   * Returns the peers that have answered the round and are not leaving. A peer of release 0.3 never counts,
-   * because it does not say whether it has a disk.
-   */
+  /** Returns the peers that have answered the round and are not leaving. */
   #staying(round: number): Peer[] {
-    return [...this.#host.peers()].filter(
-      (peer) => peer.minor >= retiredMinor && peer.answeredRound >= round && !peer.isLeaving,
-    )
+    return [...this.#host.peers()].filter((peer) => peer.answeredRound >= round && !peer.isLeaving)
   }
 }

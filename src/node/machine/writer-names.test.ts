@@ -288,18 +288,6 @@ test('[R23] a job borrows its name from a host that holds its spaces', () => {
   expect(fleet.machines[1]?.replica.find('s')?.vector.size).toBe(2)
 })
 
-test('a job does not request rights for its name from a node of an earlier version, which would close the link', () => {
-  const jobs = new Jobs(4)
-  const job = jobs.start()
-  jobs.legacyNodes.add(3)
-  jobs.add({ join: ['node-0', `node-${job}`] })
-  write(jobs, 3, 'tokens', budget, 'grant', { amount: 10 })
-  jobs.advanceMs(2_000)
-  jobs.requestRights(job, 'tokens', 1)
-  expect(jobs.machine(job).links.count).toBe(3)
-  expect(jobs.rightsSeenBy(job)).toBe(0)
-})
-
 test('a job that joins after many others gets a snapshot instead of their deltas, and continues their origin', () => {
   const jobs = new Jobs()
   const first = jobs.start()
@@ -312,13 +300,4 @@ test('a job that joins after many others gets a snapshot instead of their deltas
   expect(jobs.originOf(next)).toBe(origin)
   set(jobs, next, 'result', 'last')
   expect(jobs.valuesAtHosts('result')).toEqual(['last', 'last'])
-})
-
-test('a host lends no name while it is linked to a node of an earlier version', () => {
-  const jobs = new Jobs()
-  jobs.legacyNodes.add(2)
-  jobs.add()
-  jobs.advanceMs(500)
-  const { replica } = jobs.machine(jobs.start())
-  expect(replica.origin).toBe(replica.ownOrigin)
 })

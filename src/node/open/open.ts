@@ -214,9 +214,6 @@ export const openOptionsSchema = object({
 
 const dayMs = 24 * 60 * 60 * 1000
 
-/** Maximum length of a node's name. It fits a host name label, which has at most 63 bytes. Untuned. */
-const maxNameBytes = 64
-
 /** Untuned: enough for a host that dozens of nodes join at once. */
 const defaultJoinTimeoutMs = 30_000
 
@@ -420,8 +417,8 @@ function arbiterOf({ arbiter, arbiterKeyFile: keyFile }: OpenOptions): ArbiterSo
 
 function checkNodeName(name: string): string {
   const isName = name !== '' && name.isWellFormed() && !/\p{Cc}/u.test(name)
-  if (!isName || utf8Length(name) > maxNameBytes)
-    throw invalid(`name must be a string of 1 to ${maxNameBytes} bytes without control characters`)
+  if (!isName || utf8Length(name) > limits.nodeNameBytes)
+    throw invalid(`name must be a string of 1 to ${limits.nodeNameBytes} bytes without control characters`)
   return name
 }
 

@@ -70,8 +70,7 @@ export class AgentSockets {
     this.#ownStamp = this.stamp()
     const isOpen = (agent: string): boolean => existsSync(this.pathOf(agent))
     for (let waitedMs = 0; !agents.every(isOpen); waitedMs += pollIntervalMs) {
-      if (waitedMs >= openTimeoutMs)
-        throw new Error(`the node did not open the sockets in ${this.folder}. It may be running an older version`)
+      if (waitedMs >= openTimeoutMs) throw new Error(`the node did not open the sockets in ${this.folder}`)
       await sleep(pollIntervalMs)
     }
     this.#appliedGrants = json

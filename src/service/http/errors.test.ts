@@ -23,7 +23,6 @@ import type { Route } from './route.ts'
 import { requesterOf, serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import type { TestResponse, TestRequest, ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
-import { dialAsRawPeer } from '../../../test/support/transport/raw-peer.ts'
 import { routes } from '../../../test/support/daemon-routes.ts'
 
 const provoked = new Set<string>()
@@ -449,12 +448,8 @@ test('a key rotation has its own error codes', async () => {
   await using folder = await temporaryDir()
   const socketPath = folder.path('node.sock')
   const node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', fleetKey })
-  await using it = await serveNode(node, { socketPath })
+  await using _server = await serveNode(node, { socketPath })
   check(await postToSocket(socketPath, rotate, { key: fleetKey }), 'fleet_key_invalid')
-  await using old = await dialAsRawPeer(it.node.status().listening[0] as string, fleetKey)
-  old.hello(2)
-  await expect.poll(() => it.node.machine.links.count).toBe(1)
-  check(await it.request('POST', rotate), 'peer_outdated')
 })
 
 test('a partial replica has its own error codes', async () => {

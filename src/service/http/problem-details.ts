@@ -46,7 +46,6 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   rules_superseded: 409,
   last_copy: 409,
   fleet_key_required: 409,
-  peer_outdated: 409,
   space_deleted: 410,
   undo_unavailable: 410,
   version_mismatch: 412,

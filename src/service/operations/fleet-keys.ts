@@ -12,7 +12,7 @@ const rotateParameters = {
   'timeoutMs?': timeoutMs,
 }
 
-const rotateCodes = ['invalid_argument', 'fleet_key_required', 'fleet_key_invalid', 'peer_outdated'] as const
+const rotateCodes = ['invalid_argument', 'fleet_key_required', 'fleet_key_invalid'] as const
 
 export const fleetKeyOperations = [
   operation({

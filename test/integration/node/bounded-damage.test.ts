@@ -11,8 +11,6 @@ import { Purges } from '../../../src/node/storage/purges.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
 import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
 import { Service } from '../../../src/service/service.ts'
-import { WsConnection } from '../../../src/transport/ws-connection.ts'
-import { dialAsRawPeer } from '../../support/transport/raw-peer.ts'
 
 const until = (check: () => unknown): Promise<unknown> => vi.waitFor(check, { timeout: 60_000, interval: 20 })
 const hourMs = 3_600_000
@@ -136,20 +134,4 @@ test('repeated tampering on a link changes no data, and is a health problem', as
   }
   expect(await problems()).toContain('Traffic between a and b is being altered')
   expect(a.driver.tampering.report(a.now() + hourMs)).toBeUndefined()
-})
-
-test('[K22] a node sends key updates only to peers whose version understands them', async () => {
-  const enable = vi.spyOn(WsConnection.prototype, 'enableKeyUpdates')
-  onTestFinished(() => enable.mockRestore())
-  const fleetKey = newFleetKey()
-  await using node = await openNode({ memory: true, fleetKey, listen: 'ws://127.0.0.1:0' })
-  for (const [minor, calls] of [
-    [2, 0],
-    [3, 1],
-  ] as const) {
-    await using peer = await dialAsRawPeer(node.status().listening[0] as string, fleetKey)
-    peer.hello(minor)
-    await until(() => expect(peer.received).toContain('spaces'))
-    expect(enable).toHaveBeenCalledTimes(calls)
-  }
 })

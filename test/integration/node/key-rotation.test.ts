@@ -93,10 +93,8 @@ test('[K16] the old key admits neither a new identity, nor a link held in reserv
   await using fresh = await dialAsRawPeer(addressOf(b), fleet.fleetKey)
   await using same = await dialAsRawPeer(addressOf(b), fleet.fleetKey, await identityOf(3))
   await using oldDiskImage = await dialAsRawPeer(addressOf(a), fleet.fleetKey, await identityOf(1))
-  await using outdated = await dialAsRawPeer(addressOf(a), fleet.fleetKey, await identityOf(2))
   for (const peer of [fresh, same, oldDiskImage]) peer.hello()
-  outdated.hello(2)
-  for (const peer of [reserve, fresh, same, oldDiskImage, outdated]) {
+  for (const peer of [reserve, fresh, same, oldDiskImage]) {
     await until(() => expect(peer.received.length).toBeGreaterThan(1))
     expect(peer.received).toEqual(['hello', 'reject'])
   }
@@ -239,20 +237,19 @@ test('a stored key outlives a configuration that is older than all the keys that
   expect(keyring.linkKeys).toEqual([parseFleetKey(node.keys.export())])
 })
 
-test('a rotation is refused while a member runs 0.3, but that member can be evicted', async () => {
+test('a refused eviction changes nothing, and an evicted peer loses its link without getting the new key', async () => {
   const fleetKey = newFleetKey()
   await using node = await open({ memory: true, fleetKey, name: 'here' })
-  await using old = await dialAsRawPeer(addressOf(node), fleetKey)
-  old.hello(2)
-  await until(() => expect(isLinked(node, old.node)).toBe(true))
-  await expect(node.keys.rotate()).rejects.toMatchObject({ code: 'peer_outdated', details: { nodes: [old.node] } })
+  await using peer = await dialAsRawPeer(addressOf(node), fleetKey)
+  peer.hello()
+  await until(() => expect(isLinked(node, peer.node)).toBe(true))
   await expect(node.peers.evict('here')).rejects.toMatchObject({ code: 'invalid_argument' })
   await expect(node.peers.evict('00000000000000bb')).rejects.toMatchObject({ code: 'not_found' })
-  await expect(node.peers.evict(old.node, { key: fleetKey })).rejects.toMatchObject({ code: 'fleet_key_invalid' })
+  await expect(node.peers.evict(peer.node, { key: fleetKey })).rejects.toMatchObject({ code: 'fleet_key_invalid' })
   expect(node.keys.status().generation).toBe(0)
-  await node.peers.evict(old.node)
-  await until(() => expect(old.isClosed).toBe(true))
-  expect(old.received).not.toContain('fleet-keys')
+  await node.peers.evict(peer.node)
+  await until(() => expect(peer.isClosed).toBe(true))
+  expect(peer.received).not.toContain('fleet-keys')
 
   await using keyless = await open({ memory: true })
   await expect(keyless.keys.rotate()).rejects.toMatchObject({ code: 'fleet_key_required' })

@@ -115,10 +115,10 @@ export const nodeFaults: readonly Fault[] = [
     tests: ['src/wire/compact-delta.test.ts'],
   },
   {
-    name: 'node: compact deltas are sent to peers that do not support them',
+    name: 'node: compact deltas are sent to a peer that could not decode them',
     file: 'src/node/machine/links.ts',
-    find: 'peer.minor >= compactEncodingMinor && peer.pendingFullDeltas === 0',
-    replace: 'peer.pendingFullDeltas === 0',
+    find: 'isBrief = peer.pendingFullDeltas === 0',
+    replace: 'isBrief = true',
     tests: ['src/node/machine/machine.test.ts'],
   },
   {

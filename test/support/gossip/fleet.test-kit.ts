@@ -11,6 +11,7 @@ import {
   type BroadcastInput,
   type BroadcastTiming,
 } from '../../../src/gossip/plumtree.ts'
+import { emptyMemberInfo } from '../../../src/gossip/member-table.ts'
 import { Membership, type MembershipFrame, type MembershipInput } from '../../../src/gossip/swim.ts'
 import type { MembershipTiming } from '../../../src/gossip/swim-timing.ts'
 import { NeighbourRings, type RingMember } from '../../../src/gossip/neighbour-rings.ts'
@@ -93,7 +94,7 @@ export class Fleet extends Timeline {
   }
 
   start(node: NodeId, address: string = `ws://${node}`): Membership {
-    const self = { node, address, zone: 'here', version: 1000 }
+    const self = { ...emptyMemberInfo, node, address, zone: 'here', release: '1.0.0' }
     const machine = new Membership({ self, random: this.random.fork(this.hosts.size), timing: this.#timing })
     const host: Host = { node, machine, up: true, frozenUntilMs: 0, inbox: [], timerMs: Infinity }
     this.hosts.set(node, host)

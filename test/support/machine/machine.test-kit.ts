@@ -25,8 +25,6 @@ export class TestCluster {
   /** All outputs, with the index of their machine. */
   readonly outputs: { at: number; output: Output }[] = []
   readonly skews: number[] = []
-  /** Nodes whose hellos state protocol minor version 0. */
-  readonly legacyNodes: Set<number> = new Set<number>()
   /** The queued inputs of suspended nodes. */
   readonly stopped: Map<number, Input[]> = new Map<number, Input[]>()
   /** If set, a batch is stored only in the next time step. */
@@ -195,8 +193,7 @@ export class TestCluster {
         case 'send': {
           const end = this.#ends.get(`${at}/${output.link}`)
           if (end === undefined) break
-          const bytes = this.legacyNodes.has(at) ? withLegacyHello(output.bytes) : output.bytes
-          this.#queue.push({ at: end.at, input: { kind: 'message', link: end.link, bytes } })
+          this.#queue.push({ at: end.at, input: { kind: 'message', link: end.link, bytes: output.bytes } })
           this.#queue.push({ at, input: { kind: 'drained', link: output.link } })
           break
         }
@@ -240,11 +237,6 @@ export class TestCluster {
       }
     }
   }
-}
-
-function withLegacyHello(packet: Uint8Array): Uint8Array {
-  const { frames } = decodePacket(packet)
-  return encodePacket(frames.map((frame) => (frame.kind === 'hello' ? { ...frame, minor: 0 } : frame)))
 }
 
 export function write(

@@ -4,7 +4,7 @@ import { parseFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { fleetIdOf } from '../../../src/node/open/open.ts'
 import type { Connection } from '../../../src/transport/transport-interface.ts'
 import { openWsTransport } from '../../../src/transport/ws.ts'
-import { decodePacket, encodePacket, protocol } from '../../../src/wire/codec.ts'
+import { decodePacket, encodePacket, protocolVersion } from '../../../src/wire/codec.ts'
 import type { Frame, NodeId } from '../../../src/wire/frame-types.ts'
 
 export interface RawPeer extends AsyncDisposable {
@@ -13,7 +13,7 @@ export interface RawPeer extends AsyncDisposable {
   /** The kinds of the frames that have arrived. */
   readonly received: readonly Frame['kind'][]
   readonly isClosed: boolean
-  hello(minor?: number): void
+  hello(): void
 }
 
 export async function dialAsRawPeer(
@@ -46,10 +46,17 @@ export async function dialAsRawPeer(
     get isClosed() {
       return isClosed
     },
-    hello(minor = protocol.minor) {
+    hello() {
       const ids = { fleet: fleetIdOf('default'), node, epoch: '00000000000000e1' }
-      const hello: Frame = { kind: 'hello', major: protocol.major, minor, ...ids, nowMs: Date.now(), address: '' }
-      connection.send(encodePacket([hello, { kind: 'spaces', spaces: [] }]))
+      const hello: Frame = {
+        kind: 'hello',
+        version: protocolVersion,
+        isDiskless: false,
+        ...ids,
+        nowMs: Date.now(),
+        address: '',
+      }
+      connection.send(encodePacket([hello, { kind: 'spaces', spaces: [], more: false }]))
     },
     [Symbol.asyncDispose]: () => transport.close(),
   }

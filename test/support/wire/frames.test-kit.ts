@@ -13,6 +13,7 @@ import type {
   SpaceId,
 } from '../../../src/wire/frame-types.ts'
 import { nameSteps } from '../../../src/wire/frame-types.ts'
+import { protocolVersion } from '../../../src/wire/codec.ts'
 import { spaceIdOf } from '../../../src/wire/short-ids.ts'
 import { fc } from '../fast-check.ts'
 
@@ -53,7 +54,10 @@ const statement: fc.Arbitrary<MemberUpdate> = fc
     incarnation: count,
     state: fc.constantFrom('alive', 'suspect', 'dead', 'left'),
     zone: text(10),
-    version: count,
+    name: text(10),
+    problem: text(10),
+    release: text(10),
+    isDiskless: fc.boolean(),
     other: fc.option(node, { nil: undefined }),
   })
   .map(({ other, ...said }) => ({ ...said, by: other ?? said.node }))
@@ -98,8 +102,8 @@ type Kinds = { readonly [Kind in Frame['kind']]: fc.Arbitrary<Extract<Frame, { r
 export const framesOfKind: Kinds = {
   hello: fc.record({
     kind: fc.constant('hello'),
-    major: fc.constant(1),
-    minor: count,
+    version: fc.constant(protocolVersion),
+    isDiskless: fc.boolean(),
     fleet: hex(8),
     node,
     epoch: hex(8),
@@ -107,8 +111,7 @@ export const framesOfKind: Kinds = {
     address: text(60),
   }),
   reject: fc.record({ kind: fc.constant('reject'), code: text(16), reason: text(200) }),
-  spaces: fc.record({ kind: fc.constant('spaces'), spaces: fc.array(held, { maxLength: 5 }) }),
-  'spaces-part': fc.record({ kind: fc.constant('spaces-part'), spaces: fc.array(held, { maxLength: 5 }) }),
+  spaces: fc.record({ kind: fc.constant('spaces'), more: fc.boolean(), spaces: fc.array(held, { maxLength: 5 }) }),
   joining: fc.record({
     kind: fc.constant('joining'),
     hasJoined: fc.boolean(),
