@@ -21,7 +21,7 @@ for await (const conflict of a.conflicts.list()) {
   console.log(conflict.rule, conflict.keys, conflict.severity)
   console.log(conflict.branches.map(({ agent }) => agent).toSorted())
 
-  // A decision names the revision that it is based on, and fails with `conflict_changed` if the conflict has changed
+  // A decision names the revision that it is based on, and fails with `version_mismatch` if the conflict has changed
   // since.
   const first = conflict.branches.find(({ agent }) => agent === 'agent-a')
   if (first === undefined) continue

@@ -27,6 +27,6 @@ console.log('paused:', paused.get().value)
 
 // prints:
 // runs: 40
-// counter_overflow -> 40
+// out_of_range -> 40
 // paused: true
 // paused: false

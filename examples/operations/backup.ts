@@ -32,6 +32,6 @@ console.log('same node:', restored.status().node === node.status().node)
 
 // prints:
 // rows in the file: true
-// target_exists
+// invalid_argument
 // restored: 6
 // same node: false

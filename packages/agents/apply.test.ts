@@ -139,7 +139,7 @@ describe('apply', () => {
   ])('%s is rejected, and nothing is written', async (_, files, details) => {
     await using it = await start()
     const response = await it.apply(files)
-    expect(response.code).toMatch(/^(?:invalid_argument|too_large|reserved_name)$/)
+    expect(response.code).toMatch(/^(?:invalid_argument|too_large)$/)
     expect(response.details ?? {}).toMatchObject(details)
     expect(it.node.status().spaces).toEqual([])
   })
@@ -152,7 +152,7 @@ describe('apply', () => {
       { ...ada, tenant: '\ud800' },
       { ...ada, agent: 'taken' },
     ]) {
-      expect((await it.apply([pro, ...files, bad])).code).toMatch(/^(?:invalid_value|type_mismatch)$/)
+      expect((await it.apply([pro, ...files, bad])).code).toMatch(/^(?:invalid_argument|type_mismatch)$/)
     }
     expect(it.node.space('cloud').has('want/plan/pro')).toBe(false)
     const variables = Object.fromEntries(Array.from({ length: 2_000 }, (_, at) => [at.toString(36), 1]))

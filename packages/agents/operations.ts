@@ -46,7 +46,7 @@ export const agent = object({
 const fields = { type: 'object', additionalProperties: true }
 const inSpace = { space: string, name: { ...string, description: 'The id of the agent.' } }
 const ofAgent = { permission: 'checked-inside', names: { name: 'id' } } as const
-const missing = ['not_found', 'invalid_key'] as const
+const missing = ['not_found', 'invalid_argument'] as const
 
 const state = {
   phase: oneOf(phases),
@@ -100,8 +100,7 @@ const applyCodes = [
   'not_found',
   'version_mismatch',
   'too_large',
-  'reserved_name',
-  'invalid_value',
+  'invalid_argument',
   'store_full',
   'store_failed',
 ] as const
@@ -160,7 +159,7 @@ export const agentOperations = [
       ),
       'cursor?': string,
     }),
-    codes: ['not_found', 'invalid_key', 'invalid_token'],
+    codes: ['not_found', 'invalid_argument', 'invalid_token'],
     isLarge: true,
     run: (service, caller, query) => listAgents(service, caller, query),
   }),
@@ -277,7 +276,7 @@ export const agentOperations = [
       customers: listOf(customer),
       unprovisioned: { ...integer, description: 'The number of paying customers without an agent.' },
     }),
-    codes: ['not_found', 'invalid_key'],
+    codes: ['not_found', 'invalid_argument'],
     isLarge: true,
     run: (service, caller, query) => listCustomers(service, caller, query),
   }),

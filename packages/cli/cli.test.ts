@@ -356,7 +356,7 @@ test('[PU1] a purged value is in no file of three nodes, nor of a fourth that wa
 
 test('a node is evicted and the key is rotated, and only the socket hands out the key', async () => {
   await succeed(['key', 'new', 'old.key'])
-  expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^target_exists: /)
+  expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^invalid_argument: /)
   const own = ['--fleet-key-file', join(dir, 'old.key'), '--durability', 'os']
   await using a = await daemon(['--dir', join(dir, 'r1'), '--name', 'host-a', ...own])
   await using b = await daemon([
@@ -500,7 +500,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   expect((await resolve('--pick', '1')).err).toMatch(/^--revision is required/)
   expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(/^--pick must be a side from 1 to 2/)
   expect((await resolve('--pick', '1', '--dismiss', '--revision', revision)).code).toBe(2)
-  expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^conflict_changed: /)
+  expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^version_mismatch: /)
   expect((await resolve('--value', '5', '--revision', revision)).err).toMatch(/^invalid_argument: /)
   for (const output of ['decided: compensate the effect with take re_2 back\n', 'nothing to change\n']) {
     expect(await succeed(['conflicts', 'resolve', id, ...choice, '--reason', 'asked', '--wait', 'peers:1'], at)).toBe(
@@ -538,9 +538,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   expect((await run(['log', 'orders'], at)).err).toMatch(/^SPACE and KEY are required: `skein ls orders` lists/)
   expect((await run(['log', '--audit', 'orders', 'k'], at)).code).toBe(2)
   expect((await run(['verify', '--audit', 'orders'], at)).code).toBe(2)
-  expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(
-    /^unknown_conflict: no conflict id starts with ffff\n/,
-  )
+  expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(/^not_found: no conflict id starts with ffff\n/)
   expect((await run(['conflicts', 'show', 'xyz'], at)).code).toBe(2)
 })
 
@@ -549,7 +547,7 @@ describe('files', () => {
     await succeed(['set', 'kept', 'k', 'a=1'])
     expect(await json(['backup', 'one.skein'])).toMatchObject({ file: 'one.skein' })
     expect((await stat(join(dir, 'one.skein'))).mode & 0o077).toBe(0)
-    expect((await run(['backup', 'one.skein'])).err).toMatch(/^target_exists: /)
+    expect((await run(['backup', 'one.skein'])).err).toMatch(/^invalid_argument: /)
     expect(await json(['restore', 'one.skein', '--dir', 'restored'])).toMatchObject({ dir: join(dir, 'restored') })
     const examined = (await json(['doctor', '--dir', 'restored'])) as { ok: boolean; findings: { check: string }[] }
     expect(examined.ok).toBe(true)
@@ -860,7 +858,7 @@ test('a command that checks storage starts no node', async () => {
   const checked = await skein(['arbiter', 'check', 'postgres://127.0.0.1:1/skein'], {
     environment: { SKEIN_DIR: nowhere },
   })
-  expect(checked).toMatchObject({ code: 1, err: expect.stringContaining('arbiter_unreachable') as string })
+  expect(checked).toMatchObject({ code: 1, err: expect.stringContaining('dependency_failed') as string })
   expect(await readdir(nowhere)).toEqual([])
 })
 

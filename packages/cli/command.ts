@@ -242,8 +242,8 @@ export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
  * `ENOSPC: no space left on device, write` gives `: no space left on device`. Returns an empty string for other errors.
  */
 function osReasonOf({ code, cause }: SkeinError): string {
-  const isFileError = code === 'file_failed' || code === 'backup_invalid'
-  const reason = isFileError && cause instanceof Error ? /^E[A-Z]+: ([^,]+)/.exec(cause.message)?.[1] : undefined
+  const reason =
+    code === 'file_failed' && cause instanceof Error ? /^E[A-Z]+: ([^,]+)/.exec(cause.message)?.[1] : undefined
   return reason === undefined ? '' : `: ${reason}`
 }
 
@@ -256,7 +256,7 @@ export function toErrorReport(
 ): { code: string; message: string; hint: string; exit: 1 | 3 } | undefined {
   if (error instanceof SkeinError) {
     // An error that affects the whole data directory gets exit code 3, like an unreachable node.
-    const exit = error.code.startsWith('store_') || error.code === 'identity_corrupt' ? 3 : 1
+    const exit = error.code.startsWith('store_') ? 3 : 1
     return { code: error.code, message: error.message + osReasonOf(error), hint: error.hint, exit }
   }
   if (!(error instanceof Failure)) return undefined

@@ -447,7 +447,7 @@ function keysFromFile(
 export function parseKeyFile(text: string): string | undefined {
   const lines = text.split('\n').map((line) => line.trim())
   const [key, ...more] = lines.filter((line) => line !== '' && !line.startsWith('#'))
-  if (more.length > 0) throw new SkeinError('fleet_key_invalid', 'a key file must contain only one key')
+  if (more.length > 0) throw new SkeinError('invalid_argument', 'a key file must contain only one key')
   return key === undefined ? undefined : keyText.read(key)
 }
 

@@ -16,22 +16,22 @@ export function checkJson(value: unknown): void {
 function check(value: unknown, depth: number = 0): void {
   switch (typeof value) {
     case 'string':
-      if (!value.isWellFormed()) throw new SkeinError('invalid_value', 'string contains a lone surrogate')
+      if (!value.isWellFormed()) throw new SkeinError('invalid_argument', 'string contains a lone surrogate')
       return
     case 'number':
       if (!Number.isFinite(value))
-        throw new SkeinError('invalid_value', `${value} cannot be stored; use a finite number`)
+        throw new SkeinError('invalid_argument', `${value} cannot be stored; use a finite number`)
       return
     case 'boolean':
       return
     case 'object':
       break
     default:
-      throw new SkeinError('invalid_value', `a value of type ${typeof value} cannot be stored; send JSON data`)
+      throw new SkeinError('invalid_argument', `a value of type ${typeof value} cannot be stored; send JSON data`)
   }
   if (value === null) return
   if (depth >= limits.valueDepth) {
-    throw new SkeinError('too_deep', `values must be nested at most ${limits.valueDepth} levels deep`, {
+    throw new SkeinError('too_large', `values must be nested at most ${limits.valueDepth} levels deep`, {
       limit: limits.valueDepth,
     })
   }
@@ -41,12 +41,12 @@ function check(value: unknown, depth: number = 0): void {
   }
   const prototype = Object.getPrototypeOf(value) as object | null
   if (prototype !== null && prototype !== Object.prototype && Object.getPrototypeOf(prototype) !== null) {
-    throw new SkeinError('invalid_value', `a ${prototype.constructor.name} is not JSON data`)
+    throw new SkeinError('invalid_argument', `a ${prototype.constructor.name} is not JSON data`)
   }
   for (const [name, field] of Object.entries(value)) {
     if (field === undefined) continue
-    if (name === '__proto__') throw new SkeinError('reserved_name', 'a field must not be named __proto__')
-    if (!name.isWellFormed()) throw new SkeinError('invalid_value', 'field name contains a lone surrogate')
+    if (name === '__proto__') throw new SkeinError('invalid_argument', 'a field must not be named __proto__')
+    if (!name.isWellFormed()) throw new SkeinError('invalid_argument', 'field name contains a lone surrogate')
     check(field, depth + 1)
   }
 }

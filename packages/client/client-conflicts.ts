@@ -55,7 +55,7 @@ export class ClientConflicts {
     try {
       return await this.#request('conflict', { conflict: checkId(id) }, options)
     } catch (error) {
-      if (error instanceof SkeinError && error.code === 'unknown_conflict') return undefined
+      if (error instanceof SkeinError && error.code === 'not_found') return undefined
       throw error
     }
   }

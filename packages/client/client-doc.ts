@@ -104,6 +104,6 @@ async function loadAutomerge(): Promise<typeof Automerge> {
     return await import('@automerge/automerge')
   } catch (cause) {
     const message = 'a change function needs Automerge in the client: npm install @automerge/automerge'
-    throw new SkeinError('automerge_missing', message, {}, cause)
+    throw new SkeinError('misconfigured', message, {}, cause)
   }
 }

@@ -481,7 +481,7 @@ test('a client reads the status of the node, verifies it against its peers, and 
 
 test('connecting to a missing node fails with the reason', async () => {
   expect(await errorCode(connect({ node: 'http://127.0.0.1:1', timeoutMs: 200 }))).toBe('peer_unreachable')
-  expect(await errorCode(connect({ node: 'ftp://127.0.0.1:1' }))).toBe('invalid_address')
+  expect(await errorCode(connect({ node: 'ftp://127.0.0.1:1' }))).toBe('invalid_argument')
   for (const node of ['unix:/nowhere/node.sock', 'unix:nowhere/node.sock']) {
     expect(await errorCode(connect({ node, timeoutMs: 100 })), node).toBe('peer_unreachable')
   }

@@ -48,7 +48,7 @@ test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and deci
     proposals: [{ agent: 'ada', confidence: 0.25 }],
   })
   const stale = { revision: 'old', choice: { kind: 'dismiss' } } as const
-  expect(await errorCode(conflicts.resolve(id, stale).durable)).toBe('conflict_changed')
+  expect(await errorCode(conflicts.resolve(id, stale).durable)).toBe('version_mismatch')
   expect(await errorCode(conflicts.snooze(id, {} as never).durable)).toBe('invalid_argument')
   const decided = conflicts.resolve(id, { revision, choice: { kind: 'write', value: 'doing' }, reason: 'asked' })
   expect(await decided.changed).toBe(true)

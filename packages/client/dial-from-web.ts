@@ -6,7 +6,7 @@ import type { Dial } from './stream-connection.ts'
 const drainPollMs = 5
 
 export const dialFromWeb: Dial = (target, token, handlers) => {
-  if (target.kind === 'file') throw new SkeinError('invalid_address', 'Unix sockets are supported only in Node.js')
+  if (target.kind === 'file') throw new SkeinError('invalid_argument', 'Unix sockets are supported only in Node.js')
   // A web page cannot set WebSocket headers, so pass the token as a subprotocol, which the node also accepts.
   const socket = new WebSocket(
     target.url,

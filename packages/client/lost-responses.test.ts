@@ -165,7 +165,7 @@ test('while a write is not yet durable, any number of others can be rejected, an
   expect(await session.request({ ...first, wait: 'none' }, 'write')).toMatchObject({ durable: false })
   for (let round = 0; round < 5; round++) {
     const rejected = Array.from({ length: 1000 }, () => session.request(write({ type: 'counter', op: 'no' }), 'write'))
-    expect(new Set(await Promise.all(rejected.map(errorCode)))).toEqual(new Set(['unknown_type']))
+    expect(new Set(await Promise.all(rejected.map(errorCode)))).toEqual(new Set(['invalid_argument']))
   }
   expect(await session.request({ do: 'get', space: 's', key: 'n' }, 'read')).toMatchObject({ value: 1 })
   await session.close(0)
@@ -179,7 +179,7 @@ test('while a write is not yet durable, any number of groups can be rejected', a
   expect(await session.request(first, 'write')).toMatchObject({ durable: false })
   for (let round = 0; round < 5; round++) {
     const rejected = Array.from({ length: 1000 }, () => session.batch('"space":"s"', '["n","counter","no",{}]').durable)
-    expect(new Set(await Promise.all(rejected.map(errorCode)))).toEqual(new Set(['unknown_type']))
+    expect(new Set(await Promise.all(rejected.map(errorCode)))).toEqual(new Set(['invalid_argument']))
   }
   await session.close(0)
 })

@@ -182,7 +182,7 @@ export function targetOf(address: string): Target {
   const withScheme = /^\w+:\/\//.test(address) ? address : `http://${address}`
   const url = URL.canParse(withScheme) ? new URL(withScheme) : undefined
   if (url === undefined || !/^(https?|wss?):$/.test(url.protocol)) {
-    throw new SkeinError('invalid_address', `invalid node address ${address}: must be like http://127.0.0.1:7401`)
+    throw new SkeinError('invalid_argument', `invalid node address ${address}: must be like http://127.0.0.1:7401`)
   }
   const secure = url.protocol === 'https:' || url.protocol === 'wss:'
   return { kind: 'tcp', url: `${secure ? 'wss' : 'ws'}://${url.host}/v1/stream` }

@@ -34,7 +34,7 @@ import { mdns } from '@libp2p/mdns'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
-import { limits as fleetLimits, SkeinError, type ErrorCode } from '@skein/core/common'
+import { limits as fleetLimits, SkeinError } from '@skein/core/common'
 import { multiaddressText, parseMultiaddress, type Multiaddress } from '@skein/core/multiaddress'
 import type { ConnectionRejectionReason, Identity, SocketLimits } from '@skein/core/transport'
 import { ConnectionGuard } from './connection-guard.ts'
@@ -329,10 +329,9 @@ function dialableAddress({ host }: Multiaddress, bound: string): string {
  */
 function listenError({ text }: Multiaddress, error: Error): SkeinError {
   const [name = ''] = /\b(EADDRINUSE|EADDRNOTAVAIL|EACCES|ENOTFOUND)\b/.exec(error.message) ?? []
-  const code: ErrorCode = name === 'EADDRINUSE' ? 'address_in_use' : 'address_unavailable'
   const cause = Object.assign(error, name !== '' && { code: name })
   return new SkeinError(
-    code,
+    'listen_failed',
     `cannot listen on ${text}: ${name === '' ? error.message : name}`,
     { address: text },
     cause,

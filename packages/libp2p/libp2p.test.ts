@@ -137,7 +137,7 @@ describe('libp2p', () => {
       `/ip4/127.0.0.1/tcp/1/p2p/${'x'.repeat(300)}`,
       '/dns//tcp/1',
     ]) {
-      expect([address, await dialCode(client, address)]).toEqual([address, 'invalid_address'])
+      expect([address, await dialCode(client, address)]).toEqual([address, 'invalid_argument'])
     }
   })
 
@@ -147,9 +147,7 @@ describe('libp2p', () => {
     const { port } = parseMultiaddress(server.address)
     await dial(open(), `/dns/localhost/tcp/${port}`)
     await dial(open(), `${server.address}/p2p/${peerIdOf(identity)}`)
-    expect(await dialCode(open(), `${server.address}/p2p/${peerIdOf(ephemeralIdentity())}`)).toBe(
-      'peer_unauthenticated',
-    )
+    expect(await dialCode(open(), `${server.address}/p2p/${peerIdOf(ephemeralIdentity())}`)).toBe('peer_rejected')
   })
 
   test('[K6] without a fleet key, only loopback addresses can be bound or dialled, and discovery is off', async () => {
@@ -161,11 +159,11 @@ describe('libp2p', () => {
       `/ip4/192.0.2.1/tcp/1/p2p/${peerIdOf(ephemeralIdentity())}/p2p-circuit`,
     ]) {
       const transport = open({ listen: [address] })
-      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_required')
-      expect(await dialCode(transport, address)).toBe('fleet_key_required')
+      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('misconfigured')
+      expect(await dialCode(transport, address)).toBe('misconfigured')
     }
     const discovering = open({ discover: { name: '_x._udp.local', found: () => undefined, isAlive: () => false } })
-    expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('fleet_key_required')
+    expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('misconfigured')
   })
 
   test('[K7] both ends know the node id of the other, with and without a fleet key', async () => {

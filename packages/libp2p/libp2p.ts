@@ -84,13 +84,10 @@ class Libp2pTransport extends SocketTransport implements Transport {
   async listen(accept: Opened): Promise<void> {
     const { node, listen = [], join = [], advertise, discover } = this.#options
     if (node !== undefined && !this.hasFleetKey) {
-      throw new SkeinError(
-        'fleet_key_required',
-        'libp2p.node requires a fleet key, because any peer can dial that node',
-      )
+      throw new SkeinError('misconfigured', 'libp2p.node requires a fleet key, because any peer can dial that node')
     }
     if (discover !== undefined && !this.hasFleetKey) {
-      throw new SkeinError('fleet_key_required', 'discovering nodes on the local network requires a fleet key')
+      throw new SkeinError('misconfigured', 'discovering nodes on the local network requires a fleet key')
     }
     for (const address of node === undefined ? listen : [...join, ...(advertise ?? [])]) this.#check(address)
     if (node === undefined && listen.length === 0 && discover === undefined) return
@@ -252,7 +249,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (isUnsupported(error))
       return failure('peer_rejected', 'gone', 'the peer does not run Skein, or has no fleet key')
     if (error instanceof InvalidProofError || error.name === 'EncryptionFailedError') {
-      return failure('peer_unauthenticated', 'proof')
+      return failure('peer_rejected', 'proof')
     }
     return failure('peer_unreachable', 'gone')
   }

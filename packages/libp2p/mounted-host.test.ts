@@ -237,9 +237,9 @@ test('options that cannot work with a mounted node are rejected, and leave it as
   const node = await overWebSocket()
   const stopped = await overWebSocket({ start: false })
   const codeWith = (options: OpenOptions) => codeOf(open({ libp2p: { node }, ...options }))
-  expect(await codeWith({ fleetKey: undefined })).toBe('fleet_key_required')
-  expect(await codeWith({ plugins: [] })).toBe('transport_missing')
-  expect(await codeWith({ join: '/ip4/nonsense' })).toBe('invalid_address')
+  expect(await codeWith({ fleetKey: undefined })).toBe('misconfigured')
+  expect(await codeWith({ plugins: [] })).toBe('misconfigured')
+  expect(await codeWith({ join: '/ip4/nonsense' })).toBe('invalid_argument')
   expect(await codeWith({ listen: '/ip4/127.0.0.1/tcp/0' })).toBe('invalid_argument')
   expect(await codeWith({ libp2p: { node, relay: true } })).toBe('invalid_argument')
   expect(await codeWith({ libp2p: { node: stopped } })).toBe('invalid_argument')
@@ -248,7 +248,7 @@ test('options that cannot work with a mounted node are rejected, and leave it as
     join: ['/ip4/127.0.0.1/udp/9/quic-v1', `/p2p/${stopped.peerId.toString()}`],
     joinTimeoutMs: 0,
   })
-  expect(await codeWith({})).toBe('address_in_use')
+  expect(await codeWith({})).toBe('listen_failed')
   expect(node.getProtocols()).toContain('/skein/2')
   await node.stop()
   await mounted.close()

@@ -15,7 +15,7 @@ export class MountedHost implements Libp2pHost {
 
   constructor(libp2p: Libp2p) {
     if (libp2p.getProtocols().includes(provenProtocol)) {
-      throw new SkeinError('address_in_use', 'another Skein node is mounted on this libp2p node', {
+      throw new SkeinError('listen_failed', 'another Skein node is mounted on this libp2p node', {
         address: peerAddress(libp2p.peerId),
       })
     }
@@ -74,7 +74,7 @@ export function checkMultiaddress(address: string): void {
   } catch (error) {
     const shown = address.slice(0, 100)
     const message = `${JSON.stringify(shown)} is not a valid address: ${(error as Error).message.slice(0, 100)}`
-    throw new SkeinError('invalid_address', message, { address: shown }, error)
+    throw new SkeinError('invalid_argument', message, { address: shown }, error)
   }
 }
 

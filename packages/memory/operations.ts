@@ -34,7 +34,7 @@ export const memoryView = object({
   'score?': { ...number, description: 'Relevance to the query. Comparable only within one response.' },
 })
 
-const codes: readonly ErrorCode[] = ['invalid_key', 'invalid_token']
+const codes: readonly ErrorCode[] = ['invalid_argument', 'invalid_token']
 
 const isFound = {
   ...boolean,
@@ -106,10 +106,8 @@ export const memoryOperations = [
     statuses: writeStatuses,
     codes: [
       ...codes,
-      'invalid_value',
-      'reserved_name',
+      'invalid_argument',
       'too_large',
-      'too_deep',
       'entry_held',
       'constraint_violation',
       'idempotency_conflict',
@@ -171,7 +169,7 @@ export const memoryOperations = [
     permission: 'checked-inside',
     parameters: object({ space: string }),
     response: object({ model: string }),
-    codes: [...codes, 'embeddings_failed', 'busy', 'store_full', 'store_failed'],
+    codes: [...codes, 'dependency_failed', 'busy', 'store_full', 'store_failed'],
     run: (service, caller, { space }) => embedMemories(service, caller, space),
   }),
 ]

@@ -190,10 +190,10 @@ test.each([
   ['text and value', { about: 'a', text: 'b', value: {} }, 'invalid_argument'],
   ['a value without a key', { about: 'a', value: {} }, 'invalid_argument'],
   ['a correction of something else', { about: 'a', text: 'b', replaces: 'task/pay/1' }, 'invalid_argument'],
-  ['a field __proto__', { about: 'a', key: 'k', value: JSON.parse('{"__proto__": 1}') as object }, 'reserved_name'],
-  ['a lone surrogate', { about: 'a', text: 'b\ud800' }, 'invalid_value'],
-  ['a lone surrogate in its subject', { about: '\ud800', text: 'b' }, 'invalid_key'],
-  ['a subject with 250 labels', { about: 'ab/'.repeat(250), text: 'b' }, 'invalid_key'],
+  ['a field __proto__', { about: 'a', key: 'k', value: JSON.parse('{"__proto__": 1}') as object }, 'invalid_argument'],
+  ['a lone surrogate', { about: 'a', text: 'b\ud800' }, 'invalid_argument'],
+  ['a lone surrogate in its subject', { about: '\ud800', text: 'b' }, 'invalid_argument'],
+  ['a subject with 250 labels', { about: 'ab/'.repeat(250), text: 'b' }, 'invalid_argument'],
   ['300 kB', { about: 'a', text: 'b'.repeat(300_000) }, 'too_large'],
 ])('a memory with %s is rejected, and its whole request is discarded', async (_, memory, code) => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))

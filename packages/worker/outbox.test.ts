@@ -100,9 +100,9 @@ test('an invalid task is rejected with the reason, and nothing is written', asyn
     [{ ...add, key: 'task/refund' }, 'invalid_argument', 'a task key must have the form task/name/key'],
     [{ ...add, after: ['refund/o-9'] }, 'invalid_argument', 'after must not name the task itself'],
     [{ ...add, after: ['nonsense'] }, 'invalid_argument', 'after[0] must look like review/40'],
-    [{ ...add, spend: { budget: '', amount: 1 } }, 'invalid_key', 'must be a non-empty string'],
+    [{ ...add, spend: { budget: '', amount: 1 } }, 'invalid_argument', 'must be a non-empty string'],
     [{ ...add, spend: { budget: 'b', amount: 0 } }, 'invalid_argument', 'spend.amount must be an integer from 1'],
-    [{ ...add, ask: { question: '\ud800' } }, 'invalid_value', 'lone surrogate'],
+    [{ ...add, ask: { question: '\ud800' } }, 'invalid_argument', 'lone surrogate'],
     [
       { ...add, input: { keys: [`sk_live_${'a'.repeat(24)}`] } },
       'invalid_argument',

@@ -20,10 +20,9 @@ export function consoleStyle() {
 /** Patterns of the error codes that the console never receives. */
 const unreceivedCodes = [
   // While a node starts or is restored
-  'store_(?:locked|permission|newer|foreign)|address_\\w+|backup_invalid|target_exists|identity_corrupt',
-  'listen_failed|transport_missing|fleet_key_invalid|name_taken',
+  'store_(?:locked|permission|newer|foreign)|listen_failed|name_taken',
   // From calls that only applications make
-  'update_\\w+|undo_unavailable|nested_transaction|checkpoint_incomplete',
+  'update_\\w+|checkpoint_incomplete',
 ]
 const unreceivedErrors = new RegExp(String.raw`^ {2}(?:${unreceivedCodes.join('|')}): \{$.*?^ {2}\},$`, 'gms')
 

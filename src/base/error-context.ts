@@ -1,7 +1,5 @@
 /** Adds context to an error: the entry that it concerns, and the path of the rejected value. */
-import { SkeinError, type ErrorCode } from './errors.ts'
-
-const valueErrorCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['invalid_value', 'reserved_name'])
+import { SkeinError } from './errors.ts'
 
 /**
  * Returns the error with its message prefixed by the entry: `budget "eur" in space "orders": …`. Both names are added
@@ -19,7 +17,7 @@ export function withEntryContext<E>(error: E, kind: string, key: string, space: 
  * calls `check` on each child of `value`, and descends into the child that throws the same message.
  */
 export function withValuePath(error: unknown, value: unknown, check: (part: unknown) => void): unknown {
-  if (!(error instanceof SkeinError) || !valueErrorCodes.has(error.code)) return error
+  if (!(error instanceof SkeinError) || error.code !== 'invalid_argument') return error
   const path = pathTo(value, (part) => rejectionMessage(part, check) === error.message)
   if (path.length === 0) return error
   return new SkeinError(error.code, `${path.join('.')}: ${error.message}`, { ...error.details, path })

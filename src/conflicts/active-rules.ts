@@ -55,7 +55,7 @@ export class ActiveRules {
     const { name } = this.#space
     const { version } = this.set
     const message = `the rules of version ${declared.version} declared for ${name} are not in force: a different rule set of version ${version} takes precedence`
-    this.#onError(new SkeinError('rules_outdated', message, { space: name, version }))
+    this.#onError(new SkeinError('rules_superseded', message, { space: name, version }))
     return message
   }
 }

@@ -41,9 +41,9 @@ test('[M5] the operations of a decision change held entries in the same delta', 
     ['invalid_argument', [null]],
     ['invalid_argument', [{ ...restock, key: 'another' }]],
     ['invalid_argument', [{ ...restock, ifMatch: '*' }]],
-    ['unknown_type', [{ ...restock, type: 'stock' }]],
-    ['unknown_type', [{ ...restock, op: 'toString' }]],
-    ['unknown_type', [{ key: 'stock', op: 'incr' }]],
+    ['invalid_argument', [{ ...restock, type: 'stock' }]],
+    ['invalid_argument', [{ ...restock, op: 'toString' }]],
+    ['invalid_argument', [{ key: 'stock', op: 'incr' }]],
     ['invalid_argument', [restock, { ...restock, by: 'two' }]],
   ]
   for (const [code, operations] of invalid) {

@@ -211,7 +211,7 @@ test('[M61] a version whose text is no longer stored cannot be kept, and nothing
   history.heal()
   compact(history, b)
   const conflict = onlyConflict(history)
-  expect(() => keep(a, conflict, 'bot')).toThrow(expect.objectContaining({ code: 'undo_unavailable' }))
+  expect(() => keep(a, conflict, 'bot')).toThrow(expect.objectContaining({ code: 'invalid_operation' }))
   expect(a.read(key, text)).toBe('Pay 30')
   keep(a, conflict, 'ada')
   expectEverywhere(history, 'Pay ')

@@ -316,13 +316,13 @@ describe('decisions', () => {
         .result
     const { revision } = left.all()[0] as Conflict
     expect(() => resolve(left, { kind: 'dismiss' }, 'another')).toThrow(
-      expect.objectContaining({ code: 'conflict_changed' }),
+      expect.objectContaining({ code: 'version_mismatch' }),
     )
     expect(() =>
       left.conflicts
         .cases(left.space)
         .resolve('x', { choice: { kind: 'dismiss' }, revision, agent: 'p', reason: undefined }, 0),
-    ).toThrow(expect.objectContaining({ code: 'unknown_conflict' }))
+    ).toThrow(expect.objectContaining({ code: 'not_found' }))
     expect(resolve(left, { kind: 'write', value: 9 }, revision)).toBe('closed')
     const vector = new Map(left.space.vector)
     expect(resolve(left, { kind: 'write', value: 9 }, revision)).toBe('known')

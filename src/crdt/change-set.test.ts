@@ -106,7 +106,7 @@ describe('a change set', () => {
         }
         run(change, state.entry('l'), counter, 'incr', { by: 1 })
       })
-    expect(half).toThrow(expect.objectContaining({ code: 'invalid_value' }))
+    expect(half).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
     expect(state.keys()).toEqual([])
     const delta = state.transact(by(a), (change) => {
       expect(() => run(change, state.entry('k'), record, 'set', { fields: 7 })).toThrow()

@@ -196,7 +196,7 @@ describe('[C4.14] equal states have equal bytes, whatever JavaScript leaves open
   })
 
   test('NaN and lone surrogates are rejected and not converted', () => {
-    const rejection: unknown = expect.objectContaining({ code: 'invalid_value' })
+    const rejection: unknown = expect.objectContaining({ code: 'invalid_argument' })
     for (const value of [Number.NaN, '\ud800', { '\ud800': 1 }]) {
       expect(() => one(register, 'set', { value })).toThrow(rejection)
       expect(() => one(record, 'set', { fields: { value } })).toThrow(rejection)
@@ -354,7 +354,7 @@ describe('[C4.22] counters keep their precision', () => {
     for (const by of [1, max]) {
       for (const writer of [a, b]) {
         expect(() => run(state, writer, counter, 'incr', { by })).toThrow(
-          expect.objectContaining({ code: 'counter_overflow' }),
+          expect.objectContaining({ code: 'out_of_range' }),
         )
       }
     }

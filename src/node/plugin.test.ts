@@ -30,7 +30,7 @@ test('a node has no plugins by default, and says which one a multiaddress needs'
   await using node = await openNode({ memory: true })
   expect(node.plugins).toEqual([])
   await expect(openNode({ memory: true, listen: '/ip4/127.0.0.1/tcp/0' })).rejects.toMatchObject({
-    code: 'transport_missing',
+    code: 'misconfigured',
     message: expect.stringContaining('libp2pPlugin') as string,
   })
 })

@@ -146,7 +146,7 @@ describe('one replica', () => {
       replica.transact(space, { nowMs, agent: 'a', reason: undefined }, () => {
         write(replica, space, 'x', counter, 'incr', { by: 1 })
       }),
-    ).toThrow(expect.objectContaining({ code: 'nested_transaction' }))
+    ).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
   })
 
   test('[R17] a missing entry rarely costs a read of the store', () => {

@@ -343,7 +343,7 @@ export class ConflictService {
     if (conflict !== undefined && isSpaceVisible(caller, conflict.space)) return conflict
     if (space === undefined) this.#node.firstCatchUp.checkDiscovered()
     else this.#node.firstCatchUp.check(space)
-    throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
+    throw new SkeinError('not_found', `conflict ${id} does not exist`, { id })
   }
 
   #checkSpace(name: string | undefined): void {

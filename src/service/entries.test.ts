@@ -357,7 +357,7 @@ test('an integer that JSON cannot represent exactly is rejected, not rounded', a
   const write = (value: string, headers = {}) =>
     it.request('POST', '/v1/spaces/s/entries/k/ops', { body: set(value), headers })
   for (const value of ['9007199254740993', '[{"id": -1234567890123456789}]']) {
-    const code = 'invalid_value'
+    const code = 'invalid_argument'
     expect(await write(value)).toMatchObject({
       body: { code, detail: expect.stringContaining('as a string') as string },
     })

@@ -49,8 +49,8 @@ test('an unknown or invalid name is rejected with a code', async () => {
   onTestFinished(() => client.close())
   const signal = new AbortController().signal
   expect(await codeOf(client.dial('dns:nobody.invalid:7400', () => nothing, signal))).toBe('peer_unreachable')
-  expect(await codeOf(client.dial('dns::7400', () => nothing, signal))).toBe('invalid_address')
-  expect(await codeOf(client.dial('dns:name:port', () => nothing, signal))).toBe('invalid_address')
+  expect(await codeOf(client.dial('dns::7400', () => nothing, signal))).toBe('invalid_argument')
+  expect(await codeOf(client.dial('dns:name:port', () => nothing, signal))).toBe('invalid_argument')
 })
 
 test('over TLS, each node behind a name can be reached with a certificate for the name', async () => {

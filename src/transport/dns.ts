@@ -79,7 +79,7 @@ function splitDnsAddress(address: string): { readonly name: string; readonly por
 async function resolveDnsAddress(address: string, scheme: Scheme): Promise<string> {
   const { name, port } = splitDnsAddress(address)
   if (name === '' || !/^\d{1,5}$/.test(port)) {
-    throw new SkeinError('invalid_address', `invalid address ${address}: it must have the form dns:name:7400`, {
+    throw new SkeinError('invalid_argument', `invalid address ${address}: it must have the form dns:name:7400`, {
       address,
     })
   }

@@ -25,9 +25,13 @@ const form = new RegExp(
 
 export function parseMultiaddress(text: string): Multiaddress {
   const fail = (reason: string): never => {
-    throw new SkeinError('invalid_address', `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${reason}`, {
-      address: text.slice(0, 100),
-    })
+    throw new SkeinError(
+      'invalid_argument',
+      `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${reason}`,
+      {
+        address: text.slice(0, 100),
+      },
+    )
   }
   if (text.length > limits.memberTextLength) fail(`it is longer than ${limits.memberTextLength} characters`)
   const { kind, host = '', port, first, relayed } = form.exec(text)?.groups ?? {}

@@ -78,8 +78,8 @@ export abstract class SocketTransport {
   protected checkAllowed(address: string, isLocal: boolean, example: string): void {
     if (this.hasFleetKey || isLocal) return
     throw new SkeinError(
-      'fleet_key_required',
-      `${address} is not on this host. Without a fleet key, only loopback addresses like ${example} are allowed`,
+      'misconfigured',
+      `${address} is not on this host. Without a fleet key, only loopback addresses like ${example} are allowed: give every node the same \`fleetKey\``,
       { address },
     )
   }

@@ -15,9 +15,13 @@ const defaultPort = 7400
 
 export function parseWsAddress(text: string): WsAddress {
   const fail = (reason: string): never => {
-    throw new SkeinError('invalid_address', `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${reason}`, {
-      address: text.slice(0, 100),
-    })
+    throw new SkeinError(
+      'invalid_argument',
+      `${JSON.stringify(text.slice(0, 100))} is not a valid address: ${reason}`,
+      {
+        address: text.slice(0, 100),
+      },
+    )
   }
   if (text.length > limits.memberTextLength) fail(`it is longer than ${limits.memberTextLength} characters`)
   if (!/^wss?:\/\//i.test(text)) fail('it must start with ws:// or wss://')

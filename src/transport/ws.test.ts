@@ -118,8 +118,8 @@ describe('ws', () => {
       'ws://127.0.0.1.example.org',
     ]) {
       const transport = open({ listen: [address], security: { fleetKeys: [], identity: ephemeralIdentity() } })
-      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_required')
-      expect(await dialCode(transport, address)).toBe('fleet_key_required')
+      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('misconfigured')
+      expect(await dialCode(transport, address)).toBe('misconfigured')
     }
     const { address } = await listening({ listen: ['ws://localhost:0'] })
     expect((await dial(open({}), address)).connection.node).toBeUndefined()
@@ -351,10 +351,8 @@ describe('ws', () => {
     const mine = await dial(open({ ...secured(1), tls }), server.address)
     mine.connection.send(Uint8Array.of(1))
     await until(() => server.ends[0]?.received.length === 1)
-    expect(await dialCode(open({ ...secured(1), tls: { ca: foreign.cert } }), server.address)).toBe(
-      'peer_unauthenticated',
-    )
-    expect(await dialCode(open(secured(1)), server.address)).toBe('peer_unauthenticated')
+    expect(await dialCode(open({ ...secured(1), tls: { ca: foreign.cert } }), server.address)).toBe('peer_rejected')
+    expect(await dialCode(open(secured(1)), server.address)).toBe('peer_rejected')
     expect(await dialCode(open({ ...secured(1), tls: { ca: root.cert } }), server.address)).toBe('peer_rejected')
     const stranger = { ...certificateOf(foreign, 'a stranger'), ca: root.cert }
     expect(await dialCode(open({ ...secured(1), tls: stranger }), server.address)).toBe('peer_rejected')
@@ -408,7 +406,7 @@ describe('ws', () => {
 
   test('an address of another host is unavailable', async () => {
     const transport = open({ listen: ['ws://192.0.2.1:0'], ...secured(1) })
-    expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('address_unavailable')
+    expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('listen_failed')
   })
 
   test('[K4] a process that stalled does not consider its peers lost', async () => {

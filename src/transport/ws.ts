@@ -303,7 +303,7 @@ class WsTransport extends SocketTransport implements Transport {
     web.on('error', (error: NodeJS.ErrnoException) => {
       if (reached === 'none') failed('peer_unreachable', 'gone', messageOf(error), error)
       else if (reached === 'socket' && error.code !== 'ECONNRESET')
-        failed('peer_unauthenticated', 'proof', messageOf(error), error)
+        failed('peer_rejected', 'proof', messageOf(error), error)
       else {
         const key = `does it have ${this.#security === undefined ? 'a' : 'no'} fleet key?`
         const others = address.secure ? key : `does it speak wss or libp2p, or ${key}`
@@ -329,7 +329,7 @@ class WsTransport extends SocketTransport implements Transport {
         this.#start(web, socket, 'dialler', text, result, opened)
         resolve()
       }
-      this.#establish(web, socket, 'dialler', established, (reason) => failed('peer_unauthenticated', 'proof', reason))
+      this.#establish(web, socket, 'dialler', established, (reason) => failed('peer_rejected', 'proof', reason))
     })
   }
 
@@ -393,6 +393,5 @@ function messageOf(error: Error): string {
 }
 
 function listenError({ text }: WsAddress, error: NodeJS.ErrnoException): SkeinError {
-  const code: ErrorCode = error.code === 'EADDRINUSE' ? 'address_in_use' : 'address_unavailable'
-  return new SkeinError(code, `cannot listen on ${text}: ${error.message}`, { address: text }, error)
+  return new SkeinError('listen_failed', `cannot listen on ${text}: ${error.message}`, { address: text }, error)
 }

@@ -174,7 +174,7 @@ const messagePack: Target = {
       hold(equalBytes(encodeValue(value), bytes), 'a value that was taken has one form')
     } catch (error) {
       // A field called __proto__ can be read as data, but writing it is rejected.
-      answer = refusal(error, 'malformed', 'reserved_name')
+      answer = refusal(error, 'malformed', 'invalid_argument')
     }
     try {
       hold(skipValue(bytes, 0) <= bytes.length, 'skipping stays inside the bytes')

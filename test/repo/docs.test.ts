@@ -10,7 +10,7 @@ import { dirname, join, relative } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { agentSchema, planSchema } from '../../packages/agents/manifest.ts'
-import { errorTable } from '../../src/base/errors.ts'
+import { errorGroups, errorTable, type ErrorCode } from '../../src/base/errors.ts'
 import { daemon, skein } from '../support/cli/cli.test-kit.ts'
 import { connect } from '../../packages/client/index.ts'
 import { commonOptions, nodeOptions, usageOf, type Options } from '../../packages/cli/command.ts'
@@ -158,11 +158,14 @@ describe('generated tables', () => {
   }
 
   function errorRows(): string {
-    const rows = Object.entries(errorTable).map(
-      ([code, { meaning, state, retry, action }]) =>
-        `| \`${code}\` | ${meaning} | ${state} | ${retry ? 'yes' : 'no'} | ${action} |\n`,
-    )
-    return `| code | meaning | state | retry | what to do |\n| --- | --- | --- | --- | --- |\n${rows.join('')}`
+    const sections = Object.entries(errorGroups).map(([heading, group]) => {
+      const rows = (Object.keys(group) as ErrorCode[]).map((code) => {
+        const { meaning, state, retry, action } = errorTable[code]
+        return `| \`${code}\` | ${meaning} | ${state} | ${retry ? 'yes' : 'no'} | ${action} |\n`
+      })
+      return `## ${heading}\n\n| code | meaning | state | retry | what to do |\n| --- | --- | --- | --- | --- |\n${rows.join('')}`
+    })
+    return sections.join('\n')
   }
 
   function fieldRows(): string {

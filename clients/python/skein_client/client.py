@@ -325,7 +325,7 @@ class Space:
                     if entry := self.get(event["key"], local=True):
                         event.update(value=entry.get("value"))
                 except SkeinError as error:
-                    if error.code not in ("response_too_large", "documents_failed"):
+                    if error.code not in ("response_too_large", "dependency_failed"):
                         raise
             yield event
 
@@ -438,7 +438,7 @@ class Conflicts:
 
     def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> None:
         """
-        Resolves a conflict that you have read. Fails with `conflict_changed` if it has changed since, and with
+        Resolves a conflict that you have read. Fails with `version_mismatch` if it has changed since, and with
         `conflict_closed` if it was already resolved differently.
         """
         body = omit_none(revision=conflict["revision"], choice=choice, reason=reason)

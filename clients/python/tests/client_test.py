@@ -145,7 +145,7 @@ class Entries(unittest.TestCase):
         tokens.refund(tokens.reserve(20))
         for rejected, code in (
             (lambda: tokens.spend(61, wait_ms=60_000), "budget_exceeded"),
-            (lambda: tokens.refund(reserved), "unknown_reservation"),
+            (lambda: tokens.refund(reserved), "invalid_operation"),
         ):
             with self.assertRaises(SkeinError) as rejection:
                 rejected()
@@ -249,7 +249,7 @@ class Work(unittest.TestCase):
         choice = {"kind": "write", "value": "done mail-7"}
         with self.assertRaises(SkeinError) as rejected:
             client.conflicts.resolve({**conflict, "revision": "old"}, choice)
-        self.assertEqual(rejected.exception.code, "conflict_changed")
+        self.assertEqual(rejected.exception.code, "version_mismatch")
         client.conflicts.resolve(client.conflicts.get(conflict["id"]), choice, "ada has it")
         self.assertEqual(space.tasks.get("mail/1")["receipt"], "mail-7")
         self.assertEqual(calls, [])

@@ -344,7 +344,7 @@ async function resolveId(call: Call): Promise<string> {
   const [only, another] = matches
   if (only === undefined)
     throw new CommandRejectedError(
-      'unknown_conflict',
+      'not_found',
       `no conflict id starts with ${prefix}`,
       `List them with \`${programName} conflicts ls\`.`,
     )

@@ -71,7 +71,7 @@ test('a directory without its identity file counts as corrupt, and no node opens
     out: expect.stringMatching(/^directory\tfailed\tthe identity key /m) as string,
   })
   const up = await skein(['up', '--dir', dir, '--http', 'none', '--listen', 'none'])
-  expect([up.code, up.err.split(':')[0]]).toEqual([3, 'identity_corrupt'])
+  expect([up.code, up.err.split(':')[0]]).toEqual([3, 'store_corrupt'])
 })
 
 test('system entries of a space are not reported as unreadable', async () => {

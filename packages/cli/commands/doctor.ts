@@ -21,8 +21,6 @@ const tones: Readonly<Record<Finding['status'], Tone>> = {
   unknown: 'warning',
 }
 
-const corruptionCodes: ReadonlySet<string> = new Set(['store_corrupt', 'identity_corrupt'])
-
 export const doctorCommand: Command = {
   name: 'doctor',
   summary: 'check a data directory while its node is stopped',
@@ -136,7 +134,7 @@ async function examine(call: Call): Promise<CommandResult> {
     }
   } catch (error) {
     if (call.stop.aborted && error === call.stop.reason) addFinding('remaining checks', 'unknown', 'interrupted')
-    else if (!(error instanceof SkeinError) || !corruptionCodes.has(error.code))
+    else if (!(error instanceof SkeinError) || error.code !== 'store_corrupt')
       throw explainLockError(error, readOwner(dir))
     else addFinding('directory', 'failed', `${error.message} ${error.hint}`)
   }

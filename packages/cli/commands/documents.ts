@@ -57,7 +57,7 @@ export const documentCommands: readonly Command[] = [
 
 function parseSince(text: string | undefined): number {
   if (text === undefined) return 0
-  // The error `undo_unavailable` suggests a time in milliseconds since the epoch.
+  // The error `invalid_operation` suggests a time in milliseconds since the epoch.
   if (/^\d{13}$/.test(text)) return Number(text)
   const sinceMs = /^\d{4}-/.test(text) ? Date.parse(text) : Date.now() - parseDurationArgument(text, 's')
   if (Number.isNaN(sinceMs)) throw new UsageError(`--since must be a duration or an ISO 8601 time, not ${text}`)

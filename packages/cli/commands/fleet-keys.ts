@@ -163,7 +163,7 @@ export async function writeNew(file: string, text: string, mode: number = 0o600)
     await handle.sync()
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    if (code === 'EEXIST') throw new SkeinError('target_exists', `${file} already exists`)
+    if (code === 'EEXIST') throw new SkeinError('invalid_argument', `${file} already exists: choose a new path`)
     throw new SkeinError('file_failed', `${file} cannot be written`, {}, error)
   }
 }

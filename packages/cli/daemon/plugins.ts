@@ -39,7 +39,7 @@ const lazyLibp2pPlugin: Plugin = {
     const { openLibp2pTransport } = await import('skein-libp2p').catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
       const message = `the libp2p transport is not installed. Run: ${libp2pInstallCommand()}`
-      throw new SkeinError('transport_missing', message, { transport: 'libp2p' }, error)
+      throw new SkeinError('misconfigured', message, { transport: 'libp2p' }, error)
     })
     return openLibp2pTransport(options)
   },

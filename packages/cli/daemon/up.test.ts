@@ -161,7 +161,7 @@ test('a node whose Automerge runs out of memory reports that it is not ready, an
   expect(await write('small', 'a plan')).toBe('written')
   const readiness = async (): Promise<number> => (await fetch(`${node.ready.http}/readyz`)).status
   const probe = (async () => expect.poll(readiness).toBe(503))()
-  expect(await write('large', 'x'.repeat(50_000))).toBe('documents_failed')
+  expect(await write('large', 'x'.repeat(50_000))).toBe('dependency_failed')
   await probe
 
   const { http } = await again

@@ -460,13 +460,12 @@ function explainPeerListenError(error: unknown, { listen, libp2pListen }: Config
 
 /** Converts a listen failure into an error with advice for the operator. */
 function explainListenError(error: unknown, address: string, flag: string, free = '127.0.0.1:0'): unknown {
-  if (!(error instanceof SkeinError)) return error
+  if (!(error instanceof SkeinError) || error.code !== 'listen_failed') return error
   const { code: cause = '' } = (error.cause ?? {}) as NodeJS.ErrnoException
-  if (error.code === 'address_in_use' || cause === 'EADDRINUSE') {
+  if (cause === 'EADDRINUSE') {
     const hint = `Is a node already running? If not, use another port: ${flag} ${free} picks a free one.`
     return new UnreachableError(error.code, `${address} is in use by another process`, hint)
   }
-  if (error.code !== 'listen_failed' && error.code !== 'address_unavailable') return error
   const hint =
     cause === 'EACCES'
       ? `Ports below 1024 require administrator privileges: choose another with ${flag}.`

@@ -271,7 +271,7 @@ export class SpaceMemory {
       )
     }
     const [vector] = await embeddings.vectors([space.name], 'fact', this.#abort.signal).catch((error: unknown) => {
-      throw new SkeinError('embeddings_failed', `${embeddings.model} failed: ${reasonOf(error)}`, {}, error)
+      throw new SkeinError('dependency_failed', `${embeddings.model} failed: ${reasonOf(error)}`, {}, error)
     })
     const { model } = embeddings
     await space.record(modelEntry).set({ model, dimensions: vector?.length ?? 0, isRenewed: true }).durable

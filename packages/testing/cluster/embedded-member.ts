@@ -42,7 +42,7 @@ async function loadLibp2pPlugin(): Promise<NodePlugin> {
   const { libp2pPlugin } = await import('skein-libp2p').catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
     const message = 'a cluster over libp2p requires the package skein-libp2p: install it beside skein'
-    throw new SkeinError('transport_missing', message, { transport: 'libp2p' }, error)
+    throw new SkeinError('misconfigured', message, { transport: 'libp2p' }, error)
   })
   return libp2pPlugin
 }

@@ -68,7 +68,7 @@ class MemoryTransport implements Transport {
     if (address === undefined) return
     this.#check(address)
     if (this.#network.listeners.has(address)) {
-      throw new SkeinError('address_in_use', `another transport listens on ${address}`, { address })
+      throw new SkeinError('listen_failed', `another transport listens on ${address}`, { address })
     }
     this.#network.listeners.set(address, this)
     this.accept = accept
@@ -87,7 +87,7 @@ class MemoryTransport implements Transport {
 
   #check(address: string): void {
     if (this.supports(address)) return
-    throw new SkeinError('invalid_address', `${address} is not a memory address: write it like memory:name`, {
+    throw new SkeinError('invalid_argument', `${address} is not a memory address: write it like memory:name`, {
       address,
     })
   }

@@ -27,7 +27,7 @@ export const driftOperations = [
       ...paging,
     }),
     response: driftResponse,
-    codes: ['not_found', 'invalid_token', 'invalid_key'],
+    codes: ['not_found', 'invalid_token', 'invalid_argument'],
     isLarge: true,
     run: async (service, caller, { space, resource, ...query }) =>
       jsonOf(await listDrift(service, caller, space, { ...query, ...(resource !== undefined && { id: resource }) })),
@@ -41,7 +41,7 @@ export const driftOperations = [
     permission: 'checked-inside',
     parameters: object({ space: string, kind: string, resource: string }),
     response: resourceDetails,
-    codes: ['not_found', 'invalid_key'],
+    codes: ['not_found', 'invalid_argument'],
     isLarge: true,
     run: async (service, caller, { resource: id, ...query }) =>
       jsonOf(await describeResource(service, caller, { ...query, id })),
@@ -56,8 +56,7 @@ export const driftOperations = [
     parameters: object({ space: string, task: taskId }),
     response: taskView,
     codes: [
-      'invalid_key',
-      'invalid_value',
+      'invalid_argument',
       'too_large',
       'entry_held',
       'constraint_violation',

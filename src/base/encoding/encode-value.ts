@@ -37,12 +37,12 @@ export function encodeValue(value: unknown, depth: number = 0): Uint8Array {
 function toCanonical(value: unknown, depth: number): Canonical {
   switch (typeof value) {
     case 'string':
-      if (!value.isWellFormed()) throw new SkeinError('invalid_value', 'string contains a lone surrogate')
+      if (!value.isWellFormed()) throw new SkeinError('invalid_argument', 'string contains a lone surrogate')
       return value
     case 'number':
       if (Number.isFinite(value)) return value
       throw new SkeinError(
-        'invalid_value',
+        'invalid_argument',
         `${value} cannot be stored; send it, or a number of more than 15 digits, as a string`,
       )
     case 'boolean':
@@ -50,11 +50,11 @@ function toCanonical(value: unknown, depth: number): Canonical {
     case 'object':
       break
     default:
-      throw new SkeinError('invalid_value', unsupportedValueMessage(value))
+      throw new SkeinError('invalid_argument', unsupportedValueMessage(value))
   }
   if (value === null) return null
   if (depth >= limits.valueDepth) {
-    throw new SkeinError('too_deep', `values must be nested at most ${limits.valueDepth} levels deep`, {
+    throw new SkeinError('too_large', `values must be nested at most ${limits.valueDepth} levels deep`, {
       limit: limits.valueDepth,
     })
   }
@@ -70,7 +70,7 @@ function toCanonical(value: unknown, depth: number): Canonical {
 function toSortedMap(value: object, depth: number): Map<string, Canonical> {
   const prototype = Object.getPrototypeOf(value) as object | null
   if (prototype !== null && prototype !== Object.prototype && Object.getPrototypeOf(prototype) !== null) {
-    throw new SkeinError('invalid_value', `a ${prototype.constructor.name} is not JSON data`)
+    throw new SkeinError('invalid_argument', `a ${prototype.constructor.name} is not JSON data`)
   }
   const names = Object.keys(value)
   // Reject an object with too many fields before sorting their names, which would be slow. Each field takes at least
@@ -85,8 +85,8 @@ function toSortedMap(value: object, depth: number): Map<string, Canonical> {
   for (const name of isSorted(names) ? names : names.sort(compareUtf8)) {
     const field = (value as Readonly<Record<string, unknown>>)[name]
     if (field === undefined) continue
-    if (name === '__proto__') throw new SkeinError('reserved_name', 'a field must not be named __proto__')
-    if (!name.isWellFormed()) throw new SkeinError('invalid_value', 'field name contains a lone surrogate')
+    if (name === '__proto__') throw new SkeinError('invalid_argument', 'a field must not be named __proto__')
+    if (!name.isWellFormed()) throw new SkeinError('invalid_argument', 'field name contains a lone surrogate')
     fields.set(name, toCanonical(field, depth + 1))
   }
   return fields

@@ -211,7 +211,7 @@ describe('[C4.14] equal JavaScript values have one form', () => {
   test.each([[Number.NaN], [Infinity], [-Infinity], [{ a: [Number.NaN] }]])(
     '%j is refused instead of becoming null',
     (value) => {
-      expect(codeOf(() => encodeValue(value))).toBe('invalid_value')
+      expect(codeOf(() => encodeValue(value))).toBe('invalid_argument')
     },
   )
 
@@ -219,7 +219,7 @@ describe('[C4.14] equal JavaScript values have one form', () => {
     expect(encodeValue({ a: undefined, b: 1 })).toEqual(encodeValue({ b: 1 }))
     // oxlint-disable-next-line no-sparse-arrays
     for (const value of [undefined, [undefined], [1, , 2]])
-      expect(codeOf(() => encodeValue(value))).toBe('invalid_value')
+      expect(codeOf(() => encodeValue(value))).toBe('invalid_argument')
   })
 
   test('the order in which fields were set makes no difference, even for names that look like integers', () => {
@@ -235,7 +235,7 @@ describe('[C4.14] equal JavaScript values have one form', () => {
 
   test('lone surrogates, which all encode to the same UTF-8, are rejected in values and in names', () => {
     for (const value of ['\ud800', 'a\udc00', ['\udfff'], { a: '\ud83d' }, { '\ud83d': 1 }]) {
-      expect(codeOf(() => encodeValue(value))).toBe('invalid_value')
+      expect(codeOf(() => encodeValue(value))).toBe('invalid_argument')
     }
   })
 
@@ -246,7 +246,7 @@ describe('[C4.14] equal JavaScript values have one form', () => {
   test.each([[new Date(0)], [new Map()], [/a/], [() => 1], [Symbol('a')], [1n], [new Error('a')]])(
     'a value that is not JSON data is refused: %s',
     (value) => {
-      expect(codeOf(() => encodeValue({ field: value }))).toBe('invalid_value')
+      expect(codeOf(() => encodeValue({ field: value }))).toBe('invalid_argument')
     },
   )
 
@@ -285,11 +285,11 @@ describe('untrusted bytes', () => {
     const nested = (depth: number): unknown => (depth === 0 ? 1 : [nested(depth - 1)])
     const deepest = encodeValue(nested(limits.valueDepth))
     expect(encodeValue(decodeValue(deepest))).toEqual(deepest)
-    expect(codeOf(() => encodeValue(nested(limits.valueDepth + 1)))).toBe('too_deep')
+    expect(codeOf(() => encodeValue(nested(limits.valueDepth + 1)))).toBe('too_large')
     expect(codeOf(() => decodeValue(of(0x91, ...deepest)))).toBe('malformed')
     const cycle: unknown[] = []
     cycle.push(cycle)
-    expect(codeOf(() => encodeValue(cycle))).toBe('too_deep')
+    expect(codeOf(() => encodeValue(cycle))).toBe('too_large')
   })
 
   test.each([
@@ -304,7 +304,7 @@ describe('untrusted bytes', () => {
 
   test('__proto__ is rejected in values, and becomes an own property when a peer sends it', () => {
     const poisoned = JSON.parse('{"__proto__": {"polluted": true}}') as unknown
-    expect(codeOf(() => encodeValue(poisoned))).toBe('reserved_name')
+    expect(codeOf(() => encodeValue(poisoned))).toBe('invalid_argument')
     const decoded = decodeValue(of(0x81, ...text('__proto__'), 0x81, ...text('polluted'), 0xc3)) as object
     expect(Object.getPrototypeOf(decoded)).toBe(Object.prototype)
     expect(Object.hasOwn(decoded, '__proto__')).toBe(true)
@@ -331,7 +331,7 @@ describe('the writer', () => {
     const writer = new Writer(64)
     writer.begin()
     writer.array(2)
-    expect(codeOf(() => writer.number(Number.NaN))).toBe('invalid_value')
+    expect(codeOf(() => writer.number(Number.NaN))).toBe('invalid_argument')
     writer.begin()
     writer.raw(encodeValue('next'))
     expect([...writer.finish()]).toEqual(text('next'))

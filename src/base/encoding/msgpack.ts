@@ -173,7 +173,7 @@ export class Writer {
     } else {
       if (!Number.isFinite(value))
         throw new SkeinError(
-          'invalid_value',
+          'invalid_argument',
           `${value} cannot be stored; send it, or a number of more than 15 digits, as a string`,
         )
       bytes[this.at++] = 0xcb

@@ -382,7 +382,7 @@ export class SpaceCases {
 
   #openCase(id: string): Case {
     const conflict = this.read(id)
-    if (conflict === undefined) throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
+    if (conflict === undefined) throw new SkeinError('not_found', `conflict ${id} does not exist`, { id })
     if (conflict.state === 'closed') throw closedError(id)
     return conflict
   }

@@ -31,7 +31,7 @@ function invalidChoice(message: string): SkeinError {
 
 export function checkRevision({ id, revision }: Case, seen: string): void {
   if (revision === seen) return
-  throw new SkeinError('conflict_changed', `conflict ${id} has changed and is now at revision ${revision}`, {
+  throw new SkeinError('version_mismatch', `conflict ${id} has changed and is now at revision ${revision}`, {
     id,
     revision,
   })

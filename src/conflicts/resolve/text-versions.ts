@@ -24,7 +24,7 @@ export function passagesOfCase(space: SpaceView, conflict: Case): Passage[] {
       const paragraphs = loadDispute(space, conflict, key)?.paragraphs ?? []
       return paragraphs.map((paragraph) => paragraph.describe((edit) => hasDot(conflict.branches, edit)))
     } catch (error) {
-      if (error instanceof SkeinError && (error.code === 'too_large' || error.code === 'document_invalid')) return []
+      if (error instanceof SkeinError && (error.code === 'too_large' || error.code === 'invalid_argument')) return []
       throw error
     }
   })
@@ -32,7 +32,7 @@ export function passagesOfCase(space: SpaceView, conflict: Case): Passage[] {
 
 /**
  * Stages the edit that keeps the version of the picked branch's writer in each disputed paragraph. It reverts only what
- * the other writers did there while they were apart, so later edits stay. Throws `undo_unavailable` if that version can
+ * the other writers did there while they were apart, so later edits stay. Throws `invalid_operation` if that version can
  * no longer be reconstructed.
  */
 export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Case, picked: Dot): void {
@@ -46,7 +46,7 @@ export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Case,
     !conflict.unresolved.every((dot) => hasDot(dispute.edits, dot))
   ) {
     const message = 'the conflicting edits are no longer in the log; edit the document, and dismiss the conflict'
-    throw new SkeinError('undo_unavailable', message, { key })
+    throw new SkeinError('invalid_operation', message, { key })
   }
   const changes = dispute.paragraphs
     .filter(({ edits }) => edits.some(({ writer }) => writer === winner.writer))

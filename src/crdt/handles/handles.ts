@@ -387,7 +387,7 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
 
   /**
    * Undoes one agent's edits and keeps everyone else's: deletes what the agent inserted, and restores what it deleted.
-   * The result counts the undone edits. Throws `undo_unavailable`, and changes nothing, if any of them is not recorded.
+   * The result counts the undone edits. Throws `invalid_operation`, and changes nothing, if any of them is not recorded.
    */
   undo(options: TextUndoOptions): HandleResult<Kind, 'receipt', { readonly edits: number }> {
     const { agent, since } = checkOptions(options, ['agent', 'since'])

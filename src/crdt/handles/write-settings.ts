@@ -59,7 +59,7 @@ export function checkDurability(durability: unknown): Durability {
 
 export function checkKey(key: unknown): string {
   const name = checkName(key, 'key', limits.keyBytes)
-  if (name.startsWith('\0')) throw new SkeinError('invalid_key', 'keys that begin with U+0000 are reserved')
+  if (name.startsWith('\0')) throw new SkeinError('invalid_argument', 'keys that begin with U+0000 are reserved')
   return name
 }
 
@@ -74,14 +74,18 @@ export function isKey(key: unknown): boolean {
 
 export function checkName(name: unknown, label: string, limit: number): string {
   if (typeof name !== 'string' || name === '')
-    throw new SkeinError('invalid_key', `the ${label} must be a non-empty string`)
-  if (!name.isWellFormed()) throw new SkeinError('invalid_key', `the ${label} contains a lone surrogate`)
+    throw new SkeinError('invalid_argument', `the ${label} must be a non-empty string`)
+  if (!name.isWellFormed()) throw new SkeinError('invalid_argument', `the ${label} contains a lone surrogate`)
   const sizeBytes = utf8Length(name)
   if (sizeBytes > limit) {
-    throw new SkeinError('invalid_key', `the ${label} has ${sizeBytes} bytes, which exceeds the limit of ${limit}`, {
-      sizeBytes,
-      limit,
-    })
+    throw new SkeinError(
+      'invalid_argument',
+      `the ${label} has ${sizeBytes} bytes, which exceeds the limit of ${limit}`,
+      {
+        sizeBytes,
+        limit,
+      },
+    )
   }
   return name
 }

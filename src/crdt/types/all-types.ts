@@ -59,7 +59,7 @@ export function typeNamed(name: string): CrdtType | undefined {
   return byName.get(name)
 }
 
-/** Looks up a type by an untrusted name. Throws `unknown_type` if there is none. */
+/** Looks up a type by an untrusted name. Throws `invalid_argument` if there is none. */
 export function requireType(name: unknown): CrdtType {
   const type = typeof name === 'string' ? typeNamed(name) : undefined
   if (type !== undefined) return type
@@ -87,7 +87,7 @@ export function checkOperation(typeName: string | undefined, operationName: stri
 }
 
 function unknownTypeError(problem: string, known: readonly string[]): SkeinError {
-  return new SkeinError('unknown_type', `${problem}; use one of ${known.join(', ')}`, { known })
+  return new SkeinError('invalid_argument', `${problem}; use one of ${known.join(', ')}`, { known })
 }
 
 /**

@@ -563,7 +563,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     const [chunk] = 'rejection' in chunks ? [] : chunks
     const deep = 'rejection' in chunks && chunks.rejection === tooDeep
     if (deep || (chunk?.kind === 'change' && this.#findFlaw(chunk) === 'deep')) {
-      throw new SkeinError('too_deep', `a document must be nested at most ${maxObjectDepth} levels deep`, {
+      throw new SkeinError('too_large', `a document must be nested at most ${maxObjectDepth} levels deep`, {
         limit: maxObjectDepth,
       })
     }

@@ -37,7 +37,7 @@ const maxFlagBytes = 16
 /** The most hashes of sent changes that are remembered for one client. They take about 100 bytes each. */
 const maxSentHashes = 64
 
-/** Parses a sync message without validating its changes. Throws `document_invalid` if it is malformed. */
+/** Parses a sync message without validating its changes. Throws `invalid_argument` if it is malformed. */
 export function parseSyncMessage(bytes: Uint8Array): SyncMessage {
   const message = catchRejection(() => readMessage(new ChunkReader(bytes)))
   if ('rejection' in message) throw documentInvalid(`not an Automerge sync message: ${message.rejection}`)

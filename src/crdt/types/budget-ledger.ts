@@ -415,7 +415,7 @@ export function sumsOf(ledger: BudgetLedger): Sums {
 }
 
 export function overflow(subject: string): SkeinError {
-  return new SkeinError('counter_overflow', `${subject} would exceed the safe integer range`)
+  return new SkeinError('out_of_range', `${subject} would exceed the safe integer range`)
 }
 
 /**

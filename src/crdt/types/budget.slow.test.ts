@@ -341,8 +341,8 @@ describe('operations', () => {
     expect(world.read(a)).toMatchObject({ granted: 100, spent: 10, held: 30, available: 60, reservations })
     expect(world.run(a, 'settle', { id, amount: 40 })).toBeUndefined()
     expect(world.read(a)).toMatchObject({ spent: 50, held: 0, available: 50 })
-    expect(world.run(a, 'settle', { id, amount: 1 })).toBe('unknown_reservation')
-    expect(world.run(a, 'refund', { id })).toBe('unknown_reservation')
+    expect(world.run(a, 'settle', { id, amount: 1 })).toBe('invalid_operation')
+    expect(world.run(a, 'refund', { id })).toBe('invalid_operation')
     const other = world.run(a, 'reserve', { amount: 20 }) as { id: string }
     expect(other.id).toBe(`${first.slice(16)}-2`)
     expect(world.run(a, 'refund', other)).toBeUndefined()
@@ -399,19 +399,19 @@ describe('operations', () => {
     expect(world.run(a, 'settle', { id: '', amount: 1 })).toBe('invalid_argument')
     expect(world.run(a, 'settle', { id: 'x', amount: -1 })).toBe('invalid_argument')
     expect(world.run(a, 'grant', { amount: max })).toBeUndefined()
-    expect(world.run(a, 'grant', { amount: 1 })).toBe('counter_overflow')
+    expect(world.run(a, 'grant', { amount: 1 })).toBe('out_of_range')
     world.heal()
-    expect(world.run(b, 'grant', { amount: 1 })).toBe('counter_overflow')
+    expect(world.run(b, 'grant', { amount: 1 })).toBe('out_of_range')
     expect(world.run(a, 'transfer', { to: b.origin, amount: max })).toBeUndefined()
     world.heal()
     expect(world.run(b, 'transfer', { to: a.origin, amount: max })).toBeUndefined()
     world.heal()
-    expect(world.run(a, 'transfer', { to: b.origin, amount: 1 })).toBe('counter_overflow')
+    expect(world.run(a, 'transfer', { to: b.origin, amount: 1 })).toBe('out_of_range')
     expect(world.run(a, 'spend', { amount: max })).toBeUndefined()
     expect(world.read(a)).toMatchObject({ spent: max, available: 0, rights: { [a.origin]: 0, [b.origin]: 0 } })
     const typeOf = (): typeof budget => budget
     expect(() => a.state.delete({ origin: a.origin, time: 99 }, key, typeOf)).toThrow(
-      expect.objectContaining({ code: 'budget_not_deletable' }),
+      expect.objectContaining({ code: 'invalid_operation' }),
     )
   })
 
@@ -450,8 +450,8 @@ describe('takeover', () => {
     const { world, a, b, dead, id } = restarted()
     expect(world.run(a, 'spend', { amount: 1 })).toBe('budget_exceeded')
     expect(world.run(a, 'settle', { id, amount: 1 })).toBe('reservation_pending')
-    expect(world.run(a, 'refund', { id: 'none' })).toBe('unknown_reservation')
-    expect(world.run(b, 'refund', { id })).toBe('unknown_reservation')
+    expect(world.run(a, 'refund', { id: 'none' })).toBe('invalid_operation')
+    expect(world.run(b, 'refund', { id })).toBe('invalid_operation')
     world.heal()
     expect(rightsOf(world.cells(a), a.origin)).toBe(0)
     // A rejected operation takes nothing over.

@@ -239,7 +239,7 @@ test('invalid cells hold no claim and are overwritten, and a fence at the end of
   }
   const [a, b] = writers()
   a.forge([[rootPath, { fence: Number.MAX_SAFE_INTEGER, owner: null, until: 0 }]])
-  expect(a.refusal('acquire', { ttlMs: 1 })).toBe('counter_overflow')
+  expect(a.refusal('acquire', { ttlMs: 1 })).toBe('out_of_range')
   b.forge([[rootPath, 'nonsense']])
   b.delete()
   expect(b.cells.empty).toBe(true)

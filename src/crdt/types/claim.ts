@@ -154,7 +154,7 @@ export const claim: CrdtType<ClaimState> = {
         if (live !== undefined && live.owner !== owner) throw claimHeld(live, change.nowMs)
         const fence = live?.fence ?? (lease?.fence ?? 0) + 1
         if (fence > Number.MAX_SAFE_INTEGER) {
-          throw new SkeinError('counter_overflow', 'the fence would exceed the safe integer range')
+          throw new SkeinError('out_of_range', 'the fence would exceed the safe integer range')
         }
         return writeHolder(cells, change, fence, owner, ttlMs)
       },

@@ -189,7 +189,7 @@ function collect(count: LatestTotals, cells: Cells, own?: OriginId): readonly To
 }
 
 function overflow(by: number): SkeinError {
-  return new SkeinError('counter_overflow', `adding ${by} would exceed the safe integer range`, { by })
+  return new SkeinError('out_of_range', `adding ${by} would exceed the safe integer range`, { by })
 }
 
 export const counter: CrdtType<number> = {

@@ -130,11 +130,11 @@ describe('editing', () => {
     expect(failure(() => a.set([], 1))).toBe('invalid_argument')
     expect(failure(() => a.set('list' as never, 1))).toBe('invalid_argument')
     expect(failure(() => a.set(['x'], undefined))).toBe('invalid_argument')
-    expect(failure(() => a.set(['x'], Number.NaN))).toBe('invalid_value')
-    expect(failure(() => a.set(['x'], () => 1))).toBe('invalid_value')
-    expect(failure(() => a.set(['__proto__', 'x'], 1))).toBe('reserved_name')
-    expect(failure(() => a.set(['x'], JSON.parse('{"__proto__":1}')))).toBe('reserved_name')
-    expect(failure(() => a.set(['\ud800'], 1))).toBe('invalid_value')
+    expect(failure(() => a.set(['x'], Number.NaN))).toBe('invalid_argument')
+    expect(failure(() => a.set(['x'], () => 1))).toBe('invalid_argument')
+    expect(failure(() => a.set(['__proto__', 'x'], 1))).toBe('invalid_argument')
+    expect(failure(() => a.set(['x'], JSON.parse('{"__proto__":1}')))).toBe('invalid_argument')
+    expect(failure(() => a.set(['\ud800'], 1))).toBe('invalid_argument')
     expect(failure(() => a.set(['list', 'x'], 1))).toBe('invalid_argument')
     expect(failure(() => a.set(['list', 2], 1))).toBe('out_of_range')
     expect(failure(() => a.set(['none', 0], 1))).toBe('out_of_range')
@@ -148,11 +148,11 @@ describe('editing', () => {
           [[[1]]],
         ),
       ),
-    ).toBe('too_deep')
+    ).toBe('too_large')
     expect(failure(() => a.set(['x'], 'x'.repeat(200_001)))).toBe('too_large')
     expect(failure(() => a.change('***'))).toBe('invalid_argument')
-    expect(failure(() => a.change(new Uint8Array([1, 2, 3])))).toBe('document_invalid')
-    expect(failure(() => a.change(A.save(A.from({ x: 1 }))))).toBe('document_invalid')
+    expect(failure(() => a.change(new Uint8Array([1, 2, 3])))).toBe('invalid_argument')
+    expect(failure(() => a.change(A.save(A.from({ x: 1 }))))).toBe('invalid_argument')
     expect(a.state.encode()).toEqual(before)
     expect(a.value).toEqual({ list: [1], text: 'abc' })
   })
@@ -567,7 +567,7 @@ describe('hostile changes', () => {
     const a = new Replica(1)
     a.set(['safe'], 1)
     const before = a.state.encode()
-    expect(failure(() => a.change(bytes))).toBe('document_invalid')
+    expect(failure(() => a.change(bytes))).toBe('invalid_argument')
     if (known) expect(() => a.change(bytes)).toThrow('the document does not have')
     expect(a.state.encode()).toEqual(before)
     a.set(['still'], 'safe')
@@ -588,7 +588,7 @@ describe('hostile changes', () => {
     const [a, b, c] = [new Replica(1), new Replica(2), new Replica(3)]
     const [right, wrong] = [encode([set]), encode([{ ...set, value: 2 }])]
     a.change(right)
-    expect(failure(() => a.change(wrong))).toBe('document_invalid')
+    expect(failure(() => a.change(wrong))).toBe('invalid_argument')
     b.change(wrong)
     a.hear(b.log)
     b.hear(a.log)
@@ -612,7 +612,7 @@ describe('hostile changes', () => {
       )
     const first = chain(0, 60, 1, [])
     a.change(first)
-    expect(failure(() => a.change(chain(60, 41, 2, [A.decodeChange(first).hash])))).toBe('document_invalid')
+    expect(failure(() => a.change(chain(60, 41, 2, [A.decodeChange(first).hash])))).toBe('invalid_argument')
     expect(a.change(chain(60, 40, 2, [A.decodeChange(first).hash]))).toBeDefined()
   })
 

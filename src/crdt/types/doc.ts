@@ -18,7 +18,7 @@ import { bytesArgument, materializeDocument, isTooLarge, withDocument } from './
 import { automerge, automergeTermination, throwIfTerminated } from './document-libraries.ts'
 
 /**
- * Calls `run`. If `run` throws because Automerge's WebAssembly module has terminated, throws `documents_failed` instead
+ * Calls `run`. If `run` throws because Automerge's WebAssembly module has terminated, throws `dependency_failed` instead
  * of the original error.
  */
 function guarded<T>(run: () => T): T {
@@ -43,8 +43,8 @@ function pathArgument(args: Arguments): readonly [...Name[], Name] {
   const input = listArgument(args, 'path')
   const names = input.map((name, at): Name => {
     if (typeof name === 'string') {
-      if (name === '__proto__') throw new SkeinError('reserved_name', 'a field must not be named __proto__')
-      if (!name.isWellFormed()) throw new SkeinError('invalid_value', 'field name contains a lone surrogate')
+      if (name === '__proto__') throw new SkeinError('invalid_argument', 'a field must not be named __proto__')
+      if (!name.isWellFormed()) throw new SkeinError('invalid_argument', 'field name contains a lone surrogate')
       return name
     }
     if (typeof name === 'number' && Number.isSafeInteger(name) && name >= 0) return name
@@ -154,7 +154,7 @@ export const doc: CrdtType<Value> = {
     try {
       return guarded(() => open(cells).reading)
     } catch (error) {
-      const isMissing = error instanceof SkeinError && error.code === 'automerge_missing'
+      const isMissing = error instanceof SkeinError && error.code === 'misconfigured'
       const failure = isMissing || isTooLarge(error) ? error : automergeTermination()
       // `read` must not throw, so return an empty document and report the cause in `failure`. The only known causes are
       // a document that is too large, and an Automerge module that is missing or has terminated.

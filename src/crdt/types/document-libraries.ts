@@ -31,7 +31,7 @@ export function automergeTermination(): SkeinError | undefined {
   return terminationError
 }
 
-/** Returns `error`, or throws `documents_failed` if the Automerge module has terminated. */
+/** Returns `error`, or throws `dependency_failed` if the Automerge module has terminated. */
 export function throwIfTerminated(error: unknown): unknown {
   // A `SkeinError` without a cause does not come from Automerge, so there is no need to check the module.
   if (error instanceof SkeinError && error.cause === undefined) return error
@@ -43,7 +43,7 @@ export function throwIfTerminated(error: unknown): unknown {
       // overflow.
       if (!(cause instanceof Error && cause.message === 'Module terminated')) return error
       terminationError = new SkeinError(
-        'documents_failed',
+        'dependency_failed',
         'Automerge has terminated in this process: restart the process',
         {},
         cause,
@@ -54,13 +54,13 @@ export function throwIfTerminated(error: unknown): unknown {
   return error
 }
 
-/** Throws `automerge_missing` if neither an installed nor the bundled copy can be loaded. */
+/** Throws `misconfigured` if neither an installed nor the bundled copy can be loaded. */
 export function automerge(): typeof Automerge {
   try {
     return (loadedAutomerge ??= load(automergePath()) as typeof Automerge)
   } catch (cause) {
     throw new SkeinError(
-      'automerge_missing',
+      'misconfigured',
       'this node cannot load Automerge: npm install @automerge/automerge',
       {},
       cause,

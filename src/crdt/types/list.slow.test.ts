@@ -428,7 +428,7 @@ test('arguments are checked before anything is written', () => {
   rejection('insert', { at: -1, values: ['z'] }, 'out_of_range')
   rejection('insert', { at: 0.5, values: ['z'] }, 'invalid_argument')
   rejection('insert', { at: 0, values: 'z' }, 'invalid_argument')
-  rejection('insert', { at: 0, values: ['z', Number.NaN] }, 'invalid_value')
+  rejection('insert', { at: 0, values: ['z', Number.NaN] }, 'invalid_argument')
   rejection('remove', { at: 1, count: 2 }, 'out_of_range')
   rejection('remove', { at: 3, count: 0 }, 'out_of_range')
   rejection('remove', { at: 0, count: -1 }, 'invalid_argument')

@@ -612,5 +612,5 @@ export function binOf(value: Uint8Array): Uint8Array | undefined {
 }
 
 export function documentInvalid(message: string, cause?: unknown): SkeinError {
-  return new SkeinError('document_invalid', message, {}, cause)
+  return new SkeinError('invalid_argument', message, {}, cause)
 }

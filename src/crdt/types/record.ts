@@ -59,7 +59,7 @@ class Cache<Item> {
 
 /** Maps a field name to its canonical bytes, validating it first. */
 const encodedNames: Cache<string> = new Cache((name: string): string => {
-  if (name === '__proto__') throw new SkeinError('reserved_name', 'a field must not be named __proto__')
+  if (name === '__proto__') throw new SkeinError('invalid_argument', 'a field must not be named __proto__')
   return binaryString(encodeValue(name))
 })
 
@@ -169,7 +169,7 @@ class RecordEdit {
       // The value is not a plain object, so it is invalid. Call `encodeValue` only to throw the appropriate error.
       encodeValue(value)
     } else if (depth >= limits.valueDepth) {
-      throw new SkeinError('too_deep', `fields must be nested at most ${limits.valueDepth} levels deep`, {
+      throw new SkeinError('too_large', `fields must be nested at most ${limits.valueDepth} levels deep`, {
         limit: limits.valueDepth,
       })
     } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path)

@@ -82,7 +82,7 @@ test('arguments are checked, and a rejected operation writes nothing', () => {
   expect(a.refusal('add', {})).toBe('invalid_argument')
   expect(a.refusal('add', { values: 'x' })).toBe('invalid_argument')
   expect(a.refusal('add', { values: ['x', undefined] })).toBe('invalid_argument')
-  expect(a.refusal('add', { values: ['x', Number.NaN] })).toBe('invalid_value')
+  expect(a.refusal('add', { values: ['x', Number.NaN] })).toBe('invalid_argument')
   expect(a.refusal('add', { values: ['x', 'y'.repeat(1100)] })).toBe('too_large')
   expect(a.refusal('remove', { values: ['x'], wins: 'always' })).toBe('invalid_argument')
 })

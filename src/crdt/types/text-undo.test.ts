@@ -35,7 +35,7 @@ function authorsAt(site: Site): string[] {
   return runs.map(({ paragraph: number, agent, text: characters }) => `${number} ${agent}: ${characters}`)
 }
 
-const unavailable = expect.objectContaining({ code: 'undo_unavailable' }) as Error
+const unavailable = expect.objectContaining({ code: 'invalid_operation' }) as Error
 const xmlAt = (site: Site): string => documentAt(site).getXmlFragment('default').toJSON()
 
 test('[M63] undo restores marks and paragraphs at another node, after compaction and a restart', () => {

@@ -40,7 +40,7 @@ interface UndoSource {
 
 /**
  * Plans the undo of the edits that an agent made at or after `sinceMs`. Returns undefined if there is nothing to undo.
- * Throws `undo_unavailable` if these edits cannot all be undone, or cannot be told from those of other writers.
+ * Throws `invalid_operation` if these edits cannot all be undone, or cannot be told from those of other writers.
  */
 export function planUndo(
   source: UndoSource,
@@ -148,7 +148,7 @@ function newestMs(writes: readonly Pick<Sibling, 'time'>[]): number {
 
 function unavailable(problem: string, agent: string, untilMs: number): SkeinError {
   const since = untilMs + 1
-  return new SkeinError('undo_unavailable', `${problem}; to undo only later edits, pass since: ${since}`, {
+  return new SkeinError('invalid_operation', `${problem}; to undo only later edits, pass since: ${since}`, {
     agent,
     since,
   })

@@ -564,7 +564,7 @@ describe('hostile bytes', () => {
     a.insert(0, 'safe')
     const before = a.state.encode()
     for (const bytes of [[], [1], [1, 1, 1, 0, 4], [0, 0, 0], [1, 255, 255, 255, 15, 1, 0, 0]]) {
-      expect(failure(() => a.do('update', { update: new Uint8Array(bytes) }))).toBe('document_invalid')
+      expect(failure(() => a.do('update', { update: new Uint8Array(bytes) }))).toBe('invalid_argument')
     }
     expect(a.state.encode()).toEqual(before)
     expect(a.text).toBe('safe')
@@ -577,7 +577,7 @@ describe('hostile bytes', () => {
     x.text.insert(0, 'right')
     y.text.insert(0, 'wrong!')
     a.do('update', { update: x.updates[0] })
-    expect(failure(() => a.do('update', { update: y.updates[0] }))).toBe('document_invalid')
+    expect(failure(() => a.do('update', { update: y.updates[0] }))).toBe('invalid_argument')
     expect(a.text).toBe('right')
   })
 

@@ -83,7 +83,7 @@ const maxHops = 64
 
 /**
  * Returns the update that reverts edits. `doc` must come from `withDeletedContent`, and is modified. `earlier` lists
- * the restorations of earlier reverts. Throws `undo_unavailable` if content that must be restored is unknown.
+ * the restorations of earlier reverts. Throws `invalid_operation` if content that must be restored is unknown.
  */
 export function revertEdits(
   doc: Y.Doc,
@@ -232,7 +232,7 @@ function childrenOf(item: Y.Item): readonly Y.Item[] {
 
 export function contentLost(): SkeinError {
   return new SkeinError(
-    'undo_unavailable',
+    'invalid_operation',
     'text that would have to be restored is no longer stored; edit the document instead',
   )
 }

@@ -71,7 +71,8 @@ export class NodePresence {
   publish(space: Space, agent: string, value: Value | undefined, ttlMs: number = defaultLeaseMs): void {
     const { machine, driver } = this.#node
     this.#node.checkReadable()
-    if (agent.startsWith(topicPrefix)) throw new SkeinError('invalid_key', 'an agent name must not start with U+0001')
+    if (agent.startsWith(topicPrefix))
+      throw new SkeinError('invalid_argument', 'an agent name must not start with U+0001')
     if (!(Number.isSafeInteger(ttlMs) && ttlMs >= 1 && ttlMs <= limits.presenceMs)) {
       throw new SkeinError('invalid_argument', `ttlMs must be an integer from 1 to ${limits.presenceMs}`, {
         argument: 'ttlMs',

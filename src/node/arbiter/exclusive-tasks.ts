@@ -143,10 +143,7 @@ export class ExclusiveWork {
   locks(space: Space): TaskLocks {
     const node = this.#node
     if (this.#claims === undefined || this.arbiter === undefined) {
-      throw new SkeinError(
-        'arbiter_missing',
-        'exclusive tasks require an arbiter, but this node has none: set `arbiter`',
-      )
+      throw new SkeinError('misconfigured', 'exclusive tasks require an arbiter, but this node has none: set `arbiter`')
     }
     this.arbiter.fleet.compare(arbitersOf(node.replica, space), (record) => {
       node.requestCommit(recordArbiter(node.replica, space, record, node.now()).batch, 'os')

@@ -58,7 +58,7 @@ export class ArbiterRpc {
       frame: Pick<ArbiterRequestFrame, 'isWrite' | 'key' | 'value' | 'version'>,
     ): Promise<ArbiterResponseFrame> => {
       const response = await this.#request(node as NodeId, frame)
-      if (response.rejection !== '') throw new SkeinError('arbiter_unreachable', `node ${node}: ${response.rejection}`)
+      if (response.rejection !== '') throw new SkeinError('dependency_failed', `node ${node}: ${response.rejection}`)
       return response
     }
     return {
@@ -107,10 +107,7 @@ export class ArbiterRpc {
     const { links, membership } = this.#node.machine
     // A request needs a link to the node, or an address to dial.
     if (links.peer(node) === undefined && !membership.member(node)?.address) {
-      throw new SkeinError(
-        'arbiter_unreachable',
-        `node ${node}, which hosts the arbiter, is unreachable from this node`,
-      )
+      throw new SkeinError('dependency_failed', `node ${node}, which hosts the arbiter, is unreachable from this node`)
     }
     const seq = ++this.#seq
     const [oldest] = this.#waiting.keys()

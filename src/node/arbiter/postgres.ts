@@ -108,7 +108,7 @@ async function loadDriver(): Promise<typeof Postgres> {
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
     const message = 'the PostgreSQL client is not installed. Run: npm install postgres'
-    throw new SkeinError('arbiter_missing', message, { package: 'postgres' }, error)
+    throw new SkeinError('misconfigured', message, { package: 'postgres' }, error)
   }
 }
 
@@ -137,7 +137,7 @@ function toArbiterError(error: unknown): SkeinError {
   const code = codeOf(error)
   const { message } = error as Error
   return new SkeinError(
-    'arbiter_unreachable',
+    'dependency_failed',
     remedies[code] === undefined ? message : `${message}. ${remedies[code]}`,
     { code },
     error,

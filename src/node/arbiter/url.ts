@@ -48,7 +48,7 @@ export function openExternalArbiter(
   const secrets = async (): Promise<Variables> => {
     if (keyFile === undefined) return environment
     const text = await readFile(keyFile, 'utf8').catch((error: NodeJS.ErrnoException) => {
-      throw new SkeinError('arbiter_unreachable', `cannot read the arbiter key file ${keyFile}: ${error.code}`)
+      throw new SkeinError('dependency_failed', `cannot read the arbiter key file ${keyFile}: ${error.code}`)
     })
     return { ...environment, ...parseVariables(text) }
   }

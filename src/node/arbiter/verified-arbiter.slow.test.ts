@@ -59,7 +59,7 @@ test('[AR2] storage that ignores write conditions is rejected as an arbiter', as
     reason: expect.stringContaining(reason) as string,
   })
   await expect(node.space('shop').tasks.add('refund/2', { input: 1, exclusive: true })).rejects.toMatchObject({
-    code: 'arbiter_unsupported',
+    code: 'misconfigured',
   })
 })
 

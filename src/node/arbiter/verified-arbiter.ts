@@ -136,7 +136,7 @@ export class VerifiedArbiter implements AsyncDisposable {
     const { responseTimeoutMs } = this.#host
     const timeout = new AbortController()
     const timedOut = sleep(responseTimeoutMs, undefined, { signal: timeout.signal, ref: false }).then(() => {
-      throw new SkeinError('arbiter_unreachable', `${this.name} did not respond within ${responseTimeoutMs / 1_000} s`)
+      throw new SkeinError('dependency_failed', `${this.name} did not respond within ${responseTimeoutMs / 1_000} s`)
     })
     timedOut.catch(() => undefined)
     try {
@@ -149,7 +149,7 @@ export class VerifiedArbiter implements AsyncDisposable {
       const reason = (error as Error).message
       this.#state = { isUp: false, sinceMs: this.#state.isUp ? this.#host.now() : this.#state.sinceMs, reason }
       if (error instanceof SkeinError) throw error
-      throw new SkeinError('arbiter_unreachable', `request to ${this.name} failed: ${reason}`, {}, error)
+      throw new SkeinError('dependency_failed', `request to ${this.name} failed: ${reason}`, {}, error)
     } finally {
       timeout.abort()
     }
@@ -165,7 +165,7 @@ export class VerifiedArbiter implements AsyncDisposable {
   async #proven(): Promise<Arbiter> {
     if (this.#unsupported !== undefined && performance.now() - this.#provedMs >= recheckMs) this.#proof = undefined
     this.#proof ??= this.#prove().catch((error: unknown) => {
-      if (error instanceof SkeinError && error.code !== 'arbiter_unreachable') this.#unsupported = error
+      if (error instanceof SkeinError && error.code !== 'dependency_failed') this.#unsupported = error
       else this.#proof = undefined
       throw error
     })
@@ -178,7 +178,7 @@ export class VerifiedArbiter implements AsyncDisposable {
     const backend = this.#timed(await this.#open())
     const fault = await findArbiterFault(backend, `check/${this.#host.node}`)
     const message = `${this.name} cannot be the arbiter: ${fault}. Use storage with conditional writes`
-    if (fault !== undefined) throw new SkeinError('arbiter_unsupported', message)
+    if (fault !== undefined) throw new SkeinError('misconfigured', message, { arbiter: this.name })
     this.#unsupported = undefined
   }
 
@@ -197,7 +197,7 @@ export class VerifiedArbiter implements AsyncDisposable {
   async accept(isForced: boolean): Promise<void> {
     await this.run(this.fleet.accept(isForced)).catch((error: unknown) => {
       const { reason = 'the arbiter did not respond' } = this.status
-      throw error === noResponse ? (this.#unsupported ?? new SkeinError('arbiter_unreachable', reason)) : error
+      throw error === noResponse ? (this.#unsupported ?? new SkeinError('dependency_failed', reason)) : error
     })
   }
 

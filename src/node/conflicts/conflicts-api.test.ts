@@ -102,7 +102,7 @@ test('[M22] applications cannot use the agent names of policies and resolvers', 
   const { id = '', revision = '' } = conflict ?? {}
   for (const as of [{}, { agent: 'policy:any' }]) {
     const proposal = { revision, choice: { kind: 'keep-both' }, ...as } as const
-    expect(() => node.conflicts.propose(id, proposal)).toThrow(expect.objectContaining({ code: 'invalid_key' }))
+    expect(() => node.conflicts.propose(id, proposal)).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
   }
 })
 
@@ -148,8 +148,8 @@ test('[M20] conflicts can be acknowledged, assigned, snoozed and proposed on, an
   expect(await count({ stage: 'dismissed' })).toBe(1)
   const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
   rejects(() => left.conflicts.ack(id), 'conflict_closed')
-  rejects(() => left.conflicts.assign(id, { to: '' }), 'invalid_key')
-  rejects(() => left.conflicts.assign(id, {} as never), 'invalid_key')
+  rejects(() => left.conflicts.assign(id, { to: '' }), 'invalid_argument')
+  rejects(() => left.conflicts.assign(id, {} as never), 'invalid_argument')
   rejects(() => left.conflicts.snooze(id, { forMs: 1, untilMs: 1 } as never), 'invalid_argument')
   rejects(() => left.conflicts.snooze(id, {} as never), 'invalid_argument')
   rejects(() => left.conflicts.snooze(id, { forMs: 1e15 }), 'invalid_argument')
@@ -162,7 +162,7 @@ test('[M20] conflicts can be acknowledged, assigned, snoozed and proposed on, an
 test('[M20] a proposal must be based on the current revision and fit the conflict', async () => {
   const [left, , { id, revision }] = await clash()
   const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
-  rejects(() => left.conflicts.propose(id, { revision: 'old', choice: { kind: 'dismiss' } }), 'conflict_changed')
+  rejects(() => left.conflicts.propose(id, { revision: 'old', choice: { kind: 'dismiss' } }), 'version_mismatch')
   rejects(() => left.conflicts.propose(id, { revision, choice: { kind: 'pick' } }), 'invalid_argument')
 })
 
@@ -318,8 +318,8 @@ test('[M10] system entries are hidden from listings, watches and handles', async
   expect((await Array.fromAsync(space.entries('\u0000'))).map(({ key }) => key)).toEqual([])
   const scanned = await Array.fromAsync(space.scan('', '', (entry) => readEntry(entry)?.key, ''))
   expect(scanned.filter((key) => key !== undefined)).toEqual(['t-1'])
-  expect(() => space.record('\u0000rules').set({ a: 1 })).toThrow(expect.objectContaining({ code: 'invalid_key' }))
-  expect(() => space.delete('\u0000rules')).toThrow(expect.objectContaining({ code: 'invalid_key' }))
+  expect(() => space.record('\u0000rules').set({ a: 1 })).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
+  expect(() => space.delete('\u0000rules')).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
 })
 
 test('[M9] a watch reports changes, and a gap to a slow reader', async () => {
@@ -362,11 +362,11 @@ test('[M9] invalid calls fail with their error codes', async () => {
   const node = await open('agent-a', [])
   node.space('s', tasks)
   const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
-  rejects(() => node.conflicts.get('x'), 'unknown_conflict')
+  rejects(() => node.conflicts.get('x'), 'not_found')
   rejects(() => node.conflicts.get('0'.repeat(32), { space: 'none' }), 'invalid_argument')
   expect(node.conflicts.get('0'.repeat(32))).toBeUndefined()
   const resolution = { revision: '', choice: { kind: 'dismiss' } } as const
-  rejects(() => node.conflicts.resolve('0'.repeat(32), resolution), 'unknown_conflict')
+  rejects(() => node.conflicts.resolve('0'.repeat(32), resolution), 'not_found')
   rejects(() => node.conflicts.resolve('0'.repeat(32), { choice: { kind: 'dismiss' } } as never), 'invalid_argument')
   rejects(() => node.conflicts.resolve('0'.repeat(32), { revision: '' } as never), 'invalid_argument')
   await expect(node.conflicts.list({ state: 'none' } as never).next()).rejects.toMatchObject({
@@ -392,5 +392,5 @@ test('[M20] an application that declares older rules gets an error event', async
   node.space('s', defineSpace({ rules: [{ rule: 'delete' }], version: 1 }))
   await node.flush()
   expect(node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }] })
-  expect(codes.filter((code) => code === 'rules_outdated')).toHaveLength(1)
+  expect(codes.filter((code) => code === 'rules_superseded')).toHaveLength(1)
 })

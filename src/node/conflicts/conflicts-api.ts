@@ -340,7 +340,7 @@ export class NodeConflicts {
 
   /**
    * Decides a conflict in one delta, for the revision that was read. Repeating the same decision has no effect. Throws
-   * `conflict_changed` if the conflict has gained a branch or decision since, or if one of its entries has been
+   * `version_mismatch` if the conflict has gained a branch or decision since, or if one of its entries has been
    * written.
    */
   resolve(id: string, options: ResolveOptions): Receipt {
@@ -425,7 +425,7 @@ export class NodeConflicts {
     const target = this.#spaces(space).find((candidate) =>
       this.#conflicts.cases(node.replica.read(candidate)).read(checkId(id)),
     )
-    if (target === undefined) throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
+    if (target === undefined) throw new SkeinError('not_found', `conflict ${id} does not exist`, { id })
     return this.#receipt(target, { ...write(target, agent, reason, node.now()), result: undefined }, durability)
   }
 
@@ -438,7 +438,7 @@ export class NodeConflicts {
     const node = this.#node
     const { agent = node.settings.agent, reason, durability = node.settings.durability } = checkSettings(settings)
     if (isReservedAgent(agent)) {
-      throw new SkeinError('invalid_key', `the agent name ${agent} is reserved for the system`)
+      throw new SkeinError('invalid_argument', `the agent name ${agent} is reserved for the system`)
     }
     node.checkWritable(durability)
     return { agent, reason, durability }
@@ -717,5 +717,5 @@ function checkDecision(revision: unknown, choice: unknown): void {
 
 function checkId(id: unknown): string {
   if (typeof id === 'string' && /^[0-9a-f]{32}$/.test(id)) return id
-  throw new SkeinError('unknown_conflict', 'a conflict id must be 32 hexadecimal digits', { id })
+  throw new SkeinError('not_found', 'a conflict id must be 32 hexadecimal digits', { id })
 }

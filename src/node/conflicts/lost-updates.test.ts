@@ -147,7 +147,7 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
   for (const { id, revision, branches } of seen) {
     const choice = { kind: 'pick', branch: (branches[0] as Conflict['branches'][number]).dot } as const
     expect(() => nodes[0].conflicts.resolve(id, { revision, choice })).toThrow(
-      expect.objectContaining({ code: 'conflict_changed' }),
+      expect.objectContaining({ code: 'version_mismatch' }),
     )
   }
   corrected.resolve()

@@ -317,7 +317,7 @@ export class TextSubscription implements Disposable {
   }
 }
 
-/** Throws `document_invalid` unless the bytes are a well-formed Yjs update. */
+/** Throws `invalid_argument` unless the bytes are a well-formed Yjs update. */
 export function parseUpdate(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
   if ('rejection' in update) throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)

@@ -101,7 +101,7 @@ export class FleetKeys {
     this.#config = config
   }
 
-  /** Reports which members have confirmed the last rotation. Throws `fleet_key_required` without a fleet key. */
+  /** Reports which members have confirmed the last rotation. Throws `misconfigured` without a fleet key. */
   status(): KeyStatus {
     const { current, configured, members, state } = this.#keyring
     const { peers, machine } = this.#node
@@ -184,7 +184,7 @@ export class FleetKeys {
   get #keyring(): Keyring {
     this.#node.checkReadable()
     const { keyring } = this.#config
-    if (keyring === undefined) throw new SkeinError('fleet_key_required', 'the links of this node use no fleet key')
+    if (keyring === undefined) throw new SkeinError('misconfigured', 'the links of this node use no fleet key')
     return keyring
   }
 
@@ -202,7 +202,7 @@ export class FleetKeys {
   #newKey(text: string | undefined): Uint8Array {
     const key = text === undefined ? Uint8Array.from(randomBytes(secretBytes)) : parseFleetKey(text)
     if (this.#keyring.hasUsed(key)) {
-      throw new SkeinError('fleet_key_invalid', `the fleet has used key ${fleetKeyName(key)} before: create a new one`)
+      throw new SkeinError('invalid_argument', `the fleet has used key ${fleetKeyName(key)} before: create a new one`)
     }
     return key
   }

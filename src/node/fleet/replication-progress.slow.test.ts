@@ -402,7 +402,7 @@ test('the error of `synced` explains why no seed was reached', async () => {
   await expect(node.synced({ timeoutMs: 100 })).rejects.toMatchObject({
     code: 'replication_timeout',
     message: expect.stringContaining('Without a fleet key') as unknown,
-    cause: { code: 'fleet_key_required' },
+    cause: { code: 'misconfigured' },
   })
 })
 
@@ -560,7 +560,7 @@ function reopenableStore(): Store {
 test.each(['http://127.0.0.1:7401', '/ip4/127.0.0.1'])(
   '%s is rejected as an address to join or advertise',
   async (address) => {
-    const rejection = { code: 'invalid_address' }
+    const rejection = { code: 'invalid_argument' }
     await expect(openNodeWithPlugins({ memory: true, join: address })).rejects.toMatchObject(rejection)
     await expect(
       openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', advertise: address }),

@@ -48,7 +48,7 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
     // Give the file its final name with a hard link, which, unlike a rename, never replaces a file that was created
     // meanwhile. Fall back to a rename on file systems without links, such as FAT.
     await link(partial, file).catch(async (error: NodeJS.ErrnoException) => {
-      if (error.code === 'EEXIST') throw new SkeinError('target_exists', `${file} already exists`)
+      if (error.code === 'EEXIST') throw new SkeinError('invalid_argument', `${file} already exists: choose a new path`)
       await mustNotExist(file)
       await rename(partial, file)
     })
@@ -73,7 +73,7 @@ async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupRe
 }
 
 async function mustNotExist(path: string): Promise<void> {
-  if (await pathExists(path)) throw new SkeinError('target_exists', `${path} already exists`)
+  if (await pathExists(path)) throw new SkeinError('invalid_argument', `${path} already exists: choose a new path`)
 }
 
 export interface RestoreOptions {
@@ -155,7 +155,7 @@ async function* readBackup(
   onVerified: (report: BackupReport) => void,
 ): AsyncGenerator<(readonly [Uint8Array, Uint8Array])[], void, void> {
   const handle = await open(file, 'r').catch((error: unknown) => {
-    throw new SkeinError('backup_invalid', `${file} cannot be read`, {}, error)
+    throw new SkeinError('file_failed', `${file} cannot be read`, {}, error)
   })
   try {
     const { size } = await handle.stat()
@@ -203,11 +203,11 @@ async function* readBackup(
 
 async function read(handle: FileHandle, at: number, length: number): Promise<Buffer> {
   const { bytesRead, buffer } = await handle.read(Buffer.alloc(length), 0, length, at).catch((error: unknown) => {
-    throw new SkeinError('backup_invalid', 'the backup cannot be read', {}, error)
+    throw new SkeinError('file_failed', 'the backup cannot be read', {}, error)
   })
   return buffer.subarray(0, bytesRead)
 }
 
 function invalid(reason: string): SkeinError {
-  return new SkeinError('backup_invalid', `backup is truncated or corrupt: ${reason}`)
+  return new SkeinError('malformed', `backup is truncated or corrupt: ${reason}`)
 }

@@ -597,7 +597,7 @@ async function openLibp2p(
     const message =
       `libp2p requires its plugin. Run: ${libp2pInstallCommand()}\n` +
       "Then add `import { libp2pPlugin } from 'skein-libp2p'`, and pass `plugins: [libp2pPlugin]` to openNode"
-    throw new SkeinError('transport_missing', message, { transport: 'libp2p' })
+    throw new SkeinError('misconfigured', message, { transport: 'libp2p' })
   }
   const { node, relay = false, discover = node !== undefined } = libp2p
   return plugin.openLibp2p({

@@ -34,7 +34,7 @@ test('a corrupt fleet key is rejected, and the error does not contain it', () =>
       error = thrown
     }
     expect(error).toBeInstanceOf(SkeinError)
-    expect((error as SkeinError).code).toBe('fleet_key_invalid')
+    expect((error as SkeinError).code).toBe('invalid_argument')
     expect((error as SkeinError).message).not.toContain(key.slice(10, 20))
   }
 })

@@ -14,10 +14,10 @@ export function fleetKeyText(key: Uint8Array): string {
   return secretText(prefix, key)
 }
 
-/** Throws `fleet_key_invalid`. The error never contains the key. */
+/** Throws `invalid_argument`. The error never contains the key. */
 export function parseFleetKey(text: string): Uint8Array {
   const key = parseSecretText(prefix, text)
-  if (typeof key === 'string') throw new SkeinError('fleet_key_invalid', `invalid fleet key: ${key}`)
+  if (typeof key === 'string') throw new SkeinError('invalid_argument', `invalid fleet key: ${key}`)
   return key
 }
 

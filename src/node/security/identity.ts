@@ -44,7 +44,12 @@ export function ephemeralIdentity(): NodeIdentity {
 export async function openIdentity(dir: string, owner: string | undefined): Promise<NodeIdentity> {
   const path = join(dir, fileName)
   const corrupt = (problem: string, cause?: unknown): SkeinError =>
-    new SkeinError('identity_corrupt', `the identity key ${path} ${problem}`, { file: path }, cause)
+    new SkeinError(
+      'store_corrupt',
+      `the identity key ${path} ${problem}. Restore it from a copy: without it, the node can only rejoin under a new identity`,
+      { file: path },
+      cause,
+    )
   const text = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT') return undefined
     throw new SkeinError(
@@ -76,11 +81,11 @@ export async function openIdentity(dir: string, owner: string | undefined): Prom
  */
 export async function restoreIdentity(dir: string, text: string, owner: string | undefined): Promise<void> {
   const secret = parseSecretText(prefix, text)
-  if (typeof secret === 'string') throw new SkeinError('identity_corrupt', `invalid identity key: ${secret}`)
+  if (typeof secret === 'string') throw new SkeinError('store_corrupt', `invalid identity key: ${secret}`)
   const { node } = identityOf(secret)
   if (node !== owner) {
     throw new SkeinError(
-      'identity_corrupt',
+      'store_corrupt',
       `the identity key belongs to node ${node}, but the backup is of node ${owner}`,
     )
   }

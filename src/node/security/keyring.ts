@@ -74,7 +74,7 @@ export class Keyring {
     const [frame] = decodePacket(Buffer.from(encoded, 'base64')).frames
     if (checksum !== checksumOf(configuredName, encoded) || frame?.kind !== 'fleet-keys') {
       const message = `${path} is corrupt: delete it, and configure the key that \`skein key export\` writes on another node`
-      throw new SkeinError('fleet_key_invalid', message)
+      throw new SkeinError('invalid_argument', message)
     }
     const isKnown = knownKeys(frame).some(({ key }) => equalBytes(key, this.current))
     if (isKnown || configuredName === fleetKeyName(this.current)) this.adopt(frame)

@@ -224,7 +224,7 @@ test('[TA34] the lock is released after a failed attempt', async () => {
 test('[TA36] without an arbiter, an exclusive task is rejected', async () => {
   await using node = await openNode({ memory: true })
   await expect(tasksOf(node).add('job/1', { input: 1, exclusive: true })).rejects.toMatchObject({
-    code: 'arbiter_missing',
+    code: 'misconfigured',
   })
   expect(await tasksOf(node).get('job/1')).toBeUndefined()
 })

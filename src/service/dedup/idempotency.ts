@@ -144,11 +144,11 @@ export function fingerprintOf(parts: readonly unknown[]): string {
   } catch (error) {
     if (error instanceof TypeError)
       throw new SkeinError(
-        'invalid_value',
+        'invalid_argument',
         'a number has too many digits to be represented exactly; send it as a string',
       )
     // JSON.stringify overflowed the stack. A value nested this deeply would be rejected anyway.
-    throw new SkeinError('too_deep', 'the request is nested too deeply', {}, error)
+    throw new SkeinError('too_large', 'the request is nested too deeply', {}, error)
   }
   return createHash('sha256').update(text).digest('base64url')
 }

@@ -69,7 +69,7 @@ test('requests are served only if their Host header names this host', async () =
     'a@localhost',
     '10.0.0.1',
   ]) {
-    expect((await rawRequest({ port }, '/v1/spaces', { host })).status, `${host}`).toBe(421)
+    expect((await rawRequest({ port }, '/v1/spaces', { host })).status, `${host}`).toBe(403)
   }
 })
 
@@ -82,7 +82,7 @@ test('a server on all interfaces accepts the address of the connection as its na
   await using server = await createHttp({ node, host: '0.0.0.0', port: 0, tokens })
   const statusAs = async (host: string): Promise<number | undefined> =>
     (await rawRequest({ host: '127.0.0.2', port: server.port }, '/healthz', { host: `${host}:${server.port}` })).status
-  expect([await statusAs('127.0.0.2'), await statusAs('127.0.0.3')]).toEqual([200, 421])
+  expect([await statusAs('127.0.0.2'), await statusAs('127.0.0.3')]).toEqual([200, 403])
 })
 
 test('a request with two Host headers is rejected', async () => {
@@ -158,7 +158,7 @@ test('a page from the node itself is served, but not under a rebound host name',
   const as = (host: string) => ({ host, origin: `http://${host}`, 'sec-fetch-site': 'same-origin' })
   const own = await rawRequest({ port }, '/v1/me', as(`localhost:${port}`))
   expect([own.status, own.headers['access-control-allow-origin']]).toEqual([200, undefined])
-  expect((await rawRequest({ port }, '/v1/me', as(`evil.example:${port}`))).status).toBe(421)
+  expect((await rawRequest({ port }, '/v1/me', as(`evil.example:${port}`))).status).toBe(403)
   await using stream = await StreamClient.open(it.server.url, { origin: it.server.url })
   expect(await stream.request({ do: 'me' })).toMatchObject({ ok: { id: 'local', grants: [{ space: '*' }] } })
   await expect(StreamClient.open(it.server.url, { origin: 'https://evil.example' })).rejects.toThrow('403')
@@ -306,7 +306,7 @@ test('rules that are rejected because of their agent do not create a space', asy
   const body = { rules: [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }] }
   const long = { 'skein-agent': 'x'.repeat(limits.agentBytes + 1) }
   expect(await it.request('PUT', '/v1/spaces/s', { body, headers: long })).toMatchObject({
-    body: { code: 'invalid_key' },
+    body: { code: 'invalid_argument' },
   })
   const { token } = tokens.create({ agent: 'agent-7', grants: [{ permissions: ['admin'] }] })
   const headers = { authorization: `Bearer ${token}`, 'skein-agent': 'agent-8' }
@@ -549,7 +549,7 @@ test('only an admitted request learns which methods a path allows', async () => 
     return [response.status, response.headers['allow']]
   }
   expect(await answerTo({})).toEqual([401, undefined])
-  expect(await answerTo({ authorization, host: 'evil.example' })).toEqual([421, undefined])
+  expect(await answerTo({ authorization, host: 'evil.example' })).toEqual([403, undefined])
   expect(await answerTo({ authorization, origin: 'https://evil.example' })).toEqual([403, undefined])
   expect(await answerTo({ authorization })).toEqual([405, 'GET'])
 })

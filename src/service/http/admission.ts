@@ -74,8 +74,8 @@ export class RequestAdmission {
       // interfaces has several. This is safe because DNS rebinding needs a host name, and cannot use an address.
       if (!this.#names.has(name) && name !== plainAddress(socket.localAddress)) {
         throw new SkeinError(
-          'host_rejected',
-          `host ${JSON.stringify(host ?? '')} is not a configured name of this node`,
+          'forbidden',
+          `host ${JSON.stringify(host ?? '')} is not a configured name of this node: use a loopback name, or add it to \`httpNames\``,
         )
       }
       this.#lastHost = host
@@ -85,7 +85,7 @@ export class RequestAdmission {
       // was validated above, so no other site can have this origin.
       if (origin === `${'encrypted' in socket ? 'https' : 'http'}://${host}`) return undefined
       if (this.#origins.has(origin)) return origin
-      throw new SkeinError('origin_rejected', `origin ${JSON.stringify(origin)} is not allowed`)
+      throw new SkeinError('forbidden', `origin ${JSON.stringify(origin)} is not allowed: add it to \`httpOrigins\``)
     }
     // Reject cross-site requests that have no Origin header. Browsers omit that header when they load images and
     // scripts, but Sec-Fetch-Site still marks those requests as cross-site. A link from another site that opens the
@@ -93,7 +93,7 @@ export class RequestAdmission {
     const site = headers['sec-fetch-site']
     const isNavigation = url === '/' && headers['sec-fetch-dest'] === 'document'
     if (site !== undefined && site !== 'same-origin' && site !== 'none' && !isNavigation) {
-      throw new SkeinError('origin_rejected', 'cross-site requests are not allowed')
+      throw new SkeinError('forbidden', 'cross-site requests are not allowed')
     }
     return undefined
   }

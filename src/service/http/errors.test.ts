@@ -79,29 +79,29 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['invalid_argument', 'POST', op('k'), { ...set(1), headers: { 'skein-agent': '%' } }],
   ['invalid_argument', 'POST', op('k'), { ...set(1), headers: { 'idempotency-key': 'x'.repeat(300) } }],
   ['invalid_argument', 'POST', '/v1/spaces/s/transact', { body: { operations: [] } }],
-  ['invalid_key', 'GET', `/v1/spaces/s/entries/${'x'.repeat(limits.keyBytes + 1)}`],
-  ['invalid_key', 'GET', `/v1/spaces/s/entries/${'x'.repeat(5 * limits.keyBytes)}`],
-  ['invalid_key', 'PUT', `/v1/spaces/${'x'.repeat(limits.spaceNameBytes + 1)}`],
-  ['invalid_key', 'POST', '/v1/spaces/s/transact', { body: { operations: [{ key: '', op: 'delete' }] } }],
-  ['invalid_value', 'POST', op('k'), { body: '{"type":"register","op":"set","value":"\\ud800"}' }],
-  ['reserved_name', 'POST', op('k'), { body: '{"type":"record","op":"set","fields":{"__proto__":1}}' }],
-  ['too_deep', 'POST', op('k'), set(JSON.parse(`${'['.repeat(40)}${']'.repeat(40)}`))],
-  ['too_deep', 'POST', op('k'), { body: deep }],
-  ['too_deep', 'POST', op('k'), { body: deep, headers: { 'idempotency-key': 'deep' } }],
+  ['invalid_argument', 'GET', `/v1/spaces/s/entries/${'x'.repeat(limits.keyBytes + 1)}`],
+  ['invalid_argument', 'GET', `/v1/spaces/s/entries/${'x'.repeat(5 * limits.keyBytes)}`],
+  ['invalid_argument', 'PUT', `/v1/spaces/${'x'.repeat(limits.spaceNameBytes + 1)}`],
+  ['invalid_argument', 'POST', '/v1/spaces/s/transact', { body: { operations: [{ key: '', op: 'delete' }] } }],
+  ['invalid_argument', 'POST', op('k'), { body: '{"type":"register","op":"set","value":"\\ud800"}' }],
+  ['invalid_argument', 'POST', op('k'), { body: '{"type":"record","op":"set","fields":{"__proto__":1}}' }],
+  ['too_large', 'POST', op('k'), set(JSON.parse(`${'['.repeat(40)}${']'.repeat(40)}`))],
+  ['too_large', 'POST', op('k'), { body: deep }],
+  ['too_large', 'POST', op('k'), { body: deep, headers: { 'idempotency-key': 'deep' } }],
   ['too_large', 'POST', op('k'), set('x'.repeat(limits.valueBytes + 1))],
   ['too_large', 'POST', op('k'), set('x'.repeat(limits.httpBodyBytes))],
   ['response_too_large', 'GET', '/v1/spaces/s/entries/large?siblings=true'],
   ['invalid_token', 'GET', '/v1/spaces/s/entries/large?cursor=W10'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/there?limit=10'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/large?limit=10&newest=10'],
-  ['unknown_type', 'POST', op('k'), { body: { type: 'register', op: 'fly' } }],
-  ['unknown_type', 'POST', op('k'), { body: { type: 'register', op: 'constructor' } }],
-  ['unknown_type', 'GET', '/v1/spaces/s/entries/there?type=tree'],
+  ['invalid_argument', 'POST', op('k'), { body: { type: 'register', op: 'fly' } }],
+  ['invalid_argument', 'POST', op('k'), { body: { type: 'register', op: 'constructor' } }],
+  ['invalid_argument', 'GET', '/v1/spaces/s/entries/there?type=tree'],
   ['type_mismatch', 'POST', op('there'), { body: { type: 'counter', op: 'incr', by: 1 } }],
-  ['counter_overflow', 'POST', op('full'), { body: { type: 'counter', op: 'incr', by: 1 } }],
+  ['out_of_range', 'POST', op('full'), { body: { type: 'counter', op: 'incr', by: 1 } }],
   ['budget_exceeded', 'POST', op('b'), { body: { type: 'budget', op: 'spend', amount: 11 } }],
-  ['unknown_reservation', 'POST', op('b'), { body: { type: 'budget', op: 'refund', id: 'none' } }],
-  ['budget_not_deletable', 'DELETE', '/v1/spaces/s/entries/b'],
+  ['invalid_operation', 'POST', op('b'), { body: { type: 'budget', op: 'refund', id: 'none' } }],
+  ['invalid_operation', 'DELETE', '/v1/spaces/s/entries/b'],
   [
     'claim_held',
     'POST',
@@ -110,7 +110,7 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ],
   ['stale_fence', 'POST', op('lock'), { body: { type: 'claim', op: 'renew', fence: 9, ttlMs: 1000 } }],
   ['out_of_range', 'POST', op('list'), { body: { type: 'list', op: 'remove', at: 5, count: 1 } }],
-  ['document_invalid', 'POST', op('text'), { body: { type: 'text', op: 'update', update: '////' } }],
+  ['invalid_argument', 'POST', op('text'), { body: { type: 'text', op: 'update', update: '////' } }],
   // The second character of the Yjs client 7, and a deletion of the second character of the client 8.
   ['update_pending', 'POST', op('text'), { body: { type: 'text', op: 'update', update: 'AQEHAYQHAAF4AA==' } }],
   ['update_incomplete', 'POST', op('typed'), { body: { type: 'text', op: 'update', update: 'AAEIAQEB' } }],
@@ -146,14 +146,14 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['not_found', 'GET', '/v1/spaces/s/entries/nowhere'],
   ['not_found', 'GET', '/v1/spaces/nowhere/entries'],
   ['not_found', 'GET', '/v1/spaces/nowhere/entries?after='],
-  ['invalid_key', 'GET', `/v1/spaces/${'s'.repeat(300)}/entries?after=`],
+  ['invalid_argument', 'GET', `/v1/spaces/${'s'.repeat(300)}/entries?after=`],
   ['not_found', 'GET', '/v1/nowhere'],
   ['method_not_allowed', 'PATCH', '/v1/spaces'],
   ['not_found', 'DELETE', '/v1/spaces/nowhere'],
   ['not_found', 'POST', '/v1/sync?space=nowhere'],
   ['not_found', 'GET', '/v1/watch?space=nowhere'],
-  ['origin_rejected', 'GET', '/v1/spaces', { headers: { origin: 'http://evil.example' } }],
-  ['origin_rejected', 'GET', '/healthz', { headers: { origin: 'null' } }],
+  ['forbidden', 'GET', '/v1/spaces', { headers: { origin: 'http://evil.example' } }],
+  ['forbidden', 'GET', '/healthz', { headers: { origin: 'null' } }],
   ['replica_behind', 'GET', `/v1/spaces/s/entries?after=${'0'.repeat(31)}1-1&timeout=1`],
 ]
 
@@ -173,9 +173,9 @@ test('a missing, unreachable or unsupported arbiter is reported as such', async 
   const gone = async (): Promise<never> => Promise.reject(new Error('no answer'))
   const unconditional = { read: async () => undefined, write: async () => '1' }
   const arbiters = [
-    ['arbiter_missing', undefined],
-    ['arbiter_unreachable', { read: gone, write: gone }],
-    ['arbiter_unsupported', unconditional],
+    ['misconfigured', undefined],
+    ['dependency_failed', { read: gone, write: gone }],
+    ['misconfigured', unconditional],
   ] as const
   for (const [code, arbiter] of arbiters) {
     await using it = await serveNode(await openNodeWithPlugins({ memory: true, ...(arbiter && { arbiter }) }))
@@ -187,7 +187,7 @@ test('an embedding model that does not respond is reported as such', async () =>
   const embed = async (): Promise<never> => Promise.reject(new Error('no answer'))
   await using it = await serveNode(await openNodeWithPlugins({ memory: true, embeddings: { model: 'none', embed } }))
   await it.node.space('memory').register('there').set(1).durable
-  check(await it.request('POST', '/v1/memory/memory/embed', { body: {} }), 'embeddings_failed')
+  check(await it.request('POST', '/v1/memory/memory/embed', { body: {} }), 'dependency_failed')
 })
 
 test('each invalid request gets its documented error code', async () => {
@@ -207,7 +207,7 @@ test('each invalid request gets its documented error code', async () => {
   expect(unknown['detail']).toBe('set has no operation fly; use one of add, remove')
   const { body: noType } = await it.request('POST', op('k'), { body: { type: 'tree', op: 'set' } })
   expect(noType).toMatchObject({
-    code: 'unknown_type',
+    code: 'invalid_argument',
     detail: expect.stringContaining('register, record, ') as string,
   })
   const operations = ['right', 'wrong'].map((key) => ({
@@ -281,8 +281,8 @@ test('requests without a token or permission, over the rate limit, or to a forei
     socket.on('data', (chunk) => (all += chunk.toString()))
     socket.on('close', () => resolve(all))
   })
-  expect(text).toMatch(/^HTTP\/1.1 421 .*"code":"host_rejected"/s)
-  provoked.add('host_rejected')
+  expect(text).toMatch(/^HTTP\/1.1 403 .*"code":"forbidden"/s)
+  provoked.add('forbidden')
 })
 
 /** Rules whose conflicts only a human approver may resolve. */
@@ -296,10 +296,10 @@ test('invalid decisions and rules get their documented error codes', async () =>
   const body = { revision, choice: { kind: 'dismiss' }, reason: 'a test' }
   const nested: unknown = JSON.parse(`${'['.repeat(40)}${']'.repeat(40)}`)
   const wrong: readonly [code: ErrorCode, path: string, body: unknown][] = [
-    ['unknown_conflict', `/v1/conflicts/${'0'.repeat(32)}/resolve`, body],
-    ['unknown_conflict', '/v1/conflicts/none/resolve', body],
+    ['not_found', `/v1/conflicts/${'0'.repeat(32)}/resolve`, body],
+    ['not_found', '/v1/conflicts/none/resolve', body],
     ['not_found', `${path}?space=nowhere`, body],
-    ['conflict_changed', path, { ...body, revision: 'other' }],
+    ['version_mismatch', path, { ...body, revision: 'other' }],
     ['invalid_argument', path, { choice: { kind: 'dismiss' } }],
     ['invalid_argument', path, { revision }],
     ['invalid_argument', path, { ...body, choice: { kind: 'toss' } }],
@@ -312,10 +312,10 @@ test('invalid decisions and rules get their documented error codes', async () =>
       path,
       { ...body, choice: { kind: 'write', operations: [{ key: 't-1', type: 'text', op: 'update', update: '%' }] } },
     ],
-    ['reserved_name', path, `{"revision":"${revision}","choice":{"kind":"write","value":[{"__proto__":1}]}}`],
-    ['too_deep', path, { ...body, choice: { kind: 'write', value: nested } }],
+    ['invalid_argument', path, `{"revision":"${revision}","choice":{"kind":"write","value":[{"__proto__":1}]}}`],
+    ['too_large', path, { ...body, choice: { kind: 'write', value: nested } }],
     ['too_large', path, { ...body, choice: { kind: 'write', value: 'x'.repeat(limits.valueBytes + 1) } }],
-    ['invalid_value', path, `{"revision":"${revision}","choice":{"kind":"write","value":"\\ud800"}}`],
+    ['invalid_argument', path, `{"revision":"${revision}","choice":{"kind":"write","value":"\\ud800"}}`],
   ]
   for (const [code, at, requestBody] of wrong) {
     const response = await it.request('POST', at, { body: requestBody, headers })
@@ -324,7 +324,7 @@ test('invalid decisions and rules get their documented error codes', async () =>
   }
   check(await it.request('POST', path, { body }), 'not_permitted')
   expect(node.conflicts.get(id)).toMatchObject({ state: 'open', revision })
-  check(await it.request('GET', '/v1/conflicts/none'), 'unknown_conflict')
+  check(await it.request('GET', '/v1/conflicts/none'), 'not_found')
   check(await it.request('GET', '/v1/conflicts?cursor=W10'), 'invalid_token')
   check(await it.request('GET', '/v1/conflicts?space=nowhere'), 'not_found')
   check(await it.request('GET', '/v1/conflicts?state=lost'), 'invalid_argument')
@@ -429,7 +429,7 @@ test("a person's typing cannot be undone", async () => {
   typed.getText('text').insert(0, 'mine')
   it.node.space('s').as({ agent: 'ada', reason: 'editor' }).text('k').update(Y.encodeStateAsUpdate(typed))
   const body = { type: 'text', op: 'undo', agent: 'ada' }
-  check(await requesterOf(it.server.url)('POST', op('k'), { body }), 'undo_unavailable')
+  check(await requesterOf(it.server.url)('POST', op('k'), { body }), 'invalid_operation')
 })
 
 /** Sends a request over the node's socket, which `fetch` cannot do. */
@@ -443,13 +443,13 @@ async function postToSocket(socketPath: string, path: string, body: object): Pro
 test('a key rotation has its own error codes', async () => {
   const rotate = '/v1/fleet-key/rotate'
   await using keyless = await serveNode(await memory())
-  check(await keyless.request('POST', rotate), 'fleet_key_required')
+  check(await keyless.request('POST', rotate), 'misconfigured')
   const fleetKey = newFleetKey()
   await using folder = await temporaryDir()
   const socketPath = folder.path('node.sock')
   const node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', fleetKey })
   await using _server = await serveNode(node, { socketPath })
-  check(await postToSocket(socketPath, rotate, { key: fleetKey }), 'fleet_key_invalid')
+  check(await postToSocket(socketPath, rotate, { key: fleetKey }), 'invalid_argument')
 })
 
 test('a partial replica has its own error codes', async () => {
@@ -472,18 +472,18 @@ test('after Automerge has run out of memory, the node is not ready, but other ty
   await request('POST', op('there'), set(1))
   expect(await request('GET', '/readyz')).toMatchObject({ status: 200 })
   endAutomerge()
-  check(await request('POST', op('plan'), title('new')), 'documents_failed')
-  check(await request('POST', op('other'), title('new')), 'documents_failed')
+  check(await request('POST', op('plan'), title('new')), 'dependency_failed')
+  check(await request('POST', op('other'), title('new')), 'dependency_failed')
   // A value that is in memory can still be read.
   expect(await request('GET', '/v1/spaces/s/entries/plan')).toMatchObject({ body: { value: { title: 'old' } } })
   it.node.replica.open('s').entry('plan').release()
-  check(await request('GET', '/v1/spaces/s/entries/plan'), 'documents_failed')
+  check(await request('GET', '/v1/spaces/s/entries/plan'), 'dependency_failed')
   expect(await request('GET', '/readyz')).toMatchObject({ status: 503, body: { failed: ['documents'], state: 'open' } })
   expect(await request('POST', op('there'), set(2))).toMatchObject({ status: 200 })
   expect(await request('GET', '/v1/spaces/s/entries')).toMatchObject({
     body: {
       entries: [
-        { key: 'plan', failure: 'documents_failed' },
+        { key: 'plan', failure: 'dependency_failed' },
         { key: 'there', value: 2 },
       ],
     },

@@ -170,7 +170,7 @@ test('a cross-site page is rejected, and so is an unknown tool set', async () =>
   expect(await it.request('POST', '/mcp', { body, headers: { accept, origin: 'https://evil.example' } })).toMatchObject(
     {
       status: 403,
-      body: { code: 'origin_rejected' },
+      body: { code: 'forbidden' },
     },
   )
   expect(await it.request('POST', '/mcp?tools=all', { body, headers: { accept } })).toMatchObject({

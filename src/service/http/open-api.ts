@@ -8,17 +8,9 @@ import { limits } from '../../base/limits.ts'
 import { object, type Schema } from '../../base/schema.ts'
 
 /** Errors that every route may return, besides its own. */
-const commonCodes: readonly ErrorCode[] = [
-  'invalid_argument',
-  'unauthenticated',
-  'forbidden',
-  'origin_rejected',
-  'host_rejected',
-  'rate_limited',
-  'closed',
-]
+const commonCodes: readonly ErrorCode[] = ['invalid_argument', 'unauthenticated', 'forbidden', 'rate_limited', 'closed']
 
-const openCodes: readonly ErrorCode[] = ['invalid_argument', 'origin_rejected', 'host_rejected', 'too_large']
+const openCodes: readonly ErrorCode[] = ['invalid_argument', 'forbidden', 'too_large']
 const spaceCodes: readonly ErrorCode[] = ['not_held', 'catching_up']
 const bodyCodes: readonly ErrorCode[] = ['too_large', 'unsupported_media']
 

@@ -388,8 +388,8 @@ const frameworkCodes: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_CTP_INVALID_JSON_BODY: 'invalid_argument',
   FST_ERR_CTP_INVALID_CONTENT_LENGTH: 'invalid_argument',
   FST_ERR_BAD_URL: 'invalid_argument',
-  FST_ERR_MAX_PARAM_LENGTH: 'invalid_key',
-  FST_ERR_MAX_PARAM_LENGTH_EXCEEDED: 'invalid_key',
+  FST_ERR_MAX_PARAM_LENGTH: 'invalid_argument',
+  FST_ERR_MAX_PARAM_LENGTH_EXCEEDED: 'invalid_argument',
 }
 
 /** Maps an error from Node's HTTP parser to a `SkeinError`. Returns undefined if the client merely disconnected. */

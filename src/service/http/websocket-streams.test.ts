@@ -249,9 +249,9 @@ test('deeply nested requests are rejected', async () => {
   const deep = `${'['.repeat(500_000)}${']'.repeat(500_000)}`
   const operation = `{"type":"register","op":"set","value":${deep}}`
   stream.socket.send(`[{"id":1,"do":"op","space":"s","key":"k","operation":${operation},"idempotencyKey":"k"}]`)
-  expect(await stream.take(({ id }) => id === 1)).toMatchObject({ problem: { code: 'too_deep' } })
+  expect(await stream.take(({ id }) => id === 1)).toMatchObject({ problem: { code: 'too_large' } })
   stream.socket.send(`[{"id":2,"do":"op","space":"s","key":"k","operation":${operation}}]`)
-  expect(await stream.take(({ id }) => id === 2)).toMatchObject({ problem: { code: 'too_deep' } })
+  expect(await stream.take(({ id }) => id === 2)).toMatchObject({ problem: { code: 'too_large' } })
   stream.socket.send(`[{"id":3,"do":${deep}}]`)
   expect(await stream.take(({ id }) => id === 3)).toMatchObject({ problem: { code: 'invalid_argument' } })
 })
@@ -282,11 +282,11 @@ test('a rejected upgrade gets an HTTP response', async () => {
   const upgrade =
     'connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n'
   expect(await sendRaw(`GET /v1/stream HTTP/1.1\r\nhost: evil.example\r\n${upgrade}\r\n`)).toMatch(
-    /^HTTP\/1.1 421 host_rejected/,
+    /^HTTP\/1.1 403 forbidden/,
   )
   expect(
     await sendRaw(`GET /v1/stream HTTP/1.1\r\nhost: localhost\r\norigin: http://evil.example\r\n${upgrade}\r\n`),
-  ).toMatch(/^HTTP\/1.1 403 origin_rejected/)
+  ).toMatch(/^HTTP\/1.1 403 forbidden/)
   expect(await sendRaw(`GET /v1/other HTTP/1.1\r\nhost: localhost\r\n${upgrade}\r\n`)).toMatch(
     /^HTTP\/1.1 404 not_found/,
   )
@@ -299,7 +299,7 @@ test('a write with an invalid key is rejected, and the others in its group are a
   const rows = ['a', '', 'b'].map((key) => [key, 'register', 'set', { value: 1 }])
   for (let time = 0; time < 2; time++) {
     const { ok } = await stream.request({ do: 'ops', space: 's', rows })
-    expect(ok).toMatchObject({ durable: true, others: { 1: { problem: { code: 'invalid_key' } } } })
+    expect(ok).toMatchObject({ durable: true, others: { 1: { problem: { code: 'invalid_argument' } } } })
   }
   expect(it.node.space('s').has('b')).toBe(true)
 })
@@ -323,5 +323,5 @@ test('each rejected write of a group is counted', async () => {
   await using stream = await StreamClient.open(it.server.url)
   const rows = ['incr', 'no', 'no'].map((op) => ['n', 'counter', op, { by: 1 }])
   await stream.request({ do: 'ops', space: 's', rows })
-  expect(onRejected.mock.calls).toEqual(Array(2).fill([{ at: 'stream', code: 'unknown_type' }]))
+  expect(onRejected.mock.calls).toEqual(Array(2).fill([{ at: 'stream', code: 'invalid_argument' }]))
 })

@@ -12,7 +12,7 @@ const rotateParameters = {
   'timeoutMs?': timeoutMs,
 }
 
-const rotateCodes = ['invalid_argument', 'fleet_key_required', 'fleet_key_invalid'] as const
+const rotateCodes = ['invalid_argument', 'misconfigured'] as const
 
 export const fleetKeyOperations = [
   operation({
@@ -22,7 +22,7 @@ export const fleetKeyOperations = [
     permission: 'admin',
     parameters: object({}),
     response: keyStatus,
-    codes: ['fleet_key_required'],
+    codes: ['misconfigured'],
     run: ({ node }) => node.keys.status(),
   }),
   operation({
@@ -43,7 +43,7 @@ export const fleetKeyOperations = [
     permission: 'admin',
     parameters: object({}),
     response: object({ key: string }),
-    codes: ['fleet_key_required'],
+    codes: ['misconfigured'],
     run({ node }, caller) {
       requireSocket(caller)
       return { key: node.keys.export() }

@@ -44,8 +44,14 @@ const indexParameters = object({
   'agent?': authorship['agent?'],
 })
 
-const readCodes: readonly ErrorCode[] = ['invalid_key', 'not_found', 'too_large', 'invalid_token', 'replica_behind']
-const writeCodes: readonly ErrorCode[] = ['invalid_key', 'too_large', 'busy', 'store_full', 'store_failed']
+const readCodes: readonly ErrorCode[] = [
+  'invalid_argument',
+  'not_found',
+  'too_large',
+  'invalid_token',
+  'replica_behind',
+]
+const writeCodes: readonly ErrorCode[] = ['invalid_argument', 'too_large', 'busy', 'store_full', 'store_failed']
 
 /** Omits a value that is too large for a response. The caller can select fewer fields instead. */
 function readResponseRow(entry: StoredEntry, select: CheckedQuery['select']): QueryRow & { readonly isLarge?: true } {
@@ -150,7 +156,7 @@ export const queryOperations = [
         }),
       ),
     }),
-    codes: ['invalid_key', 'not_found'],
+    codes: ['invalid_argument', 'not_found'],
     run: (service, _caller, { space }) => ({
       indexes: service.node.queries.indexes(service.queriedSpace(space, { local: true })),
     }),

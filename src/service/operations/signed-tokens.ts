@@ -27,7 +27,7 @@ export const signedTokenOperations = [
         description: 'The members that have not confirmed. They accept the tokens until the revocation reaches them.',
       },
     }),
-    codes: ['invalid_argument', 'invalid_key', 'not_held'],
+    codes: ['invalid_argument', 'not_held'],
     async run(service, _caller, { id, subject, timeoutMs: waitMs = defaultTimeoutMs }) {
       if ((id === undefined) === (subject === undefined))
         throw new SkeinError('invalid_argument', 'exactly one of id and subject must be given')

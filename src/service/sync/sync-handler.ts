@@ -135,5 +135,5 @@ function identifierOf({ node, authenticate, jwt }: SyncHandlerOptions): Identify
  */
 function checkOrigin({ headers: { origin, host } }: IncomingMessage, allowed: readonly string[]): void {
   if (origin === undefined || [`http://${host}`, `https://${host}`, ...allowed].includes(origin)) return
-  throw new SkeinError('origin_rejected', `origin ${JSON.stringify(origin)} is not allowed`)
+  throw new SkeinError('forbidden', `origin ${JSON.stringify(origin)} is not allowed: add it to \`httpOrigins\``)
 }

@@ -126,7 +126,7 @@ export class ExclusiveTasks {
       throw new SkeinError('claim_held', message, { key, holder: released })
     }
     if (!released)
-      throw new SkeinError('arbiter_unreachable', `the arbiter did not respond, so ${idOfTask(key)} was not released`)
+      throw new SkeinError('dependency_failed', `the arbiter did not respond, so ${idOfTask(key)} was not released`)
   }
 
   /**
@@ -142,7 +142,7 @@ export class ExclusiveTasks {
     try {
       return this.#host.locks() !== undefined
     } catch (error) {
-      return !(error instanceof SkeinError && error.code === 'arbiter_missing')
+      return !(error instanceof SkeinError && error.code === 'misconfigured') || 'arbiter' in error.details
     }
   }
 

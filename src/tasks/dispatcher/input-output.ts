@@ -111,8 +111,8 @@ export interface DispatcherHost<Tx extends EntryHandles> extends TaskIndexHost {
   clocks(): Clocks
   isMember(node: string): boolean
   /**
-   * Returns this node's arbiter locks. Throws `arbiter_missing`, `arbiter_mismatch` or `arbiter_unsupported` if the
-   * node may not run exclusive tasks.
+   * Returns this node's arbiter locks. Throws `misconfigured` if the node may not run exclusive tasks; its details
+   * name the `arbiter` if the node has one.
    */
   locks(): TaskLocks
   /** Reports whether every member that may replicate the space, including unreachable ones, has the delta on disk. */

@@ -49,15 +49,12 @@ import { Settlement } from './charges-and-compensation.ts'
 import { openTaskEntry } from './open-task-record.ts'
 import type { NewTask } from '../task-spec.ts'
 
-/** Errors that concern the whole node, so that every other task would fail in the same way. */
-const nodeWideErrors: readonly ErrorCode[] = [
-  'closed',
-  'space_deleted',
-  'store_full',
-  'store_failed',
-  'busy',
-  'invalid_argument',
-]
+const nodeWideCodes: readonly ErrorCode[] = ['closed', 'space_deleted', 'store_full', 'store_failed', 'busy']
+
+/** Whether an error concerns the whole node, so that every other task would fail in the same way. */
+function isNodeWide({ code, details }: SkeinError): boolean {
+  return nodeWideCodes.includes(code) || 'durability' in details
+}
 
 /**
  * If this much time passes between two calls into the dispatcher, the process or its host is assumed to have been
@@ -554,7 +551,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       if (!write.changed) this.index.postpone(key, this.#clocks)
       return undefined
     } catch (error) {
-      if (!(error instanceof SkeinError) || nodeWideErrors.includes(error.code)) return failed(error)
+      if (!(error instanceof SkeinError) || isNodeWide(error)) return failed(error)
       // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
       // it, its budget is short, or its record cannot be written.
       this.#postpone(key, error)

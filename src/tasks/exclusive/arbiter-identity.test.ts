@@ -71,7 +71,7 @@ test('[AR4] a member that has seen no exclusive tasks does not run the recovery'
   // This includes the node that wrote the first id.
   for (const arbiter of [ann, bob]) {
     expect(fixture.run(arbiter.tick())).toBeUndefined()
-    expect(arbiter.rejection?.code).toBe('arbiter_mismatch')
+    expect(arbiter.rejection?.code).toBe('misconfigured')
   }
   fixture.recordedIds = recordedIds
   fixture.nowMs += 10_000

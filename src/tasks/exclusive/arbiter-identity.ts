@@ -153,7 +153,7 @@ export class FleetArbiter {
     const { name } = this.#host
     this.#fleet = undefined
     const message = `${name} ${reason}. If it is the correct storage, run \`skein arbiter accept\``
-    this.rejection = new SkeinError('arbiter_mismatch', message, { arbiter: name })
+    this.rejection = new SkeinError('misconfigured', message, { arbiter: name })
   }
 
   /**
@@ -292,10 +292,7 @@ export class FleetArbiter {
     this.#recovery = undefined
     yield* this.check()
     if (version !== undefined) return
-    throw new SkeinError(
-      'arbiter_unreachable',
-      `another node changed ${this.#host.name} concurrently. Retry the command`,
-    )
+    throw new SkeinError('dependency_failed', `another node changed ${this.#host.name} concurrently. Retry the command`)
   }
 }
 

@@ -132,7 +132,7 @@ async function read(dir: string, ledger: Ledger, { isClosed, issued, survivors }
     }),
   })
   if (error !== undefined) {
-    const isStores = error.code.startsWith('store_') || error.code === 'identity_corrupt'
+    const isStores = error.code.startsWith('store_')
     return isStores
       ? { is: 'refused' }
       : { is: 'violation', findings: [{ rule: 'silent', message: `${error.code}: ${error.message}` }] }

@@ -162,8 +162,7 @@ describe('[A2] every operation, in memory and on disk', () => {
     const history = await handle.history()
     expect(history.length).toBeGreaterThan(0)
     expect(history.every(({ agent, reason }) => agent === 'agent-7' && reason === 'test')).toBe(true)
-    if (kind === 'budget')
-      expect(() => handle.delete()).toThrow(expect.objectContaining({ code: 'budget_not_deletable' }))
+    if (kind === 'budget') expect(() => handle.delete()).toThrow(expect.objectContaining({ code: 'invalid_operation' }))
     else {
       const doomed = recording(handleOf(space, kind, `${kind} to delete`), called)
       script(doomed, node)
@@ -202,18 +201,18 @@ describe('[A3] bad input', () => {
   const deepFields = (levels: number): unknown => (levels === 0 ? 1 : { deeper: deepFields(levels - 1) })
 
   const cases: readonly [title: string, code: ErrorCode, act: (space: SpaceHandle, node: SkeinNode) => unknown][] = [
-    ['an unknown operation', 'unknown_type', (s) => byName(s.counter('n')).run('explode', {})],
+    ['an unknown operation', 'invalid_argument', (s) => byName(s.counter('n')).run('explode', {})],
     ['another type on a live entry', 'type_mismatch', (s) => s.counter('record').incr()],
-    ['an empty key', 'invalid_key', (s) => s.counter('')],
-    ['a key over the limit', 'invalid_key', (s) => s.counter('k'.repeat(513))],
-    ['a key over the limit in bytes only', 'invalid_key', (s) => s.counter('é'.repeat(300))],
-    ['a key with a lone surrogate', 'invalid_key', (s) => s.counter('\ud800')],
-    ['a key that is not a string', 'invalid_key', (s) => s.counter(untyped(7))],
-    ['an empty key to delete', 'invalid_key', (s) => s.delete('')],
-    ['an empty space name', 'invalid_key', (_, node) => node.space('')],
-    ['a space name over the limit', 'invalid_key', (_, node) => node.space('s'.repeat(129))],
-    ['an empty agent', 'invalid_key', (s) => s.as({ agent: '' })],
-    ['a reason over the limit', 'invalid_key', (s) => s.as({ reason: 'r'.repeat(1025) })],
+    ['an empty key', 'invalid_argument', (s) => s.counter('')],
+    ['a key over the limit', 'invalid_argument', (s) => s.counter('k'.repeat(513))],
+    ['a key over the limit in bytes only', 'invalid_argument', (s) => s.counter('é'.repeat(300))],
+    ['a key with a lone surrogate', 'invalid_argument', (s) => s.counter('\ud800')],
+    ['a key that is not a string', 'invalid_argument', (s) => s.counter(untyped(7))],
+    ['an empty key to delete', 'invalid_argument', (s) => s.delete('')],
+    ['an empty space name', 'invalid_argument', (_, node) => node.space('')],
+    ['a space name over the limit', 'invalid_argument', (_, node) => node.space('s'.repeat(129))],
+    ['an empty agent', 'invalid_argument', (s) => s.as({ agent: '' })],
+    ['a reason over the limit', 'invalid_argument', (s) => s.as({ reason: 'r'.repeat(1025) })],
     ['a value too large', 'too_large', (s) => s.register('new').set('x'.repeat(300_000))],
     ['a field too large', 'too_large', (s) => s.record('new').set({ field: 'x'.repeat(300_000) })],
     ['a field name too long', 'too_large', (s) => s.record('new').set({ ['x'.repeat(2000)]: 1 })],
@@ -224,30 +223,30 @@ describe('[A3] bad input', () => {
       (s) => s.transact((tx) => Array.from({ length: 5 }, (_, i) => tx.register(`big-${i}`).set('x'.repeat(250_000)))),
     ],
     ['too many writes at once', 'too_large', (s) => s.set('new').add(...Array.from({ length: 10_001 }, (_, i) => i))],
-    ['a value too deep', 'too_deep', (s) => s.register('new').set(untyped(deep(40)))],
-    ['a value far too deep', 'too_deep', (s) => s.register('new').set(untyped(deep(5_000)))],
-    ['fields too deep', 'too_deep', (s) => s.record('new').set(untyped(deepFields(40)))],
-    ['a cycle', 'too_deep', (s) => s.register('new').set(untyped(cycle))],
-    ['__proto__ as a field', 'reserved_name', (s) => s.record('new').set(untyped(proto))],
-    ['__proto__ as a nested field', 'reserved_name', (s) => s.record('new').set(untyped({ a: proto }))],
-    ['__proto__ in a value', 'reserved_name', (s) => s.register('new').set(untyped([proto]))],
-    ['__proto__ in an element', 'reserved_name', (s) => s.set('new').add(untyped(proto))],
-    ['NaN', 'invalid_value', (s) => s.register('new').set(Number.NaN)],
-    ['an infinity in a field', 'invalid_value', (s) => s.record('new').set({ a: -Infinity })],
-    ['an infinity in an element', 'invalid_value', (s) => s.set('new').add([1, [Infinity]])],
-    ['a lone surrogate', 'invalid_value', (s) => s.log('new').append('\udc00')],
+    ['a value too deep', 'too_large', (s) => s.register('new').set(untyped(deep(40)))],
+    ['a value far too deep', 'too_large', (s) => s.register('new').set(untyped(deep(5_000)))],
+    ['fields too deep', 'too_large', (s) => s.record('new').set(untyped(deepFields(40)))],
+    ['a cycle', 'too_large', (s) => s.register('new').set(untyped(cycle))],
+    ['__proto__ as a field', 'invalid_argument', (s) => s.record('new').set(untyped(proto))],
+    ['__proto__ as a nested field', 'invalid_argument', (s) => s.record('new').set(untyped({ a: proto }))],
+    ['__proto__ in a value', 'invalid_argument', (s) => s.register('new').set(untyped([proto]))],
+    ['__proto__ in an element', 'invalid_argument', (s) => s.set('new').add(untyped(proto))],
+    ['NaN', 'invalid_argument', (s) => s.register('new').set(Number.NaN)],
+    ['an infinity in a field', 'invalid_argument', (s) => s.record('new').set({ a: -Infinity })],
+    ['an infinity in an element', 'invalid_argument', (s) => s.set('new').add([1, [Infinity]])],
+    ['a lone surrogate', 'invalid_argument', (s) => s.log('new').append('\udc00')],
     [
       'a function',
-      'invalid_value',
+      'invalid_argument',
       (s) =>
         s.list('new').insert(
           0,
           untyped(() => 1),
         ),
     ],
-    ['a date', 'invalid_value', (s) => s.register('new').set(untyped(new Date()))],
-    ['a bigint', 'invalid_value', (s) => s.register('new').set(untyped(1n))],
-    ['a hole in an array', 'invalid_value', (s) => s.register('new').set(untyped(hole))],
+    ['a date', 'invalid_argument', (s) => s.register('new').set(untyped(new Date()))],
+    ['a bigint', 'invalid_argument', (s) => s.register('new').set(untyped(1n))],
+    ['a hole in an array', 'invalid_argument', (s) => s.register('new').set(untyped(hole))],
     ['no value', 'invalid_argument', (s) => s.register('new').set(untyped(undefined))],
     ['fields that are an array', 'invalid_argument', (s) => s.record('record').set(untyped([1]))],
     ['fields that are a string', 'invalid_argument', (s) => s.record('record').set(untyped('x'))],
@@ -257,7 +256,7 @@ describe('[A3] bad input', () => {
     ['a fractional increment', 'invalid_argument', (s) => s.counter('counter').incr(0.5)],
     ['an increment by NaN', 'invalid_argument', (s) => s.counter('counter').incr(Number.NaN)],
     ['an increment by a string', 'invalid_argument', (s) => s.counter('counter').incr(untyped('1'))],
-    ['a counter overflow', 'counter_overflow', (s) => s.counter('counter').incr(Number.MAX_SAFE_INTEGER)],
+    ['a counter overflow', 'out_of_range', (s) => s.counter('counter').incr(Number.MAX_SAFE_INTEGER)],
     ['a flag with an invalid bias', 'invalid_argument', (s) => s.flag('flag').disable(untyped({ wins: 'who' }))],
     ['a log that keeps nothing', 'invalid_argument', (s) => s.log('log').appendKeeping(0, 1)],
     ['a position outside of a list', 'out_of_range', (s) => s.list('list').insert(9, 'x')],
@@ -269,25 +268,25 @@ describe('[A3] bad input', () => {
     ['a claim with a TTL of zero', 'invalid_argument', (s) => s.claim('claim').acquire(0)],
     ['spending more than the local rights', 'budget_exceeded', (s) => s.budget('budget').spend(1_000)],
     ['a budget without rights', 'budget_exceeded', (s) => s.budget('new').reserve(1)],
-    ['a grant that overflows the budget', 'counter_overflow', (s) => s.budget('budget').grant(Number.MAX_SAFE_INTEGER)],
+    ['a grant that overflows the budget', 'out_of_range', (s) => s.budget('budget').grant(Number.MAX_SAFE_INTEGER)],
     ['spending a negative amount', 'invalid_argument', (s) => s.budget('budget').spend(-5)],
-    ['settling an unknown reservation', 'unknown_reservation', (s) => s.budget('budget').settle('nope', 1)],
+    ['settling an unknown reservation', 'invalid_operation', (s) => s.budget('budget').settle('nope', 1)],
     ['a transfer to an invalid origin', 'invalid_argument', (s) => s.budget('budget').transfer('nobody', 1)],
-    ['deleting a budget', 'budget_not_deletable', (s) => s.budget('budget').delete()],
+    ['deleting a budget', 'invalid_operation', (s) => s.budget('budget').delete()],
     ['inserting beyond the end of a text', 'out_of_range', (s) => s.text('text').insert(99, 'x')],
     ['deleting beyond the end of a text', 'out_of_range', (s) => s.text('text').delete(0, 99)],
     ['deleting without a position', 'invalid_argument', (s) => s.text('text').delete(untyped(undefined), 1)],
-    ['a garbage update', 'document_invalid', (s) => s.text('text').update(new Uint8Array([1, 200, 3, 4, 255, 255]))],
-    ['an empty update', 'document_invalid', (s) => s.text('text').update(new Uint8Array(0))],
+    ['a garbage update', 'invalid_argument', (s) => s.text('text').update(new Uint8Array([1, 200, 3, 4, 255, 255]))],
+    ['an empty update', 'invalid_argument', (s) => s.text('text').update(new Uint8Array(0))],
     ['an update that is a string', 'invalid_argument', (s) => s.text('text').update(untyped('no base64!'))],
     [
       'a garbage change',
-      'document_invalid',
+      'invalid_argument',
       (s) => s.doc('doc').change(new Uint8Array([0x85, 0x6f, 0x4a, 0x83, 1, 2, 3])),
     ],
     ['a change that is an object', 'invalid_argument', (s) => s.doc('doc').change(untyped({}))],
     ['an asynchronous transaction', 'invalid_argument', (s) => s.transact(async (tx) => tx.counter('new').incr())],
-    ['a transaction in a transaction', 'nested_transaction', (s) => s.transact(() => s.counter('new').incr())],
+    ['a transaction in a transaction', 'invalid_argument', (s) => s.transact(() => s.counter('new').incr())],
     ['history inside a transaction', 'invalid_argument', (s) => s.transact((tx) => void tx.counter('n').history())],
     ['a TTL of zero on a handle', 'invalid_argument', (s) => s.as({ ttlMs: 0 })],
     ['a TTL on a counter increment', 'invalid_argument', (s) => s.as({ ttlMs: 1000 }).counter('counter').incr()],
@@ -362,7 +361,7 @@ describe('[A3] bad input', () => {
     ['both', 'invalid_argument', { dir: 'x', memory: true }],
     ['an unknown one', 'invalid_argument', { memory: true, durabillity: 'disk' }],
     ['a join address that is not a string', 'invalid_argument', { memory: true, join: [7] }],
-    ['a malformed fleet key', 'fleet_key_invalid', { memory: true, fleetKey: 'secret' }],
+    ['a malformed fleet key', 'invalid_argument', { memory: true, fleetKey: 'secret' }],
     ['an invalid roster mode', 'invalid_argument', { memory: true, roster: 'none' }],
     ['a dir that is not a string', 'invalid_argument', { dir: 7 }],
     ['an empty dir', 'invalid_argument', { dir: '' }],
@@ -370,7 +369,7 @@ describe('[A3] bad input', () => {
     ['a retention below 0', 'invalid_argument', { memory: true, log: { retentionMs: -1 } }],
     ['a cache size that is a string', 'invalid_argument', { memory: true, cacheBytes: '1' }],
     ['an invalid onCorruption', 'invalid_argument', { memory: true, onCorruption: 'ignore' }],
-    ['an empty agent', 'invalid_key', { memory: true, agent: '' }],
+    ['an empty agent', 'invalid_argument', { memory: true, agent: '' }],
   ]
   test.each(options)('openNode rejects %s', async (_, code, invalid) => {
     expect(await codeOf(() => openNode(untyped(invalid)))).toBe(code)
@@ -382,8 +381,8 @@ describe('[A3] bad input', () => {
     await writeFile(at('file'), 'something')
     expect(await codeOf(() => openNode({ dir: folder.path }))).toBe('store_foreign')
     expect(await codeOf(() => openNode({ dir: at('file/below') }))).toBe('store_permission')
-    expect(await codeOf(() => restore(at('file'), at('restored')))).toBe('backup_invalid')
-    expect(await codeOf(() => restore(at('nothing'), at('restored')))).toBe('backup_invalid')
+    expect(await codeOf(() => restore(at('file'), at('restored')))).toBe('malformed')
+    expect(await codeOf(() => restore(at('nothing'), at('restored')))).toBe('file_failed')
     await using node = await openNode({ dir: at('data') })
     await expect(openNode({ dir: at('data') })).rejects.toMatchObject({
       code: 'store_locked',
@@ -391,8 +390,8 @@ describe('[A3] bad input', () => {
     })
     await writeFile(at('data/owner.json'), JSON.stringify({ pid: 1, since: '\u001B[31mnow' }))
     await expect(openNode({ dir: at('data') })).rejects.toThrow(String.raw`since \u001b[31mnow`)
-    expect(await codeOf(() => backup(node, at('file')))).toBe('target_exists')
-    expect(await codeOf(() => restore(at('file'), at('data')))).toBe('target_exists')
+    expect(await codeOf(() => backup(node, at('file')))).toBe('invalid_argument')
+    expect(await codeOf(() => restore(at('file'), at('data')))).toBe('invalid_argument')
   })
 
   test('an error says whether a retry may help, and what to do', () => {
@@ -807,7 +806,7 @@ test('a node accepts host:port addresses, as the command line does', async () =>
   })
   expect(c.peers.list().map(({ node }) => node)).toEqual([a.id])
   for (const wrong of [{ listen: '127.0.0.1' }, { join: 'localhost' }])
-    await expect(openNode({ memory: true, ...wrong })).rejects.toMatchObject({ code: 'invalid_address' })
+    await expect(openNode({ memory: true, ...wrong })).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
 test('two nodes without a configured agent name do not share a claim', async () => {
@@ -866,7 +865,7 @@ test('[A9] a backup is a consistent snapshot, and a restored node writes under a
     flipped(bytes, bytes.length >> 1),
   ]) {
     await writeFile(at('spoiled'), corrupt)
-    await expect(restore(at('spoiled'), at('from-spoiled'))).rejects.toMatchObject({ code: 'backup_invalid' })
+    await expect(restore(at('spoiled'), at('from-spoiled'))).rejects.toMatchObject({ code: 'malformed' })
   }
   await expect(readFile(at('from-spoiled'))).rejects.toMatchObject({ code: 'ENOENT' })
 })

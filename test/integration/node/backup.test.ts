@@ -46,11 +46,11 @@ test('[B2] existing files are not overwritten or removed, and a failure leaves n
   await writeFile(join(dir, 'two.partial'), 'mine')
   await restore(join(dir, 'one'), join(dir, 'again'))
   expect(await readFile(join(dir, 'again.partial', 'thesis.txt'), 'utf8')).toBe('mine')
-  await expect(restore(join(dir, 'one'), join(dir, 'again'))).rejects.toMatchObject({ code: 'target_exists' })
+  await expect(restore(join(dir, 'one'), join(dir, 'again'))).rejects.toMatchObject({ code: 'invalid_argument' })
   await using node = await openNode({ dir: join(dir, 'data') })
   const both = await Promise.allSettled([backup(node, join(dir, 'two')), backup(node, join(dir, 'two'))])
   expect(both.map(({ status }) => status).toSorted()).toEqual(['fulfilled', 'rejected'])
-  expect(both.find(({ status }) => status === 'rejected')).toMatchObject({ reason: { code: 'target_exists' } })
+  expect(both.find(({ status }) => status === 'rejected')).toMatchObject({ reason: { code: 'invalid_argument' } })
   await expect(backup(node, join(dir, 'no', 'such', 'place'))).rejects.toMatchObject({ code: 'file_failed' })
   expect(await readFile(join(dir, 'two.partial'), 'utf8')).toBe('mine')
   expect((await readdir(dir)).toSorted()).toEqual(['again', 'again.partial', 'data', 'one', 'two', 'two.partial'])
@@ -77,7 +77,7 @@ test('[B3] a truncated, corrupt or foreign file is rejected before anything is c
     const bad = Buffer.from(good)
     if (i % 2 === 0) bad[Math.floor((i / 40) * bad.length)]! ^= 1
     await writeFile(join(dir, 'bad'), i % 2 === 0 ? bad : bad.subarray(0, Math.floor((i / 40) * bad.length)))
-    await expect(restore(join(dir, 'bad'), join(dir, 'made'))).rejects.toMatchObject({ code: 'backup_invalid' })
+    await expect(restore(join(dir, 'bad'), join(dir, 'made'))).rejects.toMatchObject({ code: 'malformed' })
   }
   expect(await readdir(dir)).not.toContain('made')
 })
@@ -119,7 +119,7 @@ test('the identity of another node is rejected, and nothing is created', async (
   await (await openNode({ dir: join(dir, 'other') })).close()
   const identity = join(dir, 'other', 'identity.key')
   await expect(restore(join(dir, 'one'), join(dir, 'again'), { identity })).rejects.toMatchObject({
-    code: 'identity_corrupt',
+    code: 'store_corrupt',
   })
   expect((await readdir(dir)).toSorted()).toEqual(['data', 'one', 'other'])
 })

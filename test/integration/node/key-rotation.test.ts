@@ -186,7 +186,7 @@ test('[K19] the new key is stored only in a private file, and not in the store, 
   const path = folder.path('b/fleet-keys')
   await b.close()
   writeFileSync(path, readFileSync(path, 'utf8').replace(/\n.{20}/, `\n${'A'.repeat(20)}`))
-  await expect(open({ dir: folder.path('b'), fleetKey })).rejects.toMatchObject({ code: 'fleet_key_invalid' })
+  await expect(open({ dir: folder.path('b'), fleetKey })).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
 test('a running diskless node follows a rotation, and the exported key admits new and evicted nodes', async () => {
@@ -245,12 +245,12 @@ test('a refused eviction changes nothing, and an evicted peer loses its link wit
   await until(() => expect(isLinked(node, peer.node)).toBe(true))
   await expect(node.peers.evict('here')).rejects.toMatchObject({ code: 'invalid_argument' })
   await expect(node.peers.evict('00000000000000bb')).rejects.toMatchObject({ code: 'not_found' })
-  await expect(node.peers.evict(peer.node, { key: fleetKey })).rejects.toMatchObject({ code: 'fleet_key_invalid' })
+  await expect(node.peers.evict(peer.node, { key: fleetKey })).rejects.toMatchObject({ code: 'invalid_argument' })
   expect(node.keys.status().generation).toBe(0)
   await node.peers.evict(peer.node)
   await until(() => expect(peer.isClosed).toBe(true))
   expect(peer.received).not.toContain('fleet-keys')
 
   await using keyless = await open({ memory: true })
-  await expect(keyless.keys.rotate()).rejects.toMatchObject({ code: 'fleet_key_required' })
+  await expect(keyless.keys.rotate()).rejects.toMatchObject({ code: 'misconfigured' })
 })

@@ -91,7 +91,7 @@ test('[FL10] an embedded node over ws loads neither libp2p nor the code of the H
   expect(output).toBe('0 of true')
 })
 
-test('[FL10] libp2p without its plugin fails with transport_missing', async () => {
+test('[FL10] libp2p without its plugin fails with misconfigured', async () => {
   const opening = openNode({ memory: true, transport: 'libp2p', listen: '/ip4/127.0.0.1/tcp/0' })
-  await expect(opening).rejects.toMatchObject({ code: 'transport_missing' })
+  await expect(opening).rejects.toMatchObject({ code: 'misconfigured' })
 })

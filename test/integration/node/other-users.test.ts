@@ -187,6 +187,6 @@ test('[K30] without a fleet key, nodes of different users do not link in either 
   expect(annListens.out()).toMatch(/^listening\n.*different users need a fleet key\n$/)
 
   await ben.start(listener('ws://[::1]:7500'))
-  expect((await ann.start(dialler('ws://[::1]:7500'))).out()).toBe('peer_unauthenticated\n')
+  expect((await ann.start(dialler('ws://[::1]:7500'))).out()).toBe('peer_rejected\n')
   expect((await ben.start(dialler('ws://[::1]:7500'))).out()).toBe('linked\n')
 })

@@ -60,7 +60,7 @@ test('a node with read-only access to PostgreSQL, or a wrong password, reports w
   await expect(nowhere.read('claim/1')).rejects.toThrow('Create the database, or correct its name')
   await using away = await postgresArbiter({ url: 'postgres://skein:secret@127.0.0.1:1/skein' })
   const error = await away.read('claim/1').catch((reason: unknown) => reason)
-  expect(error).toMatchObject({ code: 'arbiter_unreachable', message: expect.not.stringContaining('secret') as string })
+  expect(error).toMatchObject({ code: 'dependency_failed', message: expect.not.stringContaining('secret') as string })
 })
 
 test('[AR4] a standby that is promoted without the last writes grants nothing until all members know what was done', async ({

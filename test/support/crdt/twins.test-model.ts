@@ -465,7 +465,7 @@ const budget: Twin = {
     return { granted, revoked, spent, held, overspent }
   },
   answer({ origin, operation, args, saw }) {
-    if (operation === 'delete entry') return saw.size > 0 ? refused('budget_not_deletable') : undefined
+    if (operation === 'delete entry') return saw.size > 0 ? refused('invalid_operation') : undefined
     if (operation === 'grant') return undefined
     const { granted, revoked, spent, held, given, taken } = amountsOf(saw, origin)
     const rights = granted - revoked - spent - held - given + taken
@@ -480,7 +480,7 @@ const budget: Twin = {
           [...saw].map((event) => event.origin).filter((other) => other.startsWith(origin.slice(0, 16))),
         )
         const waits = [...kin].some((other) => open(other, saw).has(args['id'] as string))
-        return refused(waits ? 'reservation_pending' : 'unknown_reservation')
+        return refused(waits ? 'reservation_pending' : 'invalid_operation')
       }
       return amount - reserved > rights ? refused('budget_exceeded') : undefined
     }

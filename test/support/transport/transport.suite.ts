@@ -254,7 +254,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
         code: 'peer_unreachable',
         details: { address: under.unusedAddress },
       })
-      expect(await codeOf(client.dial('nonsense', () => expect.unreachable(), never))).toBe('invalid_address')
+      expect(await codeOf(client.dial('nonsense', () => expect.unreachable(), never))).toBe('invalid_argument')
     })
 
     test('a cancelled dial opens no connection', async () => {
@@ -295,7 +295,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       const under = await fresh()
       const { address } = await listening(under)
       const second = await open(under, { at: address })
-      expect(await codeOf(second.listen((connection) => new End(connection)))).toBe('address_in_use')
+      expect(await codeOf(second.listen((connection) => new End(connection)))).toBe('listen_failed')
       expect(second.addresses).toEqual([])
     })
 

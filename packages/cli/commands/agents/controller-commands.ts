@@ -129,7 +129,7 @@ async function requireClosedFleet(client: Client): Promise<void> {
   try {
     await client.call('keyStatus', {})
   } catch (error) {
-    if (!(error instanceof CommandRejectedError) || error.code !== 'fleet_key_required') throw error
+    if (!(error instanceof CommandRejectedError) || error.code !== 'misconfigured') throw error
     throw new CommandRejectedError(
       error.code,
       'the node accepts peers without a fleet key, so an agent that can run commands could join as a member',

@@ -40,7 +40,7 @@ export const watchRoutes: readonly Route[] = [
         'Events: `change`, `gap` and, before the server closes, `end`. A live query has `row`, `ready`, `enter`, `update`, `leave`, `reset`, `failed` and `end`.',
     },
     media,
-    codes: ['invalid_key', 'not_found', 'invalid_token', 'too_large'],
+    codes: ['invalid_argument', 'not_found', 'invalid_token', 'too_large'],
     respond(call, { lastEventId: since, ...args }) {
       const query = { ...args, ...(since !== undefined && { since }) }
       if (!isLiveQuery(query)) {
@@ -58,7 +58,7 @@ export const watchRoutes: readonly Route[] = [
     parameters: object({ space: string }),
     response: { ...string, description: 'Events: `snapshot`, `update`, `leave` and, before the server closes, `end`.' },
     media,
-    codes: ['invalid_key', 'not_found'],
+    codes: ['invalid_argument', 'not_found'],
     respond: (call, { space }) =>
       call.events.send(call, (signal) => named(call.service.watchPresence(space, signal), ({ kind }) => kind)),
   }),

@@ -343,8 +343,8 @@ describe('hostile clients', () => {
   })
 
   test.each([
-    ['a corrupt change', () => firstChange.with(-1, 0xff), 'document_invalid'],
-    ['a whole document', () => A.save(second), 'document_invalid'],
+    ['a corrupt change', () => firstChange.with(-1, 0xff), 'invalid_argument'],
+    ['a whole document', () => A.save(second), 'invalid_argument'],
     [
       'a small change with very many operations',
       () => A.getLastLocalChange(A.from({ items: Array.from({ length: 20_000 }, () => null) })) as Uint8Array,
@@ -391,7 +391,7 @@ describe('hostile clients', () => {
     const { server, url } = await serveAlone()
     const raw = await rawClient(url)
     raw.sync('\0rules', { heads, changes: [firstChange] })
-    expect((await raw.next('error')).message).toContain('invalid_key')
+    expect((await raw.next('error')).message).toContain('invalid_argument')
     expect(server.usage().find(({ resource }) => resource === 'documents')?.count).toBe(1)
   })
 

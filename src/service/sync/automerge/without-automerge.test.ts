@@ -16,19 +16,19 @@ vi.mock('node:module', async (importOriginal) => {
   return { ...original, createRequire }
 })
 
-test('reads, writes and sockets fail with automerge_missing', async () => {
+test('reads, writes and sockets fail with misconfigured', async () => {
   await using it = await serveNode(await openNode({ memory: true }))
   const plan = it.node.space('docs').doc('plan')
   expect(() => plan.set(['title'], 'Launch')).toThrow('npm install @automerge/automerge')
   expect(() => plan.get()).toThrow('npm install @automerge/automerge')
 
   const [code, reason] = (await once(new WebSocket(`${it.server.url}/v1/automerge/docs`), 'close')) as [number, Buffer]
-  expect([code, String(reason)]).toEqual([1011, expect.stringContaining('automerge_missing: this node')])
+  expect([code, String(reason)]).toEqual([1011, expect.stringContaining('misconfigured: this node')])
 
   await using client = await connect({ node: it.server.url })
   const changing = client
     .space('docs')
     .doc('plan')
     .change(() => undefined)
-  await expect(changing).rejects.toMatchObject({ code: 'automerge_missing' })
+  await expect(changing).rejects.toMatchObject({ code: 'misconfigured' })
 })

@@ -54,8 +54,8 @@ async function served({ socket, received }: BareSocket, prefix: readonly string[
 const [first = emptyUpdate, second = emptyUpdate] = typed('one', 'two')
 
 test.each([
-  ['a truncated update', message(0, 2, first.subarray(0, -2)), '4400 document_invalid'],
-  ['an update with trailing bytes', message(0, 2, Uint8Array.of(...first, 0)), '4400 document_invalid'],
+  ['a truncated update', message(0, 2, first.subarray(0, -2)), '4400 invalid_argument'],
+  ['an update with trailing bytes', message(0, 2, Uint8Array.of(...first, 0)), '4400 invalid_argument'],
   ['a truncated message', message(0, 2, first).subarray(0, -1), '4400 invalid_argument'],
   ['an empty message', new Uint8Array(0), '4400 invalid_argument'],
   ['an unknown sync step', message(0, 3, first), '4400 invalid_argument'],
@@ -168,7 +168,7 @@ test('the state vectors that the node keeps count against the limit on memory', 
 })
 
 test.each([
-  ['nests types too deeply', '4400 document_invalid', nestDeeply],
+  ['nests types too deeply', '4400 invalid_argument', nestDeeply],
   ['has a huge value', '4413 too_large', (map: Y.Map<unknown>) => void map.set('image', new Uint8Array(1_000_000))],
 ])('an update of several deltas changes nothing if its last part %s', async (_, closing, spoil) => {
   await using it = await serve()
@@ -225,8 +225,8 @@ test('a page of another origin connects only if that origin is configured', asyn
 
 test.each([
   ['/v1/yjs/docs/notes?wait=none', '4400 invalid_argument'],
-  ['/v1/yjs/docs', '4400 invalid_key'],
-  ['/v1/yjs/docs/%00rules', '4400 invalid_key'],
+  ['/v1/yjs/docs', '4400 invalid_argument'],
+  ['/v1/yjs/docs/%00rules', '4400 invalid_argument'],
   ['/v1/yjs/docs/counter', '4409 type_mismatch'],
   ['/v1/hocuspocus/docs/notes', '4404 not_found'],
 ])('%s is closed with %s', async (url, closing) => {

@@ -31,7 +31,7 @@ export interface Commands {
   /** Starts or stops the worker. */
   work(does: boolean): Promise<void>
   /** Does what `skein arbiter accept` does. After either error, an operator would retry the command. */
-  accept(): Promise<'accepted' | 'arbiter_unreachable' | 'replication_timeout'>
+  accept(): Promise<'accepted' | 'dependency_failed' | 'replication_timeout'>
 }
 
 interface Input {
@@ -112,7 +112,7 @@ async function serve(config: ChildConfig): Promise<Commands> {
         () => 'accepted',
         (error: unknown) => {
           const code = error instanceof SkeinError ? error.code : undefined
-          if (code === 'arbiter_unreachable' || code === 'replication_timeout') return code
+          if (code === 'dependency_failed' || code === 'replication_timeout') return code
           throw error
         },
       ),
