@@ -518,7 +518,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const facts = audit.map((line) => line.split('\t')).filter(([, , , , conflict]) => conflict === id.slice(0, 8))
   expect(facts.map(([, , what, , , , agent]) => [what, agent]).slice(-2)).toEqual([
     ['proposed', 'model'],
-    ['settled', 'operator'],
+    ['closed', 'operator'],
   ])
   expect(await succeed(['verify', '--audit'], at)).toMatch(/^\d+ lines since line 1; the hash chain is intact; /)
   expect(await json(['verify', '--audit'], at)).toMatchObject({ isIntact: true, lines: audit.length })

@@ -16,7 +16,7 @@ import { ClientConflicts } from './client-conflicts.ts'
 import { HolderRouter } from './holder-router.ts'
 import type { CallOptions } from './remote-handles.ts'
 import { ClientSpace } from './space.ts'
-import { checkDefinition, decodeEscalation } from '@skein/core/handles'
+import { checkDefinition } from '@skein/core/handles'
 
 type TokenSource = string | (() => string | Promise<string>)
 
@@ -402,11 +402,11 @@ export async function begin(
  * `declare` operation accepts.
  */
 function declarationOf({ bytes }: RuleSet): Readonly<Record<string, Value>> {
-  const stored = decodeValue(bytes)
-  const { version, rules } = stored as {
+  const { version, rules, escalation } = decodeValue(bytes) as {
     readonly version: number
     readonly rules: readonly Readonly<Record<string, Value>>[]
+    readonly escalation?: Readonly<Record<string, Value>>
   }
   // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
-  return { ...decodeEscalation(stored), version, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
+  return { ...escalation, version, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
 }

@@ -60,7 +60,7 @@ test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and deci
   const own = await Array.fromAsync(node.conflicts.audit({ id }))
   expect(lines).toMatchObject(JSON.parse(JSON.stringify(own)) as object[])
   expect(lines).toHaveLength(own.length)
-  expect(lines.map(({ what }) => what)).toContain('settled')
+  expect(lines.map(({ what }) => what)).toContain('closed')
   expect(await Array.fromAsync(conflicts.audit({ after: lines.at(-1)?.number ?? 0 }))).toEqual([])
   expect(await conflicts.verifyAudit()).toEqual(await node.conflicts.verifyAudit())
   const told: string[] = []

@@ -557,7 +557,7 @@ function conflictProblems(waiting: readonly Conflict[], down: readonly Agent[]):
   // escalation.
   const reported = new Set(down.map(({ conditions }) => conditions.Ready?.question))
   const open = waiting.filter(({ task }) => task === undefined || !reported.has(task.id))
-  const isDuplicate = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'twice'
+  const isDuplicate = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'duplicate_effect'
   const [duplicates, others] = [open.filter(isDuplicate), open.filter((conflict) => !isDuplicate(conflict))]
   const endsAt = (group: readonly Conflict[]): Partial<HealthProblem> => ({
     count: group.length,

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { openNode } from '../../src/node/open/open.ts'
 import { RejectedError, createWorker, type ObservedResource, type ResourceAdapter } from './index.ts'
 
-test('[AU1] the audit follows a resource from desired state to repair, with actor, reason, evidence and remaining uncertainty (A-01 to A-14)', async () => {
+test('[AU1] the audit follows a resource from desired state to repair, with actor, reason, evidence and remaining doubtsty (A-01 to A-14)', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const space = node.space('cloud')
   const resources = new Map<string, ObservedResource>([
@@ -45,7 +45,7 @@ test('[AU1] the audit follows a resource from desired state to repair, with acto
       before: { fields: { size: 'small' } },
       after: { size: 'large' },
       looked: ['shop'],
-      uncertain: ['no independent verification was made'],
+      doubts: ['no independent verification was made'],
     },
   })
   expect(repaired?.reason).toContain('size')
@@ -76,11 +76,11 @@ test('[AU1] the audit records the receipts, rejections and unknown outcomes of e
   await space.as({ agent: 'ada' }).tasks.decide('pay/refused', 'drop', 'the card is gone')
   const lines = await Array.fromAsync(node.conflicts.audit({ space: 'shop' }))
   expect(lines.filter(({ what }) => what === 'effect')).toMatchObject([
-    { id: 'pay/1', agent: 'agent-7', details: { end: 'done', receipt: 're_1', doubts: [] } },
-    { id: 'pay/refused', reason: 'no such card', details: { end: 'failed', doubts: [] } },
-    { id: 'pay/lost', reason: 'timeout', details: { end: 'unclear', doubts: [expect.any(String)] } },
+    { id: 'pay/1', agent: 'agent-7', details: { end: 'done', receipt: 're_1', inDoubtIds: [] } },
+    { id: 'pay/refused', reason: 'no such card', details: { end: 'failed', inDoubtIds: [] } },
+    { id: 'pay/lost', reason: 'timeout', details: { end: 'unknown', inDoubtIds: [expect.any(String)] } },
   ])
-  expect(lines.filter(({ what }) => what === 'settled')).toMatchObject([
+  expect(lines.filter(({ what }) => what === 'closed')).toMatchObject([
     { agent: 'ada', reason: 'it is in their book', details: { value: 'done re_2', task: 'pay/lost' } },
     { agent: 'ada', reason: 'the card is gone', details: { value: 'drop', task: 'pay/refused' } },
   ])
@@ -88,5 +88,5 @@ test('[AU1] the audit records the receipts, rejections and unknown outcomes of e
   await space.tasks.add('later/1', { input: null })
   await space.tasks.decide('later/1', 'drop', 'not needed')
   const last = (await Array.fromAsync(node.conflicts.audit({ space: 'shop' }))).at(-1)
-  expect(last).toMatchObject({ what: 'decided', id: 'later/1', reason: 'not needed', details: { answer: 'drop' } })
+  expect(last).toMatchObject({ what: 'decided', id: 'later/1', reason: 'not needed', details: { choice: 'drop' } })
 })

@@ -138,7 +138,7 @@ test('a token needs `write` permission on both the task and its budget to add th
   for (const does of ['', '/begin']) {
     expect(await status(`/v1/tasks/shop${does}`, { task: 'refund/o-10', input: 1, ...others })).toBe(403)
   }
-  const forged = { key: 'task/refund/o-9', type: 'record', op: 'set', fields: { decision: [{ answer: 'drop' }] } }
+  const forged = { key: 'task/refund/o-9', type: 'record', op: 'set', fields: { decision: [{ choice: 'drop' }] } }
   expect(await send(forged)).toBe(403)
 })
 

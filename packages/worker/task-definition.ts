@@ -1,7 +1,7 @@
 /** The definitions with which an application describes tasks, effects and questions. */
 import { SkeinError, type Fields, type Value } from '@skein/core/common'
 import { checkOptions } from '@skein/core/util'
-import { rejectPermit, type Spend, type Undo } from '@skein/core/tasks'
+import type { Spend, Undo } from '@skein/core/tasks'
 import type { NewTask, NextOptions, Outcome, TaskView } from '@skein/core'
 import type { Attempt } from './attempt.ts'
 import { RejectedError, errorText, type Provider } from './effect.ts'
@@ -275,7 +275,6 @@ export function defineTask<Input, Result, Tx>(name: string, options: AnyOptions<
     version = 0,
     once,
   } = checkOptions(options, taskOptions)
-  rejectPermit(once)
   const {
     receipt,
     idempotencyWindowMs,
@@ -402,9 +401,7 @@ export function defineFindTask({
     const at = Date.now()
     try {
       const result = await find(input, attempt)
-      // `findAfterMs` is the visibility delay. The field keeps its old name, because a node of version 0.3 may read
-      // this stored result.
-      if (result === undefined) return { at, findAfterMs: visibilityDelayMs ?? 0 }
+      if (result === undefined) return { at, visibilityDelayMs: visibilityDelayMs ?? 0 }
       const outcome = outcomeOf(result)
       return { at, result: result as Value, ...('receipt' in outcome && { receipt: outcome.receipt ?? '' }) }
     } catch (error) {

@@ -54,7 +54,7 @@ async function queryProvider(space: SpaceHandle, task: TaskView, nowMs: number):
   const id = `${task.id.slice(0, end)}:find${task.id.slice(end)}/${Math.floor(nowMs / sharingWindowMs)}`
   const { input, idempotencyKey = '', attempts } = task
   const lookup = asFields(await runTask(space, id, { input, idempotencyKey }, task.context))
-  const { at, error, result, receipt, findAfterMs: visibilityDelayMs } = lookup
+  const { at, error, result, receipt, visibilityDelayMs } = lookup
   if (typeof at !== 'number') {
     return { at: nowMs, summary: 'No worker that can query the provider is running. Check the provider manually.' }
   }

@@ -8,7 +8,7 @@ import { log } from '../crdt/types/log.ts'
 import { record } from '../crdt/types/record.ts'
 import { set as elements } from '../crdt/types/set.ts'
 import { versionOf } from '../crdt/entry-version.ts'
-import { choiceDigest, parseChoice, choiceValue, type Choice } from './record/choice.ts'
+import type { Choice } from './record/choice.ts'
 import type { Conflict } from './resolve/evidence.ts'
 import { History, begin, clash, remove, set, startMs } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import type { Site, Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
@@ -90,16 +90,6 @@ test('[M6] equal concurrent decisions contradict each other if their operations 
   expect([left.read('stock', counter), left.open()]).toEqual([0, []])
 })
 
-test('[M5] older nodes distinguish decisions with operations, and reject such proposals', () => {
-  const [, left, , , id] = clash()
-  const choice: Choice = { kind: 'write', operations: [{ key: 'k', op: 'delete' }] }
-  const { operations, ...rest } = choiceValue(choice)
-  const legacyChoice = parseChoice(rest) as Choice
-  expect(operations).toEqual(choice.operations)
-  expect(choiceDigest(legacyChoice)).toBe(choiceDigest(choice))
-  expect(() => left.resolve(id, legacyChoice)).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
-})
-
 test.each([
   ['field', (site: Site): void => lease('right')(site)],
   ['delete', remove('lease')],
@@ -135,7 +125,7 @@ test.each([
 ])('[M5] picking a receipt that was %s also keeps the amount that belongs to it', (_, isSequential) => {
   const history = new History(2)
   const [left, right] = history.sites as [Site, Site]
-  left.declare([{ rule: 'effect', receipt: 'receipt', overwritten: true }])
+  left.declare([{ rule: 'effect', receipt: 'receipt' }])
   history.heal()
   left.write('refund', record, 'set', { fields: { receipt: 're_51', amount: 10, note: 'late' } }, 'ada')
   if (isSequential) history.heal()
@@ -219,7 +209,7 @@ test('[M5] restoring an entry includes items and elements, but replaces nothing 
 })
 
 test('[M6] picking one of two receipts raises no new conflict', () => {
-  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true } as const
+  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt' } as const
   const [history, left, , third] = begin({ rule })
   left.write('refund-1', record, 'set', { fields: { receipt: 're_1' } }, 'ada')
   left.write('refund-1', record, 'set', { fields: { receipt: 're_2' } }, 'ben')

@@ -345,7 +345,7 @@ describe('rules', () => {
 test('stale fences and overwritten receipts are detected even if only one node writes', () => {
   const rules = [
     { rule: 'fence', field: 'under' },
-    { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true },
+    { rule: 'effect', prefix: 'refund-', receipt: 'receipt' },
   ] as const
   const [history, site] = begin({ rule: rules[0] as (typeof rules)[0] })
   site.declare(rules, 2)
@@ -390,7 +390,7 @@ test('stale fences and overwritten receipts are detected even if only one node w
 })
 
 test('[M2] an overwritten receipt is detected after its delta has been pruned from the log', () => {
-  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true } as const
+  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt' } as const
   const [history, left, right, late] = begin({ rule })
   left.write('refund-1', record, 'set', { fields: { receipt: 're_1' } }, 'ada')
   right.pullAll(left)

@@ -8,7 +8,7 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
-import { isObject, type Value } from '../base/encoding/value.ts'
+import { asFields, isObject, type Value } from '../base/encoding/value.ts'
 import { rootPath, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import type { Cells, CrdtType } from '../crdt/crdt-type-interface.ts'
 import {
@@ -37,7 +37,6 @@ import {
 import { check, invalid, parseLenient, listOf, object, oneOf, string, type ValueOf } from '../base/schema.ts'
 import { didYouMean } from '../base/text/suggest.ts'
 import { systemTypes } from './system-keys.ts'
-import { decodeEscalation, encodeEscalation } from './resolve/escalation-policy-codec.ts'
 
 /**
  * A declared rule: its kind, the settings common to all rules, and those specific to the kind. This is a union with one
@@ -163,7 +162,7 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
       .add(question.name)
       .add(agentRaisedRule.name),
   )
-  const bytes = encodeValue({ version: version as number, rules, ...encodeEscalation(policy) })
+  const bytes = encodeValue({ version: version as number, rules, ...(policy !== undefined && { escalation: policy }) })
   if (bytes.length > limits.rulesBytes) {
     throw new SkeinError(
       'too_large',
@@ -221,7 +220,7 @@ function readRules(bytes: Uint8Array): RuleSet {
     version: value['version'],
     rules,
     notEvaluated,
-    escalation: parseEscalationPolicy(decodeEscalation(value)),
+    escalation: parseEscalationPolicy(asFields(value['escalation'])),
     bytes,
   }
 }

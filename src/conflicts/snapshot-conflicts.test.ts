@@ -163,7 +163,7 @@ describe('changes that are no longer in any log', () => {
       void site.write('refund', record, 'set', { fields: { receipt, amount } }, agent)
 
   test('[M2] a second receipt is detected from the one that it overwrote', () => {
-    const rules = [{ rule: 'effect', receipt: 'receipt', overwritten: true }] as const
+    const rules = [{ rule: 'effect', receipt: 'receipt' }] as const
     const [history, left, right] = replicatedAndPruned(rules, refund('re_51', 10, 'ada'))
     refund('re_51', 12, 'cyd')(right)
     refund('re_77', 99, 'cyd')(right)

@@ -27,7 +27,7 @@ import {
   type LocalDeltas,
 } from './detect/snapshot-conflicts.ts'
 import { keysOf, type Case } from './record/case.ts'
-import { auditDetails, auditEventName, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
+import { auditDetails, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
 import { resourceAuditFacts } from './record/resource-audit-facts.ts'
 import { CaseWriter, caseAuthor, isPolicyAgent } from './case-writer.ts'
 import { ChangeDetails, withDeletedValues } from './detect/replaced-values.ts'
@@ -393,10 +393,7 @@ export class SpaceConflicts {
     const { agent, reason } = delta
     const { name: space } = this.space
     const details = auditDetails(conflict, change, () => this.cases.triage(conflict, nowMs))
-    this.#audit(
-      { what: auditEventName(change), id, rule, agent, reason, revision, dot: dotName(delta), details },
-      nowMs,
-    )
+    this.#audit({ what: change, id, rule, agent, reason, revision, dot: dotName(delta), details }, nowMs)
     this.#config.event({
       space,
       id,

@@ -1,5 +1,5 @@
 /** The entry point `@skein/core/tasks`: the model of tasks and drift. It loads nothing of a running node. */
-export { rejectPermit, withoutUndefined } from '../tasks/task-transitions.ts'
+export { withoutUndefined } from '../tasks/task-transitions.ts'
 export type { Undo } from '../tasks/decisions.ts'
 export { applyDecision, decisionOptions, followPrefix, keepDecisions } from '../tasks/drift/decisions.ts'
 export {
@@ -21,15 +21,12 @@ export {
 } from '../tasks/drift/drift-types.ts'
 export {
   decodeDesiredState,
-  decodeObservationSummary,
   decodeRecordedState,
   decodeSweep,
   desiredStatePrefix,
   detectedCell,
   encodeDesiredState,
-  encodeObservationSummary,
   encodeRecordedState,
-  encodeResource,
   encodeSweep,
   hasUnobservedChange,
   observationFailure,
@@ -58,7 +55,6 @@ export {
   type RepairResult,
   type RepairInput,
 } from '../tasks/drift/repair-policy.ts'
-export { differenceNames } from '../tasks/drift/stored-field-names.ts'
 export { escalationReasons } from '../tasks/task-state.ts'
 export { rendezvousRank } from '../tasks/rendezvous.ts'
 export { adviceOf, optionsAfterObservation, type CurrentObservation } from '../tasks/escalation-choices.ts'

@@ -259,7 +259,7 @@ test('[M9] the audit log has pages and can be verified', async () => {
   expect(recorded).toEqual(wired(await Array.fromAsync(node.conflicts.audit({ id }))))
   expect(lines.slice(-2)).toMatchObject([
     { what: 'acknowledged', agent: 'ada', reason: 'looking', summary: 'acknowledged the conflict on t-1' },
-    { what: 'settled', agent: 'eve', reason: 'none' },
+    { what: 'closed', agent: 'eve', reason: 'none' },
   ])
   const backwards: Record<string, unknown>[] = []
   for (let before: number | undefined = 0; before !== undefined;) {

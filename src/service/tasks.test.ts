@@ -106,7 +106,7 @@ test('[TA22] tokens need `write` to add tasks, `work` to take them, and `resolve
   ])
   expect([await asked(adds, '/next', next), await asked(works, '/next', { names: ['pay'] })]).toEqual([403, 403])
   expect(await asked(works, '/next', { ...next, task: 'pay/1' })).toBe(403)
-  const operations = [{ key: 'task/review/1', type: 'record', op: 'set', fields: { decision: [{ answer: 'drop' }] } }]
+  const operations = [{ key: 'task/review/1', type: 'record', op: 'set', fields: { decision: [{ choice: 'drop' }] } }]
   const forged = { body: { operations }, headers: { authorization: `Bearer ${adds}` } }
   expect((await it.request('POST', '/v1/spaces/fleet/transact', forged)).status).toBe(403)
   expect(await asked(works, '/next', next)).toBe(200)

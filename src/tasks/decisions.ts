@@ -7,7 +7,6 @@ import type { Value } from '../base/encoding/value.ts'
 import { addTask, heldAttempt, endUndo, withoutUndefined, readTask, writeDecision } from './task-transitions.ts'
 import type { TaskEntry, RecordWriter } from './task-transitions.ts'
 import { inDoubtAttempts, successfulAttempts, phaseOf, receiptOfEnd, resourceIdOf, type Phase } from './task-state.ts'
-import { encodeAttemptEnd } from './stored-field-names.ts'
 import { idOfTask, hasUnknownOutcome, keyOfTask, undoId, type Attempt, type Task } from './task-record.ts'
 import type { NewTask } from './task-spec.ts'
 
@@ -66,7 +65,7 @@ export function decideTask(entry: TaskEntry, choice: string, writer: RecordWrite
     // approval may have been meant for a different input, whether it was granted earlier or concurrently on another
     // node.
     if (task.settings.approve === true || decision?.isApproved === true) {
-      writeDecision(entry, { choice: 'retry', fence, settles: decision?.settles, by, at, reason })
+      writeDecision(entry, { choice: 'retry', fence, resolves: decision?.resolves, by, at, reason })
     }
     return
   }
@@ -80,23 +79,23 @@ export function decideTask(entry: TaskEntry, choice: string, writer: RecordWrite
       undoResource(entry, task, resourceReceipt)
   }
   if (['drop', 'no'].includes(option) && task.steps.length > 0) undoSteps(entry, task)
-  const settled = attemptsResolvedBy(option, task, phase)
-  const settles = settled.length === 0 ? undefined : settled
+  const resolved = attemptsResolvedBy(option, task, phase)
+  const resolves = resolved.length === 0 ? undefined : resolved
   // Carry an existing approval over to a retry. Cancelling a task clears its approval, so a cancelled task that is
   // retried needs a new one.
   const isApproved = ['retry', 'repeat'].includes(option) && decision?.isApproved === true ? true : undefined
-  writeDecision(entry, { choice: option, isApproved, receipt, fence, settles, by, at, reason })
+  writeDecision(entry, { choice: option, isApproved, receipt, fence, resolves, by, at, reason })
   if (['done', 'drop'].includes(option)) endUndo(entry, option === 'done')
 }
 
 /**
- * Returns the ids of the attempts that the decision `choice` settles, so that their outcome no longer counts as
+ * Returns the ids of the attempts that the decision `choice` resolves, so that their outcome no longer counts as
  * unknown. Only an effect has such attempts; for other tasks the list is empty.
  */
 function attemptsResolvedBy(choice: string, task: Task, phase: Phase): readonly string[] {
   const { attempts, decision, settings } = task
   if (settings.effect === undefined) return []
-  const alreadyResolved = decision?.settles ?? []
+  const alreadyResolved = decision?.resolves ?? []
   // These choices say nothing about what happened at the provider, so they keep the list of resolved attempts as it is.
   // If the task was cancelled, the list is cleared instead: the attempts that the cancellation resolved are in doubt
   // again.
@@ -291,8 +290,9 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
   const twins = successfulAttempts(task).filter((attempt) => twinOf(attempt) !== undefined)
   if (isCompensated && task.for.length > 0 && !isOrphan) {
     const error = 'the resource was created, but undone on the other side of a partition'
-    const end = [encodeAttemptEnd({ kind: 'unknown', at, error })]
-    if (twins.length > 0) entry.set({ attempts: Object.fromEntries(twins.map(({ id }) => [id, { end, asks: true }])) })
+    const end = [{ kind: 'unknown', at, error }]
+    if (twins.length > 0)
+      entry.set({ attempts: Object.fromEntries(twins.map(({ id }) => [id, { end, requestsEscalation: true }])) })
     return twins.length > 0
   }
   // Handle the twins: successful attempts that report the same resource id as an attempt that was undone.
@@ -311,6 +311,6 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
     undoResource(entry, updated, receipt)
   const reason = 'it had been undone on the other side of a partition'
   const fence = attempts.at(-1)?.fence
-  writeDecision(entry, { choice: 'undo', fence, settles: decision?.settles, by, at, reason })
+  writeDecision(entry, { choice: 'undo', fence, resolves: decision?.resolves, by, at, reason })
   return true
 }

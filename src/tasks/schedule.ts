@@ -25,7 +25,7 @@ export type ScheduleSpec = ValueOf<typeof every>
 export interface Schedule extends Required<ScheduleSpec> {
   /** Among concurrently written schedules, the highest version wins. */
   readonly version: number
-  /** The task that is added for each run, in its stored form; see `decodeSettings`. */
+  /** The task that is added for each run. */
   readonly task: Readonly<Record<string, Value>>
 }
 

@@ -244,10 +244,6 @@ export class TaskIndex {
 
   #offer(row: Row, task: Task, phase: OpenPhase, clocks: Clocks): void {
     const { key } = row
-    if (task.permit !== undefined && task.permit !== this.#node) {
-      row.reason = `the task was added by version 0.2 with a permit for node ${task.permit}. If that node is lost or has no worker for it, run \`skein tasks release\``
-      return
-    }
     const id = this.#blockerOf(key, task, phase)
     if (id !== undefined) {
       const missing = keyOfTask(id)

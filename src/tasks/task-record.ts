@@ -10,9 +10,8 @@
  * - `notBefore`: a wall-clock time in milliseconds.
  * - `after`: the ids of the tasks that must be done first.
  * - `attempts`: the attempts by id; see below.
- * - `decision`: [{ answer, isAgreed, fence, settles, by, at, reason }]. It covers the attempts up to the fencing token
+ * - `decision`: [{ choice, isApproved, fence, resolves, by, at, reason }]. It covers the attempts up to the fencing token
  *   `fence`.
- * - `permit`: the only node that may begin the task. Only tasks added by version 0.2 have it.
  * - `steps`: in a workflow, the ids of the tasks that it requested, with their order.
  * - `schedule`: [Schedule]. Nodes add a task for each run, and this task itself never runs.
  * - `for`: in a step, the ids of the workflows that requested it, and `*` if another caller did so first.
@@ -21,9 +20,7 @@
  * - The attempt itself writes `start`, `beat`, `note` and `end`. `start` includes the id of its budget reservation.
  * - A node that saw no heartbeat writes `lost`, and the paying node writes `paid`.
  * - A finished compensation task writes `removed`.
- * - `asks` requests an escalation, and decisions write `kept`, `undone` and `undo`.
- *
- * Where a stored name differs from the one in the code, `stored-field-names.ts` maps between them.
+ * - `requestsEscalation` is set if only an operator can continue, and decisions write `kept`, `undone` and `undo`.
  */
 import { defaultLeaseMs } from '../base/lease-timing.ts'
 import { compareBytes } from '../base/encoding/bytes.ts'
@@ -38,7 +35,6 @@ import {
   type Fields,
 } from '../base/encoding/value.ts'
 import { latestSchedule, type Schedule } from './schedule.ts'
-import { decodeAttemptEnd, decodeDecision, decodeSettings, decodeSpend } from './stored-field-names.ts'
 import { maxLeaseMs, lowestPriority, spend, taskSettings } from './task-spec.ts'
 import type { WorkerRequirements, Spend, TaskSettings } from './task-spec.ts'
 import { parseLenient } from '../base/schema.ts'
@@ -121,12 +117,6 @@ export interface Attempt {
    * A counter that is part of the idempotency key. Attempts with the same round call the provider under the same key.
    */
   readonly round: number
-  /**
-   * True if the effect may be retried for a day, counted from its first failed attempt (`effectRetryWindowMs` in
-   * task-state.ts). The flag is read from that first failed attempt. It is false only for attempts started by version
-   * 0.2, which escalated a task after a fixed number of attempts.
-   */
-  readonly hasRetryWindow: boolean
   /** The id of the budget reservation that this attempt made to pay for the task. */
   readonly reserved: string | undefined
   /** The budget and the amount of the reservation `reserved`. */
@@ -157,7 +147,7 @@ export interface Decision {
    * For an effect, the ids of the attempts whose unknown outcome this decision resolves. They are listed explicitly,
    * because other attempts may have begun concurrently on the other side of a partition.
    */
-  readonly settles: readonly string[]
+  readonly resolves: readonly string[]
   readonly by: string
   readonly at: number
   readonly reason: string | undefined
@@ -178,8 +168,6 @@ export interface Task {
   /** The attempts, ordered by fencing token and then by id. The last attempt is the current one. */
   readonly attempts: readonly Attempt[]
   readonly decision: Decision | undefined
-  /** The only node that may begin the task. Set only in tasks added by version 0.2. */
-  readonly permit: string | undefined
   /** The workflow's steps, in the order in which they were requested. */
   readonly steps: readonly string[]
   /** The workflows that requested this task as a step. */
@@ -218,22 +206,12 @@ export function parseTask({ value, concurrent }: TaskRecord): Task | undefined {
     after: Array.isArray(after) ? after.filter((id) => typeof id === 'string') : [],
     attempts: applyLockOrder(parseAttempts(value['attempts'])),
     decision: mergeDecisions(value['decision'], concurrent, settings.ask !== undefined),
-    permit: parsePermit(value['permit']),
     steps: Object.entries(asFields(value['steps']))
       .sort(([, a], [, b]) => integerOr(a, 0) - integerOr(b, 0))
       .map(([id]) => id),
     for: Object.keys(asFields(value['for'])),
     schedule: latestSchedule([unwrap(value['schedule']), ...concurrentValues('schedule', concurrent)]),
   }
-}
-
-/**
- * Parses the `permit` field, the id of the only node that may run the task. Ignores values that start with `@`: version
- * 0.2 stores such markers for schedules and exclusive tasks, and they are not node ids.
- */
-function parsePermit(value: Value | undefined): string | undefined {
-  const node = asString(value)
-  return node?.startsWith('@') === true ? undefined : node
 }
 
 /**
@@ -257,12 +235,12 @@ function mergeSettings(winner: Value | undefined, concurrent: TaskRecord['concur
 function parseSettings(value: Value | undefined): TaskSettings {
   if (value === undefined) return noSettings
   return Object.fromEntries(
-    Object.entries(parseLenient(taskSettings, decodeSettings(value)) ?? {}).filter(([, setting]) => setting !== false),
+    Object.entries(parseLenient(taskSettings, asFields(value)) ?? {}).filter(([, setting]) => setting !== false),
   )
 }
 
 function parseSpend(value: Value | undefined): Spend | undefined {
-  return value !== undefined && isObject(value) ? parseLenient(spend, decodeSpend(value)) : undefined
+  return value !== undefined && isObject(value) ? parseLenient(spend, value) : undefined
 }
 
 function parseInputs(winner: Value | undefined, concurrent: TaskRecord['concurrent']): readonly Value[] {
@@ -300,8 +278,8 @@ function concurrentValues(name: string, concurrent: TaskRecord['concurrent']): r
 export function parseAttempts(value: Value | undefined): readonly Attempt[] {
   const attempts: Attempt[] = []
   for (const [id, fields] of Object.entries(asFields(value))) {
-    const { start, beat, note, end, lost, asks, kept, undone, undo, removed, paid } = asFields(fields)
-    const { by, node, at, leaseMs, round, reservation, spend, payer, life, version, doubts, patient } = asFields(
+    const { start, beat, note, end, lost, requestsEscalation, kept, undone, undo, removed, paid } = asFields(fields)
+    const { by, node, at, leaseMs, round, reservation, spend, payer, nodeRun, version, inDoubtIds } = asFields(
       unwrap(start),
     )
     const fence = Number.parseInt(id, 10)
@@ -317,20 +295,19 @@ export function parseAttempts(value: Value | undefined): readonly Attempt[] {
       note: unwrap(note),
       end: parseAttemptEnd(unwrap(end)),
       isLost: lost === true,
-      requestsEscalation: asks === true,
-      inDoubtIds: isStringArray(doubts) ? doubts : [],
+      requestsEscalation: requestsEscalation === true,
+      inDoubtIds: isStringArray(inDoubtIds) ? inDoubtIds : [],
       isKept: kept === true,
       isUndone: undone === true,
       undo: asString(undo),
       isRemoved: removed === true,
-      hasRetryWindow: patient === true,
       round: integerOr(round, 0),
       reserved: asString(reservation),
       spend: parseSpend(spend),
       payer: asString(payer),
       paid: parseSpend(unwrap(paid)),
       isSettled: Array.isArray(paid),
-      nodeRun: asString(life),
+      nodeRun: asString(nodeRun),
       version: integerOr(version, 0),
     })
   }
@@ -415,7 +392,7 @@ function parseAttemptEnd(value: Value | undefined): AttemptEnd | undefined {
     waitMs,
     blockedBy,
     wasNotFound,
-  } = decodeAttemptEnd(value)
+  } = asFields(value)
   const at = integerOr(rawAt, 0)
   if (kind === 'done') {
     return { kind, at, result: result ?? null, ...(typeof receipt === 'string' && { receipt }) }
@@ -448,24 +425,21 @@ function mergeDecisions(
   concurrent: TaskRecord['concurrent'],
   isQuestion: boolean,
 ): Decision | undefined {
-  const decision = parseDecision(unwrap(winner), isQuestion)
-  const others = concurrentValues('decision', concurrent).map((value) => parseDecision(value, isQuestion))
+  const decision = parseDecision(unwrap(winner))
+  const others = concurrentValues('decision', concurrent).map(parseDecision)
   if (isQuestion && others.some((other) => other?.choice !== decision?.choice)) return undefined
   return (decision?.isApproved === true ? others.find((other) => other?.isApproved === false) : undefined) ?? decision
 }
 
-/** Version 0.2 stored a `retry` decision under this name when the retry needed a new approval. */
-const legacyRetryChoice = 'again'
-
-function parseDecision(value: Value | undefined, isQuestion: boolean): Decision | undefined {
-  const { choice, isApproved, receipt, fence, settles, by, at, reason } = decodeDecision(value)
+function parseDecision(value: Value | undefined): Decision | undefined {
+  const { choice, isApproved, receipt, fence, resolves, by, at, reason } = asFields(value)
   if (typeof choice !== 'string' || typeof by !== 'string') return undefined
   return {
-    choice: choice === legacyRetryChoice && !isQuestion ? 'retry' : choice,
+    choice,
     isApproved: isApproved === true || choice === 'yes',
     receipt: asString(receipt),
     fence: integerOr(fence, 0),
-    settles: isStringArray(settles) ? settles : [],
+    resolves: isStringArray(resolves) ? resolves : [],
     by,
     at: integerOr(at, 0),
     reason: asString(reason),

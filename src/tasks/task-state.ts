@@ -139,8 +139,7 @@ export function phaseOf(task: Task): Phase {
   const holder = holderOf(task)
   if (holder !== undefined) return { kind: 'running', attempt: holder }
   const failed = attempts.filter((attempt) => attempt.fence > decidedFence && hasFailed(attempt))
-  const hasRetryWindow =
-    settings.effect !== undefined && settings.attempts === undefined && failed[0]?.hasRetryWindow !== false
+  const hasRetryWindow = settings.effect !== undefined && settings.attempts === undefined
   const isExhausted = failed.length >= maxAttempts && (!hasRetryWindow || failingMs(failed) >= effectRetryWindowMs)
   const inDoubt = inDoubtAttempts(task)
   if (inDoubt.length > 0 && (isUnverifiable(task, inDoubt) || isExhausted)) {
@@ -217,7 +216,7 @@ export function safeIdempotencyWindowMs({ settings }: Task): number {
 function mayHaveDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
   const { attempts, decision } = task
   const unknown = attempts.filter(
-    (attempt) => hasUnknownOutcome(attempt) && decision?.settles.includes(attempt.id) !== true,
+    (attempt) => hasUnknownOutcome(attempt) && decision?.resolves.includes(attempt.id) !== true,
   )
   if (unknown.length === 0) return false
   const predecessors = new Map<string, ReadonlySet<string>>()
@@ -293,7 +292,7 @@ export function inDoubtAttempts(task: Task): readonly Attempt[] {
   const { attempts, decision, settings } = task
   if (settings.effect === undefined) return []
   const unknown = attempts.filter(
-    (attempt) => hasUnknownOutcome(attempt) && !attempt.isKept && decision?.settles.includes(attempt.id) !== true,
+    (attempt) => hasUnknownOutcome(attempt) && !attempt.isKept && decision?.resolves.includes(attempt.id) !== true,
   )
   if (unknown.length === 0) return unknown
   const isResolving = (attempt: Attempt): boolean =>
@@ -327,7 +326,7 @@ export function unfinishedAttempt(task: Task): Attempt | undefined {
     if (isCancelledWorkflow(task)) return undefined
     return attempts.slice(-1).find((attempt) => isOpen(attempt) && attempt.fence > (decision?.fence ?? 0))
   }
-  return attempts.findLast((attempt) => isOpen(attempt) && decision?.settles.includes(attempt.id) !== true)
+  return attempts.findLast((attempt) => isOpen(attempt) && decision?.resolves.includes(attempt.id) !== true)
 }
 
 /**

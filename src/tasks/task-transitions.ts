@@ -16,7 +16,6 @@ import {
   phaseOf,
   unfinishedAttempt,
 } from './task-state.ts'
-import { encodeAttemptEnd, encodeDecision, encodeSettings, encodeSpend } from './stored-field-names.ts'
 import {
   parseAttempts,
   lockNumberOf,
@@ -80,25 +79,13 @@ export function addTask(entry: TaskEntry, task: NewTask): boolean {
     writeDecision(entry, { ...phase.decision, choice: 'retry' })
     return true
   }
-  const settings = encodeSettings(withoutUndefined(options))
+  const settings = withoutUndefined(options)
   entry.set({
     input: [input],
     ...(Object.keys(settings).length > 0 && { options: [settings] }),
     ...withoutUndefined({ priority, notBefore, after }),
   })
   return true
-}
-
-/**
- * Throws if the caller passes the `permit` option, which existed in version 0.2 and has been removed. Ignoring the
- * option would silently drop the guarantee that only one node runs the task.
- */
-export function rejectPermit(options: object = {}): void {
-  if (!('permit' in options)) return
-  const problem =
-    'the permit option was removed. Use `exclusive: true`, which also holds if both sides of a partition add the task'
-  const remedy = 'It requires an arbiter, which can be a node of the fleet: set `arbiter` to `node:ID`'
-  throw new SkeinError('invalid_argument', `${problem}. ${remedy}`, { argument: 'permit' })
 }
 
 /**
@@ -124,12 +111,12 @@ export function applyRequirements(entry: TaskEntry, requirements: WorkerRequirem
   // failed attempt at an effect may have changed external state. So mark the earlier failures as having an unknown
   // outcome.
   const failed = attempts.filter(({ end }) => end?.kind === 'failed')
-  const unknown = failed.map(({ id, end }) => [id, { end: [encodeAttemptEnd({ ...end, kind: 'unknown' })] }])
+  const unknown = failed.map(({ id, end }) => [id, { end: [{ ...end, kind: 'unknown' }] }])
   if (failed.length > 0) entry.set({ attempts: Object.fromEntries(unknown) as Fields })
 }
 
 function writeSettings(entry: TaskEntry, settings: TaskSettings): void {
-  entry.set({ options: [encodeSettings(withoutUndefined(settings))] })
+  entry.set({ options: [withoutUndefined(settings)] })
 }
 
 /** Replaces the task's decision. Undefined fields are omitted. */
@@ -137,7 +124,7 @@ export function writeDecision(
   entry: TaskEntry,
   decision: { readonly [Name in keyof Decision]?: Decision[Name] | undefined },
 ): void {
-  entry.set({ decision: [encodeDecision(withoutUndefined(decision))] })
+  entry.set({ decision: [withoutUndefined(decision)] })
 }
 
 /** Recursively removes undefined fields, which a record cannot hold. */
@@ -213,16 +200,13 @@ export function beginAttempt(entry: TaskEntry, params: AttemptStart): StartedAtt
   const phase = task && phaseOf(task)
   if (task === undefined || phase?.kind !== 'open') return undefined
   if (task.settings.exclusive === true && lock === undefined) return undefined
-  // A task added by version 0.2 may name the only node that is permitted to run it. That node may have started it
-  // without this node knowing.
-  if (task.permit !== undefined && task.permit !== node) return undefined
   const { settings, attempts } = task
   const { last, inDoubt: unresolved } = phase
   const inDoubt = unresolved.at(-1)
   const isRejected = isPermanentlyRejected(task, roundOf(task))
   const isKeyed = settings.effect?.idempotencyWindowMs !== undefined && !isRejected && nowMs < keyEndMs(task)
   if (inDoubt !== undefined && !isKeyed && settings.effect?.visibilityDelayMs === undefined) {
-    entry.set({ attempts: { [inDoubt.id]: { asks: true } } })
+    entry.set({ attempts: { [inDoubt.id]: { requestsEscalation: true } } })
     return undefined
   }
   const fence = Math.max(last?.fence ?? 0, fencesPerLock * (lock?.number ?? 0)) + 1
@@ -247,13 +231,12 @@ export function beginAttempt(entry: TaskEntry, params: AttemptStart): StartedAtt
     ...(lock !== undefined && { node }),
     at: nowMs,
     leaseMs: lease,
-    life: nodeRun,
-    ...(reserved !== undefined && { reservation: reserved, spend: spend && encodeSpend(spend) }),
+    nodeRun,
+    ...(reserved !== undefined && { reservation: reserved, spend }),
     ...(spend !== undefined && node !== '' && { payer: node }),
     version,
-    patient: true,
     ...(round > 0 && { round }),
-    ...(inDoubtIds.length > 0 && { doubts: inDoubtIds }),
+    ...(inDoubtIds.length > 0 && { inDoubtIds }),
   }
   entry.set({ attempts: { [id]: { start: [withoutUndefined(start)] } } })
   const attempt = parseAttempts({ [id]: { start: [withoutUndefined(start)] } })[0] as Attempt
@@ -290,7 +273,7 @@ export function takeOver(entry: TaskEntry, lock: HeldLock, node: string, nowMs: 
     const fence = fencesPerLock * lock.number - 1
     lost.push([
       `${fence}${missingAttemptSuffix}`,
-      { start: [{ by: 'unknown', at: nowMs, patient: true, round: firstRound(generation) }], lost: true },
+      { start: [{ by: 'unknown', at: nowMs, round: firstRound(generation) }], lost: true },
     ])
   }
   if (lost.length > 0) entry.set({ attempts: Object.fromEntries(lost) })
@@ -330,8 +313,7 @@ function roundOf(task: Task): number {
 
 /**
  * Returns the first round for tasks in this generation of a space. The round is part of a task's idempotency key, so
- * tasks in a space that was deleted and recreated get different keys from those in the earlier space. The first
- * generation starts at round 0, so that an attempt started by version 0.2 keeps its key.
+ * tasks in a space that was deleted and recreated get different keys from those in the earlier space.
  */
 const firstRound = (generation: number): number => (generation - 1) * 1_000_000
 
@@ -367,7 +349,7 @@ export function endAttempt(entry: TaskEntry, id: string, end: AttemptEnd): boole
   const isNewOutcome = attempt !== undefined && (attempt.end === undefined || (isDone && attempt.end.kind !== 'done'))
   if (task?.settings.effect === undefined || !isNewOutcome) heldAttempt(entry, id)
   const isFirst = task !== undefined && phaseOf(task).kind !== 'done'
-  entry.set({ attempts: { [id]: { end: [encodeAttemptEnd(end)] } } })
+  entry.set({ attempts: { [id]: { end: [end] } } })
   if (isDone) endUndo(entry, true, attempt?.at)
   return isHolder || (isDone && isFirst)
 }

@@ -356,7 +356,7 @@ test('[EF7] a failed attempt does not resolve an in-doubt attempt that it did no
   expect(beginAttempt(entry, { agent: 'cyd', nowMs: 0, unique: 'c' })).toMatchObject({ isDoubtful: false })
 })
 
-test('[EF2] a recreated space has different idempotency keys, and its first generation keeps those of version 0.2', () => {
+test('[EF2] a recreated space has different idempotency keys, but a retry keeps the key of its first attempt', () => {
   const added = (): Entry => {
     const entry = new Entry()
     addTask(entry, { input: 1, effect: { idempotencyWindowMs: 1_000 } })
@@ -369,7 +369,6 @@ test('[EF2] a recreated space has different idempotency keys, and its first gene
   const keys = [1, 2, 3].map((generation) => keyIn(added(), generation))
   expect(keys[0]).toBe(digestOf(['shop', added().key.slice('task/'.length), 0]))
   expect(new Set(keys).size).toBe(3)
-  // An attempt of version 0.2 has no generation in its key, and the next attempt retries with the same key.
   const entry = added()
   loseAttempt(entry, { id: entry.begin(), beat: 0 })
   expect(keyIn(entry, 2)).toBe(keys[0])
@@ -617,7 +616,7 @@ test('[EF6] resources without receipts that were created under different idempot
 })
 
 test('[TA12] of two concurrent decisions on an approval, the rejection wins', () => {
-  const decision = (answer: string): Value => [{ answer, fence: 0, by: 'eve', at: 0 }]
+  const decision = (choice: string): Value => [{ choice, fence: 0, by: 'eve', at: 0 }]
   const value = { input: [1], options: [{ approve: true }], decision: decision('yes') }
   const concurrent = [{ value: { path: ['decision'], value: decision('no') } }]
   expect(phaseOf(parseTask({ value, concurrent: [] }) as Task)).toMatchObject({ kind: 'open' })
@@ -684,15 +683,6 @@ test('one decision resolves all calls that got no response', () => {
   expect(phaseOf(entry.task).kind).toBe('done')
 })
 
-test('an effect that version 0.2 escalated after five failures is not retried automatically', () => {
-  const entry = new Entry()
-  addTask(entry, { input: 1, effect: { idempotencyWindowMs: 1_000_000_000 } })
-  for (let attempt = 0; attempt < 5; attempt++) finishAttempt(entry, entry.begin(), { error: 'no answer' }, eve)
-  expect(phaseOf(entry.task).kind).toBe('open')
-  const earlier = JSON.parse(JSON.stringify(entry.value).replaceAll(',"patient":true', '')) as Fields
-  expect(phaseOf(parseTask({ value: earlier, concurrent: [] }) as Task).kind).toBe('escalated')
-})
-
 test('[TA12] an approval applies to one input', () => {
   const entry = new Entry()
   addTask(entry, { input: 'b', approve: true })
@@ -722,7 +712,7 @@ test('[TA12] approving one input has no effect if another was chosen concurrentl
   }
   decideTask(merged, '1', eve)
   // Meanwhile, an operator has approved the first input on another node.
-  const value = { ...entry.value, decision: [{ answer: 'yes', fence: 0, by: 'ann', at: 0 }] }
+  const value = { ...entry.value, decision: [{ choice: 'yes', fence: 0, by: 'ann', at: 0 }] }
   const concurrent = [{ value: { path: ['decision'], value: entry.value['decision'] } }]
   expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ escalation: { reason: 'approve' } })
 })

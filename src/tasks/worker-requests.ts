@@ -75,7 +75,7 @@ export function finishAttempt(
   const end = endOf(outcome, writer.nowMs, before?.settings.effect !== undefined)
   const isFirst = endAttempt(entry, id, end)
   if (isFirst && 'settings' in outcome && outcome.settings !== undefined) applyRequirements(entry, outcome.settings)
-  if ('isUnknown' in outcome) entry.set({ attempts: { [id]: { asks: true } } })
+  if ('isUnknown' in outcome) entry.set({ attempts: { [id]: { requestsEscalation: true } } })
   // Cancel the task in two cases:
   // - It is a workflow and was rejected. Cancelling compensates its steps.
   // - It was rejected permanently, and no earlier attempt is in doubt. A rejection proves nothing about an earlier call

@@ -32,12 +32,12 @@ import { asFields, durationText, type Fields, type Value } from '@skein/core/com
 import { repairApprovalPrompt } from '@skein/core/views'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import {
-  decodeObservationSummary,
   decodeRecordedState,
   decodeRepair,
   desiredStatePrefix,
   emptyRecordedState,
   encodeSweep,
+  type ObservationSummary,
   hasUnobservedChange,
   isEqual,
   recordedStatePrefix,
@@ -821,7 +821,7 @@ export class AgentController {
         .map(async (kind) => {
           const task = `${systemTaskPrefix}${kind}:look/${request}`
           await this.#space.tasks.add(task, { input: { id, request, isLookOnly: true } })
-          return decodeObservationSummary((await this.#space.tasks.get(task))?.result)
+          return asFields((await this.#space.tasks.get(task))?.result) as Partial<ObservationSummary>
         })
       const results = await Promise.all(observations)
       if (results.some(({ resourceCount }) => resourceCount === undefined)) {

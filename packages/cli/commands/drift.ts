@@ -126,7 +126,7 @@ export const driftCommands: readonly Command[] = [
         await client.call('addTask', {
           space: spaceName,
           task,
-          input: { id, class: name, system: adapter, since },
+          input: { id, class: name, adapter, since },
           ask,
         })
         await decideEscalation(call, 'repair', { task })

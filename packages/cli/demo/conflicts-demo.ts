@@ -125,7 +125,7 @@ async function play(stage: Stage, fleet: DemoFleet): Promise<ConflictDemoResult>
     await stage.line(`${row.padEnd(56)} ${hash.slice(0, 12)}`)
   }
   const { isIntact, lines } = await lima.conflicts.verifyAudit()
-  const isRecorded = audit.some(({ what, agent }) => what === 'settled' && agent === operator)
+  const isRecorded = audit.some(({ what, agent }) => what === 'closed' && agent === operator)
   await stage.check(isIntact && isRecorded, `${countText(lines, 'line')}; none was changed, removed or inserted`)
   const equal = (await oslo.verify()).spaces.every((space) => space.equal && space.members.length === names.length - 1)
   await stage.check(equal, 'all three nodes have the same Merkle root, and therefore the same content')

@@ -18,7 +18,7 @@ const filters: Readonly<
   Record<string, { readonly label: string; readonly has: (line: RenderedAuditLine) => boolean }>
 > = {
   all: { label: 'All', has: () => true },
-  decisions: { label: 'Decisions', has: ({ what }) => what === 'settled' || what === 'decided' },
+  decisions: { label: 'Decisions', has: ({ what }) => what === 'closed' || what === 'decided' },
   agents: { label: 'By operators and agents', has: (line) => line.agent !== 'skein' && !isPolicy(line) },
   policies: { label: 'By policies', has: isPolicy },
   external: { label: 'External effects', has: ({ what }) => ['compensated', 'repaired', 'effect'].includes(what) },

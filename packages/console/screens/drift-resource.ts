@@ -88,7 +88,7 @@ function RepairDialog({ space, resource: { kind, tasks, id }, difference, close 
     <${Confirm}
       submitLabel="Repair this resource"
       first=${[
-        ['addTask', { space, task, input: { id, class: name, system: adapter, since }, ask }],
+        ['addTask', { space, task, input: { id, class: name, adapter, since }, ask }],
         ['decideTask', { space, task, choice: 'repair' }],
       ]}
       operation="addTask"

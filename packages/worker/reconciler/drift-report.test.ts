@@ -34,7 +34,7 @@ test('drifted resources are listed in pages, with their repairs', async () => {
   const space = it.node.space('cloud')
   for (let at = 0; at < 5; at++) put(space, `access/t-${at}`, at === 3 ? [] : [difference])
   put(space, 'vm-x/t-1', [{ ...difference, triage: 'lag', skipReason: 'it may still resolve by itself' }])
-  space.record('seen/vm').set({ sweep: [{ at: 5, looked: 7, failed: { aws: 'down' }, drift: { missing: 1 } }] })
+  space.record('seen/vm').set({ sweep: [{ at: 5, resourceCount: 7, failed: { aws: 'down' }, drift: { missing: 1 } }] })
   const { input, context } = encodeRepair({ id: 't-1', difference, number: 1, repeats: 0 })
   await space.tasks.add('access:repair/t-1/different/shop/1', { input: { ...input }, context, approve: true })
   await space.tasks.add('access:repair/t-2/different/shop/1', { input: { ...input, id: 't-2' }, context })
@@ -155,7 +155,7 @@ test('the details of a resource show all its states, its causes and the schedule
     }),
   )
   put(space, 'host/h-1', [{ ...difference, reason: 'the disk is full' }])
-  space.record('seen/agent').set({ sweep: [{ at: 5, looked: 1, failed: {}, drift: { stuck: 1 } }] })
+  space.record('seen/agent').set({ sweep: [{ at: 5, resourceCount: 1, failed: {}, drift: { stuck: 1 } }] })
   const inTenMinutes = Date.now() + 600_000
   await space.tasks.add('agent:sweep/all', { input: null, notBefore: inTenMinutes })
   await space.tasks.add('hire/1', { input: 1 })
@@ -242,7 +242,7 @@ test("reports tolerate arbitrary content under the reconciler's keys", async () 
   }
   space.register('seen/access/t-1').set('a text')
   space.register('seen/access').set(5)
-  space.record('seen/vm/t-1').set({ drift: 'no', looks: [[1]], agreed: { a: 1 }, links: 5 })
+  space.record('seen/vm/t-1').set({ drift: 'no', observed: [[1]], baseline: { a: 1 }, externalIds: 5 })
   space.register('pause/a').set(true)
   space.register('task/a:repair/b/c/1').set(true)
   space.record('task/a:repair/b/c/2').set({ input: [5] })

@@ -330,7 +330,7 @@ test('[DR12] an operator can request a repair that the policy skips, but only of
   }
   const ask = async (task: string, id: string, sinceMs: number, answer: string): Promise<void> => {
     const { class: kind, adapter, since } = recordedDifference(id)
-    const input = { id, class: kind, system: adapter, since: since + sinceMs }
+    const input = { id, class: kind, adapter, since: since + sinceMs }
     await tasks.add(task, { input, ask: { question: 'Repair it?', options: ['repair', 'leave'] } })
     await tasks.decide(task, answer)
   }
@@ -378,11 +378,14 @@ test('the id of an escalation determines its input', async () => {
   expect(task?.id).toBe(`machine:choice/cloud:vm-1/unowned/cloud/${since}-${digestOf(task?.input ?? null).slice(0, 8)}`)
   expect(task?.input).toEqual({
     class: 'unowned',
-    system: 'cloud',
+    adapter: 'cloud',
     why,
     count: 1,
     ids: ['cloud:vm-1'],
     since,
-    does: ['quarantine', 'adopt', 'leave'].map((answer) => ({ answer, does: expect.any(String) as string })),
+    options: ['quarantine', 'adopt', 'leave'].map((decision) => ({
+      decision,
+      description: expect.any(String) as string,
+    })),
   })
 })

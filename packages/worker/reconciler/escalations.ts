@@ -6,7 +6,6 @@ import { digestOf } from '@skein/core/encoding'
 import { asFields, sentence, type Value } from '@skein/core/common'
 import {
   decisionOptions,
-  differenceNames,
   shouldEscalate,
   type Difference,
   type Drift,
@@ -18,20 +17,17 @@ import type { TaskQueue } from '@skein/core'
 import type { Plan } from './reconciler.ts'
 import type { Callable, TaskRegistry, TaskWriter } from '../task-definition.ts'
 
-/**
- * The input of an escalation task. The field names are part of the stored format. Many similar differences can share
- * one escalation.
- */
+/** The input of an escalation task. Many similar differences can share one escalation. */
 interface EscalationSubject {
   readonly class: DriftClass
-  readonly system: string
+  readonly adapter: string
   readonly count: number
   /** A sample of the resource ids. */
   readonly ids: readonly string[]
   readonly since: number
-  readonly why: string
+  readonly reason: string
   /** The available decisions, each with its effect. */
-  readonly does: readonly { readonly answer: string; readonly does: string }[]
+  readonly options: readonly { readonly decision: string; readonly description: string }[]
   /**
    * The total number of resources of this kind. Set only if the escalation is raised because too many of them would be
    * repaired at once.
@@ -93,7 +89,8 @@ export class DriftEscalations<Tx extends TaskWriter> {
     this.#escalation = worker.question(this.#name, {
       key: keyOf,
       ask: escalationText,
-      options: ({ does }) => Object.fromEntries(does.map((option) => [option.answer, sentence(option.does)])),
+      options: ({ options: offered }) =>
+        Object.fromEntries(offered.map(({ decision, description }) => [decision, sentence(description)])),
       ...(owner !== undefined && { owner }),
     })
   }
@@ -122,7 +119,7 @@ export class DriftEscalations<Tx extends TaskWriter> {
         await this.#add(similar, byId, observedMs, resourceCount)
         continue
       }
-      const existing = open.filter(({ about }) => about.class === first.class && about.system === first.adapter)
+      const existing = open.filter(({ about }) => about.class === first.class && about.adapter === first.adapter)
       const isMany = existing.length + similar.length > maxIndividualEscalations
       // There are too many similar differences to escalate one by one, and a shared escalation for that class and
       // provider is already open. Do not open a second shared one. A later sweep will escalate these differences.
@@ -148,12 +145,12 @@ export class DriftEscalations<Tx extends TaskWriter> {
     )
     const choice: EscalationSubject = {
       class: first.class,
-      system: first.adapter,
-      why: first.reason,
+      adapter: first.adapter,
+      reason: first.reason,
       count: similar.length,
       ids,
       since: isSingle ? first.since : observedMs,
-      does: options.map(({ decision, description }) => ({ answer: decision, does: description })),
+      options: options.map(({ decision, description }) => ({ decision, description })),
       ...(total !== undefined && { all: total }),
     }
     const escalation = `${this.#name}/${keyOf(choice)}`
@@ -185,7 +182,7 @@ export class DriftEscalations<Tx extends TaskWriter> {
    */
   async approve(id: string, escalation: string, drift: readonly Difference[]): Promise<void> {
     const { input, decision } = (await this.#tasks.get(escalation)) ?? {}
-    const { id: resourceId, class: kind, adapter, since } = differenceNames.decode(input)
+    const { id: resourceId, class: kind, adapter, since } = asFields(input)
     const isTarget = (difference: Difference): boolean =>
       difference.class === kind &&
       difference.adapter === adapter &&
@@ -198,13 +195,8 @@ export class DriftEscalations<Tx extends TaskWriter> {
   }
 
   async open(): Promise<readonly OpenEscalation[]> {
-    // Also list the `:limit` escalations of version 0.2, which asked how many resources may change at once. They are
-    // obsolete: no code acts on their decisions any more.
-    const names = [this.#name, `${this.#options.name}:limit`]
-    const all = await Promise.all(names.map((name) => this.#tasks.list({ name, state: 'escalated' })))
-    return all
-      .flatMap(({ tasks }) => tasks)
-      .map(({ id, input }) => ({ id, about: asFields(input) as Partial<EscalationSubject> }))
+    const { tasks } = await this.#tasks.list({ name: this.#name, state: 'escalated' })
+    return tasks.map(({ id, input }) => ({ id, about: asFields(input) as Partial<EscalationSubject> }))
   }
 
   /**
@@ -257,12 +249,12 @@ export function withDecision(difference: Difference, decisions: RepairDecisions)
  * add the same task write the same input.
  */
 function keyOf(subject: EscalationSubject): string {
-  const { ids, count, class: kind, system: adapter, since } = subject
+  const { ids, count, class: kind, adapter, since } = subject
   const digest = digestOf(subject as unknown as Value).slice(0, 8)
   return `${count === 1 ? ids[0] : '*'}/${kind}/${adapter}/${since}-${digest}`
 }
 
-function escalationText({ count, ids, why: reason, all, system: adapter }: EscalationSubject): string {
+function escalationText({ count, ids, reason, all, adapter }: EscalationSubject): string {
   const others = `${count}${all === undefined ? '' : ` of ${all}`} resources are affected: ${namesOf(ids, count)}. The first: `
   const caveat = all === undefined ? '' : `. With so many affected, ${adapter} may have returned wrong data`
   return `${count === 1 ? '' : others}${reason}${caveat}. What should happen to ${count === 1 ? 'it' : 'them'}?`

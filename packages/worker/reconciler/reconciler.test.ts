@@ -81,7 +81,7 @@ test('[DR2] a plan changes nothing, and has no action for an unowned resource', 
   it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
   it.shop.resources.set('b', { id: 'b', fields: {} })
   it.shop.resources.set('c', { id: 'c', desiredId: 't-13', fields: {} })
-  await it.space.record('seen/access/t-14').set({ links: { shop: 'd' } }).durable
+  await it.space.record('seen/access/t-14').set({ externalIds: { shop: 'd' } }).durable
   it.shop.resources.set('d', { id: 'd', fields: {} }) // created for t-14, but its tag is lost
   const { differences, resourceCount } = await it.access.plan()
   expect(resourceCount).toBe(4)
@@ -135,13 +135,9 @@ test('[DR6] after the decision `leave`, only other resources are escalated again
   expect(it.shop.calls).toBe(0)
 })
 
-test('[DR6] a bulk escalation is withdrawn when the resources return, and one from version 0.2 immediately', async () => {
+test('[DR6] a bulk escalation is withdrawn when the resources return', async () => {
   await using it = await setUp({ repair: ['missing'], everyMs: 100 })
   const { tasks } = it.space
-  await tasks.add('access:limit/1', { input: { number: 1 }, ask: { question: 'How many may be changed?' } })
-  await expect.poll(async () => (await tasks.get('access:limit/1'))?.state, soon).toBe('cancelled')
-  await tasks.add('access:brake/1', { input: { number: 1 } })
-  await expect.poll(async () => (await tasks.get('access:brake/1'))?.state, soon).toBe('done')
   desireMany(it, 0)
   const asking = async () => (await tasks.list({ name: 'access:choice', state: 'escalated' })).tasks
   await expect.poll(asking, soon).toHaveLength(1)
@@ -208,9 +204,9 @@ test('[DR9] a resource that stays stuck is one difference, and is restarted once
 test('[DR7] the third repair requires approval even if it was added without that setting', async () => {
   await using it = await setUp({ repair: ['different'], everyMs: 3_600_000 })
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-  await it.space.record('seen/access/t-12').set({ links: { shop: 'a' } }).durable
+  await it.space.record('seen/access/t-12').set({ externalIds: { shop: 'a' } }).durable
   const to = { plan: 'team' }
-  const difference = { class: 'different', system: 'shop', to, triage: 'drift', confidence: 1, why: '', since: 0 }
+  const difference = { class: 'different', adapter: 'shop', to, triage: 'drift', confidence: 1, reason: '', since: 0 }
   const states: unknown[] = []
   for (const number of [1, 2, 3]) {
     it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
@@ -262,7 +258,7 @@ test('the result of a large observation contains only counts', async () => {
   for (let at = 0; at < 1_500; at++) it.shop.resources.set(`${at}`, { id: `${at}`, fields: { text: 'x'.repeat(200) } })
   await it.space.tasks.add('access:look/now', { input: { request: 'now' } })
   const task = await it.space.tasks.get('access:look/now', { waitMs: 20_000 })
-  expect(task).toMatchObject({ state: 'done', result: { looked: 1_500, failed: {}, drift: { unowned: 1_500 } } })
+  expect(task).toMatchObject({ state: 'done', result: { resourceCount: 1_500, failed: {}, drift: { unowned: 1_500 } } })
 })
 
 test('[DR4] two concurrent observations of the same difference enqueue one repair', async () => {
@@ -573,7 +569,7 @@ test('[DR6] the repair limit also applies across many single-resource observatio
 })
 
 test('[DR8] a model that approves everything cannot cause a repair that verification rejects', async () => {
-  const question = { rule: 'question', name: 'repairs', prefix: 'task/access:repair/', why: 'approve' } as const
+  const question = { rule: 'question', name: 'repairs', prefix: 'task/access:repair/', reason: 'approve' } as const
   const accept = { name: 'the model decides', resolution: 'accept', resolver: 'model', rules: ['repairs'] } as const
   await using node = await openNode({
     memory: true,
@@ -633,9 +629,9 @@ test.each([
     await using it = await setUp({ repair, everyMs: 3_600_000, isIdle: true })
     it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
     await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-    await it.space.record('seen/access/t-12').set({ links: { shop: 'a' } }).durable
-    const forged = { class: 'different', system: 'shop', would: 'remove', to: { plan: 'team' } }
-    const difference = { ...forged, triage: 'drift', confidence: 1, why: '', since: 0 }
+    await it.space.record('seen/access/t-12').set({ externalIds: { shop: 'a' } }).durable
+    const forged = { class: 'different', adapter: 'shop', plannedAction: 'remove', to: { plan: 'team' } }
+    const difference = { ...forged, triage: 'drift', confidence: 1, reason: '', since: 0 }
     const id = 'access:repair/t-12/different/shop/1'
     await it.space.tasks.add(id, {
       input: { id: 't-12', class: 'different', adapter: 'shop', number: 1 },

@@ -27,10 +27,8 @@ import {
   earlierRepair,
   emptyRecordedState,
   encodeDesiredState,
-  encodeObservationSummary,
   encodeRecordedState,
   encodeRepair,
-  encodeResource,
   encodeSweep,
   exceedsRepairLimit,
   followPrefix,
@@ -154,7 +152,7 @@ export interface Plan {
   readonly differences: readonly Drift[]
 }
 
-/** The input of an observation task. Clients add these tasks directly, so the names are part of the stored format. */
+/** The input of an observation task. Clients add these tasks directly. */
 interface ObserveRequest {
   /** If absent, all resources are observed. */
   readonly id?: string
@@ -396,9 +394,6 @@ export class Reconciler<Tx extends TaskWriter> {
         ),
       },
     })
-    // In version 0.2, a `brake` task waited for an operator's decision. That decision is no longer needed, so complete
-    // any leftover task.
-    worker.task(`${name}:brake`, { key: () => '', run: () => null })
     this.#observeTask = worker.task(`${name}:look`, {
       key: ({ request }: ObserveRequest) => request,
       run: async ({ id, isLookOnly = false, question, approved }, attempt) => {
@@ -413,7 +408,7 @@ export class Reconciler<Tx extends TaskWriter> {
             (await this.#resources.records(id)).get(id)?.recorded.drift ?? [],
           )
         const { resourceCount, failed, differences } = await (isLookOnly ? this.plan(id) : this.#sweep(id))
-        return encodeObservationSummary({ resourceCount, failed, ...summarizeDrift(differences) })
+        return { resourceCount, failed, ...summarizeDrift(differences) }
       },
     })
     this.#escalations = new DriftEscalations(worker, space.tasks, {
@@ -838,7 +833,7 @@ export class Reconciler<Tx extends TaskWriter> {
       for (const resource of toRemove([found, ...others], present.decision))
         await implementation.remove?.(resource, attempt)
     }
-    return { did: plannedAction, at: Date.now(), before: encodeResource(found), after: to, ...proof }
+    return { did: plannedAction, at: Date.now(), before: found as unknown as Fields, after: to, ...proof }
   }
 
   /**

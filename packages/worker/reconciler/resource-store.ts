@@ -11,7 +11,6 @@ import {
   desiredSource,
   desiredStatePrefix,
   emptyRecordedState,
-  encodeResource,
   recordedStatePrefix,
   type ObservedResource,
   type RecordedState,
@@ -98,7 +97,7 @@ export class ResourceStore<Tx extends TaskWriter> {
       const id = (isBound ? linked : resource.desiredId) ?? matchedId ?? `${adapter}:${resource.id}`
       if (only !== undefined && id !== only) return
       const { activity: _, ...stored } = resource
-      if (!isId(id) || encodeValue(encodeResource(stored)).length > maxResourceBytes) {
+      if (!isId(id) || encodeValue(stored).length > maxResourceBytes) {
         throw new SkeinError('too_large', `the id or the fields of a resource are too large: ${id.slice(0, 100)}`)
       }
       const state = states.get(id) ?? {

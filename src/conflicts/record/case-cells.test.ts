@@ -9,7 +9,7 @@ import { readDecisionHistory } from './decision-history.ts'
 const origin = originId('0123456789abcdef'.repeat(2))
 
 function decided(path: Path): Cells {
-  const sibling = { origin, seq: 1, time: 1, agent: 'a', expires: 0, value: encodeValue({ over: [] }) }
+  const sibling = { origin, seq: 1, time: 1, agent: 'a', expires: 0, value: encodeValue({ supersedes: [] }) }
   return {
     key: '',
     version: 1,

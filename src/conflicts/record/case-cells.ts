@@ -90,16 +90,13 @@ export function parseCaseHead(value: Value | undefined): CaseHead | undefined {
   }
 }
 
-/**
- * Encodes a branch or ancestor of a case. The encoding keeps the field names of version 0.3: `beside` for
- * `otherChanges`, and `news` for `newlySeen`.
- */
+/** Encodes a branch or ancestor of a case. */
 export function encodeBranch(branch: Ancestor & Partial<Branch>): Uint8Array {
   const { time, agent, reason, parts, otherChanges = [], newlySeen = [] } = branch
   return encodeValue({
     agent,
-    ...(otherChanges.length > 0 && { beside: otherChanges.map(partValue) }),
-    news: newlySeen.map(dotValue),
+    newlySeen: newlySeen.map(dotValue),
+    ...(otherChanges.length > 0 && { otherChanges: otherChanges.map(partValue) }),
     parts: parts.map(partValue),
     reason: reason ?? null,
     time,
@@ -114,15 +111,12 @@ export function parseBranch(dot: Dot, value: Value | undefined): Branch | undefi
     agent: value['agent'],
     reason: asString(value['reason']),
     parts: parseParts(value['parts']),
-    otherChanges: parseParts(value['beside']),
-    newlySeen: parseDots(value['news']),
+    otherChanges: parseParts(value['otherChanges']),
+    newlySeen: parseDots(value['newlySeen']),
   }
 }
 
-/**
- * Converts a decision to its stored form, which keeps the field names of version 0.3: `settles` for `resolves`, and
- * `over` for `supersedes`.
- */
+/** Converts a decision to its stored form. */
 export function decisionValue({
   choice,
   reason,
@@ -135,11 +129,11 @@ export function decisionValue({
     ...choiceValue(choice),
     ...rest,
     reason: reason ?? null,
-    settles: resolves.map(dotValue),
+    resolves: resolves.map(dotValue),
     // Every decision stores this version vector, so encode it compactly: a flat list in which each origin, as bytes, is
     // followed by its sequence number.
     seen: Array.from(seen, ([origin, seq]) => [originToBytes(origin), seq]).flat(),
-    over: supersedes.map(dotValue),
+    supersedes: supersedes.map(dotValue),
   }
 }
 
@@ -152,9 +146,9 @@ export function parseCaseDecision(dot: Dot, value: Value | undefined): CaseDecis
     agent: asString(value['agent']) ?? '',
     time: value['time'],
     reason: asString(value['reason']),
-    resolves: parseDots(value['settles']),
+    resolves: parseDots(value['resolves']),
     seen: parseSeen(value['seen']),
-    supersedes: parseDots(value['over']),
+    supersedes: parseDots(value['supersedes']),
     revision: asString(value['revision']) ?? '',
   }
 }

@@ -47,8 +47,7 @@ export const caseType: CrdtType<null> = {
       parameters: ['id'],
       run(cells, change, args) {
         const supersedes = latestDecisions(readDecisionHistory(cells)).map(dotValue)
-        // `over` is the stored name of `supersedes`.
-        change.put(dotPath('decision', change), { case: String(args['id']), over: supersedes })
+        change.put(dotPath('decision', change), { case: String(args['id']), supersedes })
       },
     },
   },

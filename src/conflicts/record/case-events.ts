@@ -80,14 +80,6 @@ export function changesOf(
   return changes
 }
 
-/**
- * Returns the name of a change in the audit log. Audit lines are hashed, so `closed` and `extended` keep the names
- * under which version 0.3 recorded them.
- */
-export function auditEventName(change: ConflictEvent['change']): string {
-  return change === 'closed' ? 'settled' : change === 'extended' ? 'grown' : change
-}
-
 /** Returns what the audit log records about a change, besides its agent and reason. */
 export function auditDetails(conflict: Case, change: ConflictEvent['change'], triage: () => TriageState): Value {
   if (change === 'opened' || change === 'extended') return conflict.branches.map(dotName)
@@ -97,7 +89,7 @@ export function auditDetails(conflict: Case, change: ConflictEvent['change'], tr
     const [key] = conflict.subject
     const task: Readonly<Record<string, string>> =
       conflict.kind === question.name && typeof key === 'string' ? { task: idOfTask(key) } : {}
-    return decision ? { ...choiceValue(decision.choice), settles: decision.resolves.map(dotName), ...task } : null
+    return decision ? { ...choiceValue(decision.choice), resolves: decision.resolves.map(dotName), ...task } : null
   }
   const { owner = null, snoozed, proposals, notifications, compensations, missing } = triage()
   const proposal = proposals.at(-1)

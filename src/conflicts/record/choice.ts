@@ -48,24 +48,13 @@ export const conflictChoice = object(
 export interface Choice extends Serializable<ValueOf<typeof conflictChoice>> {}
 
 export function choiceValue(choice: Choice): Readonly<Record<string, Value>> {
-  const { kind, branch, value, operations } = choice
-  const action = actionOf(choice)
+  const { kind, branch, value, operations, action } = choice
   return {
     kind,
     ...(branch !== undefined && { branch: dotValue(branch) }),
     ...(value !== undefined && { value }),
-    ...(operations !== undefined && { operations }),
-    ...(action !== undefined && { action }),
+    ...(operations === undefined ? action !== undefined && { action } : { operations }),
   }
-}
-
-/**
- * Returns the value to store in a choice's `action` field. For a choice with `operations`, this is the digest of the
- * operations. The digest is for older versions of Skein, which ignore `operations`. It lets them tell two such
- * decisions apart, and makes them reject such a proposal.
- */
-function actionOf({ action, operations }: Choice): string | undefined {
-  return operations === undefined ? action : digestOf(operations)
 }
 
 export function parseChoice(fields: Readonly<Record<string, Value>>): Choice | undefined {
@@ -88,6 +77,6 @@ export function areOperations(value: Value | undefined): value is readonly Entry
 
 /** Returns a digest that is equal for equivalent choices. */
 export function choiceDigest(choice: Choice): string {
-  const { kind, branch, value } = choice
-  return digestOf([kind, branch === undefined ? null : dotName(branch), value ?? null, actionOf(choice) ?? null])
+  const { kind, branch, value, operations, action } = choice
+  return digestOf([kind, branch === undefined ? null : dotName(branch), value ?? null, operations ?? action ?? null])
 }

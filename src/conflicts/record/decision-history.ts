@@ -28,7 +28,7 @@ export function readDecisionHistory(cells: Cells): HistoryDecision[] {
     const value = valueOfCell(siblings)
     if (cell?.kind !== 'decision' || !isObject(value)) return []
     const caseId = value['case']
-    return [{ ...cell.dot, supersedes: parseDots(value['over']), ...(typeof caseId === 'string' && { caseId }) }]
+    return [{ ...cell.dot, supersedes: parseDots(value['supersedes']), ...(typeof caseId === 'string' && { caseId }) }]
   })
 }
 

@@ -2,14 +2,13 @@
 import { expect, test } from 'vitest'
 import { binaryString } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { Reader, Writer } from '../../base/encoding/msgpack.ts'
+import { Reader } from '../../base/encoding/msgpack.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { Branch } from './case.ts'
-import { encodeFinding, type Finding } from './finding.ts'
+import type { Finding } from './finding.ts'
 import { findingRows } from '../replica-conflict-manager.ts'
 import { Findings } from './pending-findings.ts'
 import type { Replica } from '../../replica/replica.ts'
-import { localKey } from '../../replica/row-keys.ts'
 import { MapRows, commit, openReplica } from '../../../test/support/replica/rows.test-kit.ts'
 
 function finding(id: string, seq: number, value: string = 'x'.repeat(500)): Finding {
@@ -99,33 +98,6 @@ test('[M4] pending findings are loaded after a restart, and recorded ones are no
   for (const id of next.ids) next.findings.drop(id)
   next.commit()
   expect(next.rows.list(findingRows)).toEqual([])
-})
-
-test('[M4] rows of version 0.2, with many findings each, are loaded and replaced', () => {
-  const run = new NodeRun()
-  const { number, generation } = run.replica.open('s')
-  const row = (write: (writer: Writer) => void): Uint8Array => {
-    const writer = new Writer(1024)
-    writer.string('s')
-    writer.number(generation)
-    writer.number(1)
-    write(writer)
-    return writer.finish()
-  }
-  const sheet = row((writer) => {
-    for (const [at, id] of ['a', 'b', 'c', 'a'].entries()) writer.bin(encodeFinding(finding(id, at + 1)))
-  })
-  const dropped = row((writer) => writer.raw(encodeValue([1])))
-  run.replica.putLocal(localKey(`finding/sheet/${number}/1`), sheet)
-  run.replica.putLocal(localKey(`finding/gone/${number}/1`), dropped)
-  const next = run.restart()
-  expect([next.loaded, next.ids]).toEqual([
-    ['a', 'c'],
-    ['a', 'c'],
-  ])
-  const last = next.restart()
-  expect(last.findings.branches('a').map(({ seq }) => seq)).toEqual([1, 4])
-  expect(last.rows.list(findingRows)).toHaveLength(3)
 })
 
 test('[PU5] purged findings leave no row, and others stay', () => {

@@ -40,12 +40,6 @@ interface PendingFinding {
 
 const rowName = 'finding/case/'
 const rowPrefix = localKey(rowName)
-/**
- * Prefixes of legacy rows. Version 0.2 stored many findings in one `sheet` row, and listed in a `gone` row the findings
- * that had since been written into a case. The `gone` rows are loaded first.
- */
-const droppedPrefix = localKey('finding/gone/')
-const sheetPrefix = localKey('finding/sheet/')
 const row = new Writer()
 
 export class Findings {
@@ -60,8 +54,6 @@ export class Findings {
    * depend on earlier decisions, which cannot be read during the merge.
    */
   #unnamed: UnnamedFinding[] = []
-  /** Used while loading rows of version 0.2: the positions of the findings already written to a case, by row number. */
-  readonly #dropped = new Map<number, readonly number[]>()
 
   constructor(space: Space, replica: Replica, rows: RowReader) {
     this.#space = space
@@ -185,8 +177,6 @@ export class Findings {
 
   /** Loads one row when the node starts. Returns the findings in it that have an id. */
   load(key: Uint8Array, reader: Reader): readonly Finding[] {
-    const isLegacy = [droppedPrefix, sheetPrefix].some((prefix) => startsWith(key, prefix))
-    if (isLegacy) return this.#loadLegacy(key, reader)
     const bytes = reader.bin()
     const finding = decodeFinding(bytes)
     if (finding === undefined) return none
@@ -197,24 +187,6 @@ export class Findings {
     const isKnown = this.has(finding.id)
     this.#link(finding, { bytes: undefined, batch: 0 }, bytes.length, finding.head.kind === deletion.name)
     return isKnown ? none : [finding]
-  }
-
-  #loadLegacy(key: Uint8Array, reader: Reader): readonly Finding[] {
-    const number = reader.uint()
-    this.#replica.putLocal(key.slice(), undefined)
-    if (startsWith(key, droppedPrefix)) {
-      const positions = Array.from({ length: reader.array() }, () => reader.uint())
-      this.#dropped.set(number, positions)
-      return none
-    }
-    const findings: Finding[] = []
-    for (let position = 0; !reader.done; position++) {
-      const finding = decodeFinding(reader.bin())
-      if (finding === undefined || this.#dropped.get(number)?.includes(position) === true) continue
-      if (!this.has(finding.id)) findings.push(finding)
-      this.add(finding, finding.head.kind === deletion.name)
-    }
-    return findings
   }
 
   #encodeRow(finding: Finding): Uint8Array {

@@ -1,7 +1,4 @@
-/**
- * Verdicts record why an agent or a detector raised a case. Each is stored in a cell `['v', agent]` of the case.
- * Earlier versions replicate these cells without reading them.
- */
+/** Verdicts record why an agent or a detector raised a case. Each is stored in a cell `['v', agent]` of the case. */
 import { limits } from '../../base/limits.ts'
 import { parseLenient, number, object, string, integer, type Serializable, type ValueOf } from '../../base/schema.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'

@@ -17,15 +17,12 @@ import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 import {
   decodeDetected,
-  encodeDetected,
   recordedStatePrefix,
   decodeDesiredState,
   desiredStatePrefix,
 } from '../../tasks/drift/resource-state-codec.ts'
 import { decodeRepair, repairSuffix } from '../../tasks/drift/repair-policy.ts'
-import { differenceNames } from '../../tasks/drift/stored-field-names.ts'
 import { inDoubtAttempts } from '../../tasks/task-state.ts'
-import { encodeEndKind } from '../../tasks/stored-field-names.ts'
 import { idOfTask, parseTask, taskName, taskPrefix, type Task } from '../../tasks/task-record.ts'
 import { casePrefix } from '../system-keys.ts'
 import type { AuditFact } from './audit-log.ts'
@@ -62,7 +59,7 @@ export function resourceAuditFacts(delta: Delta, cells: (key: string) => Cells):
       add('wanted', key.slice(desiredStatePrefix.length), { ...decodeDesiredState(record.read(cells(key)).value) })
     } else if (path === detectedPath && key.startsWith(recordedStatePrefix)) {
       const detected = decodeDetected({ detected: tryDecodeValue(value) })
-      if (detected !== undefined) add('drifted', key.slice(recordedStatePrefix.length), encodeDetected(detected))
+      if (detected !== undefined) add('drifted', key.slice(recordedStatePrefix.length), detected as unknown as Value)
     } else if (key.startsWith(taskPrefix)) {
       const isEnding = path.endsWith(endPath) || path.endsWith(lostPath)
       // Read the task's record only if the task has options. An effect is declared in the options, and most tasks have
@@ -74,7 +71,7 @@ export function resourceAuditFacts(delta: Delta, cells: (key: string) => Cells):
       const task = isEnd || isDecision ? parseTask(record.read(cells(key))) : undefined
       if (task?.decision !== undefined && isDecision) {
         const { choice, by, reason, receipt = null } = task.decision
-        add('decided', idOfTask(key), { answer: choice, receipt }, { agent: by, reason })
+        add('decided', idOfTask(key), { choice, receipt }, { agent: by, reason })
       }
       if (task?.settings.effect !== undefined && isEnd) addEffect(key, task, path, add)
     }
@@ -96,9 +93,9 @@ function addEffect(
   const { decision } = task
   const shared = {
     attempt: attempt.id,
-    ...(decision !== undefined && { decided: { answer: decision.choice, by: decision.by } }),
+    ...(decision !== undefined && { decided: { choice: decision.choice, by: decision.by } }),
     // In-doubt attempts, whose effects may or may not have happened.
-    doubts: inDoubtAttempts(task).map(({ id }) => id),
+    inDoubtIds: inDoubtAttempts(task).map(({ id }) => id),
   }
   const name = taskName(key)
   const repair = name.endsWith(repairSuffix) ? decodeRepair({ input, context: task.settings.context }) : undefined
@@ -108,7 +105,7 @@ function addEffect(
     // The input may contain data that must be erased later, so only its digest is recorded.
     const details = {
       ...shared,
-      end: encodeEndKind(end.kind),
+      end: end.kind,
       ...(receipt !== undefined && { receipt }),
       input: digestOf(input),
     }
@@ -117,7 +114,7 @@ function addEffect(
   const { did, before = null, after = null, looked = [], doubts = [] } = asFields(end.result)
   if (did === undefined || did === 'nothing') return
   const { reason, ...found } = repair.difference
-  const details = { ...shared, did, before, after, found: differenceNames.encode(found), looked, uncertain: doubts }
+  const details = { ...shared, did, before, after, found, looked, doubts }
   add('repaired', `${name.slice(0, -repairSuffix.length)}/${repair.id}`, details, { agent: attempt.by, reason })
 }
 

@@ -348,7 +348,7 @@ test('[M24] the backoff after failed notifications is unaffected if the clock is
   const tries = [0, 60 * minuteMs].map((backMs) => {
     const history = new History(1, capable)
     const [site] = history.sites as [Site]
-    site.declare([{ rule: 'effect', receipt: 'receipt', overwritten: true }])
+    site.declare([{ rule: 'effect', receipt: 'receipt' }])
     for (const agent of ['ada', 'bob']) site.write('t', record, 'set', { fields: { receipt: agent } }, agent)
     let count = 0
     for (let second = 0; second < 10 * 60; second++, history.nowMs += 1_000) {

@@ -100,11 +100,8 @@ interface ConflictJobsConfig {
   externalTasks(space: Space): void
 }
 
-/**
- * The agent and reason on deltas that write job statuses. They match the strings that earlier versions write, and they
- * appear in entry histories.
- */
-const writer = { agent: 'skein', reason: 'errand' }
+/** The agent and reason on deltas that write job statuses. They appear in entry histories. */
+const writer = { agent: 'skein', reason: 'conflict job' }
 /** Maximum cases checked in one step: a few milliseconds of work. Untuned. */
 const maxChecksPerStep = 100
 /** Check times are rounded up to a multiple of this, so that cases due at about the same time are handled together. */
@@ -366,21 +363,13 @@ export class ConflictJobs {
     const jobStatus = this.#readStatus(space, id, name)
     if (isTerminal(jobStatus) || phase === 'done' || phase === 'cancelled' || phase === 'escalated') return Infinity
     if (phase === 'running') return nowMs + missingMs
-    // The job has a status but no task, so a node of version 0.2 has claimed it (that version does not use tasks). Wait
-    // for that node to finish.
-    if (existing === undefined && jobStatus !== undefined && !this.#isLost(space, jobStatus, wallMs))
-      return nowMs + graceMs
     const extraMs = existing === undefined ? 0 : missingMs
     const turnMs = this.#turnAt(subject, `${name} ${existing?.attempts.length}`, id, nowMs, nowMs) + extraMs
     if (turnMs > nowMs) return turnMs
     const rejection = tryWrite(() => {
       this.#config.replica.transact(space, { nowMs: wallMs, ...writer }, (change) => {
-        if (existing === undefined) addExternalTask(taskEntry(change, space, externalTaskKey(task)), task)
-        // Also write a job status, which tells nodes of version 0.2 that the work is taken. They do not read tasks, and
-        // would otherwise do the work a second time.
-        const status =
-          existing === undefined ? ({ state: 'taken' } as const) : ({ state: 'missing', result: task.name } as const)
-        const update: JobStatusUpdate = { name, node: this.#config.node, ...status }
+        if (existing === undefined) return addExternalTask(taskEntry(change, space, externalTaskKey(task)), task)
+        const update: JobStatusUpdate = { name, node: this.#config.node, state: 'missing', result: task.name }
         change.run(space.entry(queueKey(id)), queueType, setJobStatus, { update })
       })
     })

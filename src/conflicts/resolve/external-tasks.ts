@@ -57,8 +57,8 @@ export function readCompensation(space: Space, task: ExternalTask): Compensation
   const last = stored?.attempts.at(-1)
   if (stored === undefined || last === undefined) return undefined
   const phase = phaseOf(stored)
-  const { at, by, end, nodeRun: life = by } = last
-  const common = { key: task.key, node: life.slice(0, 16), at: end?.at ?? at }
+  const { at, by, end, nodeRun = by } = last
+  const common = { key: task.key, node: nodeRun.slice(0, 16), at: end?.at ?? at }
   if (phase.kind === 'done') return { ...common, state: 'done', receipt: phase.result ?? undefined }
   const hasFailed = phase.kind === 'escalated' || phase.kind === 'cancelled'
   return { ...common, state: hasFailed ? 'failed' : 'taken', failure: end && 'error' in end ? end.error : undefined }

@@ -449,8 +449,8 @@ export class SpaceCases {
   }
 
   /**
-   * Records the outcome of a resolver or action task as a job status in the case's triage record. The audit log,
-   * conflict listings and nodes of version 0.2 all read the outcome from there. A resolver's outcome may include a
+   * Records the outcome of a resolver or action task as a job status in the case's triage record. The audit log
+   * and conflict listings read the outcome from there. A resolver's outcome may include a
    * proposal.
    */
   outcome(id: string, update: JobStatusUpdate, { agent, reason, nowMs, proposal }: Outcome): Committed<void> {

@@ -52,7 +52,7 @@ test('[TA18] a task that exhausted its attempts is one conflict on every node, i
     expect(site.open()).toMatchObject([
       {
         rule: 'question',
-        subject: [key, 'spent', 2],
+        subject: [key, 'attempts_exhausted', 2],
         keys: [key],
         decides: 'anyone',
         summary: expect.stringMatching(/^refund\/9: All attempts failed.*timeout\.$/) as string,
@@ -70,7 +70,7 @@ test('[TA18] a task that exhausted its attempts is one conflict on every node, i
   fail(right)
   fail(right)
   history.heal()
-  expect(left.open()).toMatchObject([{ subject: [key, 'spent', 4] }])
+  expect(left.open()).toMatchObject([{ subject: [key, 'attempts_exhausted', 4] }])
   expect(left.all()).toHaveLength(2)
 })
 
@@ -84,7 +84,7 @@ test('the same escalation on both sides of a partition is one conflict', () => {
     expect(site.open()).toHaveLength(1)
   }
   history.heal()
-  expect(left.open()).toMatchObject([{ subject: [key, 'spent', 1], branches: [{}, {}] }])
+  expect(left.open()).toMatchObject([{ subject: [key, 'attempts_exhausted', 1], branches: [{}, {}] }])
   expect(right.ids()).toEqual(left.ids())
 })
 
@@ -182,7 +182,7 @@ test('a declared rule determines who may decide, and others are rejected', () =>
     severity: 'critical',
     decides: 'person',
   } as const
-  left.declare([{ rule: 'question', name: 'others', why: 'other' }, rule], 1, { approvers: ['ann'] })
+  left.declare([{ rule: 'question', name: 'others', reason: 'other' }, rule], 1, { approvers: ['ann'] })
   fail(left)
   history.heal()
   const [id = ''] = right.ids()
@@ -226,7 +226,7 @@ test('[EF6] an effect that happened three times is escalated until only one rema
   const [first, , third] = history.sites as [Site, Site, Site]
   for (const answer of ['undo re_1', 'undo re_2']) {
     const [conflict] = third.open()
-    expect(conflict).toMatchObject({ subject: [key, 'twice', 3], decides: 'person' })
+    expect(conflict).toMatchObject({ subject: [key, 'duplicate_effect', 3], decides: 'person' })
     expect(conflict?.task?.escalation?.options).toContain(answer)
     third.resolve(conflict?.id ?? '', { kind: 'write', value: answer })
     history.heal()

@@ -18,7 +18,6 @@ import type { MergedEntry } from '../../replica/space-observer-interface.ts'
 import type { Space } from '../../replica/space.ts'
 import type { TaskEntry } from '../../tasks/task-transitions.ts'
 import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
-import { decodeEscalationReason, encodeEscalationReason } from '../../tasks/stored-field-names.ts'
 import { parseTask, taskPrefix, type Task } from '../../tasks/task-record.ts'
 import { viewOf, type TaskView } from '../../tasks/task-view.ts'
 import { caseId, caseHead, type Branch, type CaseHead } from '../record/case.ts'
@@ -80,12 +79,12 @@ export class TaskEscalations {
    */
   escalatedTask(head: Pick<CaseHead, 'kind' | 'subject'>): TaskView | undefined {
     if (!isTaskEscalation(head)) return undefined
-    const [, storedReason, fence] = head.subject
+    const [, reason, fence] = head.subject
     const key = escalatedTaskKey(head)
     const task = readTask(this.#cells(key))
     const escalation = task && escalationOf(task)
     if (task === undefined || escalation === undefined) return undefined
-    if (encodeEscalationReason(escalation.reason) !== storedReason || escalation.fence !== fence) return undefined
+    if (escalation.reason !== reason || escalation.fence !== fence) return undefined
     return viewOf(this.#space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
   }
 
@@ -134,7 +133,7 @@ export function escalationCaseId(space: string, key: string, task: Task): string
 }
 
 function subjectOf(key: string, { reason, fence }: Escalation): readonly Value[] {
-  return [key, encodeEscalationReason(reason), fence]
+  return [key, reason, fence]
 }
 
 function detectEscalation(
@@ -156,11 +155,7 @@ function detectEscalation(
   })
   return {
     id,
-    head: caseHead(
-      escalationRuleFor(key, encodeEscalationReason(escalation.reason), rules),
-      { subject: subjectOf(key, escalation) },
-      none,
-    ),
+    head: caseHead(escalationRuleFor(key, escalation.reason, rules), { subject: subjectOf(key, escalation) }, none),
     branches: new Map(branches),
     ancestors: new Map(),
     others: new Map(),
@@ -203,10 +198,8 @@ export function isTaskEscalation({ kind: of, subject }: Pick<CaseHead, 'kind' | 
 
 /** Returns the reason for the escalation, if the case is a task escalation. */
 export function escalationReason(head: Pick<CaseHead, 'kind' | 'subject'>): { readonly escalationReason?: string } {
-  const [, storedReason] = head.subject
-  return isTaskEscalation(head) && typeof storedReason === 'string'
-    ? { escalationReason: decodeEscalationReason(storedReason) }
-    : {}
+  const [, reason] = head.subject
+  return isTaskEscalation(head) && typeof reason === 'string' ? { escalationReason: reason } : {}
 }
 
 /** Returns the key of the task that an escalation is about. */

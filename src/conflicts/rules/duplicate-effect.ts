@@ -8,7 +8,6 @@
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { limits } from '../../base/limits.ts'
-import { boolean } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Entry } from '../../crdt/change-set.ts'
@@ -50,9 +49,6 @@ export const doubleEffect = defineInvariant({
   settings: {
     receipt: fieldName,
     'key?': fieldName,
-    // Accepted only for nodes of version 0.3, which report an overwritten receipt only if this is set. The current
-    // version ignores it.
-    'overwritten?': boolean,
   },
   invariant: ({ prefix, settings }) => {
     const { receipt: receiptField, key: keyField } = settings as { readonly receipt: string; readonly key?: string }

@@ -15,7 +15,7 @@ export const question = defineRule({
   decides: 'person',
   advice: 'Decide how the task should proceed.',
   isPerEntry: true,
-  settings: { 'why?': nonEmptyString, 'decides?': oneOf(deciders) },
+  settings: { 'reason?': nonEmptyString, 'decides?': oneOf(deciders) },
   check: ({ safe = 'keep-both' }) => {
     // An escalation must not block writes to its task, because a worker that was presumed lost must still be able to
     // record its result.
@@ -29,12 +29,12 @@ export const question = defineRule({
 const defaultRule: ConflictRule = { ...question, kind: question, prefix: '', except: [], settings: {} }
 
 /** Returns the first declared rule that matches an escalation, or else the default one. */
-export function escalationRuleFor(key: string, storedReason: string, rules: readonly ConflictRule[]): ConflictRule {
+export function escalationRuleFor(key: string, reason: string, rules: readonly ConflictRule[]): ConflictRule {
   const applies = (rule: ConflictRule): boolean =>
-    rule.kind === question && watches(rule, key) && (rule.settings['why'] ?? storedReason) === storedReason
+    rule.kind === question && watches(rule, key) && (rule.settings['reason'] ?? reason) === reason
   const rule = rules.find(applies) ?? defaultRule
-  // If the task has merely used up its attempts (`spent`), anyone may decide. The decision needs no knowledge that only
+  // If the task has merely used up its attempts, anyone may decide. The decision needs no knowledge that only
   // a person would have.
-  const defaultDecider: Decider = storedReason === 'spent' ? 'anyone' : question.decides
+  const defaultDecider: Decider = reason === 'attempts_exhausted' ? 'anyone' : question.decides
   return { ...rule, decides: (rule.settings['decides'] as Decider | undefined) ?? defaultDecider }
 }

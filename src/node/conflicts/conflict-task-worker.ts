@@ -229,7 +229,7 @@ export class ConflictTaskWorker {
     id: string,
     name: string,
     jobStatus: { readonly state: 'done' | 'failed'; readonly result?: Value | undefined },
-    by: { readonly agent: string; readonly reason: string | undefined } = { agent: 'skein', reason: 'errand' },
+    by: { readonly agent: string; readonly reason: string | undefined } = { agent: 'skein', reason: 'conflict job' },
   ): void {
     const node = this.#node
     const cases = node.machine.conflicts.cases(space)

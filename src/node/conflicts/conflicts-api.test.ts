@@ -96,7 +96,7 @@ test('[M9] spaces with equal deltas have different conflicts', async () => {
 test('[M22] applications cannot use the agent names of policies and resolvers', async () => {
   const node = await openNode({ memory: true, agent: 'resolver:model' })
   onTestFinished(() => node.close())
-  const space = node.space('s', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt', overwritten: true }] }))
+  const space = node.space('s', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt' }] }))
   for (const agent of ['ada', 'bob']) space.as({ agent }).record('t').set({ receipt: agent })
   const [conflict] = await Array.fromAsync(node.conflicts.list())
   const { id = '', revision = '' } = conflict ?? {}
@@ -174,7 +174,7 @@ test('[M27] the audit log of each node is complete and intact', async () => {
   for (const node of [left, right]) {
     const lines = await Array.fromAsync(node.conflicts.audit({ id, space: 's' }))
     expect(lines.at(-1)).toMatchObject({
-      what: 'settled',
+      what: 'closed',
       agent: 'ada',
       reason: 'a test',
       details: { kind: 'dismiss' },

@@ -45,7 +45,7 @@ import { raiseSchema, type RaiseArguments } from './raise-options.ts'
 import { raiseCase } from '../../conflicts/meaning/raise-case.ts'
 import { agentRaisedRule } from '../../conflicts/rules/meaning.ts'
 import { check, listOf, object, string, integer, type ValueOf } from '../../base/schema.ts'
-import { decodeEscalation } from '../../conflicts/resolve/escalation-policy-codec.ts'
+import { asFields } from '../../base/encoding/value.ts'
 
 interface ConflictScan {
   readonly after?: { readonly space: string; readonly id: string } | undefined
@@ -572,7 +572,7 @@ export class NodeConflicts {
     const [target] = this.#spaces(space) as [Space]
     const { version, rules, notEvaluated, bytes } = this.#conflicts.of(target).rules.set
     return {
-      ...(decodeEscalation(tryDecodeValue(bytes)) as EscalationDeclaration),
+      ...(asFields(asFields(tryDecodeValue(bytes))['escalation']) as EscalationDeclaration),
       version,
       rules: rules.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
         rule: kind.name,

@@ -382,7 +382,7 @@ function hostOf(site: Site, history: History): NotifierHost {
 test('[M24] a node that takes over its own job sends the notification once', async () => {
   const history = new History(1, { targets: 1, resolvers: new Set(), actions: new Set() })
   const [site] = history.sites as [Site]
-  site.declare([{ rule: 'effect', receipt: 'receipt', overwritten: true }])
+  site.declare([{ rule: 'effect', receipt: 'receipt' }])
   for (const agent of ['ada', 'ben']) site.write('t-1', record, 'set', { fields: { receipt: agent } }, agent)
   while (site.jobs.length === 0) {
     site.due()
@@ -404,7 +404,7 @@ test('[M24] a node that takes over its own job sends the notification once', asy
 test('[M24] the chat text is limited to a few lines and cannot mention a channel', async () => {
   const history = new History(1, { targets: 1, resolvers: new Set(), actions: new Set() })
   const [site] = history.sites as [Site]
-  site.declare([{ rule: 'effect', receipt: 'receipt', overwritten: true }])
+  site.declare([{ rule: 'effect', receipt: 'receipt' }])
   for (let at = 0; at < 7; at++) {
     for (const agent of ['ada', 'ben'])
       site.write(`<!channel> ${at}`, record, 'set', { fields: { receipt: agent } }, agent)
@@ -433,7 +433,7 @@ test('[M24] the chat text is limited to a few lines and cannot mention a channel
 test('[M24] notifications delayed by batching are sent after their period, even if the clock was set back', async () => {
   const history = new History(1, { targets: 1, resolvers: new Set(), actions: new Set() })
   const [site] = history.sites as [Site]
-  site.declare([{ rule: 'effect', receipt: 'receipt', overwritten: true }])
+  site.declare([{ rule: 'effect', receipt: 'receipt' }])
   for (let at = 0; at < 4; at++) {
     for (const agent of ['ada', 'ben']) site.write(`t-${at}`, record, 'set', { fields: { receipt: agent } }, agent)
   }
@@ -570,7 +570,7 @@ test('[M25] an action that a node began before it stopped is repeated under its 
       },
     })
   const before = await open(() => new Promise(() => undefined))
-  const shop = before.space('shop', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt', overwritten: true }] }))
+  const shop = before.space('shop', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt' }] }))
   for (const agent of ['ada', 'ben']) shop.as({ agent }).record('order-1').set({ receipt: agent })
   const { id, revision } = await vi.waitFor(async () => {
     const [conflict] = await Array.fromAsync(before.conflicts.list())

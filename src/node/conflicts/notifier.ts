@@ -298,7 +298,7 @@ export class ConflictNotifier {
     await this.#runJobs(target.name, own, async (signal) => {
       const [conflict, ...others] = conflicts
       // All the conflicts were closed in the meantime.
-      if (conflict === undefined) return { kind: 'done', result: 'settled' }
+      if (conflict === undefined) return { kind: 'done', result: 'closed' }
       const url = this.#linkTo(conflicts)
       const text = [chatText(conflicts), ...(url === undefined ? [] : [url])].join('\n')
       const about = { target: target.name, level, text, ...(url !== undefined && { url }) }

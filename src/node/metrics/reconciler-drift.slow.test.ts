@@ -63,7 +63,7 @@ test('every node reports the drift gauges, and only one counts detections and re
   await provision('t-1')
   change('team')
   space.record('want/access/t-1').set({ plan: 'team' })
-  space.record('seen/access/t-1').set({ links: { cloud: 'a' } })
+  space.record('seen/access/t-1').set({ externalIds: { cloud: 'a' } })
   const stop = new AbortController()
   const working = worker.work({ concurrency: 2, signal: stop.signal })
   const gauges = [

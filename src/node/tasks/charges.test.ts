@@ -1,4 +1,4 @@
-/** Budget charges of effects, and the permits and pause flags that block effects. */
+/** Budget charges of effects, and the pause flags that block effects. */
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../open/open.ts'
 import { createWorker } from '../../../packages/worker/index.ts'
@@ -10,36 +10,6 @@ async function fleet(): Promise<readonly [SkeinNode, SkeinNode]> {
   onTestFinished(async () => void (await Promise.all([first.close(), second.close()])))
   return [first, second]
 }
-
-test('[EF8] a task that version 0.2 added with a permit starts only on the permitted node until it is released', async () => {
-  const [ann, bob] = await fleet()
-  const record = {
-    input: [1],
-    options: [{ effect: { visibilityDelayMs: 0, permit: true } }],
-    permit: ann.id,
-    permitFor: ann.id,
-  }
-  await ann.space('shop').record('task/pay/1').set(record).durable
-  await bob.synced()
-  const { tasks } = bob.space('shop')
-  expect(await tasks.next(['pay'], { waitMs: 500 })).toBeUndefined()
-  expect((await tasks.get('pay/1'))?.summary).toContain(`a permit for node ${ann.id}`)
-  // Adding the task again on another node does not move the permit.
-  await tasks.add('pay/1', { input: 1 })
-  await tasks.release('pay/1', ann.id)
-  expect(await tasks.next(['pay'], { waitMs: 20_000 })).toMatchObject({ id: 'pay/1' })
-})
-
-test('an effect with a permit is rejected, and the error suggests `exclusive`', async () => {
-  const [ann] = await fleet()
-  const [space, once] = [ann.space('shop'), { permit: true }]
-  const summary = expect.stringMatching(/exclusive: true.+node:ID/) as string
-  const options = { key: String, run: () => 7, once }
-  expect(() => createWorker(space).task('pay', options)).toThrow(expect.objectContaining({ message: summary }))
-  await expect(space.tasks.add('pay/1', { input: 1, effect: once } as never)).rejects.toMatchObject({
-    message: summary,
-  })
-})
 
 test("[TA14] a task's amount is reserved once and spent when it is done, whichever node runs it", async () => {
   const [ann, bob] = await fleet()

@@ -137,12 +137,12 @@ test('[TA25] a schedule cannot be a workflow step', async () => {
   await expect(tasks.add('report/1', { input: 1, every: { cron: weekdays } }, step)).rejects.toThrow('is a schedule')
 })
 
-test('the task of a schedule is stored under the names of version 0.3, and so are its runs', async () => {
+test('each run of a schedule has the settings of its task', async () => {
   const fleet = fleetAt('2026-03-30T08:00Z')
   const space = (await fleet.open()).space('fleet')
   const every = { cron: weekdays, ...berlin }
   await space.tasks.add('mail/daily', { input: 1, effect: { idempotencyWindowMs: 9_000 }, every })
-  const effect = { keyForMs: 9_000 }
+  const effect = { idempotencyWindowMs: 9_000 }
   expect(space.record('task/mail/daily').get().value).toMatchObject({ schedule: [{ task: { effect } }] })
   await pause(fleet, 1)
   const run = () => space.record('task/mail/daily/2026-03-31T07:00Z').get().value

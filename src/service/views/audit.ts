@@ -17,11 +17,11 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
       return `detected that ${countText(rows.length, 'write')} to ${about} ${rows.length === 1 ? 'needs' : 'need'} a decision`
     case 'opened':
       return `opened a conflict on ${about}`
-    case 'grown':
+    case 'extended':
       return `added a side to the conflict on ${about}`
     case 'reopened':
       return `reopened the conflict on ${about}`
-    case 'settled':
+    case 'closed':
       return details === null
         ? `closed the conflict on ${about}, because its sides agree`
         : `decided on ${about}: ${choiceText(fields as unknown as Choice)}`
@@ -51,15 +51,14 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
     case 'drifted':
       return `detected drift in ${about}: ${valueText(fields['drift'])}`
     case 'repaired': {
-      const { did, before, after, uncertain } = fields
-      const uncertainText =
-        Array.isArray(uncertain) && uncertain.length > 0 ? `. Uncertain: ${valueText(uncertain)}` : ''
+      const { did, before, after, doubts } = fields
+      const uncertainText = Array.isArray(doubts) && doubts.length > 0 ? `. Uncertain: ${valueText(doubts)}` : ''
       return `repaired ${about} (${valueText(did)}): ${valueText(before)} became ${valueText(after)}${uncertainText}`
     }
     case 'effect':
       return `performed an effect for ${about}: ${[fields['end'], fields['receipt']].filter(Boolean).map(valueText).join(', ')}`
     case 'decided':
-      return `decided on ${about}: ${valueText(fields['answer'])}`
+      return `decided on ${about}: ${valueText(fields['choice'])}`
     case 'space-deleted': {
       const { node, reportedBy } = fields
       const origin = typeof node === 'string' ? ` on node ${node}` : ''

@@ -9,7 +9,6 @@
 import type { TaskEntry } from '../task-transitions.ts'
 import { isBudgetExceeded, type EntryHandles } from './input-output.ts'
 import { phaseOf, resourceIdOf, createdResources } from '../task-state.ts'
-import { encodeSpend } from '../stored-field-names.ts'
 import { hasMatchingReservation, parseTask, type Attempt, type Task } from '../task-record.ts'
 import type { Spend } from '../task-spec.ts'
 
@@ -79,7 +78,7 @@ export function balanceCharges(tx: EntryHandles, entry: TaskEntry, node: string)
     const charge = kind === 'return' ? attempt.paid : (attempt.spend ?? task.settings.spend)
     if (charge === undefined) continue
     const paid = applyAdjustment(tx, kind, attempt.reserved, charge)
-    if (paid !== undefined) entry.set({ attempts: { [attempt.id]: { paid: paid ? [encodeSpend(charge)] : [] } } })
+    if (paid !== undefined) entry.set({ attempts: { [attempt.id]: { paid: paid ? [charge] : [] } } })
   }
 }
 

@@ -21,7 +21,6 @@ import { balanceCharges, reserveOnce } from './budget-charges.ts'
 import { addStep } from '../decisions.ts'
 import { holderOf, phaseOf, unfinishedAttempt } from '../task-state.ts'
 import { rejectSecrets } from '../secret-detection.ts'
-import { encodeAttemptEnd } from '../stored-field-names.ts'
 import { TaskIndex, type Clocks, type ExpiredLease, type UntakenTasks } from '../task-index.ts'
 import type { BeginOptions, NextOptions, Outcome, TakenTask } from '../task-operations.ts'
 import {
@@ -362,11 +361,6 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   *release(id: string, from: string): DispatcherOperation<void> {
     const key = requireTaskKey(id)
     const task = this.#host.read(key)
-    if (task?.permit !== undefined && task.permit === from) {
-      const write = this.#host.space.transact((tx) => openTaskEntry(tx, key).unset([['permit']]))
-      yield* waitFor({ kind: 'stored', write })
-      return
-    }
     if (task?.settings.exclusive !== true) {
       const reason = task === undefined ? 'task not found' : 'the task is not exclusive, so there is no lock to release'
       throw new SkeinError('not_found', `${id}: ${reason}`, { id })
@@ -606,7 +600,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     // task's record, and ended it.
     if (recorded?.end !== undefined) return
     if (this.breakers.requeued(key, taskName(key))) this.index.refresh(taskName(key))
-    const end = [encodeAttemptEnd({ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 })]
+    const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 }]
     if (recorded !== undefined)
       this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
   }
@@ -690,7 +684,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const isTolerant = this.#host.read(key)?.settings.effect !== undefined || isSystemTaskId(idOfTask(key))
     const failure = { key, error: end.error, isTolerant }
     if (!this.breakers.failed(agent, name, this.#clocks.monotonicMs, failure)) return
-    this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { asks: true } } }))
+    this.#host.space.transact((tx) =>
+      openTaskEntry(tx, key).set({ attempts: { [attempt]: { requestsEscalation: true } } }),
+    )
   }
 
   /**

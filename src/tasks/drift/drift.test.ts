@@ -17,7 +17,6 @@ import {
   repairSkipReason,
   countRepeatedRepairs,
 } from './repair-policy.ts'
-import { differenceNames } from './stored-field-names.ts'
 import { resourceStatus } from '../../../packages/worker/reconciler/conditions.ts'
 
 const difference: Difference = {
@@ -70,17 +69,14 @@ test('[DR11] decoding accepts arbitrary records and keeps only their valid parts
   const any = (): unknown => random.pick(values)
   for (let run = 0; run < 1_000; run++) {
     const damaged = Object.fromEntries(
-      Object.entries(differenceNames.encode(difference)).map(([name, value]) => [
-        name,
-        random.chance(0.2) ? any() : value,
-      ]),
+      Object.entries(difference).map(([name, value]) => [name, random.chance(0.2) ? any() : value]),
     )
-    const byAdapter = { shop: [{ id: any(), of: any(), fields: any() }], other: any() }
+    const byAdapter = { shop: [{ id: any(), desiredId: any(), fields: any() }], other: any() }
     const given = {
-      links: { a: any() },
-      agreed: [any()],
+      externalIds: { a: any() },
+      baseline: [any()],
       drift: [[damaged, any()]],
-      looks: [byAdapter],
+      observed: [byAdapter],
       sweep: [any()],
     }
     const record = Object.fromEntries(

@@ -5,7 +5,6 @@
 import { asFields } from '../../base/encoding/value.ts'
 import { countText } from '../../base/text/format.ts'
 import type { RepairTask } from './repair-policy.ts'
-import { differenceNames } from './stored-field-names.ts'
 
 const verbs: Readonly<Record<string, string>> = {
   create: 'Create',
@@ -38,7 +37,7 @@ interface RepairApprovalPrompt {
 export function repairApprovalPrompt(task: RepairTask | undefined): RepairApprovalPrompt | undefined {
   const { id } = asFields(task?.input)
   const { difference, repeats } = asFields(task?.context)
-  const { plannedAction, reason, adapter }: Readonly<Record<string, unknown>> = differenceNames.decode(difference)
+  const { plannedAction, reason, adapter }: Readonly<Record<string, unknown>> = asFields(difference)
   const verb = typeof plannedAction === 'string' ? verbs[plannedAction] : undefined
   if (typeof id !== 'string' || typeof reason !== 'string' || verb === undefined) return undefined
   const times = typeof repeats === 'number' ? repeats : 0

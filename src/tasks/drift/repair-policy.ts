@@ -6,7 +6,6 @@ import { limits } from '../../base/limits.ts'
 import { decisionRequiresAction } from './decisions.ts'
 import { isEqual, type Difference, type DriftClass, type RepairAction } from './drift-types.ts'
 import { decodeDifference } from './resource-state-codec.ts'
-import { differenceNames } from './stored-field-names.ts'
 
 /** A difference, with the id of its resource. */
 export interface Drift extends Difference {
@@ -120,8 +119,7 @@ export interface Repair {
 }
 
 /**
- * The result of a repair task. Together with the task's context, it forms the audit record. Users read it from the task, so the
- * names are part of the stored format.
+ * The result of a repair task. Together with the task's context, it forms the audit record.
  */
 export interface RepairResult {
   readonly did: RepairAction | 'nothing'
@@ -154,7 +152,7 @@ export function encodeRepair({ id, difference, number, repeats }: Repair): {
 } {
   return {
     input: { id, class: difference.class, adapter: difference.adapter, number },
-    context: { difference: differenceNames.encode(difference), repeats },
+    context: { difference, repeats },
   }
 }
 

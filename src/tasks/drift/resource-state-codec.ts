@@ -3,11 +3,10 @@
  * parsers accept any value and drop the invalid parts.
  *
  *   want/<kind>/<id>  the desired fields; { exists: true } if there are none, because an empty record does not exist
- *   seen/<kind>/<id>  { links, agreed: [fields], drift: [differences], looks: [observations by adapter] }
+ *   seen/<kind>/<id>  { externalIds, baseline: [fields], drift: [differences], observed: [observations by adapter] }
  *   seen/<kind>       { sweep: [Sweep], detected: [Detected] }
  *
- * These are the stored names; stored-field-names.ts maps them to those in the code. Each value in brackets is a single cell,
- * so that concurrent observations by two processes do not interleave.
+ * Each value in brackets is a single cell, so that concurrent observations by two processes do not interleave.
  */
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
@@ -18,18 +17,9 @@ import {
   isEqual,
   type Difference,
   type DriftClass,
-  type ObservedResource,
   type RecordedState,
 } from './drift-types.ts'
 import type { Drift } from './repair-policy.ts'
-import {
-  activityNames,
-  detectedNames,
-  differenceNames,
-  recordedStateNames,
-  resourceNames,
-  sweepNames,
-} from './stored-field-names.ts'
 import { systemTaskPrefix } from '../task-record.ts'
 import { anyFields, parseLenient, mapOf, number, object, string, boolean, integer } from '../../base/schema.ts'
 import type { Schema, ValueOf } from '../../base/schema.ts'
@@ -114,21 +104,16 @@ export function hasUnobservedChange(
 
 /** Returns the fields to store in `seen/<kind>/<id>`. Writing them leaves the omitted parts unchanged. */
 export function encodeRecordedState({ externalIds, baseline, drift, observed }: Partial<RecordedState>): Fields {
-  const byAdapter = Object.entries(observed ?? {}).map(([adapter, all]) => [adapter, all.map(encodeResource)] as const)
-  return recordedStateNames.encode({
+  return {
     ...(externalIds !== undefined && { externalIds }),
     ...(baseline !== undefined && { baseline: [baseline] }),
-    ...(drift !== undefined && { drift: [drift.map(differenceNames.encode)] }),
-    ...(observed !== undefined && { observed: [Object.fromEntries(byAdapter)] }),
-  })
-}
-
-export function encodeResource({ activity, ...resource }: ObservedResource): Fields {
-  return resourceNames.encode({ ...resource, ...(activity && { activity: activityNames.encode(activity) }) })
+    ...(drift !== undefined && { drift: [drift] }),
+    ...(observed !== undefined && { observed: [observed] }),
+  } as unknown as Fields
 }
 
 export function decodeRecordedState(value: unknown): RecordedState {
-  const { externalIds, baseline, drift, observed } = recordedStateNames.decode(value)
+  const { externalIds, baseline, drift, observed } = asFields(value)
   return {
     externalIds: parseLenient(texts, externalIds) ?? {},
     baseline: asFields(contentOf(baseline)),
@@ -137,7 +122,7 @@ export function decodeRecordedState(value: unknown): RecordedState {
       Object.entries(asFields(contentOf(observed))).map(([adapter, resources]) => {
         return [
           adapter,
-          asList(resources).flatMap((resource) => parseLenient(observedResource, resourceNames.decode(resource)) ?? []),
+          asList(resources).flatMap((resource) => parseLenient(observedResource, resource) ?? []),
         ] as const
       }),
     ),
@@ -154,20 +139,11 @@ export function reconcilerTaskPrefix(kind: string, isSystem: boolean = false): s
 
 /** Returns the field to store in `seen/<kind>`. */
 export function encodeSweep(result: Sweep): Fields {
-  return { sweep: [sweepNames.encode(result)] }
+  return { sweep: [result] }
 }
 
 export function decodeSweep(value: unknown): Sweep | undefined {
-  return parseLenient(sweep, sweepNames.decode(contentOf(asFields(value)['sweep'])))
-}
-
-export function encodeObservationSummary(summary: ObservationSummary): Fields {
-  return sweepNames.encode(summary)
-}
-
-/** Decodes the result of an observation task. The fields are absent while the task has no result. */
-export function decodeObservationSummary(result: unknown): Partial<ObservationSummary> {
-  return sweepNames.decode(result) as Partial<ObservationSummary>
+  return parseLenient(sweep, contentOf(asFields(value)['sweep']))
 }
 
 /** Returns why the adapter could not be queried about this resource, or undefined if it responded. */
@@ -176,7 +152,7 @@ export function observationFailure(failed: Sweep['failed'], adapter: string, id:
 }
 
 export function decodeDetected(value: unknown): Detected | undefined {
-  const cell = detectedNames.decode(contentOf(asFields(value)['detected']))
+  const cell = asFields(contentOf(asFields(value)['detected']))
   const differences = asList(cell['differences']).flatMap((item): Drift[] => {
     const [{ id }, difference] = [asFields(item), decodeDifference(item)]
     return typeof id === 'string' && difference !== undefined ? [{ id, ...difference }] : []
@@ -193,16 +169,9 @@ export function detectedCell(at: number, differences: readonly Drift[]): Value |
   const confirmed = differences.filter(({ triage }) => triage !== 'lag')
   if (confirmed.length === 0) return undefined
   let leftBytes = limits.auditDetailBytes / 2
-  const first = confirmed.filter((drift) => (leftBytes -= encodeValue(differenceNames.encode(drift)).length) > 0)
+  const first = confirmed.filter((drift) => (leftBytes -= encodeValue({ ...drift }).length) > 0)
   const outOfBand = confirmed.filter(({ isOutOfBand }) => isOutOfBand === true).length
-  return [encodeDetected({ at, drift: countDrift(confirmed), outOfBand, differences: first })]
-}
-
-export function encodeDetected({ differences, ...summary }: Detected): Fields {
-  return detectedNames.encode({
-    ...summary,
-    ...(differences && { differences: differences.map(differenceNames.encode) }),
-  })
+  return [{ at, drift: countDrift(confirmed), outOfBand, differences: first as unknown as Value }]
 }
 
 /** Counts differences by class, excluding those that may still resolve by themselves (`lag`). */
@@ -221,7 +190,7 @@ export function summarizeDrift(differences: readonly Difference[]): Pick<Sweep, 
 }
 
 export function decodeDifference(value: unknown): Difference | undefined {
-  return parseLenient(difference, differenceNames.decode(value))
+  return parseLenient(difference, value)
 }
 
 function contentOf(value: unknown): unknown {

@@ -156,7 +156,7 @@ export async function openTenQuestions(port = 0): Promise<TenQuestions> {
       for await (const { what, details } of node.conflicts.audit({ space })) {
         const { task, value } = details as { readonly task?: string; readonly value?: unknown }
         // The first decision on the refund is part of the setup.
-        if (what === 'settled' && task !== undefined && typeof value === 'string') decisions.set(task, value)
+        if (what === 'closed' && task !== undefined && typeof value === 'string') decisions.set(task, value)
       }
       if (decisions.get('refund/o-4417') === 'repeat') decisions.delete('refund/o-4417')
       const ids = [...decisions.keys()]

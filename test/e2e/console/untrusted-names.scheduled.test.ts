@@ -7,7 +7,7 @@ import { openTab } from './browser.ts'
 import { describeInBrowser } from './suite.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
-const shop = defineSpace({ rules: [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }] })
+const shop = defineSpace({ rules: [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }] })
 
 describeInBrowser('one node', (stage) => {
   let node: SkeinNode

@@ -202,7 +202,7 @@ export class Applications {
 
   /** Starts an application on each node, and an MCP agent on the first. `request` reaches any node. */
   async open(version: Version, request: Requester): Promise<void> {
-    const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }]
+    const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }]
     await request('PUT', '/v1/spaces/orders', { version: 1, rules })
     await request('POST', `/v1/spaces/${space}/entries/${money}/ops`, { type: 'budget', op: 'grant', amount: 10_000 })
     for (const member of this.#members) await this.start(member, version)

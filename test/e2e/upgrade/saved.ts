@@ -99,7 +99,7 @@ export async function fill(request: Requester): Promise<void> {
     input: 1,
     ask: { question: 'Which?', options: ['a', 'b'] },
   })
-  const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }]
+  const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }]
   await request('PUT', '/v1/spaces/disputed', { version: 1, rules })
   for (const agent of ['ada', 'cyd']) {
     await run(request, 'disputed', 'refund-1', { type: 'record', op: 'set', fields: { receipt: agent } }, agent)

@@ -186,8 +186,6 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     'node_modules/ws',
     'packages/client',
     'src/base',
-    // Decodes the stored form of escalation policies, and imports only src/base.
-    'src/conflicts/resolve/escalation-policy-codec.ts',
     'src/crdt/handles',
     // Runs the function of `doc.change`, and imports only src/base.
     'src/crdt/types/automerge-change.ts',

@@ -156,8 +156,8 @@ export const taskFaults: readonly Fault[] = [
   {
     name: 'escalations: a later escalation is mistaken for one that was decided',
     file: 'src/conflicts/resolve/task-escalations.ts',
-    find: 'return [key, encodeEscalationReason(reason), fence]',
-    replace: 'return [key, encodeEscalationReason(reason), 0]',
+    find: 'return [key, reason, fence]',
+    replace: 'return [key, reason, 0]',
     tests: escalations,
   },
   {
@@ -208,13 +208,6 @@ export const taskFaults: readonly Fault[] = [
     find: 'const open = [...running, ...inDoubtAttempts(task)]',
     replace: "const open = [...running, ...attempts.filter(({ end }) => end?.kind === 'unknown')]",
     tests,
-  },
-  {
-    name: 'effects: another node starts a task that version 0.2 assigned to one node',
-    file: 'src/tasks/task-index.ts',
-    find: 'if (task.permit !== undefined && task.permit !== this.#node) {',
-    replace: 'if (false) {',
-    tests: ['src/node/tasks/charges.test.ts'],
   },
   {
     name: 'effects: the call does not wait until the attempt is stored',

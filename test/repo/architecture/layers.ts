@@ -180,12 +180,7 @@ export const layers: readonly Layer[] = [
   {
     path: 'src/service/views/',
     pure: true,
-    runtimeImports: [
-      'src/base/',
-      'src/conflicts/format.ts',
-      'src/tasks/drift/repair-approval.ts',
-      'src/tasks/drift/stored-field-names.ts',
-    ],
+    runtimeImports: ['src/base/', 'src/conflicts/format.ts', 'src/tasks/drift/repair-approval.ts'],
     upwardTypeImports: ['src/service/operation-types.ts'],
     purpose: 'Presentation models for responses, shared by the command line and the console.',
   },
