@@ -295,8 +295,12 @@ const hosts = {
     meaning: 'This user cannot create, read or write the data directory.',
     action: 'Correct the permissions or choose another directory.',
   },
+  store_older: {
+    meaning: 'The data directory or backup has an older format, which this version of Skein cannot read.',
+    action: 'Export the data with the version that wrote it, and import it into a new data directory.',
+  },
   store_newer: {
-    meaning: 'The data directory was written by a newer version of Skein.',
+    meaning: 'The data directory or backup was written by a newer version of Skein.',
     action: 'Run that version or a later one.',
   },
   store_foreign: {

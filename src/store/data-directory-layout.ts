@@ -1,9 +1,9 @@
 /**
- * Manages the data directory around the database: its owner, its format version, and its quarantine.
+ * Manages the data directory around the database: its files, its creation, and its quarantine.
  *
  * | name | content |
  * | --- | --- |
- * | format | marks the directory as a Skein store and gives its version; written first, and atomically |
+ * | format | marks the directory as a Skein store and gives its version; written first, and atomically; see format-version.ts |
  * | mark | the high-water mark; see high-water-mark.ts |
  * | lock/ | an empty LevelDB, opened only for its lock; see level.ts |
  * | db/ | the database |
@@ -16,21 +16,12 @@
 import { statSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, open, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { utf8 } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import { checksum32 } from '../base/encoding/murmur-hash.ts'
-import { asFields, tryParseJson } from '../base/encoding/value.ts'
+import { checkFormatVersion, formatFile, formatText, formatVersion, parseFormatVersion, product } from './format-version.ts'
 import { readMark } from './high-water-mark.ts'
 
-const PRODUCT = 'skein'
-/**
- * The version of the on-disk format. Increase it when older Skein releases can no longer read what this release writes.
- */
-const FORMAT_VERSION = 1
-const CHECK_SEED = 0x736b6569 // "skei"
-
 export const names = {
-  format: 'format',
+  format: formatFile,
   formatNew: 'format.new',
   mark: 'mark',
   lock: 'lock',
@@ -72,8 +63,8 @@ const namesBeforeFormat: ReadonlySet<string> = new Set([
 
 /**
  * Determines, without writing, whether `dir` holds a Skein store or nothing yet. Throws `store_foreign` if it holds
- * other files, `store_newer` if its format version is too new, and `store_corrupt` if it is a Skein store whose
- * `format` file is missing or corrupt.
+ * other files, `store_older` or `store_newer` if it has another format version, and `store_corrupt` if it is a Skein
+ * store whose `format` file is missing or corrupt.
  */
 export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
   const files = await readdir(dir).catch((error: NodeJS.ErrnoException): string[] => {
@@ -85,10 +76,10 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
     throw error
   })
   if (text === undefined && files.every((name) => namesBeforeFormat.has(name))) return 'new'
-  const format = text === undefined ? undefined : parseFormat(text)
-  if (format === undefined) {
+  const version = text === undefined ? undefined : parseFormatVersion(text)
+  if (version === undefined) {
     const wasOurs = files.includes(names.db) && readMark(join(dir, names.mark)).state !== undefined
-    if (wasOurs || (text?.includes(PRODUCT) === true && files.every((name) => ownNames.has(name)))) {
+    if (wasOurs || (text?.includes(product) === true && files.every((name) => ownNames.has(name)))) {
       throw new SkeinError(
         'store_corrupt',
         `The file "format" in ${dir} ${text === undefined ? 'is missing' : 'has a checksum mismatch'}`,
@@ -100,42 +91,15 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
       found: files.slice(0, 8),
     })
   }
-  if (format.version > FORMAT_VERSION) {
-    throw new SkeinError(
-      'store_newer',
-      `${dir} has format version ${format.version}; this version of Skein reads up to ${FORMAT_VERSION}.`,
-      { dir, version: format.version, reads: FORMAT_VERSION },
-    )
-  }
+  checkFormatVersion('directory', dir, version)
   return 'ours'
-}
-
-/**
- * Builds the content of the `format` file: one line of JSON that ends with a checksum of the preceding text. Later
- * versions must keep the checksum, so that a corrupt version number is not mistaken for a newer format. The content
- * includes a random id, by which restore-detection-mark.ts tells stores apart.
- */
-export function formatText(version: number, created: string): string {
-  const body = JSON.stringify({ product: PRODUCT, version, created, id: crypto.randomUUID() }).slice(0, -1)
-  const bytes = utf8(body)
-  return `${body},"check":"${checksum32(bytes, 0, bytes.length, CHECK_SEED).toString(16).padStart(8, '0')}"}\n`
-}
-
-function parseFormat(text: string): { version: number } | undefined {
-  const end = text.lastIndexOf(',"check":"')
-  if (end === -1) return undefined
-  const bytes = utf8(text.slice(0, end))
-  const check = checksum32(bytes, 0, bytes.length, CHECK_SEED).toString(16).padStart(8, '0')
-  if (text.slice(end) !== `,"check":"${check}"}\n`) return undefined
-  const { product, version } = asFields(tryParseJson(text))
-  return product === PRODUCT && typeof version === 'number' ? { version } : undefined
 }
 
 /** Writes the `format` file atomically. Until that file exists, the directory counts as new. */
 export async function createFormat(dir: string): Promise<void> {
   const fresh = join(dir, names.formatNew)
   await using file = await open(fresh, 'w')
-  await file.writeFile(formatText(FORMAT_VERSION, new Date().toISOString()))
+  await file.writeFile(formatText(formatVersion, new Date().toISOString()))
   await file.sync()
   await rename(fresh, join(dir, names.format))
   await syncDirectory(dir)

@@ -284,8 +284,8 @@ export async function openDirectory(
     }
   }
   // Inspect the directory before locking it, because locking creates files, and a directory that is not a Skein store
-  // must stay untouched. The inspection is repeated once the lock is held, in case another process changed the
-  // directory meanwhile.
+  // of this format must stay untouched. The inspection is repeated once the lock is held, in case another process
+  // changed the directory meanwhile.
   await inspect(attempt.dir)
   await makeDirectory(attempt.dir)
   // Resolve symlinks, so that the directory has only one path in this process. LevelDB detects a second open by

@@ -23,7 +23,7 @@ import { SkeinError } from '../base/errors.ts'
 import { checksum32 } from '../base/encoding/murmur-hash.ts'
 import { prng } from '../base/prng.ts'
 import { crc32c, maskCrc } from './crc32c.ts'
-import { formatText } from './data-directory-layout.ts'
+import { formatText, formatVersion } from './format-version.ts'
 import { listLevelFiles, readLevelLog, snappyDecode, verifyLevelFiles } from './level-files.ts'
 import { openLevelStore, type LevelStore, type LevelStoreOptions } from './level.ts'
 import { readMark } from './high-water-mark.ts'
@@ -268,7 +268,7 @@ describe('the data directory', () => {
   test('a newer format, a foreign directory and a path below a file are rejected', async () => {
     const newer = freshDir()
     await mkdir(newer)
-    await writeFile(join(newer, 'format'), formatText(2, 'then'))
+    await writeFile(join(newer, 'format'), formatText(formatVersion + 1, 'then'))
     expect(await codeOf(() => openLevelStore({ dir: newer, onCorruption: 'quarantine' }))).toBe('store_newer')
     const foreign = freshDir()
     await mkdir(foreign)

@@ -8,7 +8,7 @@ import type { TokenStore } from '@skein/core/auth'
 import { countText } from '@skein/core/common'
 import { UnreachableError, UsageError, nodeDirOption, type Call, type Command } from '../command.ts'
 import { programName } from '../program-name.ts'
-import { tokensPath } from '@skein/core/data-dir'
+import { checkDirectoryFormat, tokensPath } from '@skein/core/data-dir'
 import { renderResultPage } from '../render-result-page.ts'
 import { parseDurationArgument } from './entries.ts'
 import { dataDirOf } from '../select-node.ts'
@@ -109,6 +109,7 @@ async function openTokenStore(call: Call): Promise<TokenStore> {
       `Set it with --dir, or create one with \`${programName} up\`.`,
     )
   }
+  checkDirectoryFormat(dir)
   // Loaded on demand, because it validates agent names and so imports all CRDT types.
   const { TokenStore } = await import('@skein/core/auth')
   return new TokenStore(tokensPath(dir))

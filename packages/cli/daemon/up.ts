@@ -43,6 +43,7 @@ import { toDialableUrl } from '@skein/client/discovery'
 import { ControllerProcess } from './controller-process.ts'
 import { programName, quoted } from '../program-name.ts'
 import {
+  checkDirectoryFormat,
   defaultNodeDir,
   directoryBytes,
   lastBackupMs,
@@ -108,6 +109,8 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
     sink: process.stderr,
   })
   for (const warning of warnings) log.config.warn(formatConfigProblem(warning))
+  // Check before stopping a background node, which this process could not replace.
+  checkDirectoryFormat(config.dir)
   await waitForPendingStart(config.dir)
   // If this process replaces a background node, write the `starting` marker file. The marker makes the background
   // node's clients wait for this process instead of starting another background node.

@@ -14,6 +14,7 @@ import { fileURLToPath } from 'node:url'
 import { serialize } from 'node:v8'
 import { SkeinError } from '@skein/core/common'
 import {
+  checkDirectoryFormat,
   isListening,
   liveOwner,
   logPath,
@@ -72,6 +73,7 @@ export async function startNode(node: NodeToStart): Promise<void> {
   if (path === undefined) {
     throw new SkeinError('invalid_argument', `the path ${dir} is too long for a Unix socket`, { dir })
   }
+  checkDirectoryFormat(dir)
   await mkdir(dir, { recursive: true, mode: 0o700 }).catch((error: unknown) => {
     throw new SkeinError('store_permission', `cannot create the directory ${dir}`, { dir }, error)
   })

@@ -17,7 +17,9 @@ import { advanceHashChain, backupBytes, chunkBytes, trailerBytes, backupHeader }
 import type { SkeinNode } from '../node.ts'
 import { restoreIdentity } from '../security/identity.ts'
 import { pathExists, syncDirectory } from '../../store/data-directory-layout.ts'
+import { checkFormatVersion } from '../../store/format-version.ts'
 
+const maxHeaderBytes = 32
 const maxKeyBytes = 64 * 1024
 const maxValueBytes = 64 * 1024 * 1024
 
@@ -64,7 +66,7 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
   }
 }
 
-/** Reads a whole backup, and throws if it is truncated or corrupt. */
+/** Reads a whole backup, and throws if it is truncated, corrupt or of another format version. */
 async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupReport> {
   let report: BackupReport | undefined
   for await (const _ of readBackup(file, (checked) => (report = checked))) signal?.throwIfAborted()
@@ -160,8 +162,10 @@ async function* readBackup(
   try {
     const { size } = await handle.stat()
     const last = size - trailerBytes
-    const head = await read(handle, 0, backupHeader.length)
-    if (!head.equals(backupHeader)) throw invalid('the header is missing')
+    const head = await read(handle, 0, maxHeaderBytes)
+    const [, version] = /^skein-backup ([1-9]\d*)\n/.exec(binaryString(head)) ?? []
+    if (version === undefined) throw invalid('the header is missing')
+    checkFormatVersion('backup', file, Number(version))
     if (last < backupHeader.length) throw invalid('the file ends before the trailer')
     const end = await read(handle, last, trailerBytes)
     if (end.readBigUInt64BE(0) !== 0n) throw invalid('the file does not end with a trailer')

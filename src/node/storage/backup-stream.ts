@@ -1,13 +1,14 @@
 /**
  * Streams a backup while the node keeps writing. It contains everything written before the first chunk is requested.
  *
- * Layout: the line `skein-backup 1`, then records [key length, value length, key, value] with 4-byte lengths, then a
- * trailer of two zero lengths, the record count and a 128-bit hash chained over all records.
+ * Layout: the line `skein-backup VERSION`, then records [key length, value length, key, value] with 4-byte lengths,
+ * then a trailer of two zero lengths, the record count and a 128-bit hash chained over all records.
  */
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
 import type { RowScanner } from '../../base/row-interfaces.ts'
+import { formatVersion } from '../../store/format-version.ts'
 
-export const backupHeader: Uint8Array = new TextEncoder().encode('skein-backup 1\n')
+export const backupHeader: Uint8Array = new TextEncoder().encode(`skein-backup ${formatVersion}\n`)
 export const trailerBytes = 32
 /** Records are hashed and read back in chunks. A chunk ends with the record that brings it to at least this size. */
 export const chunkBytes = 1_048_576

@@ -54,7 +54,7 @@ export function translateTo<T>(version: Version, value: T): T {
 }
 
 /** Translates tasks, as version 0.2 or 0.3 returns them, to the current names. */
-export function translateOldTasks<T>(value: T): T {
+function translateOldTasks<T>(value: T): T {
   return translate(value, currentNames, currentValues) as T
 }
 

@@ -1,11 +1,11 @@
 /**
  * Data directories that released versions have written, each in one file together with the state that its node
- * returned. `npm run test:suite -- upgrade --save` creates them, and every later version must read them.
+ * returned. `npm run test:suite -- upgrade --save` creates them.
  */
 import { lstatSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
-import { translateOldTasks, type Body, type Requester } from './api.ts'
+import type { Body, Requester } from './api.ts'
 
 export const savedDir: string = join(import.meta.dirname, 'data')
 const suffix = '.json.br'
@@ -13,10 +13,11 @@ const suffix = '.json.br'
 interface Saved {
   /** By path, as base64. */
   readonly files: Readonly<Record<string, string>>
-  readonly answers: NodeState
+  /** Absent for a version whose directories are refused. */
+  readonly answers?: NodeState
 }
 
-export interface NodeState {
+interface NodeState {
   /** By space and key. */
   readonly entries: Readonly<Record<string, unknown>>
   readonly tasks: readonly Body[]
@@ -24,9 +25,6 @@ export interface NodeState {
   /** The length of one entry's history. */
   readonly changes: number
 }
-
-export const savedVersions = (): string[] =>
-  readdirSync(savedDir).flatMap((name) => (name.endsWith(suffix) ? name.slice(0, -suffix.length) : []))
 
 export function save(version: string, dir: string, answers: NodeState): void {
   const paths = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter((path) =>
@@ -40,14 +38,14 @@ export function save(version: string, dir: string, answers: NodeState): void {
 }
 
 /** Restores a version's directory into `dir`, and returns the state that its node returned. */
-export function restoreSaved(version: string, dir: string): NodeState {
+export function restoreSaved(version: string, dir: string): NodeState | undefined {
   const compressed = brotliDecompressSync(readFileSync(join(savedDir, version + suffix)))
   const { files, answers } = JSON.parse(compressed.toString()) as Saved
   for (const [path, content] of Object.entries(files)) {
     mkdirSync(join(dir, dirname(path)), { recursive: true, mode: 0o700 })
     writeFileSync(join(dir, path), Buffer.from(content, 'base64'), { mode: 0o600 })
   }
-  return { ...answers, tasks: translateOldTasks(answers.tasks) }
+  return answers
 }
 
 const operations: readonly (readonly [key: string, type: string, op: string, args: Body])[] = [

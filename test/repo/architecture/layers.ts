@@ -145,6 +145,7 @@ export const layers: readonly Layer[] = [
       'Conflicts that merging cannot resolve: the rules that detect them, their replicated records, and their resolution.',
   },
   { path: 'src/store/store-interface.ts', purpose: 'The store interface.' },
+  { path: 'src/store/format-version.ts', purpose: 'The version of the stored format.' },
   {
     path: 'src/store/',
     packages: [{ name: 'level', reason: 'the default store' }],

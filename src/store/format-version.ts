@@ -1,0 +1,69 @@
+/**
+ * The version of what Skein stores, in data directories and in backups alike, and the `format` file that states it in a
+ * directory. Skein reads only its own version, and leaves data of any other untouched.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { utf8 } from '../base/encoding/bytes.ts'
+import { checksum32 } from '../base/encoding/murmur-hash.ts'
+import { asFields, tryParseJson } from '../base/encoding/value.ts'
+import { SkeinError } from '../base/errors.ts'
+
+/** Increase it when the previous release can no longer read what this one writes. */
+export const formatVersion = 2
+export const formatFile = 'format'
+export const product = 'skein'
+const checkSeed = 0x736b6569 // "skei"
+
+/** Throws `store_older` or `store_newer` unless this release reads the directory or backup at `path`. */
+export function checkFormatVersion(kind: 'directory' | 'backup', path: string, version: number): void {
+  if (version === formatVersion) return
+  const details = { [kind === 'directory' ? 'dir' : 'file']: path, version, reads: formatVersion }
+  if (version > formatVersion) {
+    const message = `${path} has format version ${version}; this version of Skein reads ${formatVersion}.`
+    throw new SkeinError('store_newer', message, details)
+  }
+  const open = kind === 'directory' ? 'start a node on it' : 'restore it, start a node on the result'
+  const message =
+    `${path} was written by Skein 0.4 or earlier, and this version cannot read it; nothing was changed. ` +
+    `With Skein 0.4, ${open} and run \`skein export FILE\`. ` +
+    'Then start this version on a new data directory, and run `skein import FILE`.'
+  throw new SkeinError('store_older', message, details)
+}
+
+/**
+ * Throws if `dir` is a data directory of another format version. Call it before writing to a directory whose store this
+ * process has not opened. A missing or unreadable `format` file passes, because opening the store diagnoses that.
+ */
+export function checkDirectoryFormat(dir: string): void {
+  let text: string
+  try {
+    text = readFileSync(join(dir, formatFile), 'utf8')
+  } catch {
+    return
+  }
+  checkFormatVersion('directory', dir, parseFormatVersion(text) ?? formatVersion)
+}
+
+/**
+ * Builds the content of the `format` file: one line of JSON that ends with a checksum of the preceding text. Later
+ * versions must keep the checksum, so that a corrupt version number is not mistaken for another format. The content
+ * includes a random id, by which restore-detection-mark.ts tells stores apart.
+ */
+export function formatText(version: number, created: string): string {
+  const body = JSON.stringify({ product, version, created, id: crypto.randomUUID() }).slice(0, -1)
+  return body + checkSuffix(body)
+}
+
+/** Returns the version in the content of a `format` file, or undefined if the file is corrupt or not Skein's. */
+export function parseFormatVersion(text: string): number | undefined {
+  const end = text.lastIndexOf(',"check":"')
+  if (end === -1 || text.slice(end) !== checkSuffix(text.slice(0, end))) return undefined
+  const { product: owner, version } = asFields(tryParseJson(text))
+  return owner === product && typeof version === 'number' ? version : undefined
+}
+
+function checkSuffix(body: string): string {
+  const bytes = utf8(body)
+  return `,"check":"${checksum32(bytes, 0, bytes.length, checkSeed).toString(16).padStart(8, '0')}"}\n`
+}
