@@ -120,23 +120,6 @@ test.each(languages)(
   120_000,
 )
 
-test.each(languages)(
-  'pieces that version 0.3 listed as unused are deleted: %s',
-  async (_, workerAt) => {
-    const { nodes, here, storedDrafts } = await twoHosts(workerAt)
-    const space = (nodes[0] as SkeinNode).space('s')
-    space.register('parts/t/abc').set(draft(9))
-    space.register('parts/t/~unused/id').set(['abc'])
-    const pruned = async (): Promise<number[]> => {
-      await here.put(0, undefined, 0, true, true)
-      return storedDrafts()
-    }
-    await expect.poll(pruned, { timeout: 60_000 }).toEqual([0])
-    expect(await Array.fromAsync(space.entries('parts/t/~unused'))).toEqual([])
-  },
-  120_000,
-)
-
 test('[M47] a member that is gone keeps pieces from being deleted until an operator forgets it', async () => {
   const { nodes, here, heal, storedDrafts } = await twoHosts(javascriptWorker, { memory: false })
   const [node, gone] = nodes as [SkeinNode, SkeinNode]

@@ -54,7 +54,7 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
   const parts = `parts/${path}`
   // Read the existing deletion marks before anything else. A piece is deleted below only if its mark still has the
   // version read here. If another host changes or removes the mark in the meantime, the piece is kept.
-  const marks = await Array.fromAsync(space.entries(`${parts}~unused`))
+  const marks = await Array.fromAsync(space.entries(parts + unusedMark))
   const before = await readThread(space, path)
   const retained = selectRetained(before.checkpoints, keep)
   const dropped = before.checkpoints.filter((checkpoint) => !retained.has(checkpoint))
@@ -62,12 +62,7 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
     dropped.some(({ results }) => key.startsWith(results))
   const rows = [...dropped, ...before.results.filter(isDropped)]
   const needed = piecesOf({ checkpoints: [...retained], results: before.results.filter((row) => !isDropped(row)) })
-  // Version 0.3 listed unused pieces in entries `~unused/ID`.
-  const lists = marks.filter(({ key }) => key.startsWith(`${parts}~unused/`))
-  const listed = lists.flatMap(({ value }) => value as unknown as readonly string[])
-  const unused = [...new Set([...rows.flatMap(({ pieces }) => pieces), ...listed])].filter(
-    (piece) => !needed.has(piece),
-  )
+  const unused = [...new Set(rows.flatMap(({ pieces }) => pieces))].filter((piece) => !needed.has(piece))
   for (const batch of batchesOf(unused)) {
     await space.transact((tx) => {
       check(tx)
@@ -76,14 +71,14 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
   }
   await deleteKeys(
     space,
-    [...rows, ...lists].map(({ key }) => key),
+    rows.map(({ key }) => key),
     check,
   )
 
   const referenced = new Set([...piecesOf(before), ...unused])
   const due = marks.flatMap(({ key, version }) => {
     const piece = key.slice(parts.length + unusedMark.length)
-    return key.startsWith(parts + unusedMark) && !referenced.has(piece) ? [{ key, version, piece }] : []
+    return referenced.has(piece) ? [] : [{ key, version, piece }]
   })
   if (due.length === 0 || !(await space.barrier(barrierTimeoutMs))) return
   // Read the thread again. The barrier has synced all members, so this read sees every reference to a piece that any

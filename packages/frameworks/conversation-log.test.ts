@@ -85,9 +85,8 @@ test('a conversation belongs to the framework that began it', async () => {
   await expect(other.addItems([hello])).rejects.toThrow(refusal)
   await expect(other.popItem()).rejects.toThrow(refusal)
   expect(await new SkeinChat(space, 'ada').last()).toEqual([hello])
-  // Version 0.2 did not name the framework.
-  await new Log(space, 'earlier').append([hello])
-  expect(await new SkeinChat(space, 'earlier').last()).toEqual([hello])
+  await new Log(space, 'plain').append([hello])
+  await expect(new SkeinChat(space, 'plain').last()).rejects.toThrow('belongs to a plain log')
 })
 
 test('a call with a name is appended once, and counts once if another node has written it too', async () => {

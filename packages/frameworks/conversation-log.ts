@@ -29,7 +29,7 @@ interface Row {
   readonly items: StoredText
   /** The name of the last log entry that the writer had seen. */
   readonly after?: string
-  /** The agent framework to which the items belong. Absent in entries written by version 0.2. */
+  /** The agent framework to which the items belong. */
   readonly framework?: string
 }
 
@@ -156,11 +156,11 @@ export class Log<Item = unknown> {
       const [, id = ''] = name.split('-')
       // Skip an entry whose id was already read. Such duplicates arise if two nodes both received the same append.
       if (ids.has(id)) continue
-      const { items: stored, after, framework = this.#framework } = value as unknown as Row
+      const { items: stored, after, framework } = value as unknown as Row
       if (framework !== this.#framework) {
         throw new SkeinError(
           'type_mismatch',
-          `conversation ${JSON.stringify(this.#names.join('/'))} in space ${JSON.stringify(this.#space.name)} belongs to ${framework}, and ${this.#framework ?? 'this log'} cannot continue it. Give each framework conversations with other names.`,
+          `conversation ${JSON.stringify(this.#names.join('/'))} in space ${JSON.stringify(this.#space.name)} belongs to ${framework ?? 'a plain log'}, and ${this.#framework ?? 'this log'} cannot continue it. Give each framework conversations with other names.`,
         )
       }
       if (ids.size === 0) this.#lastSeen = name

@@ -40,15 +40,10 @@ export function decodeEmbedding(record: unknown, model: string, text: string): I
 export interface SpaceModel {
   readonly model: string
   readonly dimensions: number
-  /**
-   * True if embeddings computed before version 0.3, which used a different input text, must be recomputed instead of
-   * reused.
-   */
-  readonly isRenewed?: boolean
 }
 
 export function parseSpaceModel(record: unknown): SpaceModel | undefined {
-  const { model, dimensions, isRenewed } = Object(record) as Readonly<Record<string, Value>>
+  const { model, dimensions } = Object(record) as Readonly<Record<string, Value>>
   if (typeof model !== 'string' || typeof dimensions !== 'number') return undefined
-  return { model, dimensions, ...(isRenewed === true && { isRenewed }) }
+  return { model, dimensions }
 }

@@ -454,7 +454,6 @@ export class OriginLog implements Dot {
     row.number(open?.first ?? 0)
     row.number(open?.bytes ?? 0)
     this.context.write(row)
-    // The fork fields are optional and come last, so that a row without a fork keeps the format of earlier versions.
     if (this.fork !== undefined) {
       row.number(this.fork.seq)
       row.number(this.fork.at)

@@ -48,10 +48,7 @@ export const purgeType: CrdtType<PurgeReading> = {
       parameters: ['keys', 'upTo'],
       run(cells, change, args) {
         const seen = args['upTo'] as ReadonlyVector
-        // If the version vector fits in one cell, write its origins as text for compatibility. Earlier versions of
-        // Skein cannot read the shorter binary form, and would wrongly consider the purge done.
-        const fitsOneCell = 2 * seen.size <= maxItemsPerCell
-        const upTo = [...seen].flatMap(([origin, seq]): Value[] => [fitsOneCell ? origin : originToBytes(origin), seq])
+        const upTo = [...seen].flatMap(([origin, seq]): Value[] => [originToBytes(origin), seq])
         change.put(rootPath, [args['keys'] as Value, upTo.slice(0, maxItemsPerCell)])
         let part = 1
         for (; part * maxItemsPerCell < upTo.length; part++) {
@@ -65,7 +62,7 @@ export const purgeType: CrdtType<PurgeReading> = {
     done: {
       parameters: ['node', 'dots', 'at'],
       run(_, change, args) {
-        const dots = (args['dots'] as readonly Dot[]).flatMap(({ origin, seq }) => [origin, seq])
+        const dots = (args['dots'] as readonly Dot[]).flatMap(({ origin, seq }) => [originToBytes(origin), seq])
         // Include the time, so that a node can report the same purge a second time. A node must purge again after it is
         // restored from an older data directory.
         change.put(pathOf([args['node']]), [args['at'] as number, ...dots])
@@ -118,9 +115,8 @@ function decodePurge(
 function decodeDots(flat: readonly Value[]): Dot[] {
   const dots: Dot[] = []
   for (let at = 0; at + 1 < flat.length; at += 2) {
-    const [encoded, seq] = [flat[at], flat[at + 1]]
-    const origin = encoded instanceof Uint8Array ? toHex(encoded) : encoded
-    if (typeof origin === 'string' && typeof seq === 'number') dots.push({ origin: origin as OriginId, seq })
+    const [origin, seq] = [flat[at], flat[at + 1]]
+    if (origin instanceof Uint8Array && typeof seq === 'number') dots.push({ origin: toHex(origin) as OriginId, seq })
   }
   return dots
 }

@@ -1,7 +1,5 @@
 import { expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
-import { decodeValue } from '../base/encoding/msgpack.ts'
-import { rootPath } from '../crdt/cell-model-and-merge.ts'
 import { originId } from '../crdt/version-vector.ts'
 import { purgeKey, purgeType } from './purge-record.ts'
 import { journalKey } from '../crdt/types/text-journal.ts'
@@ -27,10 +25,6 @@ test('a purge names everything that was seen, however many origins a space has, 
   purge()
   fill(3)
   purge()
-  // As earlier versions read it.
-  const [said] = space.entry(purgeKey('k')).cells(purgeType.id).get(rootPath)
-  const seen = space.vector.keys().next().value
-  expect(said && decodeValue(said.value)).toMatchObject([['k', journalKey('k')], expect.arrayContaining([seen])])
   fill(limits.spaceOrigins)
   purge()
   for (const origin of [...space.vector.keys()].slice(100)) space.vector.delete(origin)

@@ -18,7 +18,6 @@
  * | snapshotMerge | space, part | state of a snapshot transfer or merge; see snapshot-merge.ts |
  * | staged | space, 0, chunk number | a chunk of the snapshot's cells |
  * | staged | space, 1, key | empty; marks an entry as merged with the snapshot |
- * | evidence | space, number | deltas that version 0.2 kept after a fork; removed at the next start |
  * | local | name | node-local data of a driver, written in the same batch as the related change |
  * | trail | space, origin number | chain hashes from before the log; see origin-delta-log.ts |
  * | index | space, index number, row | a secondary index; see secondary-index.ts and sorted-index.ts |
@@ -40,7 +39,6 @@ export const table = {
   expiry: 0x0b,
   snapshotMerge: 0x0c,
   staged: 0x0d,
-  evidence: 0x0e,
   local: 0x0f,
   trail: 0x10,
   context: 0x11,
@@ -68,7 +66,6 @@ export const tablesOfSpace: readonly number[] = [
   table.expiry,
   table.snapshotMerge,
   table.staged,
-  table.evidence,
   table.trail,
   table.context,
   table.index,

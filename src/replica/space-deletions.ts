@@ -97,23 +97,17 @@ export class Deletions<Space extends DeletedSpace> {
   }
 }
 
-/**
- * Appends a `SpaceDeletion` to the row of a deleted space, as the number 0 followed by a binary value. Rows of version
- * 0.3 have two numbers at this position, so the type of the second field tells the formats apart.
- */
+/** Appends a `SpaceDeletion` to the row of a deleted space. */
 export function writeDeletion(row: Writer, { seen, needsRescue, deleter }: SpaceDeletion): void {
-  row.number(0)
   row.bin(encodeValue([needsRescue, [...seen], ...(deleter ? [deleter.node, deleter.agent] : [])]))
 }
-
-const binHeaders: readonly unknown[] = [0xc4, 0xc5, 0xc6]
 
 /** Reads the row of a deleted space. */
 export function readDeletion(row: Uint8Array): SpaceDeletion | undefined {
   const reader = new Reader(row)
   reader.string()
-  for (let field = 0; field < 3; field++) reader.uint()
-  if (!binHeaders.includes(row[reader.at])) return undefined
+  for (let field = 0; field < 2; field++) reader.uint()
+  if (reader.done) return undefined
   const [needsRescue, seen, node, agent] = asList(tryDecodeValue(reader.bin()))
   return {
     needsRescue: needsRescue === true,

@@ -457,14 +457,13 @@ export class Space implements SpaceBase {
     row.string(this.isDropped ? droppedSpaceName : this.name)
     row.number(this.generation)
     row.number(this.deleted ? 1 : 0)
-    if (this.deletion !== undefined) {
-      writeDeletion(row, this.deletion)
+    if (this.deleted) {
+      if (this.deletion !== undefined) writeDeletion(row, this.deletion)
       return row.bytes.subarray(0, row.at)
     }
     row.number(this.history.lastLocalSeq)
     row.number(this.entries.count)
     writeSum(row, this.tree.root)
-    // The replica set is optional and comes last, so that a row without one keeps the format of earlier versions.
     if (this.replicaSet.size > 0) {
       row.binHeader(8 * this.replicaSet.size)
       for (const node of this.replicaSet) writeHex(row, node)

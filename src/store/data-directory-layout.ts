@@ -17,7 +17,14 @@ import { statSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, open, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { SkeinError } from '../base/errors.ts'
-import { checkFormatVersion, formatFile, formatText, formatVersion, parseFormatVersion, product } from './format-version.ts'
+import {
+  checkFormatVersion,
+  formatFile,
+  formatText,
+  formatVersion,
+  parseFormatVersion,
+  product,
+} from './format-version.ts'
 import { readMark } from './high-water-mark.ts'
 
 export const names = {

@@ -98,13 +98,12 @@ class Log:
             if id in ids:
                 continue
             value, by = entry["value"], entry["by"]
-            # Version 0.2 did not record the framework.
-            framework = value.get("framework", self._framework)
+            framework = value.get("framework")
             if framework != self._framework:
                 raise ValueError(
-                    f"conversation {'/'.join(self._names)!r} in space {self._space.name!r} belongs to {framework}, and "
-                    f"{self._framework or 'this log'} cannot continue it. Give each framework conversations with other "
-                    "names."
+                    f"conversation {'/'.join(self._names)!r} in space {self._space.name!r} belongs to "
+                    f"{framework or 'a plain log'}, and {self._framework or 'this log'} cannot continue it. Give each "
+                    "framework conversations with other names."
                 )
             if not ids:
                 self._seen = name

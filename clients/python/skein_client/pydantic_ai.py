@@ -83,8 +83,6 @@ class SkeinHistory:
 
 def _messages(items: list[Any], turn: str) -> list[ModelMessage]:
     """Omits the pending tool calls of other, abandoned turns, because models reject calls without a result."""
-    if any("message" not in item for item in items):
-        raise ValueError("version 0.2 stored items of another framework here. Use a new name for this conversation.")
     messages = ModelMessagesTypeAdapter.validate_python([item["message"] for item in items])
     ends = {item["turn"]: message for item, message in zip(items, messages, strict=True)}
     return [

@@ -273,7 +273,7 @@ class Snapshots:
         """
         parts = f"parts/{path_of(thread)}"
         # Read the marks first: a mark that changes from here on protects its piece.
-        marks = list(self._space.list(f"{parts}~unused"))
+        marks = list(self._space.list(parts + UNUSED))
         found, results = self._thread(thread)
         by_ref = {snapshot.ref: snapshot for snapshot in found}
         main = [snapshot.ref.id for snapshot in found if snapshot.ref.namespace == ""][:keep]
@@ -293,17 +293,15 @@ class Snapshots:
         paths = tuple(f"writes/{path_of(*snapshot.ref)}" for snapshot in dropped)
         references = {**{snapshot.ref.key: snapshot.pieces for snapshot in found}, **results}
         keys = [*(snapshot.ref.key for snapshot in dropped), *(key for key in results if key.startswith(paths))]
-        # Version 0.3 listed unused pieces in entries `~unused/ID`.
-        lists = {mark["key"]: mark["value"] for mark in marks if mark["key"].startswith(f"{parts}~unused/")}
-        unused: set[str] = set().union(*(references[key] for key in keys), *lists.values())
+        unused: set[str] = set().union(*(references[key] for key in keys))
         unused = unused.difference(*(references[key] for key in references.keys() - keys))
         for batch in _batches(unused):
             self._space.transact(
                 [{"key": parts + UNUSED + piece, "type": "counter", "op": "incr", "by": 1} for piece in batch]
             )
-        delete_keys(self._space, [*keys, *lists])
+        delete_keys(self._space, keys)
         protected = unused.union(*references.values())
-        marked = {mark["key"].removeprefix(parts + UNUSED): mark for mark in marks if mark["key"] not in lists}
+        marked = {mark["key"].removeprefix(parts + UNUSED): mark for mark in marks}
         self._sweep(thread, {piece: mark["version"] for piece, mark in marked.items() if piece not in protected})
 
     def _sweep(self, thread: str, due: Mapping[str, str]) -> None:

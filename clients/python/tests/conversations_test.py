@@ -71,9 +71,9 @@ class Logs(unittest.TestCase):
             with self.assertRaisesRegex(ValueError, "'ada' in space .* belongs to openai-agents"):
                 call()
         self.assertEqual(mine.last(), ["a"])
-        # Version 0.2 did not name the framework.
-        self.log.append(["earlier"])
-        self.assertEqual(Log(self.space, "order/9", framework="pydantic-ai").last(), ["earlier"])
+        self.log.append(["plain"])
+        with self.assertRaisesRegex(ValueError, "belongs to a plain log"):
+            Log(self.space, "order/9", framework="pydantic-ai").last()
 
     def test_an_operation_is_appended_once(self) -> None:
         self.assertTrue(self.log.append(["a"], once="turn 1"))

@@ -109,7 +109,7 @@ export const memoryCommands: readonly Command[] = [
     name: 'memory embed',
     summary: "recompute all embeddings with this node's model",
     description:
-      'The first embedded memory determines the model of a space. This command switches the space to the model of this node, and recomputes all embeddings in the background. It also improves embeddings that version 0.2 computed.',
+      'The first embedded memory determines the model of a space. This command switches the space to the model of this node, and recomputes all embeddings in the background.',
     options: spaceOption,
     examples: ['skein memory embed'],
     singleNode: true,

@@ -135,24 +135,11 @@ test('embeddings replicate, and a node with another model reports the mismatch u
     .toContain('with longer, but this node has synonyms')
 })
 
-test('embeddings from version 0.2 are kept until renewed, and a search reports how many are pending', async () => {
-  const calls: string[] = []
-  const counting = (texts: readonly string[]): Promise<number[][]> => {
-    calls.push(...texts)
-    return embed(texts)
-  }
-  const node = await open({ model: 'synonyms', embed: counting })
-  const letters = add(node, 'customers/bob', 'prefers letters')
+test('a search reports how many embeddings are pending', async () => {
+  const node = await open(synonyms)
+  add(node, 'customers/bob', 'prefers letters')
   expect(await memoriesOf(node).search(spaceOf(node), 'tea')).toMatchObject({ by: ['keyword'], pendingEmbeddings: 1 })
   await expect.poll(async () => (await search(node, 'mail')).by).toContain('semantic')
-  const record = node.space('memory').record<Fields>(letters)
-  const { text, meaning } = toIndexedMemory(letters, record.get().value) as Record<string, string>
-  record.set({ vector: encodeEmbedding('synonyms', text!, Int8Array.from([1, 127, 0, 0])) })
-  calls.length = 0
-  expect(await search(node, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
-  expect(calls).toEqual(['mail'])
-  await memoriesOf(node).of(spaceOf(node)).switchModel()
-  await expect.poll(() => calls).toContain(meaning)
 })
 
 test('an embedding that the writer did not compute is computed by another node after a grace period', async () => {

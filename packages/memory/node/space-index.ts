@@ -274,7 +274,7 @@ export class SpaceMemory {
       throw new SkeinError('dependency_failed', `${embeddings.model} failed: ${reasonOf(error)}`, {}, error)
     })
     const { model } = embeddings
-    await space.record(modelEntry).set({ model, dimensions: vector?.length ?? 0, isRenewed: true }).durable
+    await space.record(modelEntry).set({ model, dimensions: vector?.length ?? 0 }).durable
     return model
   }
 
@@ -286,11 +286,7 @@ export class SpaceMemory {
     const hasVector = value !== undefined && vectorField in value
     const model = this.#model?.model
     const isUsed = hasVector && text !== undefined && model !== undefined && model === this.#host.embeddings?.model
-    // Up to version 0.2, each text was embedded with the subject's full name in front. Accept such legacy embeddings
-    // until `switchModel` renews them. If this node rejected them, nodes of the old and new versions would keep
-    // overwriting each other's embeddings.
-    const legacy = isUsed && this.#model?.isRenewed !== true ? decodeEmbedding(value, model, text) : undefined
-    const vector = isUsed ? (decodeEmbedding(value, model, meaning!) ?? legacy) : undefined
+    const vector = isUsed ? decodeEmbedding(value, model, meaning!) : undefined
     // An embedding from another release of the same model may have different dimensions. Treat it as missing, so that
     // it is recomputed.
     const isCompatible = vector?.length === this.#model?.dimensions

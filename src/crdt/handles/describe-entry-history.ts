@@ -34,8 +34,7 @@ type Describer = (change: HistoryChange, before: unknown, all: readonly HistoryC
 
 const describers: Readonly<Record<string, Describer>> = {
   counter({ value, supersedes }, before) {
-    // Removing a counter cell does not change the count, so there is nothing to describe. Only Skein 0.2 wrote such
-    // removals: after a restart, it moved the node's old totals into a new cell.
+    // No operation of a counter removes a single cell.
     if (value === undefined) return []
     const total = balanceOf(value)
     if (before === undefined && supersedes.length > 0) return [[`${total} in total by its node`]]

@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest'
-import { fromHex } from '../../base/encoding/bytes.ts'
 import { pathValue } from '../cell-model-and-merge.ts'
 import { originId } from '../version-vector.ts'
 import { counter, counterPath } from './counter.ts'
@@ -40,22 +39,6 @@ describe('over restarts', () => {
     }
     expect(a.value).toBe(300)
     expect(largest).toBeLessThan(10)
-  })
-
-  test('the records of earlier epochs that version 0.2 wrote count once, and stay', () => {
-    const [old, next] = [node(1, 1), node(1, 2)]
-    old.do('incr', { by: 1 })
-    old.do('incr', { by: 1 })
-    next.hear(old)
-    for (const [seq, plus] of [
-      [1, 1],
-      [9, 20],
-    ]) {
-      next.forge([[counterPath(next.origin), [3, 0, [[fromHex(old.origin), seq, plus, 0]]]]])
-      const before = next.value
-      next.do('incr', { by: 1 })
-      expect([before, next.value]).toEqual(seq === 1 ? [5, 6] : [24, 25])
-    }
   })
 
   test('two successors of one restored disk count their predecessor once', () => {
@@ -106,14 +89,11 @@ describe('invalid cells', () => {
 
   test.each([
     ['no array', 1],
-    ['too short', [1, 2]],
-    ['too long', [1, 2, [], 3]],
-    ['a negative total', [-1, 0, []]],
-    ['a fraction', [0.5, 0, []]],
-    ['beyond the exact integers', [2 ** 53, 0, []]],
-    ['a record cut short', [1, 0, [[new Uint8Array(16), 1, 1]]]],
-    ['a record of a stranger', [1, 0, [[new Uint8Array(16), 9, 1, 0]]]],
-    ['origin has the wrong length', [1, 0, [[new Uint8Array(3), 1, 1, 0]]]],
+    ['too short', [1]],
+    ['too long', [1, 2, 3]],
+    ['a negative total', [-1, 0]],
+    ['a fraction', [0.5, 0]],
+    ['beyond the exact integers', [2 ** 53, 0]],
   ])('%s counts as nothing', (_what, value) => {
     const a = node(1)
     a.do('incr', { by: 3 })
@@ -126,22 +106,22 @@ describe('invalid cells', () => {
   test('cells under paths that are not origins count as nothing', () => {
     const a = node(1)
     a.forge([
-      ['\xc0', [1, 0, []]],
-      ['\xa1a', [1, 0, []]],
-      ['\xc4\x02ab', [1, 0, []]],
+      ['\xc0', [1, 0]],
+      ['\xa1a', [1, 0]],
+      ['\xc4\x02ab', [1, 0]],
     ])
     expect(a.value).toBe(0)
   })
 
   test('a value that another origin wrote into the cell counts until the origin itself writes', () => {
     const a = node(1)
-    a.forge([[counterPath(a.origin), [7, 0, []]]])
+    a.forge([[counterPath(a.origin), [7, 0]]])
     expect(a.value).toBe(7)
     a.do('incr', { by: 1 })
     expect(a.value).toBe(8)
     const b = node(2)
     b.do('incr', { by: 1 })
-    b.forge([[counterPath(b.origin), [50, 0, []]]])
+    b.forge([[counterPath(b.origin), [50, 0]]])
     expect(b.value).toBe(1)
     expect(counterPath(bad)).toBe(`\xc4\x10${'\xff'.repeat(16)}`)
   })

@@ -83,7 +83,7 @@ test('[R22] a node that resumed its origin can spend the rights that a leaving p
   await node.close()
 })
 
-test('[R22] a ticket is not used if version 0.2, which ignores tickets, has run since', async () => {
+test('[R22] a ticket is not used if the node has written under another origin since', async () => {
   const { peer, start, dir } = await lab()
   const inStore = async (change: (stored: Record<string, unknown>) => object | undefined): Promise<void> => {
     const store = await openLevelStore({ dir: dir('a') })
@@ -102,8 +102,6 @@ test('[R22] a ticket is not used if version 0.2, which ignores tickets, has run 
     await node.close()
     if (run === 0) await inStore((kept) => void (before = kept))
   }
-  // The stored field names are those of version 0.3.
-  expect(Object.keys(before)).toEqual(['peer', 'ticket', 'incarnation', 'origins'])
   await inStore(({ ticket }) => ({ ...before, ticket }))
   const after = await start()
   await write(after)
@@ -121,14 +119,4 @@ test('[R22] a node that resumes its origin still knows that its previous workers
   expect(after.replica.origin).toBe(before.replica.origin)
   expect(await after.space('x').tasks.next(['mail'], { waitMs: 10_000 })).toMatchObject({ input: 1 })
   await after.close()
-})
-
-test('[R22] a ticket stores the epoch as `incarnation`, as version 0.3 does', async () => {
-  await using node = await openNode({ memory: true, agent: 'ann' })
-  node.space('x').counter('c').incr(1)
-  const peer = '0123456789abcdef' as NodeId
-  const epoch = node.replica.origin.slice(16)
-  const row = `{"peer":"${peer}","ticket":"t","incarnation":"${epoch}","origins":1}`
-  expect(Buffer.from(encodeTicket(node.replica, peer, 't')).toString()).toBe(row)
-  expect(decodeTicket(node.replica, Buffer.from(row))).toEqual({ peer, ticket: 't', epoch })
 })

@@ -9,8 +9,8 @@
  * 3. If no peer accepts a ticket, as after a crash, the node writes under a new origin.
  *
  * Peers keep tickets in memory only, since a peer restored from a backup would accept a spent one. A ticket is also
- * discarded if the node has since written under another origin. That happens if version 0.2, which does not know
- * tickets, ran on the directory in between; it may have taken over the previous origin's budget account.
+ * discarded if the node has since written under another origin. That happens if a run writes and crashes before it
+ * has deleted the ticket; it may have taken over the previous origin's budget account.
  *
  * The model in `test/model-check/ticket.scheduled.test.ts` explores all interleavings of these steps.
  */
@@ -80,7 +80,7 @@ function countOwnOrigins({ origin, spaces }: Replica): number {
 /** Encodes a ticket, with the issuing peer and the current epoch, as the last row that a stopping node writes. */
 export function encodeTicket(replica: Replica, peer: NodeId, ticket: string): Uint8Array {
   const epoch = replica.origin.slice(16)
-  return Buffer.from(JSON.stringify({ peer, ticket, incarnation: epoch, origins: countOwnOrigins(replica) }))
+  return Buffer.from(JSON.stringify({ peer, ticket, epoch, origins: countOwnOrigins(replica) }))
 }
 
 /** Decodes a stored ticket. Returns undefined if the node has since written under another origin. */
@@ -89,7 +89,7 @@ export function decodeTicket(
   row: Uint8Array,
 ): ({ readonly peer: NodeId } & Record<'ticket' | 'epoch', string>) | undefined {
   const fields = asFields(tryParseJson(Buffer.from(row).toString()))
-  const [peer = '', ticket = '', epoch = ''] = ['peer', 'ticket', 'incarnation'].map((name) => asString(fields[name]))
+  const [peer = '', ticket = '', epoch = ''] = ['peer', 'ticket', 'epoch'].map((name) => asString(fields[name]))
   return fields['origins'] === countOwnOrigins(replica) ? { peer: peer as NodeId, ticket, epoch } : undefined
 }
 

@@ -7,8 +7,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
-import { covers, type Dot } from '../../crdt/version-vector.ts'
-import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
 import { purgeKey, purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/purge-record.ts'
 import { caseKey, queueKey, rescuedPrefix } from '../../conflicts/system-keys.ts'
 import { hasRescued, hasUndecidedValues, isDeletedSpace } from '../../conflicts/record/deleted-space-writes.ts'
@@ -229,7 +228,6 @@ export class Purges implements NodeHooks {
       // Remove the purged values from the conflicts only after the log has been purged. Until then, a newly detected
       // conflict could copy the values from the log again.
       node.conflicts.purged(space, purge)
-      this.#purgeJournal(space, purge)
     }
     const { replica, store, id } = node
     // A dropped index is no longer updated, so its rows may still contain the purged values.
@@ -249,19 +247,6 @@ export class Purges implements NodeHooks {
       )
     }
     await node.flush()
-  }
-
-  /** Purges the edit journal of a text if a purge left it out, as one that a node of version 0.3 began does. */
-  #purgeJournal(space: Space, { keys, upTo }: Purge): void {
-    const node = this.#node
-    const key = journalKey(keys[0] ?? '')
-    if (keys.includes(key) || !space.mayHold(key)) return
-    const siblings = [...space.entry(key).cells(journalType.id).all()].flatMap(([, all]) => all)
-    if (!siblings.some((sibling) => covers(upTo, sibling))) return
-    node.requestCommit(
-      beginPurge(node.replica, space, key, [], { nowMs: node.now(), agent: 'skein', reason: undefined }).batch,
-      'os',
-    )
   }
 
   async #flush(): Promise<void> {

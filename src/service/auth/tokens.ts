@@ -13,9 +13,7 @@ import { allPermissions, type Caller, type Grant } from './authorize.ts'
 import { check, listOf, number, object, oneOf, string, boolean, type Schema, type ValueOf } from '../../base/schema.ts'
 import { replaceSecretFile } from '../../node/security/secret-file.ts'
 
-interface StoredToken extends Omit<ValueOf<typeof tokenFile>['tokens'][number], 'grants'> {
-  readonly grants: readonly Grant[]
-}
+type StoredToken = ValueOf<typeof tokenFile>['tokens'][number]
 type TokenInfo = Omit<StoredToken, 'hash'>
 
 interface NewToken {
@@ -191,7 +189,7 @@ export class TokenStore {
   #change(change: (tokens: readonly StoredToken[]) => readonly StoredToken[]): void {
     const content = (): string => {
       this.#refresh(true)
-      const tokens = change(this.#stored()).map((token) => ({ ...token, grants: encodeGrants(token.grants) }))
+      const tokens = change(this.#stored())
       return `${JSON.stringify({ version, tokens }, undefined, 2)}\n`
     }
     replaceSecretFile(this.#path, content, dirname(this.#path))
@@ -243,19 +241,6 @@ const grantScope = {
 
 export const grantsSchema = listOf(object({ ...grantScope, permissions: listOf(oneOf(allPermissions)) }))
 
-/** Grants as they are stored in the data directory, where `permissions` is named `rights`. */
-export const storedGrantsSchema = listOf(object({ ...grantScope, rights: listOf(oneOf(allPermissions)) }))
-
-export type StoredGrants = ValueOf<typeof storedGrantsSchema>
-
-export function encodeGrants(grants: readonly Grant[]): StoredGrants {
-  return grants.map(({ permissions, ...scope }) => ({ ...scope, rights: permissions }))
-}
-
-export function decodeGrants(stored: StoredGrants): readonly Grant[] {
-  return stored.map(({ rights, ...scope }) => ({ ...scope, permissions: rights }))
-}
-
 const tokenFile = object({
   version: { type: 'integer', minimum: version, maximum: version } as Schema<number>,
   tokens: listOf(
@@ -267,7 +252,7 @@ const tokenFile = object({
       hash: string,
       createdMs: number,
       'expiresMs?': number,
-      grants: storedGrantsSchema,
+      grants: grantsSchema,
     }),
   ),
 })
@@ -280,7 +265,7 @@ function parseTokenFile(content: string, path: string): readonly StoredToken[] {
   try {
     const file = JSON.parse(content) as ValueOf<typeof tokenFile>
     check(tokenFile, file)
-    return file.tokens.map((token) => ({ ...token, grants: decodeGrants(token.grants) }))
+    return file.tokens
   } catch (error) {
     throw new SkeinError('malformed', `${path} is not a valid token file for this version`, {}, error)
   }

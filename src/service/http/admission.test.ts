@@ -475,22 +475,6 @@ test('the token file contains only hashes, and other processes see its changes',
   expect(() => new TokenStore(path)).toThrow('not a valid token file')
 })
 
-test('the token file keeps the format of version 0.3', async () => {
-  await using folder = await temporaryDir()
-  const path = folder.path('tokens.json')
-  const token = `skt1_${'A'.repeat(43)}`
-  const grants = [{ space: 's', prefix: 'a-', rights: ['read', 'write'] }]
-  const stored = { id: '0123456789ab', agent: 'ann', grants, createdMs: 1, hash: hash('sha256', token) }
-  await writeFile(path, JSON.stringify({ version: 1, tokens: [stored] }), { mode: 0o600 })
-  const tokens = new TokenStore(path)
-  expect(tokens.find(token)?.grants).toEqual([{ space: 's', prefix: 'a-', permissions: ['read', 'write'] }])
-
-  tokens.create({ agent: 'bob', grants: [{ permissions: ['admin'] }] })
-  const file = JSON.parse(await readFile(path, 'utf8')) as { readonly tokens: readonly { readonly grants: unknown }[] }
-  expect(file.tokens[0]).toEqual(stored)
-  expect(file.tokens[1]?.grants).toEqual([{ space: '*', prefix: '', rights: ['admin'] }])
-})
-
 test('the socket in the data directory grants all permissions, and only its owner can open it', async () => {
   await using folder = await temporaryDir()
   const socketPath = folder.path('admin.sock')

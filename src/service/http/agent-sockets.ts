@@ -14,7 +14,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isSocketPath } from '../../node/storage/data-dir-files.ts'
 import type { Caller, Grant } from '../auth/authorize.ts'
 import { check, mapOf } from '../../base/schema.ts'
-import { decodeGrants, encodeGrants, storedGrantsSchema, type StoredGrants } from '../auth/tokens.ts'
+import { grantsSchema } from '../auth/tokens.ts'
 
 type GrantsByAgent = Readonly<Record<string, readonly Grant[]>>
 
@@ -56,9 +56,7 @@ export class AgentSockets {
   /** Resolves when exactly these agents can use their sockets. */
   async open(grants: ReadonlyMap<string, readonly Grant[]>): Promise<void> {
     const agents = [...grants.keys()].filter((agent) => this.missing(agent) === undefined)
-    const json = JSON.stringify(
-      Object.fromEntries(agents.map((agent) => [agent, encodeGrants(grants.get(agent) ?? [])])),
-    )
+    const json = JSON.stringify(Object.fromEntries(agents.map((agent) => [agent, grants.get(agent) ?? []])))
     if (this.#ownStamp !== undefined && this.#ownStamp !== this.stamp())
       throw new Error(
         `another controller has taken over the sockets in ${this.folder}. A node can serve the agents of only one controller`,
@@ -79,9 +77,8 @@ export class AgentSockets {
   /** Reads the grants that the controller last wrote. */
   readGrants(): GrantsByAgent {
     const stored: unknown = existsSync(this.#file) ? JSON.parse(readFileSync(this.#file, 'utf8')) : {}
-    check(mapOf(storedGrantsSchema), stored)
-    const entries = Object.entries(stored as Readonly<Record<string, StoredGrants>>)
-    return Object.fromEntries(entries.map(([agent, grants]) => [agent, decodeGrants(grants)]))
+    check(mapOf(grantsSchema), stored)
+    return stored as GrantsByAgent
   }
 
   /** Returns a value that changes whenever the file of grants does. */

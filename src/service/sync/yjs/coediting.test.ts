@@ -127,7 +127,7 @@ test('authors needs the permission to read the text, and undo the permission to 
   expect(await writer.undo({ agent: 'bot' }).result).toEqual({ edits: 1 })
 })
 
-test.each(['0.4', '0.3'])('[M64] a purge by version %s erases the text that the journal saved', async (version) => {
+test('[M64] a purge erases the text that the journal saved', async () => {
   await using dir = await temporaryDir()
   await using node = await openNode({ dir: dir.dir })
   const secret = 'sk-Zq8xW3vKj7Lp2Rn5'
@@ -145,14 +145,7 @@ test.each(['0.4', '0.3'])('[M64] a purge by version %s erases the text that the 
   expect(await isInStore()).toBe(true)
   const space = node.replica.find('docs') as Space
   const options = { nowMs: node.now(), agent: 'operator', reason: undefined }
-  // Version 0.3 neither deletes the journal nor names it in the purge.
-  const beginOldPurge = () =>
-    node.replica.transact(space, options, (change) => {
-      change.delete(space.entry('notes'), () => undefined)
-      const args = { keys: ['notes'], upTo: space.vector }
-      change.run(space.entry(purgeKey('notes')), purgeType, requireOperation(purgeType, 'begin'), args)
-    })
-  const { batch } = version === '0.4' ? beginPurge(node.replica, space, 'notes', [], options) : beginOldPurge()
+  const { batch } = beginPurge(node.replica, space, 'notes', [], options)
   node.requestCommit(batch, 'os')
   await until(async () => expect(await isInStore()).toBe(false))
 })
