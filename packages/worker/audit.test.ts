@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { openNode } from '../../src/node/open/open.ts'
 import { RejectedError, createWorker, type ObservedResource, type ResourceAdapter } from './index.ts'
 
-test('[AU1] the audit follows a resource from desired state to repair, with actor, reason, evidence and remaining doubtsty (A-01 to A-14)', async () => {
+test('[AU1] the audit follows a resource from desired state to repair, with actor, reason, evidence and remaining uncertainty (A-01 to A-14)', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const space = node.space('cloud')
   const resources = new Map<string, ObservedResource>([
@@ -35,7 +35,7 @@ test('[AU1] the audit follows a resource from desired state to repair, with acto
   ])
   const [drifted] = await lines('drifted')
   expect(drifted).toMatchObject({ id: 'machine', details: { drift: { different: 1 } } })
-  expect(JSON.stringify(drifted)).toMatch(/"things":\[.*"id":"acme".*"confidence":1/)
+  expect(JSON.stringify(drifted)).toMatch(/"differences":\[.*"id":"acme".*"confidence":1/)
   const [repaired] = await lines('repaired')
   expect(repaired).toMatchObject({
     id: 'machine/acme',

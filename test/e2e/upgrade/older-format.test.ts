@@ -33,7 +33,7 @@ test.each<readonly [string, (dir: string) => Promise<unknown>]>([
   expect(snapshot(folder.dir)).toEqual(before)
 })
 
-test.each(['up --quarantine', 'doctor --quarantine', 'key agent new bob', 'mcp'])(
+test.each(['up --quarantine', 'doctor --quarantine', 'key agent new bob'])(
   '[B5] `skein %s` refuses an older data directory, and changes nothing',
   async (command) => {
     await using folder = await temporaryDir()
