@@ -155,7 +155,7 @@ export class Site {
       const isSuccess = response.kind === 'done' || response.kind === 'proposed'
       const jobName = job.kind === 'run' ? jobNames.run(key) : jobNames.ask(name, key)
       const result = response.kind === 'proposed' ? null : (response.result ?? null)
-      const by = response.kind === 'proposed' ? response : { agent: 'skein', reason: 'errand' }
+      const by = response.kind === 'proposed' ? response : { agent: 'skein', reason: 'conflict job' }
       if (isSuccess || (response.kind === 'failed' && job.kind === 'ask')) {
         const update = { name: jobName, state: isSuccess ? 'done' : 'failed', node: this.node, result } as const
         this.conflicts.cases(this.space).outcome(conflict, update, { nowMs, ...by })
@@ -170,7 +170,7 @@ export class Site {
         const begun = beginAttempt(entry, { agent: 'skein', nowMs, unique: 'x', nodeRun: this.replica.origin })
         const id = begun?.attempt.id ?? ''
         endAttempt(entry, id, end)
-        if (response.kind === 'failed') entry.set({ attempts: { [id]: { asks: true } } })
+        if (response.kind === 'failed') entry.set({ attempts: { [id]: { requestsEscalation: true } } })
       })
     }
     return done
