@@ -3,7 +3,7 @@
  * layouts: invariants look values up (`SecondaryIndex`), and queries scan ranges (`SortedIndex`).
  *
  * A catalog row lists the indexes and how far each has been built. It also records the Merkle root of the space, to
- * detect writes by a version of Skein without index support. Such writes leave the recorded root out of date, and the
+ * detect writes that bypassed the indexes, such as those before `define`. They leave the recorded root out of date, and the
  * indexes are then rebuilt at startup.
  *
  * Work that needs a range scan is left to the driver; see `nextScan` and `obsolete`.
@@ -65,7 +65,7 @@ type CatalogItem = readonly [
   number: number,
   isBuilt: boolean,
   cursor: string | null,
-  visited?: number,
+  visited: number,
 ]
 type Catalog = readonly [
   root: Uint8Array,
@@ -155,7 +155,7 @@ export class SpaceIndexes {
     this.#hasCatalog = true
     this.#nextNumber = nextNumber
     this.#dropped = [...dropped]
-    for (const [signature, number, isBuilt, cursor, visited = 0] of items) {
+    for (const [signature, number, isBuilt, cursor, visited] of items) {
       const definition = definitions.find((candidate) => candidate.signature === signature)
       if (definition === undefined || !isCurrent) {
         this.#dropped.push(number)

@@ -373,13 +373,13 @@ test('the id of an escalation determines its input', async () => {
   await using it = await setUp({ adapters: { cloud: new MemoryAdapter({ id: 'vm-1', fields: {} }) } })
   await expect.poll(it.escalations, soon).toHaveLength(1)
   const [task] = await it.escalations()
-  const why = 'vm-1 in cloud has no tag that says to whom it belongs'
+  const reason = 'vm-1 in cloud has no tag that says to whom it belongs'
   const { since } = (task?.input ?? {}) as { readonly since: number }
   expect(task?.id).toBe(`machine:choice/cloud:vm-1/unowned/cloud/${since}-${digestOf(task?.input ?? null).slice(0, 8)}`)
   expect(task?.input).toEqual({
     class: 'unowned',
     adapter: 'cloud',
-    why,
+    reason,
     count: 1,
     ids: ['cloud:vm-1'],
     since,

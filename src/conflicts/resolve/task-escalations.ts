@@ -169,7 +169,7 @@ function evidencePaths({ attempts }: Task, { reason, options, fence }: Escalatio
   const tried = isAboutWork ? attempts.filter((attempt) => attempt.fence <= fence) : none
   const ends = tried.slice(-limits.caseBranches).flatMap(({ id, end, isLost }) => {
     const last = end !== undefined ? 'end' : isLost ? 'lost' : 'start'
-    return [last, 'asks', 'kept', 'undone'].map((name) => pathOf(['attempts', id, name]))
+    return [last, 'requestsEscalation', 'kept', 'undone'].map((name) => pathOf(['attempts', id, name]))
   })
   // Show the write of the task's input if the escalation is about the input, or if there are no attempts to show. Also
   // show it for an approval, because the input's author counts as the requester of the approval.

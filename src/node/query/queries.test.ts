@@ -178,7 +178,7 @@ test('the deletion of a space removes the rows of its indexes', async () => {
   await expect.poll(() => indexRows(node), patient).toBe('')
 })
 
-test('[M70] an index is rebuilt if a version without indexes has written in between', async () => {
+test('[M70] an index is rebuilt if writes have bypassed it', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-queries-'))
   onTestFinished(() => rm(dir, { recursive: true, force: true }))
   const open = (): Promise<SkeinNode> => openNode({ dir, durability: 'os' })
@@ -188,7 +188,7 @@ test('[M70] an index is rebuilt if a version without indexes has written in betw
     addOrders(space, 10)
   }
   {
-    // Like version 0.3, this run leaves all index rows as they are, including the catalog.
+    // This run leaves all index rows as they are, including the catalog.
     using _ = vi.spyOn(SpaceIndexes.prototype, 'flush').mockReturnValue()
     await using node = await open()
     const space = node.space('shop')

@@ -371,7 +371,7 @@ export const conflictFaults: readonly Fault[] = [
     tests: ['src/node/query'],
   },
   {
-    name: 'invariants: writes of an earlier version go unnoticed',
+    name: 'invariants: writes that bypassed the indexes go unnoticed',
     file: 'src/replica/space-indexes.ts',
     find: 'equalBytes(root, this.#root())',
     replace: 'root.length > 0',
