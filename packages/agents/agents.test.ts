@@ -84,12 +84,6 @@ describe('manifests', () => {
       expect(() => check(planSchema, { ...pro, rights: [open] })).toThrow('rights[0] must look like')
   })
 
-  test('a stored plan or a manifest that configures the customer chat of version 0.3 is still accepted', () => {
-    const plan = { ...pro, hire: { greet: 'Say hello.', chat: { address: 'https://chat.acme.example', name: 'Acme' } } }
-    expect(() => check(planSchema, plan)).not.toThrow()
-    expect(parsePlan(plan)).toMatchObject({ plan: 'pro', hire: { greet: 'Say hello.' } })
-  })
-
   test('stored records are parsed leniently, dropping invalid fields', () => {
     expect(parseAgent({ ...bea, runtime: { image: 7, cpus: 1 }, later: true })).toEqual({
       ...bea,

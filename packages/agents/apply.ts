@@ -300,10 +300,7 @@ class ApplyPlanner {
   fingerprintOf(changes: readonly Change[]): string {
     const inputs = changes.map(({ kind, id, action, fields, before }) => {
       const conditions = Object.values(parseConditions(this.#read(`seen/${kind}/${id}`)))
-      // Hash `isSkipped` under `isLeft`, its name in version 0.3, so that all nodes of a mixed-version fleet compute
-      // the same fingerprint.
-      const hashed = fields.map(({ isSkipped, ...field }) => (isSkipped === true ? { ...field, isLeft: true } : field))
-      return [kind, id, action, hashed, before, conditions.map(({ is, reason }) => [is, reason])]
+      return [kind, id, action, fields, before, conditions.map(({ is, reason }) => [is, reason])]
     })
     return digestOf(inputs as unknown as Value).slice(0, 8)
   }

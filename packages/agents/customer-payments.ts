@@ -78,8 +78,7 @@ const ownerLookupCache = new WeakMap<AgentEntries, { readonly version: number; r
  * Returns a function that finds the agent that a subscription pays for. It tries, in order:
  *
  * 1. The agent that was provisioned for the subscription.
- * 2. The agent named in the subscription's metadata, which version 0.2 wrote, if its manifest names the subscription's
- *    customer.
+ * 2. The agent named in the subscription's metadata, if its manifest names the subscription's customer.
  * 3. Any agent whose manifest names the subscription's customer.
  */
 export function subscriptionOwnerLookup(entries: AgentEntries): OwnerLookup {

@@ -9,7 +9,6 @@
 import { SkeinError } from '@skein/core/common'
 import { allPermissions } from '@skein/core/permissions'
 import {
-  anything,
   boolean,
   check,
   integer,
@@ -180,7 +179,6 @@ const planManifest = object({
         'The first task of a new agent. Its result is sent to the customer as the welcome message.',
       ),
       'buy?': described(line, 'The URL of the checkout page. Customers who cancel are sent it to resubscribe.'),
-      'chat?': described(anything, 'Ignored. Version 0.3 configured the customer chat here.'),
       'keepData?': described(span, 'How long data is retained after the customer cancels. The default is 30 days.'),
       'exclusive?': described(
         boolean,

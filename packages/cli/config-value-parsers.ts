@@ -227,18 +227,6 @@ export const pattern: ValueReader<string> = stringReader('SPACE', 'a name', (inp
   return input
 })
 
-/**
- * Creates a reader for a setting that has been removed. It rejects any value but `none`, with a message that names the
- * replacement.
- */
-export const removedSetting = (instead: string): ValueReader<undefined> => ({
-  placeholder: 'none',
-  read: (value) => {
-    if (value !== 'none') throw new TypeError(instead)
-  },
-  show: () => 'none',
-})
-
 export const levelsText: ValueReader<LogLevels> = {
   placeholder: 'LEVELS',
   read: (value) => {

@@ -157,11 +157,6 @@ const wrongFiles: readonly [title: string, text: string, finding: RegExp][] = [
     /invalid JSON: colon expected, line 3, column 9/,
   ],
   ['a list', '[]', /must contain one object/],
-  [
-    'the removed metrics port',
-    '{ "metrics": "0.0.0.0:7403" }',
-    /Prometheus scrapes \/metrics at --http, with the token/,
-  ],
   ['an unknown key', '{ "retentionMS": 1 }', /unknown setting retentionMS\. Did you mean retentionMs\?/],
   ['a wrong type', '{ "retentionMs": true }', /must be a number, or a string such as 24h, not true/],
   ['an unknown unit', '{ "retentionMs": "3 fortnights" }', /unknown unit fortnights: must be one of ms, s, m, h, d/],

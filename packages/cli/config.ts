@@ -20,7 +20,6 @@ import {
   joinText,
   levelsText,
   listReader,
-  removedSetting,
   listenText,
   multiaddress,
   namedEndpoint,
@@ -121,12 +120,6 @@ export const settings = {
     reader: plainText('NAME'),
     fallback: 'skein',
     help: 'The `aud` claim that signed tokens must have. Give each fleet its own if one issuer serves several.',
-  },
-  metrics: {
-    reader: removedSetting(
-      'the metrics port was removed: Prometheus scrapes /metrics at --http, with the token that `skein key metrics FILE` prints',
-    ),
-    help: 'Removed in version 0.3: [Prometheus scrapes `/metrics` at the HTTP address](metrics.md#scraping).',
   },
   join: {
     reader: listReader(joinText),

@@ -154,7 +154,7 @@ export interface AuthoredText {
   /** The number of the line or paragraph within the root, from 0. */
   readonly paragraph: number
   readonly text: string
-  /** Absent if the author is unknown, as for text that version 0.3 compacted. */
+  /** Absent if the author is unknown. */
   readonly agent?: string
 }
 

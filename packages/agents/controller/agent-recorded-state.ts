@@ -113,11 +113,8 @@ export function childResourceWrites(
   const changed = children.flatMap((child): ControllerWrite[] => {
     const existing = before.find((candidate) => keyOf(candidate) === keyOf(child))
     // The reconciler copies a key pool's state from the provider into this desired-state record, so do not overwrite
-    // the record. Only add any fields that are missing because an earlier version of Skein wrote it.
-    if (child.kind === 'key' && existing !== undefined) {
-      const added = Object.entries(child.fields).filter(([name]) => !(name in existing.fields))
-      return added.length === 0 ? [] : [[keyOf(child), 'set', Object.fromEntries(added)]]
-    }
+    // the record.
+    if (child.kind === 'key' && existing !== undefined) return []
     // If a field is no longer desired, set it to null instead of omitting it. The reconciler does not compare omitted
     // fields, so the old value would stay in effect.
     const cleared = Object.keys(existing?.fields ?? {}).map((name) => [name, null] as const)

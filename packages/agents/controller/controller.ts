@@ -73,7 +73,6 @@ import {
 } from './build-reconcilers.ts'
 import { serveLogs, lastErrorLine, type LogSource } from './agent-logs.ts'
 import { infrastructurePrefix, type OpenTofuStateStore } from './opentofu-state.ts'
-import { cancelLegacyTasks, legacyTaskNames } from './migrate-0.2.ts'
 import { Secrets } from './secrets.ts'
 import type { AgentsSettings } from './settings.ts'
 import { tokenWrites, tokensLeft, tokensPrefix } from './token-allowance.ts'
@@ -163,11 +162,8 @@ const provenMs = 60_000
  */
 const ranPrefix = 'history/ran/'
 
-/**
- * The error recorded for a task attempt whose controller died ("keeper" is the controller's former name). Controllers
- * of every version compare this text, so do not reword it.
- */
-const killedError = 'the keeper was killed'
+/** The error recorded for a task attempt whose controller died. */
+const killedError = 'the controller was killed'
 /**
  * Returns the agent name under which a host's controller acts. Do not change the prefix `keeper@`: access tokens and
  * other nodes depend on it.
@@ -295,13 +291,7 @@ export class AgentController {
     await this.#readProblems()
     const { concurrency = 8 } = settings.limits ?? {}
     const working = [...workers].map((worker) => worker.work({ concurrency, signal }))
-    await Promise.all([following, this.#controlLoop(), ...working, ...provisioning, this.#cancelLegacyTasks()])
-  }
-
-  /** Cancels the tasks that a controller of version 0.2 left in the data directory. */
-  async #cancelLegacyTasks(): Promise<void> {
-    const names = ['delete-agent', 'lost-host', 'agent:look', ...this.#kinds.flatMap(legacyTaskNames)]
-    await cancelLegacyTasks(this.#space, names)
+    await Promise.all([following, this.#controlLoop(), ...working, ...provisioning])
   }
 
   /**
@@ -698,8 +688,8 @@ export class AgentController {
     // observation describes the previous revision, so it does not prove that the new revision runs.
     const isInForce = recorded.drift.length === 0 && !hasUnobservedChange(current.fields, recorded)
     const works = withoutNull(current.fields)
-    // Record the running settings as working once they match the newest revision. If nothing is recorded yet, as after
-    // an upgrade from version 0.2, record whatever is running, because the newest revision may have failed to start.
+    // Record the running settings as working once they match the newest revision. If nothing is recorded yet,
+    // record whatever is running, because the newest revision may have failed to start.
     const shouldRecord = worked === undefined || (isEqual(works, fields) && !isEqual(worked, works))
     return isProven && isInForce && shouldRecord
       ? { ...unchanged, writes: [[ranPrefix + id, 'set', { worked: [works] }]] }

@@ -50,11 +50,9 @@ export class Hosts {
    */
   async follow(signal: AbortSignal): Promise<void> {
     const { host, kind, space, changed } = this.#options
-    // `version` exists only for peers that run Skein 0.3. Their controllers stop provisioning if any controller's
-    // presence has a version below 3, or no version.
-    const own = { host, kind, since: Date.now(), version: 3 }
+    const own = { host, kind, since: Date.now() }
     const publishing = space.presence.keep({ keeper: own }, { signal })
-    const present = new Map<string, Omit<typeof own, 'version'>>()
+    const present = new Map<string, typeof own>()
     for await (const event of space.presence.watch({ signal })) {
       if (event.kind === 'snapshot') present.clear()
       for (const entry of event.kind === 'snapshot' ? event.present : [event]) {

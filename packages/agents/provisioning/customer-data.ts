@@ -7,8 +7,6 @@ import { idOfTask, keyOfTask } from '@skein/core/tasks'
  * Untuned.
  */
 const purgeBatchSize = 50
-/** Version 0.3 stored the link to a customer chat under `chat/<agent>`. */
-const legacyChatPrefix = 'chat/'
 
 const entriesPrefixOf = (agent: string): string => `agent/${agent}/`
 const tasksPrefixOf = (agent: string): string => keyOfTask(`${agent}/`)
@@ -31,7 +29,6 @@ export async function purgeCustomerData(client: SkeinClient, space: ClientSpace,
     // A budget cannot be deleted, and holds only amounts.
     for await (const { key, type } of space.entries(prefix)) if (type !== 'budget') keys.push(key)
   }
-  if ((await space.record(legacyChatPrefix + agent).get()).exists) keys.push(legacyChatPrefix + agent)
   const purge = (key: string): Promise<unknown> =>
     client.call('purge', { space: space.name, key, timeoutMs: 0, reason: 'the customer has left' })
   for (let from = 0; from < keys.length; from += purgeBatchSize)

@@ -390,7 +390,7 @@ export class Provisioner {
   ): Promise<{ readonly id: string }> {
     const { entries, links, mail, space, stripe } = this.#options
     const { signal } = attempt
-    // Reject unknown kinds of email. Version 0.3 had an email with a chat link, and may have left a task for one.
+    // Any caller that may add the task chooses its input.
     if (!isEmailKind(about))
       throw new RejectedError(`unsupported kind of email: ${String(about)}`, { nonRetryable: true })
     const agent = [...entries.keysUnder(agentPrefix)].find(

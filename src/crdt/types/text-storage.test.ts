@@ -178,16 +178,6 @@ describe('authors', () => {
     }
   })
 
-  test('a node of version 0.3, which accepts only valid updates, reads a compacted document', () => {
-    const a = new Node(1)
-    a.append('planner', 'hello')
-    a.compact()
-    const old = new Y.Doc()
-    const cells = [...a.copy.all()].map(({ value }) => binOf(value) as Uint8Array)
-    const updates = cells.filter((bytes) => !('rejection' in checkUpdate(bytes)))
-    for (const update of updates) Y.applyUpdate(old, update)
-    expect([old.getText('text').toJSON(), cells.length - updates.length]).toEqual(['hello', 1])
-  })
 })
 
 describe("another agent's client id", () => {

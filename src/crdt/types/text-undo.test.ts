@@ -194,7 +194,7 @@ describe('[M63] undo fails, and changes nothing,', () => {
     expect(a.read(key, text)).toBe('Mine.')
   })
 
-  test.each([false, true])('if an edit has no record, like those of version 0.3; compacted: %s', (isCompacted) => {
+  test.each([false, true])('if an edit has no record; compacted: %s', (isCompacted) => {
     const [history, a] = start()
     for (const word of ['one', 'two']) run(history, a, 'bot', 'replace', { find: '', text: word })
     const [{ path }] = readRecords(journalAt(a)) as unknown as [{ path: string }]

@@ -93,19 +93,19 @@ function checkRecorded(
 ): void {
   const recorded = new Set(records.map(({ origin, seq }) => `${origin} ${seq}`))
   const notedMs = unrecordedUntil(source.journal, agent)
-  // Nodes of version 0.3 write neither records nor notes. Their edits show as cells or, once compacted, as content.
+  // An edit that has neither a record nor a note shows as a cell or, once compacted, as content.
   const { compactions = [], edits = [] } = Object.groupBy(source.writes, ({ isCompacted }) =>
     isCompacted ? 'compactions' : 'edits',
   )
   const unrecorded = edits.filter((edit) => edit.agent === agent && !recorded.has(`${edit.origin} ${edit.seq}`))
   let untilMs = Math.max(notedMs, newestMs(unrecorded))
   if (notedMs === 0 && hasUnrecordedContent(source, records, gone, agent)) {
-    // Compaction drops the times of edits. Assume that they precede the agent's first record, as after an upgrade.
+    // Compaction drops the times of edits. Assume that they precede the agent's first record.
     const first = records.find((record) => record.agent === agent)
     untilMs = Math.max(untilMs, Math.min(newestMs(compactions), first ? timeToMs(first.time) - 1 : Infinity))
   }
   if (untilMs === 0 || untilMs < sinceMs) return
-  const causes = 'typed in an editor, made on a node of version 0.3, too old or too large'
+  const causes = 'typed in an editor, too old or too large'
   throw unavailable(`some edits by ${agent} may not be recorded, because they were ${causes}`, agent, untilMs)
 }
 

@@ -172,7 +172,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     covering: readonly LoadedCell<TextCell>[],
     others: readonly LoadedCell<TextCell>[],
   ): boolean {
-    // Version 0.3 compacts without a table. The claims of the replaced cells are then lost, which only a rebuild reflects.
+    // Without a table of authors, the claims of the replaced cells are lost, which only a rebuild reflects.
     const hasTable = covering.some(({ source }) => source?.table !== undefined)
     return hasTable && coversUpdates(updatesOf(covering), updatesOf(others))
   }

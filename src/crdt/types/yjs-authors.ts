@@ -58,7 +58,7 @@ export class Authorship {
     return this.#claims.keys()
   }
 
-  /** Undefined if the client is unknown, or if only a node of version 0.3 has compacted its content. */
+  /** Undefined if the client is unknown, or if its content was compacted without a table of authors. */
   ownerOf(client: number): string | undefined {
     return this.#claims.get(client)?.[0]?.agent
   }

@@ -167,7 +167,7 @@ test('a node that is still fetching a space does not take it for an unrestricted
   await expect(request).rejects.toMatchObject({ code: 'catching_up' })
 })
 
-test('a controller marks a space whose manifests an earlier version applied', async () => {
+test('a controller marks a space to which no manifest has been applied', async () => {
   await using fleet = await openFleet()
   await fleet.start('a', { runtime: { list: async function* () {} } })
   // The first sweep shows that the controller has started.

@@ -76,7 +76,7 @@ function memoryRuntime(): ResourceAdapter {
   }
 }
 
-/** Stores a plan and an agent as version 0.3 did, when the channel was built in. */
+/** Stores a plan and an agent that uses the channel. */
 function storeManifests(space: SpaceHandle, channel: string): void {
   space.record('want/plan/free').set({ plan: 'free', runtime: { command: ['agent'] } })
   const channels = { [channel]: { secret: `ada-${channel}`, webhook } }

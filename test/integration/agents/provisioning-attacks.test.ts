@@ -47,21 +47,6 @@ test('a forged task cannot trigger a refund, email data or delete an agent', asy
   expect(tasks.map(({ id }) => id).filter((id) => !isSystemTaskId(id))).toEqual([])
 })
 
-test("a controller cancels its tasks from version 0.2, and leaves other applications' tasks alone", async () => {
-  await using shop = await openShop()
-  const { tasks } = shop.space
-  const old = 'access:repair/x/missing/stripe/1'
-  // Version 0.2 had no provisioning, so these belong to other applications.
-  const others = ['hire/tenant-1', 'letter/1', 'leave/ada']
-  for (const id of [old, ...others]) await tasks.add(id, { input: {} })
-  shop.plan()
-  await shop.start()
-  await expect.poll(async () => (await tasks.get(old))?.state, soon).toBe('cancelled')
-  await shop.buy('ada@shop.example')
-  await welcomed(shop, 'ada@shop.example')
-  for (const id of others) expect((await tasks.get(id))?.state).toBe('ready')
-})
-
 test("knowing a subscription id does not let an attacker claim that customer's agent", async () => {
   await using shop = await openShop()
   shop.plan()

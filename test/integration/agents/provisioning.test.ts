@@ -286,11 +286,11 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
   })
 })
 
-test.concurrent('a leftover task for a chat link email from version 0.3 is cancelled, and sends nothing', async ({
+test.concurrent('a task for an unknown kind of email is cancelled, and sends nothing', async ({
   expect,
 }) => {
   await using shop = await openShop()
-  shop.plan({ hire: { greet: 'Say hello.', chat: { address: 'https://chat.acme.example' } } })
+  shop.plan({ hire: { greet: 'Say hello.' } })
   await shop.start()
   const id = await shop.buy('ada@shop.example')
   await welcomed(shop, 'ada@shop.example')
@@ -333,8 +333,6 @@ test.concurrent('a customer who cancels receives their entries and tasks, which 
   await shop.space.tasks.add(`${agent}/message-1`, { input: 'my PIN is 4711' })
   await shop.space.tasks.add(`${agent}-2/message-1`, { input: 'another customer' })
   await shop.space.tasks.get(`${agent}/message-1`, { waitMs: soon.timeout })
-  // As version 0.3 stored it.
-  shop.space.record(`chat/${agent}`).set({ link: 'hash' })
   stateOf(shop, 'ada').status = 'canceled'
   await expectEmails(shop, 'ada', ['hello', 'goodbye', 'data'])
   const [file] = shop.emails.at(-1)?.attachments ?? []
@@ -471,7 +469,6 @@ test.concurrent('a customer with two agents and another product pays for both ag
   for (const name of ['ada', 'bob', 'newsletter']) await shop.buy(`${name}@shop.example`)
   const { customer } = stateOf(shop, 'ada')
   for (const name of ['ada', 'bob']) {
-    // As version 0.2 created them.
     Object.assign(stateOf(shop, name), { customer, metadata: { skein: name } })
     const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { customer } }
     shop.space.record(`want/agent/${name}`).set(file)
@@ -626,7 +623,7 @@ test.concurrent.for(['hello', 'goodbye', 'data'])(
   },
 )
 
-test('a record with a removed option of version 0.2 is still read', () => {
+test('a record with an unknown option is still read', () => {
   const record = { agent: 'ada', tenant: 'acme', plan: 'pro', onDelete: { subscription: 'now', keepVolume: '1d' } }
   expect(parseAgent(record)).toEqual({ ...record, onDelete: { keepVolume: '1d' } })
 })
