@@ -5,7 +5,7 @@ import { Replica, unread } from '../../../test/support/crdt/types/documents.test
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import type { Delta } from '../delta.ts'
-import { binOf, materializeDocument } from './materialized-document.ts'
+import { materializeDocument } from './materialized-document.ts'
 import { authorsOf, MaterializedText, stateAsUpdate, text, ydoc } from './text.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 
@@ -177,7 +177,6 @@ describe('authors', () => {
       expect(node.byAuthor).toEqual(['planner:one ', 'coder:two ', 'ada:three ', 'planner:four'])
     }
   })
-
 })
 
 describe("another agent's client id", () => {

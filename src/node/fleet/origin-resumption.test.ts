@@ -5,9 +5,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../open/open.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import { openLevelStore } from '../../store/level.ts'
-import type { NodeId } from '../../wire/frame-types.ts'
 import type { SkeinNode } from '../node.ts'
-import { decodeTicket, encodeTicket } from './origin-resumption.ts'
 
 const origins = (node: SkeinNode): number => node.replica.find('x')?.vector.size ?? 0
 

@@ -1,7 +1,6 @@
 /**
  * Admission control: hosts, origins, tokens and their permissions, and the socket in the data directory. Also shutdown.
  */
-import { hash } from 'node:crypto'
 import http, { request, type Server } from 'node:http'
 import { connect } from 'node:net'
 import { chmod, readFile, stat, writeFile } from 'node:fs/promises'

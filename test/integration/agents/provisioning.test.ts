@@ -286,9 +286,7 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
   })
 })
 
-test.concurrent('a task for an unknown kind of email is cancelled, and sends nothing', async ({
-  expect,
-}) => {
+test.concurrent('a task for an unknown kind of email is cancelled, and sends nothing', async ({ expect }) => {
   await using shop = await openShop()
   shop.plan({ hire: { greet: 'Say hello.' } })
   await shop.start()

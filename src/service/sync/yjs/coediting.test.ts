@@ -12,11 +12,9 @@ import {
   type StockEditor,
 } from '../../../../test/support/service/yjs-clients.test-kit.ts'
 import type { Conflict } from '../../../conflicts/resolve/evidence.ts'
-import { requireOperation } from '../../../crdt/types/all-types.ts'
 import { defineSpace } from '../../../node/api/define-space.ts'
 import { openNode } from '../../../node/open/open.ts'
 import { beginPurge } from '../../../replica/purge.ts'
-import { purgeKey, purgeType } from '../../../replica/purge-record.ts'
 import type { Space } from '../../../replica/space.ts'
 import { TokenStore } from '../../auth/tokens.ts'
 import { createHttp } from '../../http/create-http-api.ts'
