@@ -78,13 +78,13 @@ function countOwnOrigins({ origin, spaces }: Replica): number {
 }
 
 /** Encodes a ticket, with the issuing peer and the current epoch, as the last row that a stopping node writes. */
-function encodeTicket(replica: Replica, peer: NodeId, ticket: string): Uint8Array {
+export function encodeTicket(replica: Replica, peer: NodeId, ticket: string): Uint8Array {
   const epoch = replica.origin.slice(16)
   return Buffer.from(JSON.stringify({ peer, ticket, epoch, origins: countOwnOrigins(replica) }))
 }
 
 /** Decodes a stored ticket. Returns undefined if the node has since written under another origin. */
-function decodeTicket(
+export function decodeTicket(
   replica: Replica,
   row: Uint8Array,
 ): ({ readonly peer: NodeId } & Record<'ticket' | 'epoch', string>) | undefined {
