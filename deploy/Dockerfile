@@ -14,7 +14,7 @@ RUN dpkg --install /tmp/skein_*.deb
 
 FROM debian:bookworm-slim
 COPY --from=package /usr/lib/skein /usr/lib/skein
-COPY --from=package /usr/bin/skein /usr/bin/skein
+COPY --from=package /usr/bin/skein /usr/bin/skein-agents /usr/bin/
 # Probes run `node /app/bin/probe.js`.
 RUN ln -s /usr/lib/skein/node /usr/local/bin/node \
   && ln -s /usr/lib/skein/node_modules/skein /app \

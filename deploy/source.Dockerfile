@@ -11,12 +11,12 @@ RUN mkdir /build /usr/lib/skein \
   && node --eval "import('./scripts/release/npm.ts').then((npm) => npm.projectWithSkein('/build'))" \
   && mv /build/project/node_modules /usr/lib/skein/ \
   && cp --dereference node_modules/node/bin/node /usr/lib/skein/ \
-  && install deploy/debian/usr/bin/skein /usr/bin/ \
+  && install deploy/debian/usr/bin/* /usr/bin/ \
   && rm -rf /build node_modules dist ~/.npm
 
 FROM debian:bookworm-slim
 COPY --from=package /usr/lib/skein /usr/lib/skein
-COPY --from=package /usr/bin/skein /usr/bin/skein
+COPY --from=package /usr/bin/skein /usr/bin/skein-agents /usr/bin/
 # Probes run `node /app/bin/probe.js`.
 RUN ln -s /usr/lib/skein/node /usr/local/bin/node \
   && ln -s /usr/lib/skein/node_modules/skein /app \

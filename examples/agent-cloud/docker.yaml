@@ -1,4 +1,4 @@
-# The same with containers: skein up --config docker.yaml
+# The same with containers: skein-agents up --config docker.yaml
 agents:
   adapters: { docker: {} }
   allow: [{ image: agent, command: [node, agent.mjs] }]

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { connect, type SkeinClient } from '../client/index.ts'
 import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
-import { daemon, skein, type Daemon, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
+import { agentsDaemon, skeinAgents, type Daemon, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
 
 /** Runs tasks whose input describes a request, and returns its result or error code. */
 const program = `
@@ -53,7 +53,7 @@ let client: SkeinClient
 let count = 0
 
 const run = (...words: string[]): Promise<CliResult> =>
-  skein(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } })
+  skeinAgents(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } })
 
 async function apply(more = ''): Promise<string> {
   const runtime = `runtime: { command: [${process.execPath}, ${folder.path('agent.mjs')}] }`
@@ -83,7 +83,7 @@ beforeAll(async () => {
   await writeFile(folder.path('agent.mjs'), program)
   const allow = [{ command: [process.execPath, folder.path('agent.mjs')] }]
   await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { repair: 'now', allow } }))
-  node = await daemon(['--dir', folder.path('data'), '--config', folder.path('skein.yaml'), '--listen', 'none'])
+  node = await agentsDaemon(['--dir', folder.path('data'), '--config', folder.path('skein.yaml'), '--listen', 'none'])
   client = await connect({ node: node.ready.http, agent: 'ann' })
   client.space('secret').record('plans').set({ a: 1 })
   await apply()
@@ -175,7 +175,7 @@ test("a deleted agent's socket is removed", async () => {
   const socket = folder.path('data/sockets/ada-2/node.sock')
   const other = await connect({ node: `unix:${socket}` })
   expect(await other.me()).toMatchObject({ agent: 'ada-2' })
-  await run('agents', 'delete', 'ada-2', '--yes')
+  await run('delete', 'ada-2', '--yes')
   await expect.poll(() => existsSync(socket), soon).toBe(false)
   const why = (): Promise<unknown> =>
     connect({ node: `unix:${socket}`, timeoutMs: 1_000 }).catch(({ message }: Error) => message)

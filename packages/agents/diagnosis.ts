@@ -73,7 +73,7 @@ const rules: readonly Rule[] = [
         message: `Stopped by ${stop.by}${stop.reason === undefined ? '' : `: ${stop.reason}`}`,
         since: stop.at,
       },
-    next: ({ agent: { agent } }) => `It stays stopped until you run \`skein agents start ${agent}\``,
+    next: ({ agent: { agent } }) => `It stays stopped until you run \`skein-agents start ${agent}\``,
   },
   {
     reason: 'stopped_by_manifest',
@@ -105,7 +105,7 @@ const rules: readonly Rule[] = [
         ? undefined
         : { message: 'No controller is running for its space, so nothing is started or repaired' },
     next: 'Reconciliation resumes when a controller starts',
-    remedy: 'start a controller by running `skein up` with a section `agents` in skein.yaml',
+    remedy: 'start a controller by running `skein-agents up` with a section `agents` in skein.yaml',
   },
   {
     reason: 'observe_only',
@@ -117,7 +117,7 @@ const rules: readonly Rule[] = [
       observeOnlyUntilMs === Number.MAX_SAFE_INTEGER
         ? 'Nothing is started or repaired until an operator enables repairs'
         : `Nothing is started or repaired for another ${durationText(observeOnlyUntilMs - nowMs)}`,
-    remedy: 'to enable repairs now, run `skein agents repair on`',
+    remedy: 'to enable repairs now, run `skein-agents repair on`',
   },
   {
     reason: 'not_allowed',
@@ -143,7 +143,7 @@ const rules: readonly Rule[] = [
     reason: 'host_gone',
     match: when('Running', ['host_gone']),
     next: 'It is not started elsewhere, because two instances would both reply to every customer',
-    remedy: 'restart the host, or move its agents with `skein agents move --from HOST`',
+    remedy: 'restart the host, or move its agents with `skein-agents move --from HOST`',
   },
   {
     reason: 'moving',
@@ -179,7 +179,7 @@ const rules: readonly Rule[] = [
     reason: 'start_fails',
     match: when('Running', ['start_fails', 'repair_fails', 'problem']),
     next: retried,
-    remedy: 'check its manifest, and its output with `skein agents logs`',
+    remedy: 'check its manifest, and its output with `skein-agents logs`',
   },
   { reason: 'stuck', match: when('Running', ['stuck']), next: 'It will be restarted' },
   {
@@ -216,7 +216,7 @@ const rules: readonly Rule[] = [
     reason: 'idle',
     match: when('Working', ['idle']),
     next: 'It is ready again when it picks up the task',
-    remedy: 'check its code, and its output with `skein agents logs`',
+    remedy: 'check its code, and its output with `skein-agents logs`',
   },
   {
     reason: 'revision',
@@ -319,7 +319,7 @@ export function formatDiagnosis(evidence: AgentEvidence, cause: Cause | undefine
   }
   if (holds.pause !== undefined) {
     sentences.push(
-      `It is paused by ${holds.pause.by}: nothing is repaired until you run \`skein agents resume ${agent.agent}\``,
+      `It is paused by ${holds.pause.by}: nothing is repaired until you run \`skein-agents resume ${agent.agent}\``,
     )
   }
   sentences.push(cause?.remedy === undefined ? 'No action is required' : `Action required: ${cause.remedy}`)

@@ -15,33 +15,29 @@ import {
   rollbackAgent,
   explainAgent,
 } from './agent-lifecycle.ts'
-import { agentStates } from './agent-view.ts'
 import { listAgents } from './list-agents.ts'
 import { listCustomers } from './list-customers.ts'
-import { authorship, operation, paging, versionConditions as versions } from '@skein/core/plugin'
-import { anything, boolean, integer, listOf, object, oneOf, string, type Schema } from '@skein/core/schema'
+import { authorship, operation, versionConditions as versions } from '@skein/core/plugin'
+import { activityFields, agentPageSchema, agentQuerySchema } from '@skein/health/activity'
+import {
+  anything,
+  boolean,
+  integer,
+  listOf,
+  object,
+  oneOf,
+  string,
+  type Schema,
+  type ValueOf,
+} from '@skein/core/schema'
 
-export const agent = object({
-  agent: string,
-  space: { ...string, description: 'An agent that appears in several spaces has one row for each.' },
-  state: oneOf(
-    agentStates,
-    '`working`: running a task. `idle`: present, without a task. `unknown`: observed by a reconciler, but publishes no presence.',
-  ),
-  'phase?': oneOf(phases, 'The phase of an agent that has [a manifest](../guide/agent-manifests.md).'),
+const agent = object({
+  ...activityFields,
+  'phase?': oneOf(phases, 'The phase of an agent that has a manifest.'),
   'tenant?': string,
   'plan?': string,
-  'cause?': { ...string, description: 'Why the agent is not ready, stuck or offline.' },
-  'since?': { ...integer, description: 'When this state began, if known.' },
-  'task?': object({ id: string, title: string, since: integer }, 'Its longest-running task.'),
-  'doing?': {
-    ...string,
-    description: 'Its self-reported activity: the `doing` of its presence.',
-  },
-  'tasks?': { ...integer, description: 'The number of its running tasks, if there are several.' },
-  'node?': { ...string, description: 'The node at which it is present.' },
-  'seenAt?': { ...integer, description: 'The time of its last heartbeat.' },
 })
+export type AgentView = ValueOf<typeof agent>
 
 const fields = { type: 'object', additionalProperties: true }
 const inSpace = { space: string, name: { ...string, description: 'The id of the agent.' } }
@@ -142,23 +138,8 @@ export const agentOperations = [
     summary:
       'Lists the agents of all spaces and their activity, stuck agents first. The sources are presence, tasks, manifests, and reconcilers whose kind starts with `agent`.',
     permission: 'checked-inside',
-    parameters: object({
-      'space?': {
-        ...string,
-        description: 'Only agents in this space. The default is all spaces that the caller may read.',
-      },
-      'state?': oneOf(agentStates),
-      'name?': { ...string, description: 'Only the agent with this name.' },
-      ...paging,
-    }),
-    response: object({
-      agents: listOf(agent),
-      counts: object(
-        Object.fromEntries(agentStates.map((state) => [state, integer])),
-        'The number of agents in each state, regardless of the `state` filter.',
-      ),
-      'cursor?': string,
-    }),
+    parameters: agentQuerySchema,
+    response: agentPageSchema(agent),
     codes: ['not_found', 'invalid_argument', 'invalid_token'],
     isLarge: true,
     run: (service, caller, query) => listAgents(service, caller, query),

@@ -11,5 +11,6 @@ declare module '@skein/core/plugin' {
 export const agentsPlugin: Plugin = {
   name: 'agents',
   operations: async () => (await import('./operations.ts')).agentOperations,
+  loadHealthChecks: async () => (await import('./health.ts')).agentsHealth,
   tools: { list: async () => (await import('./mcp-tools.ts')).agentTools },
 }

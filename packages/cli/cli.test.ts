@@ -10,13 +10,10 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { chatServer, eventually } from '../../test/support/node/conflicts/meaning.test-kit.ts'
 import { daemon, skein, type Daemon, type RunOptions, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
 import { connect } from '../client/index.ts'
-import { managedAgentCommands } from './commands/agents/commands.ts'
-import { customerCommands } from './commands/agents/customer-commands.ts'
 import { benchCommand } from './bench/command.ts'
 import { budgetCommands } from './commands/budgets.ts'
 import { commands } from './commands/all-commands.ts'
 import { driftCommands } from './commands/drift.ts'
-import { controllerCommands } from './commands/agents/controller-commands.ts'
 import { mcpCommand } from './daemon/mcp-command.ts'
 import { memoryCommands } from './commands/memory.ts'
 import { runCommand } from './daemon/commands.ts'
@@ -223,7 +220,7 @@ describe('the node and its fleet', () => {
     const spaces = (await json(['spaces'])) as { name: string; entries: number }[]
     expect(spaces.find(({ name }) => name === 'alone')).toMatchObject({ entries: 1 })
     expect(await json(['peers'])).toEqual([])
-    expect(await json(['agents', '--state', 'stuck'])).toMatchObject({ agents: [], counts: { stuck: 0 } })
+    expect(await json(['activity', '--state', 'stuck'])).toMatchObject({ agents: [], counts: { stuck: 0 } })
     expect(await json(['peers', 'ls'])).toEqual([])
     expect(await json(['sync'])).toEqual([])
     expect(await json(['verify', 'alone'])).toMatchObject({ equal: true, spaces: [{ space: 'alone', peers: [] }] })
@@ -880,9 +877,6 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     memoryCommands,
     budgetCommands,
     driftCommands,
-    managedAgentCommands,
-    customerCommands,
-    controllerCommands,
     runCommand,
     mcpCommand,
     uiCommand,

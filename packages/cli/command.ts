@@ -79,6 +79,8 @@ export interface CommandResult {
 }
 
 export interface Call {
+  /** How the user invoked the program, for hints that name another of its commands. */
+  readonly program: string
   readonly args: readonly string[]
   readonly json: boolean
   readonly screen: Screen
@@ -117,6 +119,20 @@ export interface Command {
   readonly singleNode?: true | ((call: Call) => boolean)
   /** Runs the command. Returns undefined if it has already printed its output. */
   run(call: Call): Promise<CommandResult | undefined>
+}
+
+/** An executable with its commands, such as `skein`. */
+export interface Program {
+  /** The name of the executable, with which the examples of its commands begin. */
+  readonly name: string
+  /** How the user invoked it, so that printed commands can be copied. */
+  readonly invocation: string
+  readonly summary: string
+  readonly commands: readonly Command[]
+  /** The sections of the introductory help. A section lists commands, or has a text. */
+  readonly introduction: readonly { readonly heading: string; readonly commands?: string[]; readonly text?: string }[]
+  /** The operations of the program's own plugins that are safe to repeat on another node. */
+  readonly readOperations?: readonly string[]
 }
 
 export const commonOptions: Options = {
@@ -160,12 +176,12 @@ export function optionsOf(command: Command): Options {
   return { ...(command.local === true ? {} : nodeOptions), ...command.options, ...commonOptions }
 }
 
-export function usageOf(command: Command): string {
+export function usageOf(command: Command, program: string = 'skein'): string {
   const args = (command.args ?? []).map(({ name, optional, repeatable }) => {
     const label = repeatable === true ? `${name}...` : name
     return optional === true ? `[${label}]` : label
   })
-  return ['skein', command.name, ...args].join(' ')
+  return [program, command.name, ...args].join(' ')
 }
 
 /** Throws if `option` is set although the command would ignore it, because the argument or option `required` is missing. */

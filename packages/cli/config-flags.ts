@@ -35,10 +35,13 @@ export function configPath(call: Call): string | undefined {
 }
 
 /**
- * Reads the configuration file. Returns the node's settings as JSON text, and separately the `agents` section, which
- * configures the agent controller. Only YAML files can have an `agents` section.
+ * Reads the configuration file, and returns the node's settings as JSON text. The key `sectionName` of a YAML file is not
+ * a setting: its value is returned separately.
  */
-export async function readConfig(path: string): Promise<{ readonly text: string; readonly agents?: unknown }> {
+export async function readConfig(
+  path: string,
+  sectionName?: string,
+): Promise<{ readonly text: string; readonly section?: unknown }> {
   const text = readTextFile(path)
   if (!/\.ya?ml$/.test(path)) return { text }
   const { parse } = await import('yaml')
@@ -48,8 +51,8 @@ export async function readConfig(path: string): Promise<{ readonly text: string;
   } catch (error) {
     throw new UsageError(`${path}: ${(error as Error).message}`)
   }
-  if (typeof document !== 'object' || document === null || !('agents' in document))
+  if (sectionName === undefined || typeof document !== 'object' || document === null || !(sectionName in document))
     return { text: JSON.stringify(document) }
-  const { agents, ...settings } = document
-  return { text: JSON.stringify(settings), agents }
+  const { [sectionName]: section, ...settings } = document as Record<string, unknown>
+  return { text: JSON.stringify(settings), section }
 }

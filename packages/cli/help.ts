@@ -1,6 +1,6 @@
 /** Help pages. They are generated from the command definitions, so the help cannot diverge from the commands. */
 import { sentence } from '@skein/core/common'
-import { commonOptions, nodeOptions, optionsOf, usageOf, type Command, type Options } from './command.ts'
+import { commonOptions, nodeOptions, optionsOf, usageOf, type Command, type Options, type Program } from './command.ts'
 
 /** Width of the name column. A longer name gets a line of its own. */
 const usageColumn = 26
@@ -8,20 +8,13 @@ const usageColumn = 26
 const shortNameColumn = 12
 const maxColumns = 100
 
-/**
- * Renders the help page of a command. `program` is how the user invoked the CLI, so that examples can be copied as
- * printed.
- */
-export function helpFor(
-  command: Command,
-  columns: number,
-  program: string = 'skein',
-  subcommands: readonly Command[] = [],
-): string {
+/** Renders the help page of a command. */
+export function helpFor(program: Program, command: Command, columns: number): string {
+  const subcommands = program.commands.filter(({ name }) => name.startsWith(`${command.name} `))
   const width = Math.min(columns, maxColumns)
   const options = optionLines(optionsOf(command), width)
   return [
-    usageOf(command),
+    usageOf(command, program.name),
     '',
     ...wrapText(sentence(command.summary), width),
     ...(command.description === undefined ? [] : ['', ...wrapText(command.description, width)]),
@@ -31,24 +24,18 @@ export function helpFor(
       : ['', 'See also:', ...subcommands.flatMap((subcommand) => commandLines(subcommand, width))]),
     '',
     command.examples.length === 1 ? 'Example:' : 'Examples:',
-    ...command.examples.map((example) => `  ${example.replace(/^skein /, () => `${program} `)}`),
+    ...command.examples.map(
+      (example) => `  ${example.replace(new RegExp(`^${program.name} `), () => `${program.invocation} `)}`,
+    ),
   ].join('\n')
 }
 
-const title = 'skein: a distributed CRDT replica-sync service for agent fleets'
+function titleOf({ name, summary }: Program): string {
+  return `${name}: ${summary}`
+}
 
-/** The sections of the introductory help, in the order of the README. A section lists commands, or has a text. */
-const introduction: readonly { readonly heading: string; readonly commands?: string[]; readonly text?: string }[] = [
-  { heading: 'See it work', commands: ['demo'] },
-  { heading: 'Run a node on each agent host', commands: ['up', 'down', 'status', 'peers', 'verify', 'ui'] },
-  { heading: 'Read, write and resolve conflicts', commands: ['set', 'get', 'ls', 'query', 'watch', 'conflicts'] },
-  { heading: 'Embed a node in an agent', text: "import { openNode } from 'skein'" },
-  { heading: 'Measure convergence lag', commands: ['bench'] },
-  { heading: 'Test your agents on a cluster', text: "import { cluster } from 'skein/testing'" },
-  { heading: 'Built on it', commands: ['tasks', 'budget', 'drift', 'agents', 'init'] },
-]
-
-export function introductoryHelp(table: readonly Command[], columns: number, program: string = 'skein'): string {
+export function introductoryHelp(program: Program, columns: number): string {
+  const { commands: table, introduction, invocation } = program
   const width = Math.min(columns, maxColumns)
   const sections = introduction.flatMap(({ heading, commands = [], text }) => [
     '',
@@ -59,20 +46,21 @@ export function introductoryHelp(table: readonly Command[], columns: number, pro
     ...(text === undefined ? [] : [`  ${text}`]),
   ])
   return [
-    title,
+    titleOf(program),
     ...sections,
     '',
     ...wrapText(
-      `\`${program} help all\` lists all ${table.length} commands, and \`${program} COMMAND --help\` explains one, with an example.`,
+      `\`${invocation} help all\` lists all ${table.length} commands, and \`${invocation} COMMAND --help\` explains one, with an example.`,
       width,
     ),
   ].join('\n')
 }
 
-export function helpForAll(table: readonly Command[], columns: number, program: string = 'skein'): string {
+export function helpForAll(program: Program, columns: number): string {
+  const { commands: table, invocation } = program
   const width = Math.min(columns, maxColumns)
   return [
-    title,
+    titleOf(program),
     '',
     ...table.flatMap((command) => commandLines(command, width)),
     '',
@@ -80,7 +68,7 @@ export function helpForAll(table: readonly Command[], columns: number, program: 
     ...optionLines({ ...nodeOptions, ...commonOptions }, width),
     '',
     ...wrapText(
-      `A token comes from SKEIN_TOKEN. \`${program} COMMAND --help\` explains a command, with an example.`,
+      `A token comes from SKEIN_TOKEN. \`${invocation} COMMAND --help\` explains a command, with an example.`,
       width,
     ),
     'Exit codes: 0 success; 1 negative result; 2 invalid usage; 3 node unreachable.',

@@ -32,9 +32,7 @@ const connectionFailoverTimeoutMs = 5_000
 
 /** The operations that are safe to repeat on another node. Any other counts as a write. */
 const readOperations: ReadonlySet<string> = new Set<CallName>([
-  'agent',
-  'agentHistory',
-  'agents',
+  'activity',
   'audit',
   'authors',
   'benchProgress',
@@ -46,9 +44,7 @@ const readOperations: ReadonlySet<string> = new Set<CallName>([
   'conflictStats',
   'conflicts',
   'count',
-  'customers',
   'drift',
-  'explainAgent',
   'exportKey',
   'find',
   'get',
@@ -83,6 +79,8 @@ export interface ClientConfig {
   readonly node: string | readonly string[]
   readonly token: string | undefined
   readonly agent: string | undefined
+  /** Further operations that are safe to repeat on another node. */
+  readonly readOperations?: readonly string[]
   /** Called with a line for the user when the client passes over a node, or loses its connection. */
   readonly warn?: (text: string) => void
 }
@@ -160,7 +158,8 @@ export class Client {
    */
   async call<Name extends CallName>(name: Name, ...[args, options]: CallArguments<Name>): Promise<ResponseOf<Name>> {
     const { wait, dryRun } = asFields(args)
-    const isWrite = !readOperations.has(name) && dryRun !== true
+    const isRead = readOperations.has(name) || this.#config.readOperations?.includes(name) === true
+    const isWrite = !isRead && dryRun !== true
     const request = { ...options, method: 'POST', path: `/v1/call/${name}`, body: args ?? {}, isWrite }
     const response = await this.#request(request, readJson)
     this.hasWritten ||= isWrite
@@ -358,12 +357,13 @@ export async function* pagesOf<Name extends PagedCallName>(
   } while (cursor !== undefined)
 }
 
-/** Awaits a request, and returns undefined if it fails with `not_found`. */
+/** Awaits a request, and returns undefined if it fails with `not_found`, unless the node lacks the operation itself. */
 export async function ifFound<Result>(request: Promise<Result>): Promise<Result | undefined> {
   try {
     return await request
   } catch (error) {
-    if (error instanceof CommandRejectedError && error.code === 'not_found') return undefined
+    if (error instanceof CommandRejectedError && error.code === 'not_found' && !('operation' in error.details))
+      return undefined
     throw error
   }
 }

@@ -6,6 +6,8 @@ import { helpFor, helpForAll } from './help.ts'
 import { matchCommand, parse } from './parse-arguments.ts'
 import { Screen, agoText, sizeText } from './terminal.ts'
 
+const program = { name: 'skein', invocation: 'skein', summary: 'a service', commands, introduction: [] }
+
 const command: Command = {
   name: 'try',
   summary: 'try',
@@ -88,11 +90,11 @@ describe('the table of commands', () => {
 
   test('help fits the given width', () => {
     for (const listed of commands) {
-      for (const line of helpFor(listed, 80).split('\n')) {
+      for (const line of helpFor(program, listed, 80).split('\n')) {
         if (!line.startsWith('  skein ')) expect(line.length).toBeLessThanOrEqual(80)
       }
     }
-    for (const line of helpForAll(commands, 80).split('\n')) expect(line.length).toBeLessThanOrEqual(80)
+    for (const line of helpForAll(program, 80).split('\n')) expect(line.length).toBeLessThanOrEqual(80)
   })
 })
 

@@ -13,6 +13,7 @@ const checkout = join(import.meta.dirname, '../..')
 
 describe('the program name in hints works from the working directory of the user', () => {
   const started: Invocation = {
+    name: 'skein',
     script: '/home/me/skein/bin/skein.js',
     checkout: '/home/me/skein',
     cwd: '/home/me/skein',
@@ -35,6 +36,8 @@ describe('the program name in hints works from the working directory of the user
     ],
     ['under a name with a space', { cwd: '/home', checkout: '/home/a b' }, "'a b/bin/skein.js'"],
     ['by a link in the PATH', { script: '/usr/local/bin/skein' }, 'skein'],
+    ['another executable, beside a link', { script: '/usr/local/bin/skein-agents' }, 'skein'],
+    ['another executable, in the checkout', { name: 'skein-agents' }, 'bin/skein-agents.js'],
     ['installed', { checkout: undefined }, 'skein'],
     ['installed in a project', { checkout: undefined, environment: { npm_command: 'exec' } }, 'npx skein'],
   ]

@@ -9,6 +9,8 @@ export { shellQuote as quoted }
 
 /** The inputs to `programOf`, passed explicitly so that tests can vary them. */
 export interface Invocation {
+  /** The executable to invoke, which need not be the one that is running. */
+  readonly name: string
   /** The entry script, as the process reports it. */
   readonly script: string
   /** Root of the checkout that contains the script; undefined for an installed package. */
@@ -18,16 +20,16 @@ export interface Invocation {
   readonly platform: NodeJS.Platform
 }
 
-export function programOf({ script, checkout, cwd, environment, platform }: Invocation): string {
-  // The CLI is on the PATH as `skein` if it is an installed package, or a checkout that was linked with `npm link` or
+export function programOf({ name, script, checkout, cwd, environment, platform }: Invocation): string {
+  // The CLI is on the PATH if it is an installed package, or a checkout that was linked with `npm link` or
   // `npm install --global`.
-  if (checkout === undefined || basename(script) === 'skein') {
-    return environment['npm_command'] === 'exec' ? 'npx skein' : 'skein'
+  if (checkout === undefined || /^skein[\w-]*$/.test(basename(script))) {
+    return environment['npm_command'] === 'exec' ? `npx ${name}` : name
   }
   // npm changes to the checkout's root to run a script, but the user may have run npm from another directory
   // (`INIT_CWD`). Print a path that works from the user's directory.
   const userDir = cwd === checkout ? (environment['INIT_CWD'] ?? cwd) : cwd
-  const absolutePath = join(checkout, 'bin', 'skein.js')
+  const absolutePath = join(checkout, 'bin', `${name}.js`)
   const relativePath = relative(userDir, absolutePath)
   const path = relativePath.length < absolutePath.length ? relativePath : absolutePath
   if (platform === 'win32') return `node ${/\s/.test(path) ? `"${path}"` : path}`
@@ -37,10 +39,16 @@ export function programOf({ script, checkout, cwd, environment, platform }: Invo
 /** True when running from the TypeScript sources of a checkout, and false when running the built JavaScript. */
 const isSource = import.meta.filename.endsWith('.ts')
 
-export const programName: string = programOf({
-  script: process.argv[1] ?? '',
-  checkout: isSource ? dirname(dirname(import.meta.dirname)) : undefined,
-  cwd: process.cwd(),
-  environment: process.env,
-  platform: process.platform,
-})
+/** Returns how the user can invoke one of the executables in `bin`. */
+export function invocationOf(name: string): string {
+  return programOf({
+    name,
+    script: process.argv[1] ?? '',
+    checkout: isSource ? dirname(dirname(import.meta.dirname)) : undefined,
+    cwd: process.cwd(),
+    environment: process.env,
+    platform: process.platform,
+  })
+}
+
+export const programName: string = invocationOf('skein')

@@ -370,15 +370,6 @@ test('an interrupted export of memories does not pass for a complete one', async
   expect(await runCommand(['memory', 'export', folder.path('out')], more)).toMatchObject({ data: { memories: 2 } })
 })
 
-test('if the node is lost, `agents move --from` does not report that the host has no agents', async () => {
-  const gone = new UnreachableError('unreachable', 'the node is away', '')
-  const client = fakeClient((name) => {
-    if (name === 'get') throw gone
-    return { present: [], agents: [{ agent: 'ada', phase: 'ready' }] }
-  })
-  await expect(runCommand(['agents', 'move', '--from', 'host-a'], { client: () => client })).rejects.toBe(gone)
-})
-
 test('`sync` fails if a member is unreachable, although no session has failed', async () => {
   const peer = { node: 'b', state: 'dead', onRoster: true, missing: { locally: 0, onPeer: 3 } }
   const client = fakeClient(() => ({ sessions: [], peers: [peer] }))

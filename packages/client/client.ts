@@ -213,7 +213,7 @@ export class SkeinClient implements AsyncDisposable {
    * Runs any operation of the node by name, including those that have no method here; docs/reference/stream.md lists
    * them.
    *
-   *     const { agents } = await client.call('agents', { space: 'fleet' })
+   *     const { agents } = await client.call('activity', { space: 'fleet' })
    */
   call<Name extends CallName>(name: Name, args: CallInput<Name>, options: CallOptions = {}): Promise<ResponseOf<Name>> {
     const { signal } = checkOptions(options, ['signal'])

@@ -1,5 +1,5 @@
 /** The icon and label of each agent state. */
-import type { AgentState } from '@skein/agents'
+import type { AgentState } from '@skein/health/activity'
 import type { Shape } from './components.ts'
 
 /** The agent states in display order, each with its icon and label. */

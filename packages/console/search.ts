@@ -5,7 +5,7 @@ import { useEffect, useState } from 'preact/hooks'
 import type { FoundEntry } from '@skein/core/plugin'
 import { Dialog } from './dialog.ts'
 import { html } from './html.ts'
-import { useQuery } from './use-query.ts'
+import { useAgentListing, useQuery } from './use-query.ts'
 import { Icon, type IconName } from './components.ts'
 import { go, to } from './route.ts'
 
@@ -103,9 +103,8 @@ function useSearchResults(typed: string): { readonly results: readonly SearchRes
     return () => clearTimeout(timer)
   }, [typed])
   const hasText = query !== ''
-  const agents = useQuery(hasText ? 'agents' : undefined, {
-    limit: 1_000,
-  })
+  const listing = useAgentListing()
+  const agents = useQuery(hasText ? listing : undefined, { limit: 1_000 })
   const conflicts = useQuery(hasText ? 'conflicts' : undefined, { limit: 100 })
   const status = useQuery(hasText ? 'peers' : undefined)
   const entries = useQuery(hasText ? 'find' : undefined, { text: query, limit: maxResultsPerKind })

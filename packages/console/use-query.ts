@@ -64,6 +64,16 @@ export function useQuery<Name extends CallName>(
 export const useHealth = (isEnabled = true): ReturnType<typeof useQuery<'health'>> =>
   useQuery(isEnabled ? 'health' : undefined, {}, { after: [{ do: 'watchConflicts' }], everyMs: 5_000 })
 
+/**
+ * Returns the operation that lists agents, or undefined until that is known. A node that serves managed agents, and has
+ * some, also lists their phases.
+ */
+export function useAgentListing(): 'agents' | 'activity' | undefined {
+  const { value, problem } = useHealth()
+  if (value === undefined) return problem === undefined ? undefined : 'activity'
+  return value.screens.includes('agents') ? 'agents' : 'activity'
+}
+
 /** Like `useQuery`, for a result that takes several requests. */
 export function useLoaded<Result>(
   cacheKey: string,

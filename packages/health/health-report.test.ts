@@ -53,7 +53,12 @@ const kinds = ({ problems }: Health): readonly string[] => problems.map(({ kind 
 test('a healthy fleet reports no problems', async () => {
   const { node, report } = await openService({ http: Date.now() + 30 * 24 * hourMs, backup: Date.now() + hourMs })
   agent(node, 'ada')
-  expect(await report()).toMatchObject({ summary: 'No problems', detail: '', customers: 1, affected: 0, problems: [] })
+  expect(await report()).toMatchObject({
+    summary: 'No problems',
+    detail: '',
+    highlights: [{ summary: '1 customer with a working agent' }],
+    problems: [],
+  })
 })
 
 test('customers rank first, one cause is one problem, and deliberately stopped agents affect no customer', async () => {
@@ -71,7 +76,10 @@ test('customers rank first, one cause is one problem, and deliberately stopped a
   })
   agent(node, 'fay')
   const health = await report()
-  expect(health).toMatchObject({ summary: '3 customers have no working agent', customers: 4, affected: 3 })
+  expect(health).toMatchObject({
+    summary: '3 customers have no working agent',
+    highlights: [{ summary: '1 customer with a working agent' }],
+  })
   expect(health.detail).toBe('Action is required. Also: Budget refunds is exhausted.')
   expect(health.problems.map(({ summary, detail, count }) => [count, summary, detail])).toEqual([
     [2, 'No usable model key', 'Affects ada-inc and bea-inc. No key of the pool basic is usable.'],
@@ -153,7 +161,7 @@ test('a duplicate agent is reported', async () => {
     .set({ Running: { is: 'yes', reason: 'copy', says, since: 1 } })
   const detail = `ada-inc receives duplicate replies: ${says}.`
   expect(await report()).toMatchObject({
-    affected: 0,
+    summary: 'ada is running twice',
     problems: [{ kind: 'duplicate', summary: 'ada is running twice', detail }],
   })
 })
@@ -199,7 +207,7 @@ test('an unhandled task is reported, unless a worker is waiting for tasks of its
   // The agent's problem already covers its task. The task in the other space does not belong to this agent.
   agent(node, 'nobody', { Working: broken('idle', 'it has left a task alone for more than 1m') })
   expect(await report()).toMatchObject({
-    affected: 1,
+    summary: '1 customer has no working agent',
     problems: [{ kind: 'customer' }, { detail: '1 task in shop is waiting.' }],
   })
   stop.abort()

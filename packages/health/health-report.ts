@@ -2,19 +2,6 @@
  * Builds the health report: the fleet's current problems, most severe first. The console, the CLI, the metrics and the
  * alerts all use this list. Each root cause is reported once, at the severity of its worst effect.
  */
-import {
-  capitalize,
-  desiredKey,
-  isServing,
-  listCustomers,
-  listManagedAgents,
-  parseRollout,
-  readControllerStatus,
-  recordOf,
-  revertsAt,
-  type ManagedAgent,
-} from '@skein/agents/status'
-import { paymentsPrefix } from '@skein/agents'
 import { asList, countText, durationText, listText, valueText } from '@skein/core/common'
 import { driftText } from './event-text.ts'
 import type { Conflict } from '@skein/core'
@@ -33,6 +20,7 @@ import {
   type PeerView,
   type Plugin,
   type Service,
+  type Symptom,
 } from '@skein/core/plugin'
 import { desiredStatePrefix, isSystemTaskId, recordedStatePrefix } from '@skein/core/tasks'
 import { commandText, findOutage, isExpected, isReachable, outageText, reclaimBudgetAction } from '@skein/core/views'
@@ -40,11 +28,9 @@ import type { health } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
 import { tasksByBudget } from './timeline.ts'
 
-/** The kinds of problem, most severe first. */
-export const problemKinds = [
+/** The kinds of problem, most severe first. Plugins may add more. */
+const problemKinds = [
   'isolated',
-  'controller',
-  'customer',
   'duplicate',
   'data_loss',
   'disk',
@@ -52,7 +38,6 @@ export const problemKinds = [
   'redundancy',
   'node',
   'lag',
-  'rollout',
   'tasks',
   'decision',
   'budget',
@@ -60,17 +45,14 @@ export const problemKinds = [
   'maintenance',
 ] as const
 
+/** Whether a plugin's problem already covers a symptom. */
+type IsExplained = (symptom: Symptom) => boolean
 type Redundancy = ReturnType<Service['node']['holders']['redundancy']>
 
 export type Health = ValueOf<typeof health>
 export type HealthProblem = Health['problems'][number]
 
 const hourMs = 3_600_000
-/**
- * An agent that has been starting for longer than this is reported as down. Untuned: even pulling a large image takes
- * less time.
- */
-const slowStartMs = hourMs / 12
 /** The target for the p99 of the replication lag. The metrics page and the alert `SkeinReplicationLag` state it too. */
 export const lagTargetMs = 1_000
 /**
@@ -82,11 +64,6 @@ const lagPeriodMs = 20_000
 /** How long before its expiry a certificate should be renewed. */
 const renewMs = 7 * 24 * hourMs
 /**
- * Agents that are down for the same reason, such as `start_fails`, are normally reported as one problem per error
- * message. If there are more distinct messages than this, all these agents are reported as one problem.
- */
-const maxDistinctCauses = 3
-/**
  * Stranded rights are a problem from this fraction of a budget's remainder on. Below it, every killed job that held one
  * unit would raise an alert. Untuned.
  */
@@ -97,7 +74,7 @@ const maxNamedSpaces = 20
 const maxProblemsPerKind = 20
 
 /** Creates a problem. By default it requires action by an operator. */
-function createProblem(
+export function createProblem(
   kind: HealthProblem['kind'],
   [summary, detail, remedy]: readonly [summary: string, detail: string, remedy: string],
   page: readonly string[],
@@ -139,49 +116,33 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   // A space in its first catch-up cannot be read yet, and must not hide the report that says why.
   const isReadable = (name: string): boolean => isSpaceVisible(caller, name) && !node.firstCatchUp.isUnderWay(name)
   const spaces = node.replica.spaces.flatMap(({ name }) => (isReadable(name) ? [name] : []))
-  const plugins: readonly Plugin[] = node.plugins
-  const checks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHealthChecks?.() ?? []))
+  const checks = await healthChecksOf(service)
   const peers = await service.fleet.peers()
   const redundancy = node.holders.redundancy()
   const fleet = fleetProblems(service, peers, redundancy)
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
-  const agents = (await Promise.all(spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))).flat()
-  // Collect the agents that are down. If this node is isolated, leave out agents on hosts that it cannot reach, because
-  // it cannot know whether they are running.
-  const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
-  const unserved = (await Promise.all(spaces.map((space) => unservedCustomerProblems(service, caller, space)))).flat()
-  const uncontrolled = spaces.map((space) => missingControllerProblems(service, caller, space, agents, isIsolated))
-  const reported = down.filter(({ cause }) => cause?.reason !== 'no_controller')
-  const customerProblems = [...downAgentProblems(reported), ...unserved]
+  const findings = await Promise.all(checks.map((check) => check.inspect(service, caller, { spaces, isIsolated })))
+  const isExplained: IsExplained = (symptom) => findings.some((finding) => finding.explains?.(symptom) === true)
   const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(needsHumanDecision)
   const problems = [
-    ...(await Promise.all(uncontrolled)).flat(),
-    ...customerProblems,
     ...fleet,
-    ...(isIsolated ? [] : outageProblems(service, peers, customerProblems, redundancy)),
+    ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
     ...redundancyProblems(service, caller, redundancy, isIsolated),
     ...lagProblems(service),
-    ...(await Promise.all(spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
-    ...conflictProblems(waiting, down),
-    ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
-    ...refusedRuntimeProblems(agents),
-    ...(await taskAndResourceProblems(service, caller, down)),
-    ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, down)))).flat(),
+    ...conflictProblems(waiting, isExplained),
+    ...(await taskAndResourceProblems(service, caller, isExplained)),
+    ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, isExplained)))).flat(),
     ...(await budgetRightsProblems(service, caller)),
     ...deadlineProblems(service),
     ...retentionProblems(service, spaces),
-    ...spaces.flatMap((space) => checks.flatMap((check) => check.problems?.(service, caller, space) ?? [])),
-  ].toSorted(bySeverity)
-  const countTenants = (group: readonly Agent[]): number =>
-    new Set(group.map(({ status }) => status.tenant)).size + unserved.reduce((sum, { count }) => sum + count, 0)
-  const [total, affected] = [countTenants(agents), countTenants(down)]
-  const headline = summarize(problems, affected)
+    ...findings.flatMap((finding) => finding.problems),
+  ].toSorted(bySeverity(withAddedKinds(checks)))
+  const [headline = defaultHeadline(problems)] = findings.flatMap((finding) => finding.headline?.(problems) ?? [])
   return {
     node: service.nameOf(node.id),
     now,
     ...headline,
-    customers: total,
-    affected,
+    highlights: findings.flatMap(({ highlights = [] }) => highlights),
     decisions: waiting.length,
     screens: await screensFor(service, caller, spaces, checks),
     problems: [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((group) =>
@@ -190,46 +151,40 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   }
 }
 
-/**
- * Orders problems by kind. Within a kind: those that need an operator first, then the most customers, then the oldest.
- */
-function bySeverity(a: HealthProblem, b: HealthProblem): number {
-  const byKind = problemKinds.indexOf(a.kind) - problemKinds.indexOf(b.kind)
-  const bySize = Number(a.selfHealing) - Number(b.selfHealing) || b.count - a.count
-  return byKind || bySize || (a.since ?? Infinity) - (b.since ?? Infinity)
+function healthChecksOf({ node }: Service): Promise<readonly HealthChecks[]> {
+  const plugins: readonly Plugin[] = node.plugins
+  return Promise.all(plugins.flatMap((plugin) => plugin.loadHealthChecks?.() ?? []))
 }
 
-/** Builds the report's headline. `affected` is the number of customers without a working agent. */
-function summarize(problems: readonly HealthProblem[], affected: number): Pick<Health, 'summary' | 'detail'> {
-  const [first, second] = problems.filter(({ kind }) => kind !== 'customer')
-  const customers = `${countText(affected, 'customer')} ${affected === 1 ? 'has' : 'have'} no working agent`
-  const also = (problem: HealthProblem | undefined): string =>
-    problem === undefined ? '' : ` Also: ${problem.summary}.`
-  if (first?.kind === 'isolated') {
-    const lastKnown = affected === 0 ? '' : `According to its last known state, ${customers}.`
-    return {
-      summary: first.summary,
-      detail: (lastKnown + also(second?.kind === 'controller' ? second : undefined)).trim(),
-    }
+/** Returns the kinds of problem that this node can report, including those of its plugins, most severe first. */
+export async function problemKindsOf(service: Service): Promise<readonly string[]> {
+  return withAddedKinds(await healthChecksOf(service))
+}
+
+export function withAddedKinds(checks: readonly HealthChecks[]): readonly string[] {
+  const all: string[] = [...problemKinds]
+  for (const [kind, previous] of checks.flatMap(({ kinds = {} }) => Object.entries(kinds))) {
+    all.splice(all.indexOf(previous) + 1, 0, kind)
   }
-  if (first?.kind === 'controller') return { summary: first.summary, detail: first.detail + also(second) }
-  if (affected === 0) return { summary: first?.summary ?? 'No problems', detail: also(second).trim() }
-  const needingOperator = problems.reduce(
-    (sum, { kind, selfHealing, count }) => sum + (kind === 'customer' && !selfHealing ? count : 0),
-    0,
-  )
-  const needs =
-    needingOperator === 0
-      ? 'Recovery is automatic.'
-      : needingOperator < affected
-        ? `Action is required for ${needingOperator} of them.`
-        : 'Action is required.'
-  return { summary: customers, detail: needs + also(first) }
+  return all
+}
+
+/** Orders problems by kind. Within a kind: those that need an operator first, then the largest, then the oldest. */
+function bySeverity(kinds: readonly string[]): (a: HealthProblem, b: HealthProblem) => number {
+  return (a, b) => {
+    const byKind = kinds.indexOf(a.kind) - kinds.indexOf(b.kind)
+    const bySize = Number(a.selfHealing) - Number(b.selfHealing) || b.count - a.count
+    return byKind || bySize || (a.since ?? Infinity) - (b.since ?? Infinity)
+  }
+}
+
+function defaultHeadline([first, second]: readonly HealthProblem[]): Pick<Health, 'summary' | 'detail'> {
+  // What else an isolated node knows may be stale.
+  const detail = second === undefined || first?.kind === 'isolated' ? '' : `Also: ${second.summary}.`
+  return { summary: first?.summary ?? 'No problems', detail }
 }
 
 // --- nodes ------------------------------------------------------------------------------------------------------
-
-const unreachableText = (host: string): string => `${host} is unreachable`
 
 function nodeProblem(id: string, problem: NodeProblem): HealthProblem {
   return { ...problem, count: 1, page: ['node', id] }
@@ -275,7 +230,7 @@ function fleetProblems(
       return own.some(({ kind }) => kind === 'clock') ? [] : [nodeProblem(id, clockProblem(peerName, aheadMs))]
     if (!unreachable.includes(peer) || missing.locally === 0) return []
     const only = `${countText(missing.locally, 'change')} ${missing.locally === 1 ? 'exists' : 'exist'} only on ${peerName}`
-    const detail = `${unreachableText(peerName)} (down, or a partition).`
+    const detail = `${peerName} is unreachable (down, or a partition).`
     const remedy = 'Check the network, or restart it. Do not delete its data.'
     return [createProblem('data_loss', [only, detail, remedy], ['node', id], sinceOf([peer]))]
   })
@@ -284,19 +239,19 @@ function fleetProblems(
 
 /**
  * Reports all unreachable peers as one problem, because a partition would be their common cause. A single peer is omitted
- * if it is already reported as something more severe: as the host of agents that are down, or as the only replica of some
+ * if it is already reported as something more severe: by a plugin, or as the only replica of some
  * changes.
  */
 function outageProblems(
   service: Service,
   peers: readonly PeerView[],
-  customerProblems: readonly HealthProblem[],
+  isExplained: IsExplained,
   redundancy: Redundancy,
 ): readonly HealthProblem[] {
   // A peer that is rejected for clock skew is known to be running, and has its own problem.
   const outage = findOutage(peers.map((peer) => (peer.aheadMs === undefined ? peer : { ...peer, linked: true })))
   const isReported = ({ node, missing }: PeerView): boolean =>
-    missing.locally > 0 || customerProblems.some(({ summary }) => summary === unreachableText(service.nameOf(node)))
+    missing.locally > 0 || isExplained({ kind: 'unreachable', nodeName: service.nameOf(node) })
   if (outage === undefined || (outage.members.length === 1 && outage.members.every(isReported))) return []
   const { members, fleetSize, forMs } = outage
   const names = listText(members.map(({ node }) => service.nameOf(node)).sort())
@@ -372,191 +327,11 @@ function lagProblems(service: Service): readonly HealthProblem[] {
   return report(summary, 'Look for an overloaded network, disk or CPU, and check that the clocks agree.')
 }
 
-// --- customers --------------------------------------------------------------------------------------------------
-
-interface Agent extends ManagedAgent {
-  readonly space: string
-  /** The time at which the rollout will automatically revert the agent to its previous plan, if a rollback is due. */
-  readonly rollbackAt: number | undefined
-}
-
-/**
- * An agent in one of these phases is not expected to serve a customer: it is being deleted, was stopped by an operator,
- * or is not paid for.
- */
-const inactivePhases: readonly unknown[] = ['deleting', 'stopped', 'unpaid']
-
-async function listActiveAgents(
-  service: Service,
-  caller: Caller,
-  space: string,
-  isIsolated: boolean,
-): Promise<readonly Agent[]> {
-  const plan = (id = ''): unknown => recordOf(service.node.space(space).as({ local: true }), desiredKey('plan', id))
-  const all = await Array.fromAsync(listManagedAgents(service, caller, space, isIsolated))
-  return all
-    .filter(({ status }) => !inactivePhases.includes(status.phase))
-    .map((agent) => ({
-      ...agent,
-      space,
-      rollbackAt: revertsAt(agent.agent, plan(agent.status.plan), agent.conditions),
-    }))
-}
-
-const isLost = ({ conditions: { Running } }: Agent): boolean =>
-  Running?.reason === 'host_gone' || Running?.reason === 'moving'
-
-/**
- * Reports a space that has agents, or a plan that provisions them, but no controller. The controller is what reports
- * on agents, so none of their own problems can be seen.
- */
-async function missingControllerProblems(
-  { node }: Service,
-  caller: Caller,
-  name: string,
-  allAgents: readonly Agent[],
-  isIsolated: boolean,
-): Promise<readonly HealthProblem[]> {
-  const space = node.space(name).as({ local: true })
-  if (readControllerStatus(space).hasController) return []
-  const agents = allAgents.filter((agent) => agent.space === name)
-  const plans = await Array.fromAsync(space.scan(desiredKey('plan', ''), '', ({ key }) => key, caller.id))
-  const isSelling = plans.some((key) => hasPermission(caller, 'read', name, key) && 'hire' in recordOf(space, key))
-  if (agents.length === 0 && !isSelling) return []
-  const unknown = agents.length === 0 ? '' : `The state of ${countText(agents.length, 'agent')} is unknown. `
-  // An isolated node cannot tell whether a controller runs on another host.
-  const texts = [
-    `No controller is ${isIsolated ? 'reachable' : 'running'} for space ${name}`,
-    `${unknown}Nothing is started, repaired or provisioned${isIsolated ? ', unless one runs beyond the partition' : ''}.`,
-    isIsolated
-      ? 'Restore contact with the peers, and check that a controller runs on one of them.'
-      : 'Run `skein up` with a section `agents` in skein.yaml. If it is running, its log says why the controller exits.',
-  ] as const
-  return [createProblem('controller', texts, ['agents'], { count: Math.max(1, agents.length), space: name })]
-}
-
-function isDown({ conditions, cause, status: { phase, since = 0 } }: Agent, nowMs: number): boolean {
-  if (phase === 'ready' || cause === undefined || cause.reason === 'paused' || isServing(conditions)) return false
-  return phase !== 'starting' || cause.remedy !== undefined || nowMs - since > slowStartMs
-}
-
-/**
- * Reports agents that are down. Agents with the same reason and error message share one problem. If one reason has more
- * than `maxDistinctCauses` messages, all agents with that reason share one problem.
- */
-function downAgentProblems(down: readonly Agent[]): readonly HealthProblem[] {
-  const byReason = Map.groupBy(down, (agent) =>
-    isLost(agent) ? unreachableText(agent.host ?? '') : (agent.cause?.reason ?? ''),
-  )
-  return [...byReason].flatMap(([reason, all]) => {
-    const causes = [...Map.groupBy(all, ({ cause }) => cause?.message).values()]
-    return (causes.length > maxDistinctCauses ? [all] : causes).map((group) =>
-      problemForCause(reason, group as [Agent, ...Agent[]]),
-    )
-  })
-}
-
-function problemForCause(reason: string, group: readonly [Agent, ...Agent[]]): HealthProblem {
-  const [{ agent, space, cause: { message: evidence, next, remedy } = { message: '', next: '', remedy: undefined } }] =
-    group
-  const isOne = group.length === 1
-  const subject = isOne ? agent : `${group.length} agents`
-  const titles: Readonly<Record<string, string>> = {
-    escalated: `${subject} ${isOne ? 'awaits' : 'await'} a decision`,
-    no_key: 'No usable model key',
-    no_tokens: `${subject} ${isOne ? 'has exhausted its' : 'have exhausted their'} token budget`,
-    channel: `${subject} cannot be reached`,
-  }
-  const summary = isLost(group[0]) ? reason : (titles[reason] ?? `${subject} ${isOne ? 'is' : 'are'} not running`)
-  const tenants = [...new Set(group.flatMap(({ status }) => status.tenant ?? []))]
-  const [since, revertTimes] = [
-    group.flatMap(({ status }) => status.since ?? []),
-    group.flatMap(({ rollbackAt }) => rollbackAt ?? []),
-  ]
-  const willRevert = reason !== 'escalated' && revertTimes.length === group.length
-  const detail = `Affects ${listText(tenants)}. ${capitalize(evidence)}.${willRevert ? ' The plan will be rolled back automatically.' : ''}`
-  const advice = `${remedy === undefined ? '' : `${capitalize(remedy)}. `}${capitalize(next)}.`
-  return createProblem('customer', [summary, detail, advice], isOne ? ['agent', agent] : ['agents'], {
-    selfHealing: remedy === undefined || willRevert,
-    count: tenants.length,
-    space,
-    ...(since.length > 0 && { since: Math.min(...since) }),
-    ...(willRevert && { endsAt: Math.min(...revertTimes) }),
-  })
-}
-
-/** Reports agents that still run, although their host would refuse to start them. The others are reported as down. */
-function refusedRuntimeProblems(agents: readonly Agent[]): readonly HealthProblem[] {
-  const refused = agents.filter(
-    ({ conditions: { Running } }) => Running?.reason === 'not_allowed' && Running.is === 'yes',
-  )
-  const [first] = refused
-  if (first === undefined) return []
-  const texts = [
-    `The runtime of ${countText(refused.length, 'agent')} is not allowed`,
-    `${first.agent} keeps running, but cannot be restarted or updated: ${first.conditions.Running?.says}.`,
-    "If you trust this runtime, add it to `agents.allow` in that host's skein.yaml and restart its node.",
-  ] as const
-  return [createProblem('drift', texts, ['agents'], { count: refused.length, space: first.space })]
-}
-
-function duplicateAgentProblem({ agent, space, status: { tenant }, conditions: { Running } }: Agent): HealthProblem {
-  const detail = `${tenant} receives duplicate replies: ${Running?.says}.`
-  return createProblem(
-    'duplicate',
-    [`${agent} is running twice`, detail, 'Stop the duplicate on that host.'],
-    ['agent', agent],
-    {
-      space,
-    },
-  )
-}
-
-/** Reports paying customers for whom no agent was provisioned. */
-async function unservedCustomerProblems(
-  service: Service,
-  caller: Caller,
-  space: string,
-): Promise<readonly HealthProblem[]> {
-  if (!hasPermission(caller, 'read', space, paymentsPrefix)) return []
-  const { customers, unprovisioned } = await listCustomers(service, caller, { space })
-  const summary = `${countText(unprovisioned, 'paying customer')} ${unprovisioned === 1 ? 'was' : 'were'} not provisioned`
-  const detail = `Affects ${listText(customers.slice(0, unprovisioned).map(({ customer }) => customer))}.`
-  const texts = [summary, detail, '`skein customers` shows the reasons.'] as const
-  return unprovisioned === 0 ? [] : [createProblem('customer', texts, ['agents'], { count: unprovisioned, space })]
-}
-
-/** Reports plans whose rollout has stopped. Agents stay on the previous plan until a corrected one is applied. */
-async function rolloutProblems({ node }: Service, caller: Caller, name: string): Promise<readonly HealthProblem[]> {
-  const [space, prefix] = [node.space(name).as({ local: true }), desiredKey('plan', '')]
-  const keys = await Array.fromAsync(space.scan(prefix, '', ({ key }) => key, caller.id))
-  return keys.flatMap((key) => {
-    const {
-      stopped,
-      first = '',
-      at,
-    } = (hasPermission(caller, 'read', name, key) && parseRollout(recordOf(space, key))) || {}
-    const summary = `The rollout of plan ${key.slice(prefix.length)} stopped at ${first} and was rolled back`
-    const remedy = 'Correct the plan, and apply it again.'
-    return stopped === undefined
-      ? []
-      : [
-          createProblem('rollout', [summary, `${stopped}.`, remedy], ['agent', first], {
-            space: name,
-            ...(at && { since: at }),
-          }),
-        ]
-  })
-}
-
 // --- work and money ---------------------------------------------------------------------------------------------
 
 /** Reports effects that may have run twice, and the number of other conflicts that await a human decision. */
-function conflictProblems(waiting: readonly Conflict[], down: readonly Agent[]): readonly HealthProblem[] {
-  // Skip the escalations of agents that are down, because the problem reported for each such agent already covers its
-  // escalation.
-  const reported = new Set(down.map(({ conditions }) => conditions.Ready?.question))
-  const open = waiting.filter(({ task }) => task === undefined || !reported.has(task.id))
+function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained): readonly HealthProblem[] {
+  const open = waiting.filter(({ task }) => task === undefined || !isExplained({ kind: 'escalation', taskId: task.id }))
   const isDuplicate = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'duplicate_effect'
   const [duplicates, others] = [open.filter(isDuplicate), open.filter((conflict) => !isDuplicate(conflict))]
   const endsAt = (group: readonly Conflict[]): Partial<HealthProblem> => ({
@@ -594,7 +369,7 @@ function conflictProblems(waiting: readonly Conflict[], down: readonly Agent[]):
 async function taskAndResourceProblems(
   service: Service,
   caller: Caller,
-  down: readonly Agent[],
+  isExplained: IsExplained,
 ): Promise<readonly HealthProblem[]> {
   const { journal } = service.node
   const nowMs = service.node.now()
@@ -622,7 +397,7 @@ async function taskAndResourceProblems(
   const waiting = new Map<string, Awaited<ReturnType<typeof tasksByBudget>>>()
   for (const [[, space = '', key = ''], left] of journal.all('budget')) {
     if (Number(left) >= 0 || isDeleted(space)) continue
-    const isReported = down.some(({ agent, cause }) => key === `tokens/${agent}` && cause?.reason === 'no_tokens')
+    const isReported = isExplained({ kind: 'exhausted_budget', key })
     if (!hasPermission(caller, 'read', space, key) || isReported) continue
     const tasks = waiting.get(space) ?? (await tasksByBudget(service, caller, space))
     waiting.set(space, tasks)
@@ -633,9 +408,7 @@ async function taskAndResourceProblems(
   }
   for (const [[, space = '', kind = ''], value] of journal.all('drift')) {
     const [count, driftClass, since] = asList(value)
-    // Skip drift in agents and their child resources if an agent in this space is down, because that is already
-    // reported as a customer problem.
-    const isReported = down.some((agent) => agent.space === space) && /^(?:runtime-|agent|key$|access$)/.test(kind)
+    const isReported = isExplained({ kind: 'drift', space, resourceKind: kind })
     if (typeof count !== 'number' || typeof since !== 'number' || isReported) continue
     if (!hasPermission(caller, 'read', space) || nowMs - since < hourMs || isDeleted(space)) continue
     const summary = driftText({ kind: 'drift', name: kind, since, count, class: valueText(driftClass) })
@@ -675,13 +448,14 @@ async function unhandledTaskProblems(
   service: Service,
   caller: Caller,
   space: string,
-  down: readonly Agent[],
+  isExplained: IsExplained,
 ): Promise<readonly HealthProblem[]> {
   if (!hasPermission(caller, 'read', space)) return []
   const all = (await (await existingTasksOf(service, space))?.untaken()) ?? []
-  const reported = new Set(down.filter((agent) => agent.space === space).map(({ agent }) => agent))
   return all
-    .filter(({ name }) => !isSystemTaskId(`${name}/`) && !reported.has(name))
+    .filter(
+      ({ name }) => !isSystemTaskId(`${name}/`) && !isExplained({ kind: 'unhandled_tasks', space, taskName: name }),
+    )
     .map(({ name, count, idleMs }) => {
       const detail = `${countText(count, 'task')} in ${space} ${count === 1 ? 'is' : 'are'} waiting.`
       const remedy = `Start the worker that defines ${name}, or correct the task name.`

@@ -1,30 +1,33 @@
-/** The health report: current problems of the fleet and its agents. */
-import { getHealthReport, problemKinds } from './health-report.ts'
+/** The health report: current problems of the fleet. */
+import { getHealthReport } from './health-report.ts'
 import { operation } from '@skein/core/plugin'
-import { boolean, integer, listOf, object, oneOf, string } from '@skein/core/schema'
+import { boolean, integer, listOf, object, string } from '@skein/core/schema'
 
 export const health = object({
   node: { ...string, description: 'The name of the responding node.' },
   now: integer,
   summary: { ...string, description: 'A one-sentence headline.' },
   detail: { ...string, description: 'A supplement to the headline. May be empty.' },
-  customers: { ...integer, description: 'The number of customers whose agent should be running.' },
-  affected: { ...integer, description: 'How many of those customers have no working agent.' },
+  highlights: {
+    ...listOf(object({ summary: string, page: listOf(string) })),
+    description: 'What plugins report as working.',
+  },
   decisions: { ...integer, description: 'The number of decisions that await an operator.' },
   screens: { ...listOf(string), description: 'The optional console screens that have content.' },
   problems: listOf(
     object({
-      kind: oneOf(
-        problemKinds,
-        'In order of severity. `isolated`: this node reaches no peer. `customer`: an agent is down. `duplicate`: an agent or an effect, such as a payment, may have run twice. `data_loss`: corruption, a space without a live holder, or changes that only an unreachable node has. `disk`: a disk rejects writes. `clock`: excessive clock skew. `redundancy`: a space has only one live holder. `node`: a node is unreachable or catching up. `lag`: the replication lag of this node stays above one second. `rollout`: a plan was rolled back. `tasks`: tasks make no progress. `decision`: decisions await an operator. `budget`: a budget is exhausted or overspent. `drift`: external resources differ from their desired state. `maintenance`: a certificate, a backup, log retention or the memory index needs attention.',
-      ),
+      kind: {
+        ...string,
+        description:
+          'In order of severity. `isolated`: this node reaches no peer. `duplicate`: an effect, such as a payment, may have run twice. `data_loss`: corruption, a space without a live holder, or changes that only an unreachable node has. `disk`: a disk rejects writes. `clock`: excessive clock skew. `redundancy`: a space has only one live holder. `node`: a node is unreachable or catching up. `lag`: the replication lag of this node stays above one second. `tasks`: tasks make no progress. `decision`: decisions await an operator. `budget`: a budget is exhausted or overspent. `drift`: external resources differ from their desired state. `maintenance`: a certificate, a backup, log retention or the memory index needs attention. Plugins may add kinds.',
+      },
       summary: string,
       detail: { ...string, description: 'The cause and the impact.' },
       remedy: { ...string, description: 'The suggested action.' },
       'since?': integer,
       'endsAt?': { ...integer, description: 'When the problem resolves itself, or when action is due.' },
       selfHealing: { ...boolean, description: 'True if no action is required.' },
-      count: { ...integer, description: 'The number of affected customers, or of the items that the summary names.' },
+      count: { ...integer, description: 'The number of items that the summary names.' },
       page: { ...listOf(string), description: 'The path segments of the console page with details.' },
       'space?': string,
     }),

@@ -13,7 +13,7 @@ import {
   type Service,
 } from '@skein/core/plugin'
 import type { TaskView } from '@skein/core'
-import { desiredKey } from '@skein/agents/status'
+import { desiredStatePrefix } from '@skein/core/tasks'
 import type { timeline } from './timeline-operations.ts'
 import type { ValueOf } from '@skein/core/schema'
 
@@ -99,7 +99,7 @@ function remainingFraction({ remaining }: Timeline['budgets'][number]): number {
  */
 function mayRead(caller: Caller, [kind, space = '', key = '']: JournalName): boolean {
   if (kind === 'node' || kind === 'name' || kind === 'disk') return true
-  if (kind === 'down') return hasPermission(caller, 'read', space, desiredKey('agent', key))
+  if (kind === 'down') return hasPermission(caller, 'read', space, `${desiredStatePrefix}agent/${key}`)
   return hasPermission(caller, 'read', space, kind === 'budget' ? key : '')
 }
 

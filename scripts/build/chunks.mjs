@@ -30,8 +30,8 @@ const tiers = {
 /** What a daemon loads before it is ready. Most of these modules share one more file, `daemon`. */
 const daemonEntries = [
   'packages/cli/daemon/up.ts',
-  'packages/agents/operations.ts',
   'packages/cli/bench/operations.ts',
+  'packages/health/activity.ts',
   'packages/health/budget-operations.ts',
   'packages/health/operations.ts',
   'packages/health/timeline-operations.ts',

@@ -48,9 +48,9 @@ export const publishedPackages = [
   {
     purpose: 'the node, its client and the command line',
     readme: '',
-    files: ['bin', 'docs/guide', 'docs/reference', 'examples/agent-cloud', 'examples/opentofu'],
+    files: ['bin', 'docs/guide', 'docs/reference', 'docs/agents', 'examples/agent-cloud', 'examples/opentofu'],
     sources: sourcesOf(skein.exports),
-    unexported: ['packages/cli/main.ts'],
+    unexported: ['packages/cli/main.ts', 'packages/agents/main.ts'],
     manifest: {
       ...pick(skein, ['name', 'description']),
       ...common,

@@ -1,8 +1,8 @@
-/** Generates the tables in docs/reference/http.md and stream.md from the operation and route registries. */
+/** Generates the reference tables of HTTP routes and of stream operations. */
 import { methodOf, routePath, argumentLocations } from '../../src/service/http/request-mapping.ts'
 import type { Route } from '../../src/service/http/route.ts'
 import type { Schema } from '../../src/base/schema.ts'
-import { routes, operations } from '../../test/support/daemon-routes.ts'
+import type { Operation } from '../../src/service/operation.ts'
 
 /** The parameters common to all writes, which the pages explain once. */
 const commonWriteParameters: readonly string[] = [
@@ -38,7 +38,7 @@ function cellsOf(cells: readonly string[]): string {
   return `| ${cells.map((cell) => cell.replaceAll('|', '\\|')).join(' | ')} |\n`
 }
 
-export function routeRows(): string {
+export function routeRows(routes: readonly Route[]): string {
   const rows = routes.map((route) => {
     const places = argumentLocations(route)
     const query = places.flatMap((place) => (place.in === 'query' ? [`${place.name}=`] : []))
@@ -53,7 +53,7 @@ export function routeRows(): string {
   return `| Route | Body | Answer | Does |\n| --- | --- | --- | --- |\n${rows.join('')}`
 }
 
-export function streamRows(): string {
+export function streamRows(operations: readonly Operation[]): string {
   const rows = operations.flatMap((operation) => {
     if (operation.name === undefined) return []
     const request = [`id, do: "${operation.name}"`, ...namesIn(operation.parameters)].join(', ')

@@ -24,6 +24,7 @@ export async function buildPackages(installed: string, work: string, release: st
     const fields = (await readFile(control, 'utf8')).replace('VERSION', manifest.version)
     await writeFile(control, fields.replace('ARCHITECTURE', architecture))
     await cp(join(root, 'deploy/skein.service'), join(tree, 'usr/lib/systemd/system/skein.service'))
+    await cp(join(root, 'deploy/skein-agents.conf'), join(tree, 'usr/share/skein/skein-agents.conf'))
     await cp(join(root, 'LICENSE'), join(tree, 'usr/share/doc/skein/copyright'))
     const unneeded = new RegExp(String.raw`/\.package-lock\.json$|/prebuilds/(?!linux-${cpu}(/|$))`)
     await cp(installed, join(library, 'node_modules'), { recursive: true, filter: (path) => !unneeded.test(path) })

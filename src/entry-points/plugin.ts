@@ -75,7 +75,7 @@ export type {
 export { operation, type OperationTypes } from '../service/operation.ts'
 export { writeResponseFields } from '../service/operations/common-response-schemas.ts'
 export { authorship, paging, versionConditions, writeParameters, writeStatuses } from '../service/common-parameters.ts'
-export type { HealthChecks, Plugin, PluginProblem } from '../service/plugin.ts'
+export type { HealthChecks, HealthFindings, HealthScope, Plugin, PluginProblem, Symptom } from '../service/plugin.ts'
 export type { Deadlines, EntryResponse, NodeView, Page, Paging, Service } from '../service/service.ts'
 export { existingTasksOf } from '../service/existing-tasks-lookup.ts'
 export type { NodeId } from '../wire/frame-types.ts'

@@ -32,8 +32,10 @@ export interface ToolSet {
 }
 
 export interface HealthChecks {
-  /** Returns the problems in a space that the caller may see. */
-  problems?(service: Service, caller: Caller, space: string): readonly PluginProblem[]
+  /** Returns what the caller may see of the plugin's state. */
+  inspect(service: Service, caller: Caller, scope: HealthScope): Promise<HealthFindings>
+  /** The kinds of problem that the plugin adds, each with the kind that it directly follows in order of severity. */
+  readonly kinds?: Readonly<Record<string, string>>
   /**
    * For each screen of the console, a list of key prefixes. The console offers a screen only once an entry with one of
    * that screen's prefixes exists.
@@ -41,11 +43,38 @@ export interface HealthChecks {
   readonly screens?: Readonly<Record<string, readonly string[]>>
 }
 
+export interface HealthScope {
+  /** The spaces that the report covers. */
+  readonly spaces: readonly string[]
+  /** Whether this node has peers, and reaches none of them. */
+  readonly isIsolated: boolean
+}
+
+export interface HealthFindings {
+  readonly problems: readonly PluginProblem[]
+  /** What is working, for the console's overview. */
+  readonly highlights?: readonly { readonly summary: string; readonly page: readonly string[] }[]
+  /** Whether one of `problems` already covers a symptom. The report then omits it, so that each cause appears once. */
+  explains?(symptom: Symptom): boolean
+  /** Replaces the report's headline, unless it returns undefined. `all` has every problem, most severe first. */
+  headline?(all: readonly PluginProblem[]): { readonly summary: string; readonly detail: string } | undefined
+}
+
+/** A problem that the health report finds by itself, and that may be the effect of a plugin's problem. */
+export type Symptom =
+  | { readonly kind: 'unreachable'; readonly nodeName: string }
+  | { readonly kind: 'escalation'; readonly taskId: string }
+  | { readonly kind: 'exhausted_budget'; readonly key: string }
+  | { readonly kind: 'drift'; readonly space: string; readonly resourceKind: string }
+  | { readonly kind: 'unhandled_tasks'; readonly space: string; readonly taskName: string }
+
 export interface PluginProblem extends Omit<NodeProblem, 'kind'> {
-  readonly kind: 'maintenance'
-  readonly space: string
+  readonly kind: string
+  readonly space?: string
   /** The number of affected items. */
   readonly count: number
   /** The path of the console page with the details. */
   readonly page: readonly string[]
+  readonly since?: number
+  readonly endsAt?: number
 }

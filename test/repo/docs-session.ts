@@ -6,7 +6,7 @@
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { daemon, skein, type Daemon } from '../support/cli/cli.test-kit.ts'
+import { agentsBinPath, binPath, daemon, skein, type Daemon } from '../support/cli/cli.test-kit.ts'
 
 export interface Step {
   readonly command: string
@@ -18,6 +18,10 @@ export interface Step {
 const catchUpTimeoutMs = 60_000
 /** The default addresses that pages show. The session maps them to free ports. */
 const defaultAddresses = { '--http': '127.0.0.1:7401', '--listen': '127.0.0.1:7400' }
+const bins: ReadonlyMap<string | undefined, string> = new Map([
+  ['skein', binPath],
+  ['skein-agents', agentsBinPath],
+])
 
 export async function playSession(
   page: string,
@@ -34,29 +38,34 @@ export async function playSession(
   const withRealAddresses = (text: string): string =>
     [...addresses].reduce((all, [written, real]) => all.replaceAll(written, real), text)
 
-  const start = async (words: string[]): Promise<void> => {
+  const start = async (bin: string, words: string[]): Promise<void> => {
     const takeOption = (option: keyof typeof defaultAddresses): string => {
       const at = words.indexOf(option)
       return at < 0 ? defaultAddresses[option] : (words.splice(at, 2)[1] ?? '')
     }
     const [http, listen] = [takeOption('--http'), takeOption('--listen')]
     const dir = words.includes('--dir') ? (words[words.indexOf('--dir') + 1] ?? '') : ''
-    const node = await daemon([...words.map(withRealAddresses), '--http-auth', 'token'], { cwd: folder })
+    const node = await daemon([...words.map(withRealAddresses), '--http-auth', 'token'], { bin, cwd: folder })
     nodes.set(dir, node)
     if (http === defaultAddresses['--http']) defaultNode = `unix:${node.ready.socket}`
     addresses.set(`http://${http}`, node.ready.http).set(`ws://${listen}`, node.ready.listen[0] ?? '')
   }
 
   const print = async (words: string[]): Promise<string> => {
+    const bin = bins.get(words[0])
     // A page may omit the command that starts its node.
-    if (nodes.size === 0 && words[0] === 'skein') await start([])
+    if (nodes.size === 0 && bin !== undefined) await start(bin, [])
     const environment = { SKEIN_NODE: defaultNode }
     if (words[0] === 'node') {
       const file = join(folder, words[1] ?? '')
       if (file.endsWith('.mts')) await writeFile(file, program)
       return runProgram(file, environment.SKEIN_NODE)
     }
-    const { out, err } = await skein(words.slice(1).map(withRealAddresses), { environment, cwd: folder })
+    const { out, err } = await skein(words.slice(1).map(withRealAddresses), {
+      bin: bin ?? binPath,
+      environment,
+      cwd: folder,
+    })
     return out + err
   }
 
@@ -68,7 +77,8 @@ export async function playSession(
       if (kind === 'sh') {
         for (const line of block.split('\n')) {
           const words = wordsOf(line.replace(/^npx /, ''))
-          if (words[0] === 'skein' && words[1] === 'up') await start(words.slice(2))
+          const bin = bins.get(words[0])
+          if (bin !== undefined && words[1] === 'up') await start(bin, words.slice(2))
         }
       }
       if (kind !== 'console') continue
@@ -87,7 +97,7 @@ export async function playSession(
         const deadline = performance.now() + catchUpTimeoutMs
         let printed = linesOf(await print(words))
         // These commands are read-only, so they can be retried.
-        if (['get', 'ls', 'log', 'verify'].includes(words[1] ?? '')) {
+        if (['get', 'ls', 'list', 'log', 'verify'].includes(words[1] ?? '')) {
           while (String(printed) !== String(shown) && performance.now() < deadline) {
             printed = linesOf(await print(words))
           }
@@ -123,7 +133,7 @@ export function linesOf(text: string): string[] {
         .replaceAll(/\d{4}-[\d-]+T[\d:.]+Z/g, 'TIME')
         .replaceAll(/\b(?:[0-9a-f]{16}){1,2}\b|(?<=--plan )\w+/g, 'ID')
         .replaceAll(/\b[\d.]+ (?:ms|s|min|h)\b/g, 'SPAN')
-        .replaceAll(/\S*bin\/skein\.js/g, 'skein')
+        .replaceAll(/\S*bin\/(skein[\w-]*)\.js/g, '$1')
         .replaceAll(/\s+/g, ' ')
         .trim(),
     )

@@ -10,10 +10,14 @@ import { dirname, join, relative } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { agentSchema, planSchema } from '../../packages/agents/manifest.ts'
+import { agentsCommands } from '../../packages/agents/cli/all-commands.ts'
+import { agentsPlugin } from '../../packages/agents/plugin.ts'
+import { allRoutes } from '../../src/service/http/routes/all-routes.ts'
+import { loadOperations } from '../../src/service/operations/all-operations.ts'
 import { errorGroups, errorTable, type ErrorCode } from '../../src/base/errors.ts'
 import { daemon, skein } from '../support/cli/cli.test-kit.ts'
 import { connect } from '../../packages/client/index.ts'
-import { commonOptions, nodeOptions, usageOf, type Options } from '../../packages/cli/command.ts'
+import { commonOptions, nodeOptions, usageOf, type Command, type Options } from '../../packages/cli/command.ts'
 import { commands } from '../../packages/cli/commands/all-commands.ts'
 import { matchCommand, parse } from '../../packages/cli/parse-arguments.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
@@ -32,9 +36,11 @@ import { renderLayerDiagram } from '../../scripts/docs/layer-diagram.ts'
 import { layers } from './architecture/layers.ts'
 import { isFullSize, sample } from '../support/random-runs.ts'
 
-const toolSets = await Promise.all(
-  Array.from(availableToolSets(defaultPlugins()), async ([name, set]) => [name, await set.list()] as const),
-)
+const operations = await loadOperations(defaultPlugins())
+const routes = allRoutes(operations)
+const agentOperations = (await loadOperations([agentsPlugin])).filter((operation) => !operations.includes(operation))
+const agentRoutes = allRoutes(agentOperations).filter(({ http }) => routes.every((route) => route.http !== http))
+const programs: Readonly<Record<string, readonly Command[]>> = { skein: commands, 'skein-agents': agentsCommands }
 
 const root = join(import.meta.dirname, '../..')
 const regenerate = 'npm run docs'
@@ -102,15 +108,19 @@ describe('generated tables', () => {
     ['docs/internals/simulation.md', 'rules', ruleRows],
     ['docs/reference/config.md', 'settings', settingRows],
     ['docs/reference/conflicts.md', 'conflict-rules', conflictRuleRows],
-    ['docs/reference/cli.md', 'commands', commandRows],
+    ['docs/reference/cli.md', 'commands', () => commandRows('skein')],
     ['docs/reference/cli.md', 'options', () => optionRows({ ...nodeOptions, ...commonOptions })],
     ['docs/reference/metrics.md', 'metrics', metricRows],
     ['docs/reference/metrics.md', 'buckets', bucketRows],
     ['docs/reference/http.md', 'statuses', statusRows],
-    ['docs/reference/http.md', 'routes', routeRows],
-    ['docs/reference/stream.md', 'operations', streamRows],
-    ['docs/reference/mcp.md', 'tools', toolRows],
-    ['docs/reference/agent-manifests.md', 'agent-fields', fieldRows],
+    ['docs/reference/http.md', 'routes', () => routeRows(routes)],
+    ['docs/reference/stream.md', 'operations', () => streamRows(operations)],
+    ['docs/reference/mcp.md', 'tools', () => toolRows((set) => set !== 'agents')],
+    ['docs/agents/reference.md', 'agent-fields', fieldRows],
+    ['docs/agents/interfaces.md', 'agents-commands', () => commandRows('skein-agents')],
+    ['docs/agents/interfaces.md', 'agents-routes', () => routeRows(agentRoutes)],
+    ['docs/agents/interfaces.md', 'agents-operations', () => streamRows(agentOperations)],
+    ['docs/agents/interfaces.md', 'agents-tools', () => toolRows((set) => set === 'agents')],
     ['docs/reference/worker.md', 'worker', () => workerSections(read)],
   ]
 
@@ -191,7 +201,9 @@ describe('generated tables', () => {
     return `| field | file of | meaning |\n| --- | --- | --- |\n${lines.join('')}`
   }
 
-  function toolRows(): string {
+  async function toolRows(isListed: (set: string) => boolean): Promise<string> {
+    const sets = [...availableToolSets([...defaultPlugins(), agentsPlugin])].filter(([name]) => isListed(name))
+    const toolSets = await Promise.all(sets.map(async ([name, set]) => [name, await set.list()] as const))
     const rows = toolSets.flatMap(([set, tools]) =>
       tools.map(
         ({ name, description }, at) =>
@@ -245,9 +257,9 @@ describe('generated tables', () => {
   }
 
   /** The details are in `skein COMMAND --help`. */
-  function commandRows(): string {
-    const rows = commands.map((command) => {
-      const usage = usageOf(command).replace(' [OPTIONS]', '').replaceAll('|', '\\|')
+  function commandRows(program: string): string {
+    const rows = (programs[program] ?? []).map((command) => {
+      const usage = usageOf(command, program).replace(' [OPTIONS]', '').replaceAll('|', '\\|')
       return `| \`${usage}\` | ${command.summary.replaceAll('|', '\\|')} |\n`
     })
     return `| command | does |\n| --- | --- |\n${rows.join('')}`
@@ -321,8 +333,12 @@ describe('the documents', () => {
     expect(dangling).toEqual([])
   })
 
-  test('docs/README.md, from which the site builds its menu, lists every page', async () => {
-    const listed = inboundLinks('docs/README.md', await read('docs/README.md')).map(({ target }) => target)
+  test('docs/README.md, from which the site builds its menu, lists every page, or the page that leads to it', async () => {
+    const indexes = ['docs/README.md', 'docs/guide/managed-agents.md']
+    const [menu = [], agents = []] = await Promise.all(
+      indexes.map(async (page) => inboundLinks(page, await read(page)).map(({ target }) => target)),
+    )
+    const listed = [...menu, ...agents.filter((target) => target.startsWith('docs/agents/'))]
     const missing = pages.filter(
       (path) => /^docs\/(?!README|internals\/decisions\/)/.test(path) && !listed.includes(path),
     )
@@ -330,7 +346,7 @@ describe('the documents', () => {
   })
 
   test('published pages link only to published pages', async () => {
-    const isPublished = (path: string): boolean => /^docs\/(guide|reference)\//.test(path)
+    const isPublished = (path: string): boolean => /^docs\/(guide|reference|agents)\//.test(path)
     const leaving: string[] = []
     for (const path of pages.filter(isPublished)) {
       for (const { link, target } of inboundLinks(path, await read(path))) {
@@ -342,7 +358,13 @@ describe('the documents', () => {
 
   test.each(
     sample(
-      ['docs/guide/start.md', 'docs/guide/effects.md', 'docs/guide/conflicts.md', 'docs/guide/agent-manifests.md'],
+      [
+        'docs/guide/start.md',
+        'docs/guide/effects.md',
+        'docs/guide/conflicts.md',
+        'docs/agents/manifests.md',
+        'docs/guide/managed-agents.md',
+      ],
       1,
     ),
   )('the terminal sessions in %s print the output that it shows', async (path) => {
@@ -389,12 +411,13 @@ describe('the documents', () => {
       const blocks = [...(await read(path)).matchAll(/^```(?:sh|console)\n([\s\S]*?)^```$/gm)]
       const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split(/\n| && /))
       for (const line of lines) {
-        const [program, ...words] = wordsOf(
+        const [program = '', ...words] = wordsOf(
           line.replace(/^(?:\$ )?(?:npx |\S*bin\/(?=skein\.js ))?/, '').replace(/^skein\.js /, 'skein '),
         )
-        if (program !== 'skein' || words[0] === '--version') continue
+        const table = Object.hasOwn(programs, program) ? programs[program] : undefined
+        if (table === undefined || words[0] === '--version') continue
         try {
-          const found = matchCommand(words, commands)
+          const found = matchCommand(words, table)
           if (found === undefined) throw new Error('there is no such command')
           parse(found.command, found.rest)
         } catch (error) {

@@ -210,7 +210,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
 test('the command line and the docs require the same Node version as package.json', async () => {
   const { engines } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8')) as { engines: { node: string } }
   const oldest = engines.node.replace('>=', '')
-  expect(await readFile(join(root, 'bin', 'skein.js'), 'utf8')).toContain(`[${oldest.replace('.', ', ')}]`)
+  expect(await readFile(join(root, 'bin', 'launch.js'), 'utf8')).toContain(`[${oldest.replace('.', ', ')}]`)
   for (const page of ['docs/guide/embedding.md', 'docs/reference/library.md']) {
     expect(await readFile(join(root, page), 'utf8')).toContain(`Node ${oldest} or newer`)
   }

@@ -82,6 +82,13 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     expect(volumeMounts).toContainEqual({ name: 'data', mountPath: '/data' })
   })
 
+  test('the nodes run the command of the image, unless they are to serve managed agents', () => {
+    const containerOf = (...values: string[]): Container =>
+      manifestOf('StatefulSet', ...values).spec.template.spec.containers[0]
+    expect(containerOf()).not.toHaveProperty('command')
+    expect(containerOf('managedAgents=true')).toHaveProperty('command', ['skein-agents', 'up'])
+  })
+
   test('the probes use routes that require no token', () => {
     const [{ startupProbe, livenessProbe, readinessProbe }] = manifestOf('StatefulSet').spec.template.spec.containers
     for (const probe of [startupProbe, livenessProbe, readinessProbe]) {

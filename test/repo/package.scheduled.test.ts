@@ -73,6 +73,26 @@ test('the command line runs', async () => {
   expect(await printed(project, process.execPath, bin, '--version')).toContain(`skein ${version}`)
 })
 
+test('the example of managed agents runs, with its controller', async () => {
+  const cwd = join(project, 'node_modules', 'skein', 'examples', 'agent-cloud')
+  const dir = await mkdtemp(join(home, 'agents-'))
+  const bin = (name: string): string => join(project, 'node_modules', '.bin', name)
+  const run = (name: string, ...words: string[]): Promise<string> =>
+    printed(cwd, process.execPath, bin(name), ...words, '--node', `unix:${dir}/node.sock`)
+  const up = spawn(process.execPath, [bin('skein-agents'), 'up', '--dir', dir, '--http', 'none'], { cwd })
+  try {
+    await new Promise((resolve) => up.stdout.once('data', resolve))
+    expect(await run('skein-agents', 'apply', 'agents', 'plans', '--now')).toContain('2 added')
+    expect(await run('skein', 'tasks', 'add', 'cloud', 'ada/1', 'Hello', '--wait', '2m')).toBe('ada has read "Hello"\n')
+  } finally {
+    up.kill()
+    await new Promise((resolve) => up.once('close', resolve))
+    // Agents outlive their node.
+    const pid = Number(await readFile(join(dir, 'agents', 'ada.pid'), 'utf8').catch(() => ''))
+    if (pid > 0) process.kill(pid, 'SIGKILL')
+  }
+})
+
 test('the demo runs, with its worker', async () => {
   const shown = await printed(
     project,
@@ -288,6 +308,15 @@ describe('the bundle', () => {
     expect(loaded).toContain('skein/dist/daemon')
     const onFirstUse = /yjs|y-protocols|lib0|automerge|mcp|dist\/server|prometheus|jose|yaml|ajv|libp2p/
     expect(loaded.filter((file) => onFirstUse.test(file))).toEqual([])
+    // The bundler marks each module with its path. Chunk names in `loaded` lack their hash.
+    const dist = join(project, 'node_modules', 'skein', 'dist')
+    const files = (await readdir(dist)).filter((name) =>
+      loaded.includes(`skein/dist/${name.replace(/-[\w-]{8}\.js$/, '')}`),
+    )
+    const code = (await Promise.all(files.map((name) => readFile(join(dist, name), 'utf8')))).join('')
+    const workspaces = new Set(code.match(/(?<=^\/\/#region packages\/)\w+/gm))
+    expect(workspaces).toContain('health')
+    expect(workspaces).not.toContain('agents')
   })
 
   test.each([
@@ -303,17 +332,24 @@ describe('the bundle', () => {
     return `process.argv.push('skein', '${words.join("', '")}'); await import('./node_modules/skein/bin/skein.js')`
   }
 
-  test.each(['skein', 'skein/client', 'skein/worker', 'skein/memory', 'skein/testing', 'skein/ai', 'skein/claude'])(
-    '%s exports the same names as its source, also to `require`',
-    async (entry) => {
-      const script = `console.log(Object.keys(await import('${entry}')).join())`
-      const names = await node(root, script)
-      expect(names).toMatch(/^[\w,]+\n$/)
-      expect(await node(project, script)).toBe(names)
-      const required = `Object.keys(require('${entry}')).join()`
-      expect(await printed(project, process.execPath, '--print', required)).toBe(names)
-    },
-  )
+  test.each([
+    'skein',
+    'skein/client',
+    'skein/worker',
+    'skein/memory',
+    'skein/testing',
+    'skein/agents',
+    'skein/agents/testing',
+    'skein/ai',
+    'skein/claude',
+  ])('%s exports the same names as its source, also to `require`', async (entry) => {
+    const script = `console.log(Object.keys(await import('${entry}')).join())`
+    const names = await node(root, script)
+    expect(names).toMatch(/^[\w,]+\n$/)
+    expect(await node(project, script)).toBe(names)
+    const required = `Object.keys(require('${entry}')).join()`
+    expect(await printed(project, process.execPath, '--print', required)).toBe(names)
+  })
 
   test('entry points share their classes, and the node shares Yjs with the application', async () => {
     const script = `

@@ -54,7 +54,7 @@ const blocksOf = (section: string): readonly Block[] =>
 /** Returns the output that a program announces in its last comment. */
 const promisedBy = (program = ''): string => (program.split('// prints:\n')[1] ?? '').replaceAll(/^\/\/ /gm, '')
 
-const startsNode = (command: string): boolean => /^(?:npm start|skein up\b)/.test(command)
+const startsNode = (command: string): boolean => /^(?:npm start|skein(?:-agents)? up\b)/.test(command)
 
 /** Returns the output of all terminals. */
 async function play(blocks: readonly Block[], env: NodeJS.ProcessEnv): Promise<string> {
@@ -193,7 +193,7 @@ test('the agent runs in Docker, too', async ({ skip }) => {
   try {
     const env = environment({ DOCKER_HOST: `unix://${engine.call[0]}`, DOCKER_BUILDKIT: '0', SKEIN_LISTEN: 'none' })
     importNodeImage(env)
-    const guide = await readFile(join(checkout, 'docs/guide/agent-manifests.md'), 'utf8')
+    const guide = await readFile(join(checkout, 'docs/agents/manifests.md'), 'utf8')
     const inDocker = blocksOf(guide).filter(([kind, text]) => kind === 'bash' && text.startsWith('docker build'))
     const commands = Array.from(agentCloud.matchAll(/^\$ (.*\n)/gm), ([, command = '']) => command)
     const shown = await play([['sh', 'cd examples/agent-cloud'], ...inDocker, ['sh', commands.join('')]], env)

@@ -26,6 +26,9 @@ existingSecret: ''
 # Setting or clearing this value restarts the nodes. Changing the keys does not.
 jwtKeys: ''
 
+# Runs the nodes with `skein-agents up`, so that they serve managed agents (docs/guide/managed-agents.md).
+managedAgents: false
+
 # Further settings of `skein up`, such as `retentionMs: 2d` (docs/reference/config.md). A change restarts the nodes.
 settings: {}
 # Further environment variables of the nodes, for settings that are secret.

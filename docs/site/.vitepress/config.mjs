@@ -24,11 +24,6 @@ for (const line of read('docs/README.md').split('\n')) {
 const features = [
   ['coding-agents', 'Coding agents', 'Claude Code, Codex and Cursor share tasks over MCP, on all your machines.'],
   [
-    'sell-agents',
-    'Agents for customers',
-    'Each customer who pays gets an agent, which is kept running and ends when they leave.',
-  ],
-  [
     'once',
     'Tasks and effects',
     'When a worker dies, the next one gets its task. A refund is made once, or a person is asked.',

@@ -1,4 +1,4 @@
-/** Resource adapter for the containers of a Docker host. See docs/reference/adapters.md. */
+/** Resource adapter for the containers of a Docker host. See docs/agents/adapters.md. */
 import type { Fields } from '@skein/core/common'
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'

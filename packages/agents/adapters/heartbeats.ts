@@ -1,6 +1,6 @@
 /**
  * Wraps an adapter so that each resource also reports whether the agent that runs in it is alive, according to the
- * agent's presence and tasks. See docs/reference/adapters.md#agents-that-hang.
+ * agent's presence and tasks. See docs/agents/adapters.md#agents-that-hang.
  */
 import { checkOptions } from '@skein/core/util'
 import type { ObservedResource } from '@skein/core/tasks'

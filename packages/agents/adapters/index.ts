@@ -1,4 +1,4 @@
-/** The exports of `skein/agents`: resource adapters for providers and process managers. See docs/reference/adapters.md. */
+/** The exports of `skein/agents`: resource adapters for providers and process managers. See docs/agents/adapters.md. */
 export { keyPool, keys, type KeyPoolOptions, type KeyState, type KeysOptions } from './model-api-keys.ts'
 export type { Email, SendEmail } from './email.ts'
 export { stripeCheckouts, stripeSubscriptions, type StripeOptions, type SubscriptionOptions } from './stripe.ts'

@@ -1,6 +1,6 @@
 /**
  * Shared adapter logic for channels, the messaging services through which customers reach agents. See
- * docs/reference/adapters.md.
+ * docs/agents/adapters.md.
  */
 import type { Fields } from '@skein/core/common'
 import { checkOptions } from '@skein/core/util'

@@ -1,4 +1,4 @@
-/** Adapters that observe the state of model API keys at their provider. See docs/reference/adapters.md. */
+/** Adapters that observe the state of model API keys at their provider. See docs/agents/adapters.md. */
 import { SkeinError, type Fields } from '@skein/core/common'
 import { checkOptions } from '@skein/core/util'
 import type { ResourceAdapter } from '@skein/worker'

@@ -1,7 +1,7 @@
 /**
  * Resource adapter for any infrastructure that OpenTofu can provision. A module declares an agent's infrastructure,
  * such as a machine with a name and a firewall. Each desired-state id has its own OpenTofu state. See
- * docs/guide/agent-manifests.md.
+ * docs/agents/manifests.md.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,4 +1,4 @@
-/** Resource adapter for the processes of this host. See docs/reference/adapters.md#agents-that-hang. */
+/** Resource adapter for the processes of this host. See docs/agents/adapters.md#agents-that-hang. */
 import { SkeinError, type Fields } from '@skein/core/common'
 import { rm } from 'node:fs/promises'
 import { homedir } from 'node:os'

@@ -1,6 +1,6 @@
 /**
  * Resource adapter for any JSON REST service that lists, creates and updates resources, such as the contacts of a CRM.
- * See docs/reference/adapters.md.
+ * See docs/agents/adapters.md.
  */
 import { checkOptions } from '@skein/core/util'
 import { asFields, valueText, type Fields } from '@skein/core/common'

@@ -1,6 +1,6 @@
 /**
  * The runtime fields that containers and processes have in common, regardless of what starts them. See
- * docs/reference/adapters.md.
+ * docs/agents/adapters.md.
  */
 import { isObject, type Fields, type Value } from '@skein/core/common'
 import { RejectedError } from '@skein/worker/effect'

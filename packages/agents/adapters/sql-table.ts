@@ -1,6 +1,6 @@
 /**
  * Resource adapter for the rows of an SQL table, such as customer access in an application's database. See
- * docs/reference/adapters.md.
+ * docs/agents/adapters.md.
  */
 import { SkeinError, type Value } from '@skein/core/common'
 import { checkOptions, unlessAborted } from '@skein/core/util'

@@ -1,4 +1,4 @@
-/** Resource adapters for Stripe subscriptions and checkout sessions. See docs/reference/adapters.md. */
+/** Resource adapters for Stripe subscriptions and checkout sessions. See docs/agents/adapters.md. */
 import { checkOptions } from '@skein/core/util'
 import type { Fields, Value } from '@skein/core/common'
 import type { ObservedResource } from '@skein/core/tasks'

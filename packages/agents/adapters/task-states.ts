@@ -1,6 +1,6 @@
 /**
  * Presents tasks as resources, so that a ticket or a customer record can follow their state. See
- * docs/reference/adapters.md.
+ * docs/agents/adapters.md.
  */
 import { checkOptions } from '@skein/core/util'
 import type { ObservedResource } from '@skein/core/tasks'

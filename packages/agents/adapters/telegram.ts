@@ -1,6 +1,6 @@
 /**
  * Channel adapter for Telegram bots, which also detects whether their webhooks receive messages. See
- * docs/reference/adapters.md.
+ * docs/agents/adapters.md.
  */
 import { RejectedError } from '@skein/worker/effect'
 import type { ResourceAdapter } from '@skein/worker'

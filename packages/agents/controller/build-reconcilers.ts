@@ -254,7 +254,7 @@ function paymentsOf(account: StripeOptions, entries: WatchedEntries): ResourceAd
       const payer = only && readAgentSnapshot(entries, only.desiredId)?.agent.billing?.customer
       const query = { status: 'all', ...(payer !== undefined && { customer: payer }) }
       // A customer may have several subscriptions, but only one is reported per agent. A paid subscription is
-      // preferred, and an ended one is the last choice. `skein customers` lists them all.
+      // preferred, and an ended one is the last choice. `skein-agents customers` lists them all.
       const payments = new Map<string, Subscription>()
       for await (const subscription of stripe.list<Subscription>(subscriptionPath, query, signal)) {
         const of = ownerOf(subscription)

@@ -139,7 +139,7 @@ const retryMs = 1_000
  * interval.
  */
 const reportMs = 300_000
-const repairsAreOff = 'repairs are disabled: see `skein agents repair`'
+const repairsAreOff = 'repairs are disabled: see `skein-agents repair`'
 const writesPerTransaction = 200
 /**
  * Budget refills get smaller batches: one refill costs a node as much as 50 ordinary operations, and a transaction is

@@ -35,7 +35,7 @@ const allow = { ...listOf(allowedRuntime), type: ['array', 'string'], pattern: '
   readonly AllowedRuntime[] | 'any'
 >
 
-/** docs/reference/agent-manifests.md says what each field means. */
+/** docs/agents/reference.md says what each field means. */
 const schema = object({
   'space?': string,
   'host?': string,

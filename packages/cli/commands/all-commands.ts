@@ -2,14 +2,13 @@
  * Every command, in the order of the help page. To add a command, define it in a file in this folder and list it below.
  */
 import type { Command } from '../command.ts'
-import { agentsCommand, managedAgentCommands } from './agents/commands.ts'
+import { activityCommand } from './activity.ts'
 import { arbiterCommands } from './arbiter.ts'
 import { benchCommand } from '../bench/command.ts'
 import { budgetCommands } from './budgets.ts'
 import { completionCommand } from './completion.ts'
 import { configCheckCommand } from '../daemon/config-command.ts'
 import { conflictCommands } from './conflicts.ts'
-import { customerCommands } from './agents/customer-commands.ts'
 import { demoCommands } from '../demo/commands.ts'
 import { doctorCommand } from './doctor.ts'
 import { documentCommands } from './documents.ts'
@@ -17,7 +16,6 @@ import { driftCommands } from './drift.ts'
 import { entryCommands } from './entries.ts'
 import { backupCommands } from './backup.ts'
 import { fleetCommands } from './fleet-status.ts'
-import { controllerCommands } from './agents/controller-commands.ts'
 import { keyCommands } from './fleet-keys.ts'
 import { exportImportCommands } from './export-import.ts'
 import { mcpCommand } from '../daemon/mcp-command.ts'
@@ -49,10 +47,7 @@ export const commands: readonly Command[] = [
   ...taskCommands,
   ...memoryCommands,
   ...budgetCommands,
-  agentsCommand,
-  ...controllerCommands,
-  ...managedAgentCommands,
-  ...customerCommands,
+  activityCommand,
   ...driftCommands,
   ...conflictCommands,
   purgeCommand,
@@ -68,5 +63,5 @@ export const commands: readonly Command[] = [
   ...demoCommands,
   doctorCommand,
   configCheckCommand,
-  completionCommand(() => commands),
+  completionCommand('skein', () => commands),
 ]

@@ -9,13 +9,13 @@ const shells = ['bash', 'zsh', 'fish', 'powershell']
 const offerFiles = ':0'
 
 /** `table` is a function, because the table contains this command. */
-export function completionCommand(table: () => readonly Command[]): Command {
+export function completionCommand(program: string, table: () => readonly Command[]): Command {
   return {
     name: 'completion',
     summary: 'print a script that completes commands and options in your shell',
-    description: `SHELL is one of ${shells.join(', ')}. Load the script in the shell's startup file, as in \`source <(skein completion bash)\`. For fish, save it as ~/.config/fish/completions/skein.fish. Bash needs the package bash-completion. The script needs \`skein\` on the PATH, and calls it with the WORDS typed so far.`,
+    description: `SHELL is one of ${shells.join(', ')}. Load the script in the shell's startup file, as in \`source <(${program} completion bash)\`. For fish, save it as ~/.config/fish/completions/${program}.fish. Bash needs the package bash-completion. The script needs \`${program}\` on the PATH, and calls it with the WORDS typed so far.`,
     args: [{ name: 'SHELL' }, { name: 'WORDS', optional: true, repeatable: true }],
-    examples: ['skein completion bash', 'skein completion zsh'],
+    examples: [`${program} completion bash`, `${program} completion zsh`],
     local: true,
     async run({ args: [shell = '', ...words], screen }) {
       const { RootCommand } = await import('@bomb.sh/tab')
@@ -27,9 +27,9 @@ export function completionCommand(table: () => readonly Command[]): Command {
         return undefined
       }
       if (!shells.includes(shell)) throw new UsageError(`SHELL must be one of ${shells.join(', ')}, not ${shell}`)
-      root.setup('skein', 'skein completion', shell)
+      root.setup(program, `${program} completion`, shell)
       // The library's script for bash lacks the fallback to file names.
-      if (shell === 'bash') screen.line('compopt -o default skein')
+      if (shell === 'bash') screen.line(`compopt -o default ${program}`)
       return undefined
     },
   }

@@ -1,7 +1,7 @@
 /** Metrics of the HTTP server: responses, rejections, and resources held per caller. */
 import type { Metrics } from '../telemetry/metrics.ts'
 import { trustedCaller, type Caller } from '@skein/core/plugin'
-import { getHealthReport, problemKinds } from '@skein/health'
+import { getHealthReport, problemKindsOf } from '@skein/health'
 import type { TokenStore } from '@skein/core/auth'
 import type { CompletedRequest, HttpServer, RejectedRequest, SyncObserver } from '@skein/core/server'
 
@@ -41,7 +41,7 @@ export function callerRequestRecorder(metrics: Metrics): (caller: Caller, reques
 export function registerHealthGauge(metrics: Metrics, http: HttpServer): void {
   metrics.gauge('health_problems', async () => {
     const { problems } = await getHealthReport(http.service, trustedCaller('metrics'))
-    return problemKinds.map((kind) => [
+    return (await problemKindsOf(http.service)).map((kind) => [
       { kind },
       problems.filter((problem) => problem.kind === kind && !problem.selfHealing).length,
     ])

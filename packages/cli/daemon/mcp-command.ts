@@ -8,7 +8,7 @@ export const mcpCommand: Command = {
   options: {
     tools: {
       placeholder: 'SETS',
-      help: 'Comma-separated tool sets: work, decide, memory, docs, query, wait, agents (work).',
+      help: 'Comma-separated tool sets: work, decide, memory, docs, query, wait (work).',
     },
     dir: { placeholder: 'DIR', help: 'Use the node of this data directory, starting it if necessary.' },
   },

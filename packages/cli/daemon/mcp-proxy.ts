@@ -8,6 +8,7 @@
 import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/common'
+import type { Plugin } from '@skein/core/plugin'
 import { Client, responseTimeoutMs } from '../http-client.ts'
 import type { Call } from '../command.ts'
 import { readLines } from '../read-lines.ts'
@@ -32,14 +33,15 @@ interface Message {
  */
 const sessionMethods = new Set(['initialize', 'notifications/initialized', 'resources/subscribe'])
 
-export async function serve(call: Call): Promise<undefined> {
+/** `plugins` have the tool sets that the node offers in addition to those of `skein up`. */
+export async function serve(call: Call, plugins: readonly Plugin[] = []): Promise<undefined> {
   const { stop } = call
   /** Appended to the agent's default name, so that two sessions of the same client count as distinct agents. */
   const suffix = Math.random().toString(16).slice(2, 6)
   const sessionMessages = new Map<string, string>()
   const pending = new Map<string | number, { readonly method: string; readonly line: string }>()
   let isEnded = false
-  const open = createConnector(call, suffix)
+  const open = createConnector(call, suffix, plugins)
   let { server, isNode } = await open()
   const respond = (message: object): void =>
     void process.stdout.write(`${JSON.stringify({ jsonrpc: '2.0', ...message })}\n`)
@@ -109,7 +111,7 @@ interface Server {
  * Returns a function that opens an MCP connection to the node. Given a list of nodes, each call chooses among them
  * again. If no node can be reached, it returns an in-process fallback server.
  */
-function createConnector(call: Call, suffix: string): () => Promise<Server> {
+function createConnector(call: Call, suffix: string, plugins: readonly Plugin[]): () => Promise<Server> {
   const { environment, text, screen } = call
   const warn = (line: string): void => screen.warn(`warning: ${line}`)
   const token = environment['SKEIN_TOKEN'] || undefined
@@ -131,7 +133,7 @@ function createConnector(call: Call, suffix: string): () => Promise<Server> {
       } catch (error) {
         if (performance.now() < untilMs) continue
         retryWindowMs = 0
-        return { server: await startFallbackServer(call, error as Error), isNode: false }
+        return { server: await startFallbackServer(call, plugins, error as Error), isNode: false }
       }
     }
   }
@@ -142,7 +144,7 @@ function createConnector(call: Call, suffix: string): () => Promise<Server> {
  * which need no node, and fails every tool call with `cause`. MCP clients show the error of a tool call more clearly
  * than a failure at startup.
  */
-async function startFallbackServer(call: Call, cause: Error): Promise<Duplex> {
+async function startFallbackServer(call: Call, plugins: readonly Plugin[], cause: Error): Promise<Duplex> {
   const [{ duplexPair }, { serveJsonLines }, { loadToolSets }, { defaultPlugins }, { ReadVersions }] =
     await Promise.all([
       import('node:stream'),
@@ -156,7 +158,7 @@ async function startFallbackServer(call: Call, cause: Error): Promise<Duplex> {
     const { code = '' } = cause as { readonly code?: string }
     throw new SkeinError(Object.hasOwn(errorTable, code) ? (code as ErrorCode) : 'peer_unreachable', cause.message)
   }
-  const sets = await loadToolSets(defaultPlugins(), call.text('tools'))
+  const sets = await loadToolSets([...defaultPlugins(), ...plugins], call.text('tools'))
   const options = { input: far, output: far, maxBufferSize: limits.streamMessageBytes * 2, sets, space: undefined }
   const reads = { versions: new ReadVersions(), caller: '' }
   void serveJsonLines({ ...options, reads, agentOf: () => undefined, call: async () => reject(), watch: reject }).then(

@@ -6,7 +6,6 @@ import { readFile, readdir } from 'node:fs/promises'
 import { SkeinError } from '@skein/core/common'
 import { libp2pInstallCommand } from '@skein/core/libp2p-install-command'
 import type { Plugin } from '@skein/core/plugin'
-import { agentsPlugin } from '@skein/agents/plugin'
 import { healthPlugin } from '@skein/health/plugin'
 import { memoryPlugin, type MemoryOptions } from '@skein/memory/plugin'
 import { driftPlugin } from '@skein/worker/plugin'
@@ -21,7 +20,6 @@ export function defaultPlugins({ hasConsole = true, embeddings }: DefaultPluginO
   return [
     memoryPlugin(embeddings && { embeddings }),
     driftPlugin,
-    agentsPlugin,
     healthPlugin,
     benchPlugin,
     lazyLibp2pPlugin,

@@ -7,17 +7,15 @@ import { hasSecretPermissions, readTextFile } from '../read-files.ts'
 import { dirOf } from '@skein/client/discovery'
 import { configPath, readConfig } from '../config-flags.ts'
 
-interface ResolvedSettings extends ResolvedConfig {
-  /** The configuration file, if it has an `agents` section for the controller. */
-  readonly agentsFile?: string
+export interface ResolvedSettings extends ResolvedConfig {
+  /** The section that was asked for, if the configuration file has it. */
+  readonly section?: { readonly path: string; readonly value: unknown }
 }
 
-/** The settings that connect a node to peers. */
-const peerSettings = ['listen', 'advertise', 'join', 'libp2pListen'] as const
-
-export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
+/** `sectionName` is a key of the configuration file that the caller validates itself. */
+export async function resolveSettings(call: Call, sectionName?: string): Promise<ResolvedSettings> {
   const path = configPath(call)
-  const file = path === undefined ? undefined : { path, ...(await readConfig(path)) }
+  const file = path === undefined ? undefined : { path, ...(await readConfig(path, sectionName)) }
   const flags = Object.fromEntries(
     settingNames.flatMap((name) => {
       const values = call.texts(flagOf(name) ?? '')
@@ -33,15 +31,6 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
   const { config, sources, errors, warnings } = resolved
   const extraErrors: ConfigProblem[] = []
   const extraWarnings: ConfigProblem[] = []
-  let isSandboxed = true
-  if (file?.agents !== undefined) {
-    const { parseAgentsSettings } = await import('@skein/agents/settings')
-    try {
-      isSandboxed = parseAgentsSettings(file.agents).sandbox !== 'none'
-    } catch (error) {
-      extraErrors.push({ setting: undefined, source: file.path, message: (error as Error).message })
-    }
-  }
   for (const [setting, files] of certificateFiles(config)) {
     const { readCertificates, validityWarning } = await import('../certificates.ts')
     const problem = (message: string): ConfigProblem => ({ setting, source: sources[setting], message })
@@ -76,29 +65,10 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
     const message = `other users can read ${arbiterKeyFile}: chmod 600 it`
     extraWarnings.push({ setting: 'arbiterKeyFile', source: sources.arbiterKeyFile, message })
   }
-  // Without a fleet key, any process of this host can join as a member, and that includes the controller's agents.
-  // Dialing is no safer than listening: an agent can join the seed, or take over its port.
-  const isKeylessController = file?.agents !== undefined && (config.fleetKey ?? config.fleetKeyFile) === undefined
-  const peerSetting = peerSettings.find((name) => sources[name] !== 'default' && [config[name] ?? []].flat().length > 0)
-  if (isKeylessController && peerSetting !== undefined) {
-    const problem = { setting: peerSetting, source: sources[peerSetting] }
-    const risk = 'without a fleet key, an agent that can run commands can join as a member'
-    const remedy = 'Create a key with `skein key new` and pass it as --fleet-key-file, or remove this setting'
-    const problems = isSandboxed ? extraErrors : extraWarnings
-    problems.push({ ...problem, message: `${risk}. ${remedy}` })
-  }
-  if (file?.agents !== undefined && config.httpAuth === 'none') {
-    const message = "without tokens, the controller's agents have all permissions on the HTTP port"
-    extraWarnings.push({ setting: 'httpAuth', source: sources.httpAuth, message })
-  }
   return {
     ...resolved,
-    ...(file?.agents !== undefined && { agentsFile: file.path }),
-    config: {
-      ...config,
-      ...(sources.dir === 'default' && { dir: dirOf(call) }),
-      ...(isKeylessController && peerSetting === undefined && { listen: undefined }),
-    },
+    ...(file?.section !== undefined && { section: { path: file.path, value: file.section } }),
+    config: { ...config, ...(sources.dir === 'default' && { dir: dirOf(call) }) },
     errors: [...errors, ...extraErrors],
     warnings: [...warnings, ...extraWarnings],
   }

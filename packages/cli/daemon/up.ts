@@ -19,7 +19,7 @@ import {
 } from '@skein/core'
 import { endpointText, type ExternalEndpoint } from '../config-value-parsers.ts'
 import { createHttp, type HttpServer } from '@skein/core/server'
-import type { Deadlines } from '@skein/core/plugin'
+import type { Deadlines, Plugin } from '@skein/core/plugin'
 import {
   httpResponseRecorder,
   syncRecorder,
@@ -40,7 +40,6 @@ import type { WsTls } from '@skein/core/ws'
 import { expiryMs, watchCertificates, type Certificates } from '../certificates.ts'
 import { UnreachableError, UsageError, type CommandResult, type Call } from '../command.ts'
 import { toDialableUrl } from '@skein/client/discovery'
-import { ControllerProcess } from './controller-process.ts'
 import { programName, quoted } from '../program-name.ts'
 import {
   checkDirectoryFormat,
@@ -58,7 +57,7 @@ import {
   writeOwner,
   type Owner,
 } from '@skein/core/data-dir'
-import { embeddingsOf, type ConfigValues } from '../config.ts'
+import { embeddingsOf, type ConfigValues, type ResolvedConfig } from '../config.ts'
 import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { openingLines, sizeText } from '../terminal.ts'
 import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
@@ -87,13 +86,26 @@ export interface RunningNode {
   readonly log: Loggers
 }
 
-export async function up(call: Call): Promise<CommandResult | undefined> {
+/** What another program adds to the node of `skein up`. */
+export interface UpOptions {
+  /** Replaces the settings that `resolveSettings` returns. */
+  readonly settings?: ResolvedConfig
+  /** Loaded in addition to the default plugins. */
+  readonly plugins?: readonly Plugin[]
+  /** Starts a process that depends on the node. It is called once the node is ready, and stopped before the node. */
+  readonly startCompanion?: (running: RunningNode) => { stop(): Promise<void> } | undefined
+}
+
+export async function up(
+  call: Call,
+  { settings, plugins = [], startCompanion }: UpOptions = {},
+): Promise<CommandResult | undefined> {
   const startedMs = performance.now()
   limitHeapGrowth()
-  const { config, agentsFile, errors, warnings } = await resolveSettings(call)
+  const { config, errors, warnings } = settings ?? (await resolveSettings(call))
   if (errors.length > 0) {
     throw new UsageError(
-      `${errors.map(formatConfigProblem).join('\n')}\n\`${programName} config check\` shows all settings`,
+      `${errors.map(formatConfigProblem).join('\n')}\n\`${call.program} config check\` shows all settings`,
     )
   }
   // Reading `call.stop` installs the signal handlers. A signal received during startup takes effect once the node has
@@ -117,7 +129,7 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   const isReplaced = liveOwner(config.dir)?.startedBy !== undefined
   if (isReplaced) writeFileSync(startingPath(config.dir), '')
   if (await stopNode(config.dir)) log.node.info('this node replaces the background node that its clients had started')
-  const running = await start(config, call.has('quarantine') ? 'quarantine' : 'fail', log).finally(
+  const running = await start(config, call.has('quarantine') ? 'quarantine' : 'fail', log, { plugins }).finally(
     () => isReplaced && rmSync(startingPath(config.dir), { force: true }),
   )
   const readyMs = Math.round(performance.now() - startedMs)
@@ -129,16 +141,10 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   screen.line(
     call.json
       ? JSON.stringify({ node: node.id, ...facts, socket: server?.socketPath })
-      : readyText(running, config, readyMs),
+      : readyText(call.program, running, config, readyMs),
   )
   releaseStartupMemory()
-  const address = server?.socketPath === undefined ? server?.url : `unix:${server.socketPath}`
-  const { fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys } = config
-  const keyFiles = [fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
-  const controller =
-    agentsFile === undefined || address === undefined
-      ? undefined
-      : new ControllerProcess({ config: agentsFile, dir: config.dir, node: address, keyFiles, log })
+  const companion = startCompanion?.(running)
   let failed: SkeinError | undefined
   let hasLeft = false
   const reason = await pollUntilStop(signal, failureCheckMs, () => {
@@ -150,7 +156,7 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
     return before
   })
   const failure = reason === 'left' ? undefined : reason
-  await controller?.stop()
+  await companion?.stop()
   if (failure !== undefined) log.node.fatal({ err: failure }, 'this process cannot continue: restarting the node')
   await stop(running)
   if (failure !== undefined && !signal.aborted) reexec()
@@ -168,7 +174,7 @@ export async function start(
   config: ConfigValues,
   onCorruption: 'fail' | 'quarantine',
   log: Loggers,
-  { embeddings = embeddingsOf(config), ...overrides }: Omit<OpenOptions, 'plugins'> & MemoryOptions = {},
+  { embeddings = embeddingsOf(config), plugins = [], ...overrides }: OpenOptions & MemoryOptions = {},
   note: Pick<Owner, 'startedBy' | 'starter' | 'options'> = {},
 ): Promise<RunningNode> {
   const { dir, retentionMs, retentionBytes, auditMs, tasksMs, listen, advertise } = config
@@ -200,7 +206,10 @@ export async function start(
     // A node that accepts signed tokens must know which of them were revoked.
     spaces: config.jwtKeys === undefined ? config.spaces : [...config.spaces, revocationSpace],
     conflicts: conflictOptionsOf(config, log),
-    plugins: defaultPlugins({ hasConsole: config.ui === 'console', ...(embeddings && { embeddings }) }),
+    plugins: [
+      ...defaultPlugins({ hasConsole: config.ui === 'console', ...(embeddings && { embeddings }) }),
+      ...plugins,
+    ],
     ...(config.arbiter !== undefined && { arbiter: config.arbiter }),
     ...(config.arbiterKeyFile !== undefined && { arbiterKeyFile: config.arbiterKeyFile }),
     observer(id) {
@@ -479,7 +488,12 @@ function explainListenError(error: unknown, address: string, flag: string, free 
 /** Flags that let a second node run on the same host. */
 const secondNodeFlags = '--dir second --listen 127.0.0.1:0 --http 127.0.0.1:0'
 
-function readyText({ node, http, listen, advertise }: RunningNode, config: ConfigValues, readyMs: number): string {
+function readyText(
+  program: string,
+  { node, http, listen, advertise }: RunningNode,
+  config: ConfigValues,
+  readyMs: number,
+): string {
   const { dir, ui } = config
   const { spaces } = node.status()
   const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
@@ -502,7 +516,7 @@ function readyText({ node, http, listen, advertise }: RunningNode, config: Confi
             : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),
           ...(first === undefined || node.hasSeeds
             ? []
-            : [`  ${programName} up ${secondNodeFlags} --join ${first}  # a second node`]),
+            : [`  ${program} up ${secondNodeFlags} --join ${first}  # a second node`]),
         ]),
     '',
     'Ctrl-C stops it.',

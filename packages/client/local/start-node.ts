@@ -171,7 +171,7 @@ async function spawnNode(node: NodeToStart, onFailure: (error: SkeinError) => vo
 }
 
 /**
- * Returns the directory in which the node reuses compiled code across starts, as `bin/skein.js` does. Node.js executes
+ * Returns the directory in which the node reuses compiled code across starts, as `bin/launch.js` does. Node.js executes
  * what it finds there, so there is none unless the home directory belongs to this user.
  */
 function compileCacheDir(): string | undefined {

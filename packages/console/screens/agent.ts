@@ -4,13 +4,14 @@
  */
 import type { VNode } from 'preact'
 import { sentence } from '@skein/core/common'
-import type { AgentPage, AgentView } from '@skein/agents'
+import type { AgentView } from '@skein/agents'
+import type { AgentPage } from '@skein/health/activity'
 import type { ResponseOf } from '@skein/core/plugin'
 import { taskRow } from '@skein/core/views'
 import { agentStateMarks } from '../agent-state-icons.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
-import { useQuery } from '../use-query.ts'
+import { useAgentListing, useQuery } from '../use-query.ts'
 import { isUserPermitted } from '../user-name.ts'
 import { QueryResult, TerminalCommand, Empty, Heading, StateLabel } from '../components.ts'
 import { go, route, to } from '../route.ts'
@@ -25,14 +26,14 @@ const maxTasks = 20
 
 export function AgentScreen(): VNode {
   const name = route.value.path.join('/')
-  const rows = useQuery('agents', { name }, { everyMs })
+  const rows = useQuery(useAgentListing(), { name }, { everyMs })
   useRowKeys()
   useKeys({ Escape: { label: 'back to all agents', press: () => go(to(['agents'])) } })
   return html`<nav class="crumb" aria-label="Path">
       <a href=${to(['agents'])}>Agents</a> <span class="faint">/</span> ${name}
     </nav>
     <${QueryResult} from=${rows}>
-      ${({ agents }: AgentPage) => {
+      ${({ agents }: AgentPage<AgentView>) => {
         const { space } = route.value.query
         const agent = agents.find((view) => view.space === space) ?? agents[0]
         if (agent === undefined) return html`<${Unknown} name=${name} />`
@@ -49,7 +50,7 @@ function Unknown({ name }: { readonly name: string }): VNode {
   return html`<${Heading} title=${`${name} was not found`} />
     <${Empty} title="This agent is not in any space">
       <p>An agent is listed while it reports presence, works on a task, or is in a reconciler's desired state.</p>
-      <${TerminalCommand} argv=${['skein', 'agents']} />
+      <${TerminalCommand} argv=${['skein', 'activity']} />
     <//>`
 }
 

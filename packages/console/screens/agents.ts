@@ -1,11 +1,12 @@
 /** The agents screen: all agents with their states, and the nodes that they run on. */
 import type { VNode } from 'preact'
-import type { AgentPage, AgentState, AgentView } from '@skein/agents'
+import type { AgentView } from '@skein/agents'
+import type { AgentPage, AgentState } from '@skein/health/activity'
 import type { NodeView } from '@skein/core/plugin'
 import { agentStateMarks } from '../agent-state-icons.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
-import { useQuery } from '../use-query.ts'
+import { useAgentListing, useQuery } from '../use-query.ts'
 import {
   QueryResult,
   Empty,
@@ -28,8 +29,10 @@ const pageSize = 50
 
 export function AgentsScreen(): VNode {
   const state = route.value.query['state'] as AgentState | undefined
-  const agents = usePages('agents', { state, limit: pageSize }, { everyMs })
+  const listing = useAgentListing()
+  const agents = usePages(listing, { state, limit: pageSize }, { everyMs })
   const status = useQuery('status', {}, { everyMs })
+  const command = listing === 'agents' ? ['skein-agents', 'list'] : ['skein', 'activity']
   const filter = (): void => {
     const counts = agents.value?.counts
     const populated = agentStateMarks.filter(({ state }) => (counts?.[state] ?? 0) > 0)
@@ -38,7 +41,7 @@ export function AgentsScreen(): VNode {
   useRowKeys()
   useKeys({ f: { label: 'next filter', press: filter } })
   return html`<${QueryResult} from=${agents}>
-    ${({ agents: rows, counts }: AgentPage) =>
+    ${({ agents: rows, counts }: AgentPage<AgentView>) =>
       html`<${Heading}
           title=${`${count(sum(counts), 'agent')} on ${count(1 + (status.value?.peers.length ?? 0), 'node')}`}
         />
@@ -55,21 +58,21 @@ export function AgentsScreen(): VNode {
           <aside class="rail">
             <${QueryResult} from=${status}>${(view: NodeView) => html`<${Nodes} data=${view} />`}<//>
             <section>
-              <${TerminalCommand} argv=${['skein', 'agents', ...(state === undefined ? [] : ['--state', state])]} />
+              <${TerminalCommand} argv=${[...command, ...(state === undefined ? [] : ['--state', state])]} />
             </section>
           </aside>
         </div>`}
   <//>`
 }
 
-const sum = (counts: AgentPage['counts']): number =>
+const sum = (counts: AgentPage<AgentView>['counts']): number =>
   Object.values(counts).reduce((total, stateCount) => total + stateCount, 0)
 
 function Filter({
   counts,
   chosen,
 }: {
-  readonly counts: AgentPage['counts']
+  readonly counts: AgentPage<AgentView>['counts']
   readonly chosen: AgentState | undefined
 }): VNode {
   const chip = (state: AgentState | undefined, number: number, content: unknown): VNode =>

@@ -1,10 +1,11 @@
 /** The screen of one node: its connection, replication lag, agents and their tasks, and escrow rights. */
 import type { VNode } from 'preact'
-import type { AgentPage } from '@skein/agents'
+import type { AgentView } from '@skein/agents'
+import type { AgentPage } from '@skein/health/activity'
 import type { NodeView } from '@skein/core/plugin'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
-import { useQuery } from '../use-query.ts'
+import { useAgentListing, useQuery } from '../use-query.ts'
 import { QueryResult, TerminalCommand, Empty, Heading, count } from '../components.ts'
 import { go, route, to } from '../route.ts'
 import { AgentTable } from './agents.ts'
@@ -88,9 +89,9 @@ function Details({ node, status }: { readonly node: string; readonly status: Nod
 }
 
 function AgentsOf({ node, status }: { readonly node: string; readonly status: NodeView }): VNode {
-  const agents = useQuery('agents', { limit: maxAgents }, { everyMs })
+  const agents = useQuery(useAgentListing(), { limit: maxAgents }, { everyMs })
   return html`<${QueryResult} from=${agents}>
-    ${({ agents: all }: AgentPage) => {
+    ${({ agents: all }: AgentPage<AgentView>) => {
       const local = all.filter((agent) => agent.node === node)
       return html`<div class="section"><h2>${count(local.length, 'agent')}</h2></div>
         ${local.length > 0 && html`<${AgentTable} agents=${local} status=${status} />`}`

@@ -34,7 +34,7 @@ const maxEvents = 5
 const maxAgents = 50
 const maxSpaces = 12
 
-type Agents = Pick<ResponseOf<'agents'>, 'agents' | 'counts'>
+type Agents = Pick<ResponseOf<'activity'>, 'agents' | 'counts'>
 type Counts = ResponseOf<'taskCounts'>['spaces']
 interface CompletedTask {
   readonly space: string
@@ -45,20 +45,20 @@ const noAgents = { agents: [], counts: { stuck: 0, working: 0, idle: 0, unknown:
 
 export function OverviewScreen(): VNode {
   const health = useHealth()
-  const working = useQuery('agents', { state: 'working', limit: maxAgents }, { everyMs }).value
+  const working = useQuery('activity', { state: 'working', limit: maxAgents }, { everyMs }).value
   const spaces = useQuery('taskCounts', {}, { everyMs }).value?.spaces
   const done = useCompletedTasks(spaces)
   useRowKeys()
   return html`<${QueryResult} from=${health}>
     ${(report: Health) => {
-      const { problems, customers, affected } = report
+      const { problems, highlights } = report
       const isHealthy = problems.length === 0
       // If the fleet is healthy, wait for the agent and task queries before rendering. Problems are shown at once, even
       // if those queries never complete.
       if (isHealthy && (working === undefined || spaces === undefined)) return null
       const [{ agents, counts }, tasks]: [Agents, Counts] = [working ?? noAgents, spaces ?? []]
       const busy = counts.working + counts.stuck
-      const isFresh = isHealthy && customers + tasks.length + busy === 0
+      const isFresh = isHealthy && highlights.length + tasks.length + busy === 0
       const healthyText = isFresh ? firstRunHeading : healthyHeading(report, agents, busy, tasks, done)
       const heading = html`<${HealthHeading}
         data=${{ ...report, ...(isHealthy && healthyText) }}
@@ -71,13 +71,8 @@ export function OverviewScreen(): VNode {
           .filter(({ selfHealing }) => selfHealing === isSelfHealing)
           .map((problem) => problemRow(problem, problem === first)),
       )
-      const served = customers - affected
-      const serving = {
-        is: 'run',
-        label: `${count(served, 'customer')} with a working agent`,
-        href: to(['agents']),
-      } as const
-      const inProgress = [...agents.slice(0, maxRows).map(agentRow), ...(served > 0 ? [serving] : [])]
+      const serving = highlights.map(({ summary, page }): Row => ({ is: 'run', label: summary, href: to(page) }))
+      const inProgress = [...agents.slice(0, maxRows).map(agentRow), ...serving]
       return html`${heading}
         <div class="split overview">
           <div>
@@ -118,7 +113,7 @@ const firstRunHeading = {
 
 /** Returns the heading for a fleet without problems. */
 function healthyHeading(
-  { summary, customers }: Health,
+  { summary, highlights: [highlight] }: Health,
   agents: Agents['agents'],
   busy: number,
   tasks: Counts,
@@ -131,25 +126,32 @@ function healthyHeading(
   const open = tasks.reduce((sum, { all }) => sum + all.ready + all.waiting, 0)
   if (open > 0)
     return { summary: `${count(open, 'task')} ${open === 1 ? 'is' : 'are'} queued, and no agent is working`, detail }
-  if (customers > 0) return { summary: `${count(customers, 'customer')} with a working agent`, detail }
+  if (highlight !== undefined) return { summary: highlight.summary, detail }
   const ago =
     last?.task.doneAt === undefined ? '' : `The last task finished ${spanText(nodeNow() - last.task.doneAt)} ago. `
   return { summary: 'All tasks are done', detail: ago + detail }
 }
+
+/** Whether the problem leaves customers without an agent. Only a node with managed agents reports these kinds. */
+const isOutage = ({ kind }: Pick<HealthProblem, 'kind'>): boolean => kind === 'controller' || kind === 'customer'
 
 /**
  * The heading that summarizes the fleet's health. While the console is disconnected, the title starts with the time of
  * the report, so that stale data does not look current.
  */
 function HealthHeading({
-  data: { summary, detail, affected, problems },
+  data: { summary, detail, problems },
   atMs = 0,
 }: {
   readonly data: Health
   readonly atMs?: number
 }): VNode {
   const isStale = connection.value.kind !== 'live'
-  const mark = affected > 0 ? 'danger' : problems.some(({ selfHealing }) => !selfHealing) ? 'warn' : undefined
+  const mark = problems.some(isOutage)
+    ? 'danger'
+    : problems.some(({ selfHealing }) => !selfHealing)
+      ? 'warn'
+      : undefined
   return html`<${Heading}
     title=${isStale ? `At ${clockTime(atMs)}: ${summary}` : summary}
     mark=${mark}
@@ -206,7 +208,7 @@ function problemRow(
   { kind, summary, detail, remedy, since, endsAt, selfHealing, page, space }: HealthProblem,
   isFirst: boolean,
 ): Row {
-  const affectsCustomer = kind === 'controller' || kind === 'customer' || kind === 'duplicate'
+  const affectsCustomer = isOutage({ kind }) || kind === 'duplicate'
   const href = to(page, { space })
   const ends = endsAt !== undefined && `${selfHealing ? 'recovers' : 'due'} in ${spanText(endsAt - nodeNow())}`
   return {
@@ -250,7 +252,6 @@ function doneRow({ space, task: { id, title, attempts, receipt, doneAt } }: Comp
 
 const gettingStarted = [
   ['Coding agents', 'They share tasks over MCP.', 'claude', 'mcp', 'add', 'skein', '--', 'skein', 'mcp'],
-  ['Customers who pay for agents', 'Each agent is declared in a manifest.', 'skein', 'apply', 'agents', 'plans'],
   ['Tasks with external effects', 'Refunds, emails and orders happen once.', 'npx', 'node', 'examples/tasks/refund.ts'],
 ].map(([label = '', details, ...words]): Row => {
   return { is: 'hold', label, details: [details], end: html`<${TerminalCommand} argv=${words} label="" />` }

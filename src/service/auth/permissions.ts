@@ -15,7 +15,7 @@ export type Permission = (typeof allPermissions)[number]
 export const revocationSpace = 'skein.revocations'
 
 /**
- * The entry that marks a space as a controller's. The first `skein apply` and every controller write it. It replicates
+ * The entry that marks a space as a controller's. The first `skein-agents apply` and every controller write it. It replicates
  * like any entry, so nodes that run no controller apply the same rules.
  */
 export const controllerMarkerKey = 'skein:controller'

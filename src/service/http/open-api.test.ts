@@ -127,6 +127,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   'POST /v1/memory/{space}/embed': { path: '/v1/memory/s/embed', init: { body: {} } },
   'GET /v1/drift/{space}': { path: '/v1/drift/s?all=true&limit=5' },
   'GET /v1/drift/{space}/{kind}/{id}': { path: '/v1/drift/s/vm/vm-1' },
+  'GET /v1/activity': { path: '/v1/activity?state=working&name=a&limit=5' },
   'GET /v1/agents': { path: '/v1/agents?state=working&name=a&limit=5' },
   'POST /v1/agents/{space}': {
     path: '/v1/agents/s',

@@ -3,6 +3,7 @@
  * data. `node test/e2e/console/fleet.ts` runs it until Ctrl-C, for console development.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { agentsPlugin } from '../../../packages/agents/plugin.ts'
 import { defaultPlugins } from '../../../packages/cli/daemon/plugins.ts'
 import { cluster, type Cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace } from '../../../src/node/api/define-space.ts'
@@ -36,7 +37,7 @@ const shop = defineSpace({
 export async function openFleet(): Promise<Fleet> {
   const network = await cluster(2, {
     transport: 'ws',
-    node: (index) => ({ agent: index === 0 ? 'support-3' : 'support-8', plugins: defaultPlugins() }),
+    node: (index) => ({ agent: index === 0 ? 'support-3' : 'support-8', plugins: [...defaultPlugins(), agentsPlugin] }),
   })
   const [one, two] = network.nodes
   const servers: readonly HttpServer[] = await Promise.all(

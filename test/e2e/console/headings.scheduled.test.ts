@@ -22,7 +22,7 @@ const screens: Readonly<
     },
   ],
   fleet: [
-    ['agents', 'peers'],
+    ['activity', 'peers'],
     ([output, peers]: readonly { readonly agents: readonly Row[]; readonly length: number }[]) => [
       output?.agents.length ?? 0,
       1 + (peers?.length ?? 0),

@@ -11,7 +11,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { fakeModels, fakeTelegram } from '../../../packages/agents/fakes/index.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { problemKinds, type Health } from '../../../packages/health/health-report.ts'
+import { agentsHealth } from '../../../packages/agents/health.ts'
+import { withAddedKinds, type Health } from '../../../packages/health/health-report.ts'
 import { TestCluster } from '../../cluster/cluster.ts'
 
 const { values } = parseArgs({
@@ -107,8 +108,10 @@ const startedMs = performance.now()
 const clock = (): string => `${((performance.now() - startedMs) / 1000).toFixed(0).padStart(4)} s`
 const log = (text: string): void => void process.stdout.write(`${clock()}  ${text}\n`)
 
+const problemKinds = withAddedKinds([agentsHealth])
+
 interface Expected {
-  readonly kind: (typeof problemKinds)[number]
+  readonly kind: string
   readonly summary: RegExp
   /** The cause and the impact. */
   readonly detail: RegExp
@@ -146,8 +149,8 @@ async function expectReported(expected: Expected, by: readonly number[]): Promis
 }
 
 /** Runs a command as a user would type it. */
-function skein(index: number, ...words: readonly string[]): Promise<string> {
-  const program = join(import.meta.dirname, '../../../bin/skein.js')
+function runCommand(name: 'skein' | 'skein-agents', index: number, ...words: readonly string[]): Promise<string> {
+  const program = join(import.meta.dirname, `../../../bin/${name}.js`)
   const node = cluster.member(index).url ?? ''
   return new Promise((resolve) => {
     execFile(process.execPath, [program, ...words, '--node', node], { timeout: 60_000 }, (_failed, out) => resolve(out))
@@ -163,7 +166,9 @@ async function checkCommandsAgree(index: number): Promise<void> {
   // The commands run after the HTTP request, and problems may appear or clear in between.
   for (let tries = 0, before = ''; tries < 10 && before !== summariesOf(health); tries++) {
     before = summariesOf(health)
-    ;[healthOutput = '', status = ''] = await Promise.all(['health', 'status'].map((command) => skein(index, command)))
+    ;[healthOutput = '', status = ''] = await Promise.all(
+      ['health', 'status'].map((command) => runCommand('skein', index, command)),
+    )
     health = await fetchHealth(index)
   }
   const wrong: string[] = []
@@ -183,6 +188,9 @@ async function checkCommandsAgree(index: number): Promise<void> {
 // --- setup ------------------------------------------------------------------------------------------------------
 
 const [one, two, three, four, five] = [0, 1, 2, 3, 4] as const
+for (const index of [one, two, three, four, five]) {
+  cluster.member(index).program = join(import.meta.dirname, '../../../packages/agents/main.ts')
+}
 await cluster.startAll()
 log(`five nodes run in ${home}`)
 
@@ -391,7 +399,7 @@ if (values.short !== true) {
 for (const index of [one, three, five]) await checkCommandsAgree(index)
 
 log('the agents of node-2 are moved to node-3')
-await skein(three, 'agents', 'move', '--from', 'node-2', '--to', 'node-3')
+await runCommand('skein-agents', three, 'move', '--from', 'node-2', '--to', 'node-3')
 await until('the agents of node-2 work again', async () => {
   const { problems } = await fetchHealth(three)
   return problems.every(({ kind, summary }) => kind !== 'customer' || !summary.startsWith('node-2'))

@@ -11,7 +11,7 @@ import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { hostProcesses } from '../../../packages/agents/adapters/list-host-processes.ts'
-import { daemon, skein, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
+import { agentsDaemon, skein, skeinAgents, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { engineRequest, dockerEngine } from '../../support/adapters/real-services.test-kit.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
@@ -212,10 +212,12 @@ writeFileSync(
 const [http, listen] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`]
 let node: Daemon | undefined
 const start = async (): Promise<void> => {
-  node = await daemon(['--dir', 'data', '--http', http, '--listen', listen], { cwd: folder, environment })
+  node = await agentsDaemon(['--dir', 'data', '--http', http, '--listen', listen], { cwd: folder, environment })
 }
 const at = (...words: readonly string[]): Promise<CliResult> =>
-  skein(words, { cwd: folder, environment: { SKEIN_NODE: `http://${http}` } })
+  skeinAgents(words, { cwd: folder, environment: { SKEIN_NODE: `http://${http}` } })
+const tasksCommand = (...words: readonly string[]): Promise<CliResult> =>
+  skein(['tasks', ...words], { cwd: folder, environment: { SKEIN_NODE: `http://${http}` } })
 const get = async (path: string): Promise<Readonly<Record<string, unknown>>> =>
   (await (await fetch(`http://${http}${path}`)).json()) as Readonly<Record<string, unknown>>
 
@@ -315,7 +317,7 @@ try {
   const [gone] = await cloud.machines()
   await cloud.remove(gone?.id ?? '')
   // Request an observation instead of waiting up to five minutes for the next sweep.
-  await at('tasks', 'add', 'cloud', 'skein:outside-machine:look/removed', JSON.stringify({ request: 'removed' }))
+  await tasksCommand('add', 'cloud', 'skein:outside-machine:look/removed', JSON.stringify({ request: 'removed' }))
   say(
     `a machine that was removed by hand is back after ${await until('the machine', async () => (await cloud.machines()).length === 3 && (await areReady()))}`,
   )
@@ -328,18 +330,18 @@ try {
   say(`another image: "${asked[0]?.summary}"`)
   await sleep(5_000)
   if ((await idsOf()) !== before) violations.add('a machine was replaced without approval')
-  for (const { id } of asked) await at('tasks', 'decide', 'cloud', id, 'repair')
+  for (const { id } of asked) await tasksCommand('decide', 'cloud', id, 'repair')
   for (let kill = 0; kill < count; kill++) await killDuringApply()
   const isReplaced = async (): Promise<boolean> =>
     (await areReady()) && (await cloud.machines()).every(({ id }) => !before.includes(id))
   say(`replaced after three answers and ${await until('three new machines', isReplaced)}`)
 
-  for (const agent of agents) await at('agents', 'delete', agent, '--yes')
+  for (const agent of agents) await at('delete', agent, '--yes')
   const isEmpty = async (): Promise<boolean> => (await cloud.machines()).length + (await cloud.others()) === 0
   say(`deleted after ${await until('the end', isEmpty)}: nothing is left`)
 } catch (error) {
   violations.add((error as Error).message)
-  for (const agent of agents) say((await at('agents', 'why', agent)).out.trim())
+  for (const agent of agents) say((await at('why', agent)).out.trim())
   for (const { id, summary } of await escalations().catch(() => [])) say(`open: ${id} ${summary}`)
   say(node?.log().slice(-3_000) ?? '')
 } finally {

@@ -19,7 +19,7 @@ import { parse } from 'yaml'
 import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeStripe, type FakeSubscription } from '../../../packages/agents/fakes/index.ts'
-import { daemon, skein, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
+import { agentsDaemon, skein, skeinAgents, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { portOf } from '../../../packages/testing/cluster/network.ts'
 import { Proxies } from '../../../packages/testing/cluster/proxies.ts'
@@ -75,7 +75,7 @@ const emailsTo = (name: string): readonly Mail[] =>
 
 // ---- Two hosts, configured from the guide.
 
-const guide = readFileSync(join(root, 'docs/guide/subscriptions.md'), 'utf8')
+const guide = readFileSync(join(root, 'docs/agents/subscriptions.md'), 'utf8')
 const files = Object.fromEntries(
   [...guide.matchAll(/^`([\w.]+)`:\n\n```\w+\n([\s\S]*?)^```$/gm)].map(([, name = '', text = '']) => [name, text]),
 )
@@ -136,7 +136,7 @@ async function start(host: Host): Promise<void> {
     SKEIN_FLEET_KEY: fleetKey,
   }
   const words = ['--dir', 'data', '--listen', host.listen, '--advertise', own, '--join', other]
-  host.node = await daemon(words, { cwd: host.cwd, environment })
+  host.node = await agentsDaemon(words, { cwd: host.cwd, environment })
 }
 
 function kill(pid: number): void {
@@ -189,9 +189,9 @@ async function die(host: Host): Promise<void> {
   await host.node?.ended
 }
 
-/** Runs a CLI command on this host. */
+/** Runs a command of `skein-agents` on this host. */
 function at({ cwd, node }: Host, ...words: readonly string[]): Promise<CliResult> {
-  return skein(words, { cwd, environment: { SKEIN_NODE: node?.ready.http ?? '', STRIPE_KEY: 'rk_test_1' } })
+  return skeinAgents(words, { cwd, environment: { SKEIN_NODE: node?.ready.http ?? '', STRIPE_KEY: 'rk_test_1' } })
 }
 
 const ask = async (path: string): Promise<Readonly<Record<string, unknown>>> =>
@@ -256,7 +256,8 @@ const agentOf = ({ id }: FakeSubscription): string => `a-${id.slice(-10)}`
 /** Counts the processes of one customer's agent. Other agents may still be restarting after an earlier scenario. */
 const processCountOf = (subscription: FakeSubscription): number =>
   running().filter((agent) => agent === agentOf(subscription)).length
-const answer = (question: string, text: string): Promise<CliResult> => at(a, 'tasks', 'decide', 'cloud', question, text)
+const answer = (question: string, text: string): Promise<CliResult> =>
+  skein(['tasks', 'decide', 'cloud', question, text], { environment: { SKEIN_NODE: a.node?.ready.http ?? '' } })
 async function escalationAbout(id: string): Promise<string> {
   const find = async (): Promise<string | undefined> => (await escalations()).find((task) => task.includes(id))
   await until(`the escalation about ${id}`, find)

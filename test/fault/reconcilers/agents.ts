@@ -45,7 +45,7 @@ const oneOf = <T>(all: readonly T[]): T => all[below(all.length)] as T
 
 /** The attempts of killed workers are declared lost after 30 s, and failed repairs back off. */
 const healMs = 240_000
-const main = fileURLToPath(new URL('../../../packages/cli/main.ts', import.meta.url))
+const main = fileURLToPath(new URL('../../../packages/agents/main.ts', import.meta.url))
 const dir = mkdtempSync(join(tmpdir(), 'skein-agents-'))
 const secrets = join(dir, 'secrets')
 mkdirSync(secrets)

@@ -98,7 +98,7 @@ test('after an upgrade without `allow`, agents keep running, and the log and the
       summary: 'The runtime of 2 agents is not allowed',
       detail: expect.stringContaining(entry) as string,
     }
-    await expect.poll(() => get('/v1/health'), soon).toMatchObject({ affected: 0, problems: [problem] })
+    await expect.poll(() => get('/v1/health'), soon).toMatchObject({ problems: [problem] })
     expect(lines.filter((line) => line.includes(entry))).toEqual([expect.stringContaining('`agents.allow`')])
     expect(await pids()).toEqual(running)
     for (const pid of running) expect(process.kill(Number(pid), 0)).toBe(true)

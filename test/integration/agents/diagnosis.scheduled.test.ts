@@ -1,5 +1,5 @@
 /**
- * Injects faults into a fleet with real controllers. `skein agents why` must name the root cause of each, not a
+ * Injects faults into a fleet with real controllers. `skein-agents why` must name the root cause of each, not a
  * symptom.
  */
 import { writeFile } from 'node:fs/promises'

@@ -12,7 +12,7 @@ import { encodeSweep } from '../../../src/entry-points/tasks.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
 import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
 import { Service } from '../../../src/service/service.ts'
-import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
+import { agentsDaemon, skein, skeinAgents } from '../../support/cli/cli.test-kit.ts'
 import { openFleet, soon } from '../../support/controller.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
@@ -31,11 +31,11 @@ test('without a controller, agents are unknown to every command, and the control
   await writeFile(folder.path('shop.yaml'), JSON.stringify({ agents: { adapters } }))
   const socketPath = folder.path('data/node.sock')
   const SKEIN_NODE = `unix:${socketPath}`
-  const run = (...words: string[]) =>
-    skein(words, { cwd: folder.dir, environment: { SKEIN_NODE, STRIPE_KEY: 'rk_test_1' } })
+  const there = { cwd: folder.dir, environment: { SKEIN_NODE, STRIPE_KEY: 'rk_test_1' } }
+  const run = (...words: string[]) => (['health', 'drift'].includes(words[0] ?? '') ? skein : skeinAgents)(words, there)
   const reconcile = ['reconcile', 'customers', '--with', 'stripe', '--config', 'shop.yaml']
   {
-    await using before = await daemon(['--dir', folder.path('data')])
+    await using before = await agentsDaemon(['--dir', folder.path('data')])
     const client = await connect({ node: SKEIN_NODE, agent: 'keeper@a' })
     const space = client.space('cloud')
     space.record('want/plan/pro').set({ plan: 'pro', price: 'price_pro' })
@@ -45,14 +45,14 @@ test('without a controller, agents are unknown to every command, and the control
     space.record('seen/agent').set(sweep)
     await space.record('seen/agent/ada').set(ready).durable
     await client.call('setPresence', { space: 'cloud', value: { keeper: { host: 'a' } }, ttlMs: 600_000 })
-    for (const words of [['agents'], ['customers'], ['health'], ['drift', 'cloud'], reconcile])
+    for (const words of [['list'], ['customers'], ['health'], ['drift', 'cloud'], reconcile])
       expect(await run(...words), words[0]).toMatchObject({ code: 0 })
     await before.stop('SIGKILL')
     await client.close({ timeoutMs: 0 })
   }
-  await using _after = await daemon(['--dir', folder.path('data')])
+  await using _after = await agentsDaemon(['--dir', folder.path('data')])
   const failure = (pattern: RegExp): object => ({ code: 1, out: expect.stringMatching(pattern) as string })
-  expect(await run('agents')).toMatchObject(failure(/ada\s+acme\s+pro\s+unknown\s+No controller is running/))
+  expect(await run('list')).toMatchObject(failure(/ada\s+acme\s+pro\s+unknown\s+No controller is running/))
   expect(await run('customers')).toMatchObject(failure(/unknown: no controller reports on the agent/))
   expect(await run(...reconcile)).toMatchObject(failure(/unknown whether the agent is running/))
   expect(await run('drift', 'cloud')).toMatchObject({
@@ -61,11 +61,11 @@ test('without a controller, agents are unknown to every command, and the control
   })
   expect(await run('drift', 'show', 'cloud', 'ada')).toMatchObject(failure(/unknown.*\n +no controller is running/))
   expect(await run('health')).toMatchObject(failure(/^No controller is running for space cloud/))
-  const { conditions } = JSON.parse((await run('agents', 'why', 'ada', '--json')).out) as { conditions: typeof ready }
+  const { conditions } = JSON.parse((await run('why', 'ada', '--json')).out) as { conditions: typeof ready }
   expect(new Set(Object.values(conditions).map(({ is }) => is))).toEqual(new Set(['unknown']))
-  // The console counts the customers that are not affected as served.
+  // The console shows the highlights, which count the customers that are served.
   const report: unknown = JSON.parse((await run('health', '--json')).out)
-  expect(report).toMatchObject({ customers: 1, affected: 1, problems: [{ kind: 'controller' }] })
+  expect(report).toMatchObject({ highlights: [], problems: [{ kind: 'controller' }] })
   const metrics = await text((await once(get({ socketPath, path: '/metrics' }), 'response'))[0] as IncomingMessage)
   expect(metrics).toContain('skein_health_problems{kind="controller"} 1')
 })

@@ -9,7 +9,7 @@ import { keyOfTask } from '../../../src/tasks/task-record.ts'
 import { verifyEvent } from '../../../packages/agents/provisioning/stripe-webhooks.ts'
 import { parseAgent } from '../../../packages/agents/manifest.ts'
 import { soon } from '../../support/controller.test-kit.ts'
-import { skein } from '../../support/cli/cli.test-kit.ts'
+import { skeinAgents } from '../../support/cli/cli.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
 /** The last subscription of `NAME@shop.example`. */
@@ -221,7 +221,7 @@ test.concurrent('a plan with exclusive provisioning provisions nothing without a
   await welcomed(shop, 'ada@shop.example')
 })
 
-test.concurrent("`skein reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds", async ({
+test.concurrent("`skein-agents reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds", async ({
   expect,
 }) => {
   await using shop = await openShop()
@@ -231,7 +231,7 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
   const environment = { SKEIN_NODE: shop.fleet.url, STRIPE_KEY: 'rk_test_1' }
   const compare = async (): Promise<object> => {
     const words = ['reconcile', 'customers', '--with', 'stripe', '--json']
-    const { code, out, err } = await skein(words, { cwd: folder.dir, environment })
+    const { code, out, err } = await skeinAgents(words, { cwd: folder.dir, environment })
     const { customers = [] } = JSON.parse(out || '{}') as {
       customers?: { subscription: string; differences: string[] }[]
     }

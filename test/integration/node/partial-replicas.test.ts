@@ -177,6 +177,7 @@ describe('a first catch-up', () => {
       '/v1/budgets?space=orders',
       '/v1/budgets/orders/eur',
       '/v1/conflicts?space=orders',
+      '/v1/activity?space=orders',
       '/v1/agents?space=orders',
     ]
     for (const report of reports) expect.soft(await http.request('GET', report), report).toMatchObject(catchingUp)

@@ -102,6 +102,12 @@ describe('injected faults', () => {
       'src/crdt/version-vector.ts:1 [layers] imports src/replica/space.ts',
     ],
     [
+      'managed agents in the default daemon',
+      'packages/cli/daemon/plugins.ts',
+      `await import('@skein/agents/plugin')`,
+      'packages/cli/daemon/ must not import the higher layer packages/agents/',
+    ],
+    [
       'an upward import of a type',
       'src/crdt/version-vector.ts',
       `\nimport type { A } from '../replica/space.ts'`,

@@ -257,15 +257,9 @@ export const layers: readonly Layer[] = [
       'The state of agent frameworks in a space. `skein/ai`, `skein/claude`, `skein/langgraph` and `skein/openai` are exported from here.',
   },
   {
-    path: 'packages/agents/',
-    packages: [yaml],
-    purpose:
-      'Managed agents: the manifest schemas, the child resources derived from a manifest, and the controller that reconciles them.',
-  },
-  {
     path: 'packages/health/',
     purpose:
-      'The health report (current problems, their impact and remedies), the timeline of recent events, and budget reports.',
+      'The health report (current problems, their impact and remedies), the timeline of recent events, budget reports, and the activity of agents.',
   },
   {
     path: 'packages/testing/sim/',
@@ -280,20 +274,6 @@ export const layers: readonly Layer[] = [
     path: 'packages/testing/',
     purpose:
       'The exports of `skein/testing`, with which users test their agents in real clusters and in simulated fleets.',
-  },
-  {
-    path: 'packages/console/',
-    runtimeImports: [
-      ...browserSafe,
-      'src/crdt/handles/describe-entry-history.ts',
-      'src/crdt/handles/where-text.ts',
-      'src/entry-points/views.ts',
-      'packages/client/session-entry-point.ts',
-      'packages/health/event-text.ts',
-      'packages/memory/memory-type-and-subjects.ts',
-    ],
-    packages: preact,
-    purpose: 'The web console. It runs in a browser, and uses only the public API of a node.',
   },
   {
     path: 'packages/cli/telemetry/',
@@ -327,7 +307,32 @@ export const layers: readonly Layer[] = [
   },
   { path: 'packages/cli/demo/', purpose: 'The demos behind `skein demo`.' },
   { path: 'packages/cli/commands/all-commands.ts', purpose: 'The list of all commands.' },
+  {
+    path: 'packages/cli/program-entry-point.ts',
+    purpose: 'The parts from which another package builds a command line.',
+  },
   { path: 'packages/cli/main.ts', purpose: 'The entry point of the command line.' },
+  // It builds on the command line, so neither `skein` nor its daemon can import it.
+  {
+    path: 'packages/agents/',
+    packages: [yaml],
+    purpose:
+      'Managed agents and their command, `skein-agents`: manifests, the controller that reconciles them, subscriptions, and the adapters for providers.',
+  },
+  {
+    path: 'packages/console/',
+    runtimeImports: [
+      ...browserSafe,
+      'src/crdt/handles/describe-entry-history.ts',
+      'src/crdt/handles/where-text.ts',
+      'src/entry-points/views.ts',
+      'packages/client/session-entry-point.ts',
+      'packages/health/event-text.ts',
+      'packages/memory/memory-type-and-subjects.ts',
+    ],
+    packages: preact,
+    purpose: 'The web console. It runs in a browser, and uses only the public API of a node.',
+  },
 ]
 
 /**

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 export const binPath: string = join(import.meta.dirname, '../../../bin/skein.js')
+export const agentsBinPath: string = join(import.meta.dirname, '../../../bin/skein-agents.js')
 
 export interface CliResult {
   readonly code: number | null
@@ -12,6 +13,8 @@ export interface CliResult {
 }
 
 export interface RunOptions {
+  /** The executable, `binPath` by default. */
+  readonly bin?: string
   readonly cwd?: string
   readonly input?: string
   readonly environment?: Readonly<Record<string, string>>
@@ -27,7 +30,7 @@ function clean({ environment, cwd }: RunOptions): Record<string, string | undefi
 export function skein(words: readonly string[], options: RunOptions = {}): Promise<CliResult> {
   const { cwd, input } = options
   return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [binPath, ...words], {
+    const child = spawn(process.execPath, [options.bin ?? binPath, ...words], {
       env: clean(options),
       stdio: ['pipe', 'pipe', 'pipe'],
       ...(cwd !== undefined && { cwd }),
@@ -40,6 +43,10 @@ export function skein(words: readonly string[], options: RunOptions = {}): Promi
     child.on('error', reject)
     child.on('close', (code) => resolve({ code, out, err }))
   })
+}
+
+export function skeinAgents(words: readonly string[], options: RunOptions = {}): Promise<CliResult> {
+  return skein(words, { ...options, bin: agentsBinPath })
 }
 
 export interface Ready {
@@ -69,7 +76,7 @@ export async function daemon(words: readonly string[], options: RunOptions = {})
   const free = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', '--http-auth', 'none'].filter(
     (word, at, all) => !words.includes(at % 2 === 0 ? word : (all[at - 1] ?? '')),
   )
-  const child = spawn(process.execPath, [binPath, 'up', '--json', ...free, ...words], {
+  const child = spawn(process.execPath, [options.bin ?? binPath, 'up', '--json', ...free, ...words], {
     env: clean(options),
     stdio: ['ignore', 'pipe', 'pipe'],
     ...(options.cwd !== undefined && { cwd: options.cwd }),
@@ -98,4 +105,9 @@ export async function daemon(words: readonly string[], options: RunOptions = {})
       await stop('SIGKILL')
     },
   }
+}
+
+/** Like `daemon`, with `skein-agents up`. */
+export function agentsDaemon(words: readonly string[], options: RunOptions = {}): Promise<Daemon> {
+  return daemon(words, { ...options, bin: agentsBinPath })
 }

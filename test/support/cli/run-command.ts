@@ -1,5 +1,5 @@
 /** Runs a command in this process, which is far cheaper than starting `bin/skein.js`. */
-import type { Call, CommandResult } from '../../../packages/cli/command.ts'
+import type { Call, Command, CommandResult } from '../../../packages/cli/command.ts'
 import { commands } from '../../../packages/cli/commands/all-commands.ts'
 import { matchCommand, parse } from '../../../packages/cli/parse-arguments.ts'
 import { Screen } from '../../../packages/cli/terminal.ts'
@@ -9,11 +9,13 @@ const nowhere = { write: () => true }
 export async function runCommand(
   words: readonly string[],
   more: Partial<Call> = {},
+  table: readonly Command[] = commands,
 ): Promise<CommandResult | undefined> {
-  const found = matchCommand(words, commands)
+  const found = matchCommand(words, table)
   if (found === undefined) throw new Error(`there is no command ${words.join(' ')}`)
   const { args, options } = parse(found.command, found.rest)
   const call: Partial<Call> = {
+    program: 'skein',
     args,
     json: false,
     environment: { SKEIN_NODE: 'a node elsewhere' },

@@ -51,6 +51,9 @@ spec:
       containers:
         - name: skein
           {{- include "skein.container" . | nindent 10 }}
+          {{- if .Values.managedAgents }}
+          command: [skein-agents, up]
+          {{- end }}
           env:
             - name: SKEIN_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -96,6 +99,9 @@ spec:
             - { name: tmp, mountPath: /tmp }
         - name: janitor
           {{- include "skein.container" . | nindent 10 }}
+          {{- if .Values.managedAgents }}
+          command: [skein-agents, up]
+          {{- end }}
           command: [node, /etc/skein/config/membership.mjs, janitor]
           env:
             - name: SKEIN_NAME

@@ -18,7 +18,8 @@ export const callRoutes: readonly Route[] = [
     codes: ['not_found'],
     respond(call, { operation: name, args: input, agent }) {
       const operation = call.service.operations.get(name)
-      if (operation === undefined) throw new SkeinError('not_found', `there is no operation ${name}`, { name })
+      if (operation === undefined)
+        throw new SkeinError('not_found', `there is no operation ${name}`, { operation: name })
       const { properties } = operation.parameters as unknown as { readonly properties: object }
       const args = { ...(agent !== undefined && 'agent' in properties && { agent }), ...(input as object | undefined) }
       return runOperationOverHttp(operation, call, args)

@@ -2,10 +2,9 @@
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { basename, dirname, join, relative, resolve } from 'node:path'
 import type { Document, Node, Pair } from 'yaml'
-import { validateManifest } from '@skein/agents'
+import { validateManifest } from '../manifest.ts'
 import { limits, type SkeinError } from '@skein/core/common'
-import { CommandRejectedError, UsageError } from '../../command.ts'
-import { readTextFile } from '../../read-files.ts'
+import { CommandRejectedError, readTextFile, UsageError } from '@skein/cli/program'
 
 /** One YAML document of a manifest file. */
 interface ManifestDocument {

@@ -5,14 +5,23 @@
 import { readFile } from 'node:fs/promises'
 import { systemTaskPrefix } from '@skein/core/tasks'
 import type { ResponseOf } from '@skein/core/plugin'
-import { isSubscriptionPaying, moneyText, refundManually, refundSecondPayment } from '@skein/agents'
-import type { Stripe, StripeObject, Subscription } from '@skein/agents/stripe'
+import { isSubscriptionPaying, moneyText, refundManually, refundSecondPayment } from '../customer-payments.ts'
+import { Stripe, type StripeObject, type Subscription } from '../adapters/stripe.ts'
+import { Secrets } from '../controller/secrets.ts'
+import { parseAgentsSettings } from '../controller/settings.ts'
 import { asFields, countText } from '@skein/core/common'
-import { ifFound } from '../../http-client.ts'
-import { UsageError, type CommandResult, type Call, type Command, type Tone } from '../../command.ts'
-import { configPath, readConfig } from '../../config-flags.ts'
+import {
+  auditPagesAfter,
+  configPath,
+  ifFound,
+  readConfig,
+  UsageError,
+  type Call,
+  type Command,
+  type CommandResult,
+  type Tone,
+} from '@skein/cli/program'
 import { agentSpace, inSpace } from './commands.ts'
-import { auditPagesAfter } from '../audit.ts'
 
 const customers: Command = {
   name: 'customers',
@@ -20,7 +29,7 @@ const customers: Command = {
   description:
     'Paying customers without an agent come first. Exits with 1 if there are any, or if the state of an agent is unknown.',
   args: [{ name: 'SPACE', optional: true }],
-  examples: ['skein customers'],
+  examples: ['skein-agents customers'],
   async run(call) {
     // Treat `not_found` as an empty list, because the space does not exist until the first agent is created.
     const response = await ifFound(call.client().call('customers', { space: call.args[0] ?? 'cloud' }))
@@ -47,12 +56,7 @@ interface Refund extends StripeObject {
 
 async function openStripe(call: Call): Promise<Stripe> {
   const path = configPath(call)
-  const section = path === undefined ? undefined : (await readConfig(path)).agents
-  const [{ parseAgentsSettings }, { Secrets }, { Stripe }] = await Promise.all([
-    import('@skein/agents/settings'),
-    import('@skein/agents/settings'),
-    import('@skein/agents/stripe'),
-  ])
+  const section = path === undefined ? undefined : (await readConfig(path, 'agents')).section
   const { secrets, adapters } = parseAgentsSettings(section ?? {})
   if (adapters?.stripe === undefined)
     throw new UsageError(`${path ?? 'skein.yaml'} must configure agents.adapters.stripe`)
@@ -223,9 +227,9 @@ const reconcile: Command = {
     ...inSpace,
   },
   examples: [
-    'skein reconcile customers --with stripe',
-    'skein reconcile skein:pay-back --with stripe',
-    'skein reconcile refund --with refunds.csv --space shop',
+    'skein-agents reconcile customers --with stripe',
+    'skein-agents reconcile skein:pay-back --with stripe',
+    'skein-agents reconcile refund --with refunds.csv --space shop',
   ],
   async run(call) {
     const [name = ''] = call.args

@@ -1,6 +1,6 @@
 /**
  * CLI commands that run the agent controller or send it requests. The controller itself is in
- * packages/agents/controller, and is loaded on demand.
+ * ../controller, and is loaded on demand.
  */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -8,24 +8,28 @@ import { homedir, hostname } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
-import type { ControllerOptions } from '@skein/agents/controller'
-import { repairsKey } from '@skein/agents'
+import type { ControllerOptions } from '../controller/controller.ts'
+import { parseAgentsSettings } from '../controller/settings.ts'
+import { repairsKey } from '../observe-only.ts'
 import { digestOf } from '@skein/core/encoding'
 import { isLoopback } from '@skein/core/util'
-import { ifFound, pagesOf, type Client } from '../../http-client.ts'
 import {
+  applyEntryOperation,
+  awaitTaskResult,
   CommandRejectedError,
-  UsageError,
+  configPath,
   dirOption,
+  ifFound,
+  pagesOf,
   parseIntegerArgument,
-  type CommandResult,
+  readConfig,
+  UsageError,
   type Call,
+  type Client,
   type Command,
-} from '../../command.ts'
-import { configPath, readConfig } from '../../config-flags.ts'
+  type CommandResult,
+} from '@skein/cli/program'
 import { inSpace, agentSpace } from './commands.ts'
-import { applyEntryOperation } from '../entries.ts'
-import { awaitTaskResult } from '../tasks.ts'
 import { dirOf } from '@skein/client/discovery'
 
 const agentArg = { name: 'AGENT' } as const
@@ -41,7 +45,7 @@ const controllerTimeoutMs = 30_000
 const shutdownGraceMs = 1_000
 
 /**
- * Runs the controller until it is stopped, fails, or loses its parent process, `skein up`. In each case nothing is left
+ * Runs the controller until it is stopped, fails, or loses its parent process, `skein-agents up`. In each case nothing is left
  * that keeps the process alive, because the parent restarts a controller only once it has exited.
  */
 async function run(call: Call): Promise<undefined> {
@@ -59,15 +63,13 @@ async function run(call: Call): Promise<undefined> {
 
 async function runController(call: Call, signal: AbortSignal): Promise<void> {
   const path = configPath(call)
-  const section = path === undefined ? undefined : (await readConfig(path)).agents
+  const section = path === undefined ? undefined : (await readConfig(path, 'agents')).section
   if (section === undefined) throw new UsageError(`${path ?? 'skein.yaml'} has no section \`agents\``)
-  const [{ connectToLocalNode }, { AgentController, controllerAgentName }, { parseAgentsSettings }, { AgentSockets }] =
-    await Promise.all([
-      import('@skein/client/discovery'),
-      import('@skein/agents/controller'),
-      import('@skein/agents/settings'),
-      import('@skein/core/server'),
-    ])
+  const [{ connectToLocalNode }, { AgentController, controllerAgentName }, { AgentSockets }] = await Promise.all([
+    import('@skein/client/discovery'),
+    import('../controller/controller.ts'),
+    import('@skein/core/server'),
+  ])
   const settings = parseAgentsSettings(section)
   const host = call.text('host') ?? settings.host ?? hostname()
   const { address: node } = call.client()
@@ -118,7 +120,7 @@ async function runController(call: Call, signal: AbortSignal): Promise<void> {
 }
 
 /**
- * Throws if agents on this host could join the node's fleet. `skein up` checks its own settings, but this controller may
+ * Throws if agents on this host could join the node's fleet. `skein-agents up` checks its own settings, but this controller may
  * have been started separately, or the node may still dial peers from an earlier run.
  */
 async function requireClosedFleet(client: Client): Promise<void> {
@@ -160,7 +162,7 @@ async function placementOf(
   const agent = await read(`want/agent/${id}`)
   if (agent?.host === undefined) {
     const message = agent === undefined ? `agent ${id} not found in space ${space}` : `${id} has no host yet`
-    throw new CommandRejectedError('not_found', message, 'See `skein agents`.')
+    throw new CommandRejectedError('not_found', message, 'See `skein-agents list`.')
   }
   const plan = await read(`want/plan/${agent.plan}`)
   return { host: agent.host, hasVolume: (agent.runtime?.volume ?? plan?.runtime?.volume) !== undefined }
@@ -207,7 +209,7 @@ export const controllerCommands: readonly Command[] = [
     name: 'controller',
     summary: 'run the agent controller for this host, until Ctrl-C or SIGTERM',
     description:
-      '`skein up` starts it automatically if its configuration has a section `agents`. Run it yourself on hosts without a node.',
+      '`skein-agents up` starts it automatically if its configuration has a section `agents`. Run it yourself on hosts without a node.',
     options: {
       config: {
         placeholder: 'FILE',
@@ -217,12 +219,12 @@ export const controllerCommands: readonly Command[] = [
       hide: { placeholder: 'FILE', repeatable: true, help: 'Hide this file from agents that run as plain processes.' },
       ...dirOption,
     },
-    examples: ['skein controller --node https://node-1:7401 --config skein.yaml'],
+    examples: ['skein-agents controller --node https://node-1:7401 --config skein.yaml'],
     singleNode: true,
     run,
   },
   {
-    name: 'agents logs',
+    name: 'logs',
     summary: 'print the log of an agent',
     description: "The controller on the agent's host serves the log, so the agent may run anywhere in the fleet.",
     args: [agentArg],
@@ -231,7 +233,7 @@ export const controllerCommands: readonly Command[] = [
       lines: { placeholder: 'COUNT', help: 'The number of lines (50).' },
       follow: { help: 'Keep printing new lines until Ctrl-C.' },
     },
-    examples: ['skein agents logs ada', 'skein agents logs ada --follow'],
+    examples: ['skein-agents logs ada', 'skein-agents logs ada --follow'],
     async run(call) {
       const [id = ''] = call.args
       const space = agentSpace(call)
@@ -253,7 +255,7 @@ export const controllerCommands: readonly Command[] = [
     },
   },
   {
-    name: 'agents move',
+    name: 'move',
     summary: 'move an agent to another host, or with --from all agents of a host',
     description:
       'The agent starts on the new host once it has stopped on the old one, or once the old host is unreachable. Volumes are not moved, so an agent with a volume requires --without-volume. Repeat the command with --from to see which agents remain.',
@@ -267,7 +269,7 @@ export const controllerCommands: readonly Command[] = [
       from: { placeholder: 'HOST', help: 'Move all agents off this host, which is lost or being retired.' },
       'without-volume': { help: 'Start with an empty volume.' },
     },
-    examples: ['skein agents move ada --to node-4', 'skein agents move --from node-2'],
+    examples: ['skein-agents move ada --to node-4', 'skein-agents move --from node-2'],
     async run(call) {
       const [[id = ''], host, lost] = [call.args, call.text('to'), call.text('from')]
       if (lost !== undefined && id === '') return moveAll(call, lost, host)
@@ -296,13 +298,13 @@ export const controllerCommands: readonly Command[] = [
     },
   },
   {
-    name: 'agents repair',
+    name: 'repair',
     summary: 'enable repairs, or put the controllers in observe-only mode',
     description:
       'For its first day a controller only observes, except for agents that were applied with --now. `on` ends the observe-only period.',
     args: [{ name: 'on|off' }],
     options: inSpace,
-    examples: ['skein agents repair on'],
+    examples: ['skein-agents repair on'],
     async run(call) {
       const [state = ''] = call.args
       if (state !== 'on' && state !== 'off') throw new UsageError(`the argument must be on or off, not ${state}`)

@@ -1,11 +1,11 @@
 /** The commands for managed agents, run as an operator or a pipeline would run them. */
 import { mkdir, rm, writeFile } from 'node:fs/promises'
-import { createWorker } from '../../../worker/index.ts'
-import { fakeStripe } from '../../../agents/fakes/index.ts'
-import { connect } from '../../../client/index.ts'
+import { createWorker } from '../../worker/index.ts'
+import { fakeStripe } from '../fakes/index.ts'
+import { connect } from '../../client/index.ts'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { temporaryDir } from '../../../../test/support/service/http/server.test-kit.ts'
-import { daemon, skein, type Daemon, type CliResult } from '../../../../test/support/cli/cli.test-kit.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { agentsDaemon, skeinAgents, type Daemon, type CliResult } from '../../../test/support/cli/cli.test-kit.ts'
 
 let folder: Awaited<ReturnType<typeof temporaryDir>>
 let node: Daemon
@@ -13,7 +13,7 @@ let node: Daemon
 beforeAll(async () => {
   folder = await temporaryDir()
   await mkdir(folder.path('agents/.hidden'), { recursive: true })
-  node = await daemon(['--dir', folder.path('data')])
+  node = await agentsDaemon(['--dir', folder.path('data')])
 })
 
 afterAll(async () => {
@@ -22,7 +22,7 @@ afterAll(async () => {
 })
 
 const run = (...words: string[]): Promise<CliResult> =>
-  skein(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http, SKEIN_AGENT: 'ann' } })
+  skeinAgents(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http, SKEIN_AGENT: 'ann' } })
 const write = (name: string, text: string): Promise<void> => writeFile(folder.path(name), text)
 
 const plan = 'plan: pro\nruntime: { image: assistant, memory: 512MiB }\nchannels: { most: 1 }\n'
@@ -44,21 +44,19 @@ test('manifests are previewed, applied, changed, rolled back, held and deleted',
   await write('agents/all.yaml', `${plan}---\n${ada}runtime:\n  memory: 2GiB\n`)
   const { out } = await run('apply', 'agents', '--prune', '--reason', 'a larger plan')
   expect(out).toBe('~ ada  runtime.memory: unset → 2GiB\n- bea  no longer has a manifest\n')
-  expect((await run('agents')).out).toMatch(/^bea\tzeta\tpro\tdeleting\t.*\nada\tacme\tpro\tstarting\t/)
-  expect((await run('agents', 'start', 'bea')).out).toBe('bea may run again\n')
+  expect((await run('list')).out).toMatch(/^bea\tzeta\tpro\tdeleting\t.*\nada\tacme\tpro\tstarting\t/)
+  expect((await run('start', 'bea')).out).toBe('bea may run again\n')
 
   expect(await run('customers')).toMatchObject({ code: 0, out: '' })
-  expect((await run('agents', 'history', 'ada')).out).toMatch(/^1\t.*\tann\t\t\n2\t.*\tann\truntime\ta larger plan\n$/)
-  expect((await run('agents', 'rollback', 'ada', '--to', '1')).out).toContain('rollback to revision 1')
-  expect((await run('agents', 'stop', 'ada', '--reason', 'incident 12')).code).toBe(0)
-  expect((await run('agents', 'pause', 'ada')).code).toBe(0)
-  expect((await run('agents', 'why', 'ada')).out).toMatch(
-    /^ada has been stopped for .*\. Stopped by ann: incident 12\. /,
-  )
-  expect((await run('agents', 'resume', 'ada')).out).toBe('ada is being reconciled again\n')
-  expect(await run('agents', 'delete', 'ada')).toMatchObject({ code: 1, out: 'ada owns no external resources\n' })
-  expect((await run('agents', 'delete', 'ada', '--yes')).code).toBe(0)
-  expect((await run('agents', 'why', 'ada')).out).toMatch(/^ada is being deleted/)
+  expect((await run('history', 'ada')).out).toMatch(/^1\t.*\tann\t\t\n2\t.*\tann\truntime\ta larger plan\n$/)
+  expect((await run('rollback', 'ada', '--to', '1')).out).toContain('rollback to revision 1')
+  expect((await run('stop', 'ada', '--reason', 'incident 12')).code).toBe(0)
+  expect((await run('pause', 'ada')).code).toBe(0)
+  expect((await run('why', 'ada')).out).toMatch(/^ada has been stopped for .*\. Stopped by ann: incident 12\. /)
+  expect((await run('resume', 'ada')).out).toBe('ada is being reconciled again\n')
+  expect(await run('delete', 'ada')).toMatchObject({ code: 1, out: 'ada owns no external resources\n' })
+  expect((await run('delete', 'ada', '--yes')).code).toBe(0)
+  expect((await run('why', 'ada')).out).toMatch(/^ada is being deleted/)
   expect(JSON.parse((await run('schema', 'agent')).out)).toMatchObject({ required: ['agent', 'tenant', 'plan'] })
 })
 
@@ -121,5 +119,5 @@ test("an effect's receipts are reconciled with the provider's records to the cen
   await write('skein.yaml', JSON.stringify({ agents: { adapters } }))
   const environment = { SKEIN_NODE: node.ready.http, STRIPE_KEY: 'rk_test_1' }
   const words = ['reconcile', 'refund', '--with', 'stripe']
-  expect(await skein(words, { cwd: folder.path('.'), environment })).toMatchObject({ code: 0 })
+  expect(await skeinAgents(words, { cwd: folder.path('.'), environment })).toMatchObject({ code: 0 })
 })

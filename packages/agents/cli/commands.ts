@@ -1,13 +1,26 @@
 /** CLI commands for the fleet's agents: listing their activity, and managing those that have manifests. */
-import { agentSchema, planSchema, type AgentState, type ManifestChange } from '@skein/agents'
-import type { AgentPhase } from '@skein/agents/status'
-import { countText, valueText } from '@skein/core/common'
+import type { ManifestChange } from '../apply.ts'
+import type { AgentPhase } from '../conditions.ts'
+import { agentSchema, planSchema } from '../manifest.ts'
+import type { AgentState } from '@skein/health/activity'
+import { valueText } from '@skein/core/common'
 import { readManifests, sourceOf } from './read-manifests.ts'
 import type { ResponseOf } from '@skein/core/plugin'
-import { CommandRejectedError, UsageError, integerOption, reasonOption } from '../../command.ts'
-import type { CommandResult, Call, Command, Options, Tone } from '../../command.ts'
-import { programName } from '../../program-name.ts'
-import { agoText, padded } from '../../terminal.ts'
+import {
+  activityOptions,
+  activityQuery,
+  agoText,
+  CommandRejectedError,
+  integerOption,
+  padded,
+  reasonOption,
+  UsageError,
+  type Call,
+  type Command,
+  type CommandResult,
+  type Options,
+  type Tone,
+} from '@skein/cli/program'
 
 const tones: Readonly<Partial<Record<AgentState | AgentPhase, Tone>>> = {
   stuck: 'bad',
@@ -19,51 +32,17 @@ const tones: Readonly<Partial<Record<AgentState | AgentPhase, Tone>>> = {
   ready: 'good',
 }
 
-export const agentsCommand: Command = {
-  name: 'agents',
-  summary: 'list agents and their activity, stuck agents first',
-  description: 'The sources are presence, tasks and agent reconcilers. Exits with 1 if an agent is stuck.',
+export const listCommand: Command = {
+  name: 'list',
+  summary: 'list agents with their phases, those that need attention first',
+  description:
+    'For an agent without a manifest, the phase is its activity. Exits with 1 if an agent is stuck, degraded or unknown, or awaits a decision.',
   args: [{ name: 'SPACE', optional: true }],
-  options: {
-    state: { placeholder: 'STATE', help: 'Only agents in this state.' },
-    limit: { placeholder: 'COUNT', help: 'Maximum number of agents (100).' },
-  },
-  examples: ['skein agents', 'skein agents fleet --state stuck'],
-  async run(call) {
-    const query = { space: call.args[0], state: call.text('state'), limit: integerOption(call, 'limit') }
-    const page = await call.client().call('agents', query)
-    const nowMs = Date.now()
-    if (page.agents.some(({ phase }) => phase !== undefined)) return formatWithPhases(page, nowMs)
-    const rows = page.agents.map(({ agent, space, state, cause = '', task, seenAt }) => {
-      const tone = tones[state]
-      return [
-        agent,
-        space,
-        tone === undefined ? state : { text: state, tone },
-        task?.id ?? '',
-        seenAt === undefined ? '' : agoText(nowMs - seenAt),
-        cause,
-      ]
-    })
-    const { stuck, ...others } = page.counts
-    const total = Object.values(others).reduce((sum, count) => sum + count, stuck)
-    return {
-      data: page,
-      text: {
-        columns: ['agent', 'space', 'state', 'task', 'last seen', 'cause'],
-        rows,
-        none: 'no agents are reporting',
-      },
-      ...(stuck > 0 && { note: `${stuck} of ${countText(total, 'agent')} ${stuck === 1 ? 'is' : 'are'} stuck` }),
-      ok: stuck === 0,
-    }
-  },
+  options: activityOptions,
+  examples: ['skein-agents list', 'skein-agents list cloud --state stuck'],
+  run: async (call) => formatWithPhases(await call.client().call('agents', activityQuery(call)), Date.now()),
 }
 
-/**
- * Formats the list of agents when at least one of them has a manifest, and therefore a lifecycle phase. For an agent
- * without a manifest, the phase column shows the activity state instead.
- */
 function formatWithPhases(page: ResponseOf<'agents'>, nowMs: number): CommandResult {
   // Agent controllers (named `keeper@HOST`) publish presence as agents do. List a controller only if it is stuck.
   const listed = page.agents.filter(({ agent, state }) => state === 'stuck' || !agent.startsWith('keeper@'))
@@ -74,7 +53,7 @@ function formatWithPhases(page: ResponseOf<'agents'>, nowMs: number): CommandRes
   })
   const columns = ['agent', 'tenant', 'plan', 'phase', 'since', 'cause']
   const isHealthy = page.agents.every(({ phase, state }) => state !== 'stuck' && !needsAttention(phase))
-  return { data: page, text: { columns, rows, none: '' }, ok: isHealthy }
+  return { data: page, text: { columns, rows, none: 'no agents' }, ok: isHealthy }
 }
 
 /** Reports whether the phase needs an operator's attention. */
@@ -112,7 +91,10 @@ const applyCommand: Command = {
     ...reasonOption,
     ...inSpace,
   },
-  examples: ['skein apply agents plans --dry-run', 'skein apply agents/ada.yaml --reason "a larger plan"'],
+  examples: [
+    'skein-agents apply agents plans --dry-run',
+    'skein-agents apply agents/ada.yaml --reason "a larger plan"',
+  ],
   async run(call) {
     const documents = await readManifests(call.args)
     const [first = '', ...others] = call.args
@@ -146,7 +128,7 @@ const applyCommand: Command = {
       data.changes.filter((change) => change.action === action).length
     const [added, changed, deleted] = [count('add'), count('change'), count('delete')]
     const isSame = added + changed + deleted === 0
-    const applyLine = `${programName} apply ${call.args.join(' ')}${prune ? ' --prune' : ''} --fingerprint ${data.fingerprint}`
+    const applyLine = `${call.program} apply ${call.args.join(' ')}${prune ? ' --prune' : ''} --fingerprint ${data.fingerprint}`
     const note = dryRun
       ? `${added} to add, ${changed} to change, ${deleted} to delete${isSame ? '' : `. To apply exactly these changes: ${applyLine}`}`
       : `${added} added, ${changed} changed, ${deleted} being deleted`
@@ -198,7 +180,7 @@ function formatValue(value: unknown): string {
 
 /**
  * Builds a command that sets or releases a hold, which is an operator's order to stop or pause an agent. A hold
- * overrides the agent's manifest, so the next `skein apply` from a deployment pipeline cannot undo the order.
+ * overrides the agent's manifest, so the next `skein-agents apply` from a deployment pipeline cannot undo the order.
  */
 function holdCommand(
   verb: string,
@@ -208,11 +190,11 @@ function holdCommand(
   confirmation: string,
 ): Command {
   return {
-    name: `agents ${verb}`,
+    name: verb,
     summary,
     args: [agent],
     options: { ...(operation === 'holdAgent' && reasonOption), ...inSpace },
-    examples: [`skein agents ${verb} ada${operation === 'holdAgent' ? ' --reason "incident 12"' : ''}`],
+    examples: [`skein-agents ${verb} ada${operation === 'holdAgent' ? ' --reason "incident 12"' : ''}`],
     async run(call) {
       const data = await call.client().call(operation, { ...targetAgent(call), hold, reason: call.text('reason') })
       const { phase, summary: diagnosis } = await call.client().call('explainAgent', targetAgent(call))
@@ -229,7 +211,7 @@ export const managedAgentCommands: readonly Command[] = [
     name: 'schema',
     summary: 'print the JSON Schema of a manifest, for editors',
     args: [{ name: 'KIND' }],
-    examples: ['skein schema agent > agent.schema.json'],
+    examples: ['skein-agents schema agent > agent.schema.json'],
     local: true,
     run(call) {
       const schema = { agent: agentSchema, plan: planSchema }[call.args[0] ?? '']
@@ -238,27 +220,27 @@ export const managedAgentCommands: readonly Command[] = [
     },
   },
   {
-    name: 'agents why',
+    name: 'why',
     summary: 'explain why an agent is not ready, what happens next, and any action required',
     description: 'Exits with 1 if the agent is degraded or awaits a decision.',
     args: [agent],
     options: inSpace,
-    examples: ['skein agents why ada'],
+    examples: ['skein-agents why ada'],
     async run(call) {
       const data = await call.client().call('explainAgent', targetAgent(call))
       return { data, text: data.summary, ok: !needsAttention(data.phase) }
     },
   },
   {
-    name: 'agents history',
+    name: 'history',
     summary: 'list the revisions of an agent',
     args: [agent],
     options: inSpace,
-    examples: ['skein agents history ada'],
+    examples: ['skein-agents history ada'],
     run: async (call) => revisionTable(await call.client().call('agentHistory', targetAgent(call))),
   },
   {
-    name: 'agents rollback',
+    name: 'rollback',
     summary: 'restore an earlier revision of an agent',
     description:
       'This creates a new revision. Data, billing and holds are not affected. Later applies skip the restored fields, unless you pass --overwrite.',
@@ -268,7 +250,7 @@ export const managedAgentCommands: readonly Command[] = [
       ...reasonOption,
       ...inSpace,
     },
-    examples: ['skein agents rollback ada --to 12'],
+    examples: ['skein-agents rollback ada --to 12'],
     async run(call) {
       const request = { ...targetAgent(call), to: integerOption(call, 'to'), reason: call.text('reason') }
       return revisionTable(await call.client().call('rollbackAgent', request))
@@ -303,13 +285,13 @@ export const managedAgentCommands: readonly Command[] = [
     'is being reconciled again',
   ),
   {
-    name: 'agents delete',
+    name: 'delete',
     summary: "list an agent's resources; with --yes, delete the agent",
     description:
-      'Channels are removed first, then the container. The subscription continues until you cancel it at the payment provider. `agents start` cancels the deletion as long as the volume exists.',
+      'Channels are removed first, then the container. The subscription continues until you cancel it at the payment provider. `start` cancels the deletion as long as the volume exists.',
     args: [agent],
     options: { yes: { help: 'Delete the agent and its resources.' }, ...reasonOption, ...inSpace },
-    examples: ['skein agents delete ada', 'skein agents delete ada --yes'],
+    examples: ['skein-agents delete ada', 'skein-agents delete ada --yes'],
     async run(call) {
       const isConfirmed = call.has('yes')
       const data = await (isConfirmed
@@ -321,9 +303,7 @@ export const managedAgentCommands: readonly Command[] = [
           : `${kind}: ${id} in ${adapter}`,
       )
       const [name = ''] = call.args
-      const message = isConfirmed
-        ? `${name} is being deleted`
-        : `to delete it: ${programName} agents delete ${name} --yes`
+      const message = isConfirmed ? `${name} is being deleted` : `to delete it: ${call.program} delete ${name} --yes`
       return { data, text: owned.join('\n') || `${name} owns no external resources`, note: message, ok: isConfirmed }
     },
   },

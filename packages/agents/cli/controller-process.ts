@@ -1,12 +1,12 @@
 /**
- * Supervises the agent controller as a child process of `skein up`. With a separate process, a crashing adapter cannot
+ * Supervises the agent controller as a child process of `skein-agents up`. With a separate process, a crashing adapter cannot
  * take the node's store down, and only the controller holds the adapters' credentials. The controller is restarted with
  * exponential backoff, and exits with the node.
  */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
-import type { Loggers } from '../telemetry/log.ts'
+import type { Loggers } from '@skein/cli/program'
 
 interface ControllerProcessOptions {
   /** Path of the configuration file that has the `agents` section. */

@@ -1,10 +1,16 @@
-/** The controller that `skein up` starts, with a custom adapter, and the commands that it serves. */
+/** The controller that `skein-agents up` starts, with a custom adapter, and the commands that it serves. */
 import { fork } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { expect, onTestFinished, test } from 'vitest'
-import { temporaryDir } from '../../../../test/support/service/http/server.test-kit.ts'
-import { binPath, daemon, skein, type CliResult } from '../../../../test/support/cli/cli.test-kit.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import {
+  agentsBinPath,
+  agentsDaemon,
+  skein,
+  skeinAgents,
+  type CliResult,
+} from '../../../test/support/cli/cli.test-kit.ts'
 
 const machines = `
 const resources = new Map()
@@ -34,20 +40,20 @@ test('an agent runs on a custom adapter, serves its log, and moves only to a hos
   )
   const agents = 'plan: free\nruntime: { command: [agent] }\n---\nagent: ada\ntenant: acme\nplan: free\n'
   await writeFile(folder.path('ada.yaml'), agents)
-  await using node = await daemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
+  await using node = await agentsDaemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
   const run = (...words: string[]): Promise<CliResult> =>
-    skein(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } })
+    skeinAgents(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } })
   expect((await run('apply', 'ada.yaml')).code).toBe(0)
-  await expect.poll(async () => (await run('agents', 'why', 'ada')).out, soon).toContain('ada has been ready')
-  expect(await run('agents', 'logs', 'ada', '--lines', '7')).toMatchObject({
+  await expect.poll(async () => (await run('why', 'ada')).out, soon).toContain('ada has been ready')
+  expect(await run('logs', 'ada', '--lines', '7')).toMatchObject({
     code: 0,
     out: 'one\ntwo\nada runs with 7\n',
   })
-  expect(await run('agents', 'move', 'ada', '--to', 'nowhere')).toMatchObject({
+  expect(await run('move', 'ada', '--to', 'nowhere')).toMatchObject({
     code: 1,
     err: expect.stringContaining('no controller has ever run on nowhere') as string,
   })
-  expect((await run('agents', 'logs', 'ada')).code).toBe(0)
+  expect((await run('logs', 'ada')).code).toBe(0)
 })
 
 /**
@@ -96,14 +102,14 @@ test('a sandboxed agent reaches only its own socket, and no key, token or data o
     { agent: 'mal', tenant: 'evil', plan: 'free', runtime: { command } },
   ]
   await writeFile(folder.path('all.yaml'), manifests.map((manifest) => JSON.stringify(manifest)).join('\n---\n'))
-  const up = async (agents: object): ReturnType<typeof daemon> => {
+  const up = async (agents: object): ReturnType<typeof agentsDaemon> => {
     const stripe = { key: { env: 'STRIPE_KEY' }, url: 'http://127.0.0.1:9' }
     const allow = [{ command }, { command: ['sleep', '*'] }]
     const settings = { agents: { host: 'a', repair: 'now', allow, secrets, adapters: { stripe }, ...agents } }
     await writeFile(config, JSON.stringify(settings))
     const environment = { STRIPE_KEY: 'sk_secret', HOME: folder.dir, PATH: `${path}:${process.env['PATH']}` }
     const keys = ['--fleet-key-file', fleetKey, '--token-file', tokenFile, '--jwt-keys', jwtKeys]
-    return daemon(['--dir', data, '--config', config, ...keys, '--http-auth', 'token'], { environment })
+    return agentsDaemon(['--dir', data, '--config', config, ...keys, '--http-auth', 'token'], { environment })
   }
   try {
     await using node = await up({})
@@ -114,7 +120,7 @@ test('a sandboxed agent reaches only its own socket, and no key, token or data o
     const targets = { result: folder.path('found'), paths, addresses }
     await writeFile(folder.path('targets.json'), JSON.stringify(targets))
     const there = { cwd: folder.path('.'), environment: { SKEIN_NODE: `unix:${data}/node.sock` } }
-    expect(await skein(['apply', 'all.yaml'], there)).toMatchObject({ code: 0 })
+    expect(await skeinAgents(['apply', 'all.yaml'], there)).toMatchObject({ code: 0 })
     const found = async (): Promise<string> => readFile(folder.path('found'), 'utf8').catch(() => '')
     await expect.poll(found, soon).not.toBe('')
     expect(JSON.parse(await found()), node.log()).toEqual({
@@ -126,7 +132,7 @@ test('a sandboxed agent reaches only its own socket, and no key, token or data o
     })
     // The controller still recognizes the sandboxed processes.
     for (const agent of ['ada', 'mal'])
-      await expect.poll(async () => (await skein(['agents', 'why', agent], there)).out, soon).toContain('been ready')
+      await expect.poll(async () => (await skeinAgents(['why', agent], there)).out, soon).toContain('been ready')
   } finally {
     for (const agent of ['ada', 'mal']) {
       const pid = await readFile(`${data}/agents/${agent}.pid`, 'utf8').catch(() => '')
@@ -146,13 +152,13 @@ test('a node with a controller and no fleet key does not listen for peers, and r
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: {}')
   const check = async (...flags: string[]): Promise<string> => {
-    const { code, out, err } = await skein(['config', 'check', ...flags], { cwd: folder.dir })
+    const { code, out, err } = await skeinAgents(['config', 'check', ...flags], { cwd: folder.dir })
     return `${code === 0 ? 'valid' : 'invalid'}: ${out}${err}`
   }
   expect(await check()).not.toContain('7400')
   const refusal = { code: 2, err: expect.stringMatching(/can join as a member.*--fleet-key-file/s) as string }
   const up = ['up', '--dir', 'data', '--http', 'none', '--listen', '127.0.0.1:0']
-  expect(await skein(up, { cwd: folder.dir })).toMatchObject(refusal)
+  expect(await skeinAgents(up, { cwd: folder.dir })).toMatchObject(refusal)
   expect(await check('--listen', 'none', '--join', '127.0.0.1:7400')).toMatch(/^invalid.*can join as a member/s)
   expect(await check('--libp2p-listen', '/ip4/127.0.0.1/tcp/7402')).toMatch(/^invalid.*can join as a member/s)
   await skein(['key', 'new', folder.path('fleet.key')])
@@ -165,17 +171,19 @@ test('a node with a controller and no fleet key does not listen for peers, and r
 test('a separate controller refuses a node that accepts peers without a fleet key', async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: {}')
-  await using node = await daemon(['--dir', folder.path('data')])
-  expect(await skein(['controller'], { cwd: folder.dir, environment: { SKEIN_NODE: node.ready.http } })).toMatchObject({
+  await using node = await agentsDaemon(['--dir', folder.path('data')])
+  expect(
+    await skeinAgents(['controller'], { cwd: folder.dir, environment: { SKEIN_NODE: node.ready.http } }),
+  ).toMatchObject({
     code: 1,
     err: expect.stringMatching(/could join as a member.*--fleet-key-file/s) as string,
   })
 })
 
-/** Starts a controller for the host `a` as `skein up` does: as a child process with an IPC channel. */
+/** Starts a controller for the host `a` as `skein-agents up` does: as a child process with an IPC channel. */
 function forkController(dir: string, node: string) {
   const args = ['controller', '--host', 'a', '--dir', 'other', '--node', node]
-  const child = fork(binPath, args, { cwd: dir, execArgv: [], stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
+  const child = fork(agentsBinPath, args, { cwd: dir, execArgv: [], stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
   onTestFinished(() => void child.kill('SIGKILL'))
   return child
 }
@@ -183,7 +191,7 @@ function forkController(dir: string, node: string) {
 test('a controller that fails exits, and the node restarts it', async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: { host: a, sandbox: none }')
-  await using node = await daemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
+  await using node = await agentsDaemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
   await expect.poll(node.log, soon).toContain('managing the agents')
   const rival = forkController(folder.dir, node.ready.http)
   await expect.poll(node.log, soon).toContain('another controller already uses the host name a')
