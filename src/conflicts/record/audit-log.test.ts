@@ -51,7 +51,7 @@ test("[M27] each node's audit log records a conflict from detection to decision"
       'notified by skein',
       ...(site === a ? ['acknowledged by ada', 'assigned by boss', 'proposed by model'] : []),
       ...(site === b ? ['proposed by model', 'acknowledged by ada', 'assigned by boss'] : []),
-      'settled by ada',
+      'closed by ada',
     ])
     expect(recorded.map(({ number }) => number)).toEqual([1, 2, 3, 4, 5, 6, 7])
     expect(recorded.at(-1)).toMatchObject({

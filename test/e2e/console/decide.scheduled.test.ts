@@ -107,6 +107,6 @@ describeWithFleet('decisions', (stage) => {
     await using second = await daemon(up)
     await page.getByText('ada: write “yes”').waitFor()
     const audit = await skein(['log', '--audit', '--json', '--node', second.ready.http])
-    expect(audit.out.match(/"what": ?"settled"/g)).toHaveLength(1)
+    expect(audit.out.match(/"what": ?"closed"/g)).toHaveLength(1)
   })
 })

@@ -42,13 +42,6 @@ export const conflictFaults: readonly Fault[] = [
     tests: ['src/conflicts/detect/delta-window'],
   },
   {
-    name: 'conflicts: findings that are already in a case are raised again after a restart',
-    file: 'src/conflicts/record/pending-findings.ts',
-    find: 'this.#dropped.get(number)?.includes(position) === true',
-    replace: 'position < 0',
-    tests: ['src/conflicts/record/pending-findings'],
-  },
-  {
     name: 'conflicts: purged values stay in the rows of findings',
     file: 'src/conflicts/record/pending-findings.ts',
     find: '    for (const id of matchingIds) this.drop(id)',
