@@ -7,7 +7,7 @@ import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 test("a managed agent without presence is listed as idle on its controller's node", async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const cloud = it.node.space('cloud')
-  cloud.as({ agent: 'keeper@h-1' }).presence.set({ keeper: { host: 'h-1' } })
+  cloud.as({ agent: 'controller@h-1' }).presence.set({ controller: { host: 'h-1' } })
   const condition = { since: 1_000, reason: 'ready', says: 'it is ready' }
   for (const [agent, is] of [
     ['ada', 'yes'],
@@ -19,7 +19,7 @@ test("a managed agent without presence is listed as idle on its controller's nod
   expect((await it.request('GET', '/v1/agents')).body['agents']).toMatchObject([
     { agent: 'bea', state: 'offline', phase: 'starting' },
     { agent: 'ada', state: 'idle', phase: 'ready', node: it.node.id },
-    { agent: 'keeper@h-1', state: 'idle' },
+    { agent: 'controller@h-1', state: 'idle' },
   ])
 })
 

@@ -34,7 +34,7 @@ async function agentsIn(service: Service, caller: Caller, space: string): Promis
     // Derive the agent's state from its `Running` condition. A controller watches the agent's process, so this works
     // even if the agent publishes no presence.
     const running = conditions.Running?.is
-    const node = agents.get(`keeper@${host}`)?.node
+    const node = agents.get(`controller@${host}`)?.node
     if (running === 'yes' && node !== undefined) facts.node ??= node
     if (running === 'no') facts.problem ??= { state: 'offline', cause: 'it is not running' }
   }

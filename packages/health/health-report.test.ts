@@ -19,8 +19,8 @@ async function openService(deadlines: Deadlines = {}): Promise<{
   const service = new Service(node, await Idempotency.open(node), { deadlines: () => deadlines })
   node
     .space('cloud')
-    .as({ agent: 'keeper@node-1' })
-    .presence.set({ keeper: { host: 'node-1' } })
+    .as({ agent: 'controller@node-1' })
+    .presence.set({ controller: { host: 'node-1' } })
   return { node, report: (caller = trustedCaller('local')) => getHealthReport(service, caller) }
 }
 

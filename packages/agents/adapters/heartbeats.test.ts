@@ -56,7 +56,7 @@ test('only an agent with no heartbeat, no progress and no running task is restar
 
 test('a suspended process is restarted, and one that sends heartbeats is not', async () => {
   await using folder = await temporaryDir()
-  await using node = await openNodeWithPlugins({ memory: true, agent: 'keeper' })
+  await using node = await openNodeWithPlugins({ memory: true, agent: 'controller' })
   await using it = await serveNode(node)
   const space = node.space('fleet')
   const program = folder.path('agent.ts')

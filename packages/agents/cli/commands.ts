@@ -44,8 +44,8 @@ export const listCommand: Command = {
 }
 
 function formatWithPhases(page: ResponseOf<'agents'>, nowMs: number): CommandResult {
-  // Agent controllers (named `keeper@HOST`) publish presence as agents do. List a controller only if it is stuck.
-  const listed = page.agents.filter(({ agent, state }) => state === 'stuck' || !agent.startsWith('keeper@'))
+  // Agent controllers (named `controller@HOST`) publish presence as agents do. List a controller only if it is stuck.
+  const listed = page.agents.filter(({ agent, state }) => state === 'stuck' || !agent.startsWith('controller@'))
   const rows = listed.map(({ agent, tenant = '', plan = '', phase, state, since, cause = '' }) => {
     const [text, tone] = [phase ?? state, tones[phase ?? state]]
     const ago = since === undefined ? '' : agoText(nowMs - since)

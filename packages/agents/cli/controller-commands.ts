@@ -181,7 +181,7 @@ interface AgentEntry {
 async function moveAll(call: Call, from: string, to: string | undefined): Promise<CommandResult> {
   const space = agentSpace(call)
   const { present } = await call.client().call('listPresence', { space })
-  const controllerHosts = present.flatMap(({ agent }) => /^keeper@(.+)/.exec(agent)?.[1] ?? [])
+  const controllerHosts = present.flatMap(({ agent }) => /^controller@(.+)/.exec(agent)?.[1] ?? [])
   const hosts = (to === undefined ? controllerHosts : [to]).filter(
     (host) => host !== from && controllerHosts.includes(host),
   )

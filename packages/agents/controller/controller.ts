@@ -164,12 +164,9 @@ const ranPrefix = 'history/ran/'
 
 /** The error recorded for a task attempt whose controller died. */
 const killedError = 'the controller was killed'
-/**
- * Returns the agent name under which a host's controller acts. Do not change the prefix `keeper@`: access tokens and
- * other nodes depend on it.
- */
+/** Returns the agent name under which a host's controller acts. Listings recognise controllers by its prefix. */
 export function controllerAgentName(host: string): string {
-  return `keeper@${host}`
+  return `controller@${host}`
 }
 
 /** A repair that is failing or escalated. */

@@ -51,14 +51,18 @@ export class Hosts {
   async follow(signal: AbortSignal): Promise<void> {
     const { host, kind, space, changed } = this.#options
     const own = { host, kind, since: Date.now() }
-    const publishing = space.presence.keep({ keeper: own }, { signal })
+    const publishing = space.presence.keep({ controller: own }, { signal })
     const present = new Map<string, typeof own>()
     for await (const event of space.presence.watch({ signal })) {
       if (event.kind === 'snapshot') present.clear()
       for (const entry of event.kind === 'snapshot' ? event.present : [event]) {
         // Ignore presence published by a managed agent, which could be posing as a controller.
         if (this.#options.entries.read(agentPrefix + entry.agent) !== undefined) continue
-        const { host: name, kind: runtime, since } = 'value' in entry ? asFields(asFields(entry.value)['keeper']) : {}
+        const {
+          host: name,
+          kind: runtime,
+          since,
+        } = 'value' in entry ? asFields(asFields(entry.value)['controller']) : {}
         const presenceKey = `${entry.agent} ${entry.node}`
         if (typeof name === 'string' && typeof runtime === 'string')
           present.set(presenceKey, { host: name, kind: runtime, since: Number(since) })

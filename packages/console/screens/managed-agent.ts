@@ -117,7 +117,7 @@ function RecentChanges({ agent }: { readonly agent: AgentView }): VNode {
         changeText: texts[index],
       }))
     })
-    .filter(({ agent: by, changeText }) => !by.startsWith('keeper@') && changeText)
+    .filter(({ agent: by, changeText }) => !by.startsWith('controller@') && changeText)
     .toSorted((a, b) => b.at - a.at)
     .slice(0, maxChanges)
   return html`<div class="section"><h2>Recent changes</h2></div>
@@ -143,7 +143,7 @@ function ManagedAgentActions({ agent, details }: { readonly agent: AgentView; re
   const escalatedTask = useQuery(question === '' ? undefined : 'task', { space, task: question }).value
   const { value: presence } = useQuery('listPresence', { space }, { everyMs: 10_000 })
   const hosts = (presence?.present ?? []).flatMap(({ agent: agentName }) =>
-    agentName.startsWith('keeper@') ? [agentName.slice(7)] : [],
+    agentName.startsWith('controller@') ? [agentName.slice('controller@'.length)] : [],
   )
   const hold = (kind: keyof AgentDetails['holds'], on: readonly string[], off: readonly string[]): OperatorAction => {
     const [label = '', description = ''] = holds[kind] === undefined ? on : off

@@ -9,7 +9,7 @@ import { desiredStatePrefix } from '@skein/core/tasks'
  */
 export function controllerHosts(space: SpaceHandle): ReadonlySet<string> {
   const hosts = space.presence.list().flatMap(({ agent, value }) => {
-    const { host } = asFields(asFields(value)['keeper'])
+    const { host } = asFields(asFields(value)['controller'])
     return typeof host === 'string' && !space.has(`${desiredStatePrefix}agent/${agent}`) ? [host] : []
   })
   return new Set(hosts)

@@ -133,7 +133,7 @@ test('[DR10] a resource is pending until its current desired state has been obse
 test('the details of a resource show all its states, its causes and the scheduled actions', async () => {
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'keeper' }), { tokens })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'controller' }), { tokens })
   const space = it.node.space('fleet')
   const stuck: Difference = {
     class: 'stuck',

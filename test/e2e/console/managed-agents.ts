@@ -4,8 +4,8 @@ import type { SkeinNode } from '../../../src/node/node.ts'
 export function writeManagedAgents(node: SkeinNode): void {
   const space = node.space('cloud')
   const nowMs = Date.now()
-  const controller = space.as({ agent: 'keeper@node-1' })
-  controller.presence.set({ keeper: { host: 'node-1', kind: 'processes', since: 1 } }, { ttlMs: 3_600_000 })
+  const controller = space.as({ agent: 'controller@node-1' })
+  controller.presence.set({ controller: { host: 'node-1', kind: 'processes', since: 1 } }, { ttlMs: 3_600_000 })
   const condition = (is: string, reason: string, says: string): object => ({ is, reason, says, since: nowMs - 212_000 })
   const healthy = condition('yes', 'ready', 'it is ready')
   const agent = (id: string, failing: object = {}): void => {

@@ -132,7 +132,7 @@ test("a token cannot unmark a controller's space, write a document or budget the
     ['POST', '/v1/spaces/shop/entries/skein%3Acontroller/ops', set],
     ['POST', `${entryPath('pays/text')}/ops`, { type: 'text', op: 'set', value: 'x' }],
     ['POST', `${entryPath('tokens/mal')}/ops`, { type: 'budget', op: 'grant', amount: 1 }],
-    ['PUT', '/v1/spaces/cloud/presence/mal', { value: { keeper: { host: 'a', kind: 'processes' } } }],
+    ['PUT', '/v1/spaces/cloud/presence/mal', { value: { controller: { host: 'a', kind: 'processes' } } }],
   ] as const
   for (const [method, path, body] of requests)
     await expect(send(method, path, body), path).rejects.toMatchObject({ code: 'forbidden' })

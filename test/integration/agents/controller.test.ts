@@ -455,10 +455,10 @@ test.concurrent('records of other kinds are left alone, and a second controller 
   own.set({ every: 'day' })
   plan(space)
   apply(space, 'ada')
-  const elsewhere = space.as({ agent: 'keeper@other' })
-  elsewhere.presence.set({ keeper: { host: 'a', kind: 'docker', since: 1 } }, { ttlMs: 3_600_000 })
+  const elsewhere = space.as({ agent: 'controller@other' })
+  elsewhere.presence.set({ controller: { host: 'a', kind: 'docker', since: 1 } }, { ttlMs: 3_600_000 })
   // An agent can publish any presence, so it must not count as a controller.
-  space.as({ agent: 'ada' }).presence.set({ keeper: { host: '0', kind: 'docker', since: 1 } })
+  space.as({ agent: 'ada' }).presence.set({ controller: { host: '0', kind: 'docker', since: 1 } })
   const runtime = new FakeAdapter()
   const second = await fleet.start('a', { runtime })
   await expect(second.ended).rejects.toThrow('another controller already uses the host name a')

@@ -36,7 +36,7 @@ test('without a controller, agents are unknown to every command, and the control
   const reconcile = ['reconcile', 'customers', '--with', 'stripe', '--config', 'shop.yaml']
   {
     await using before = await agentsDaemon(['--dir', folder.path('data')])
-    const client = await connect({ node: SKEIN_NODE, agent: 'keeper@a' })
+    const client = await connect({ node: SKEIN_NODE, agent: 'controller@a' })
     const space = client.space('cloud')
     space.record('want/plan/pro').set({ plan: 'pro', price: 'price_pro' })
     space.record('want/agent/ada').set({ ...ada, billing: { customer, subscription: id } })
@@ -44,7 +44,7 @@ test('without a controller, agents are unknown to every command, and the control
     space.record(`pays/${id}`).set({ ...payment, agent: 'ada' })
     space.record('seen/agent').set(sweep)
     await space.record('seen/agent/ada').set(ready).durable
-    await client.call('setPresence', { space: 'cloud', value: { keeper: { host: 'a' } }, ttlMs: 600_000 })
+    await client.call('setPresence', { space: 'cloud', value: { controller: { host: 'a' } }, ttlMs: 600_000 })
     for (const words of [['list'], ['customers'], ['health'], ['drift', 'cloud'], reconcile])
       expect(await run(...words), words[0]).toMatchObject({ code: 0 })
     await before.stop('SIGKILL')
@@ -74,7 +74,7 @@ test("an agent is unknown while its host's controller is absent, even before ano
   await using fleet = await openFleet()
   fleet.space.record('want/agent/ada').set(ada)
   fleet.space.record('seen/agent/ada').set(ready)
-  fleet.space.as({ agent: 'keeper@b' }).presence.set({ keeper: { host: 'b' } })
+  fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   expect((await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body).toMatchObject({
     phase: 'unknown',
     cause: { reason: 'host_gone' },
@@ -93,7 +93,7 @@ test('the drift of a host without a controller is unknown, unless the host has b
   await using fleet = await openFleet()
   for (const host of ['a', 'b', 'retired']) fleet.space.record(`seen/runtime-${host}`).set(sweep)
   for (const key of ['want/runtime-a/ada', 'want/runtime-b/bob']) fleet.space.record(key).set({ command: ['agent'] })
-  fleet.space.as({ agent: 'keeper@b' }).presence.set({ keeper: { host: 'b' } })
+  fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   const { kinds } = (await fleet.ask('GET', '/v1/drift/cloud')).body as { kinds: { stale?: string }[] }
   expect(kinds.map(({ stale }) => stale)).toEqual(['no controller is running on host a', undefined, undefined])
   expect((await fleet.ask('GET', '/v1/drift/cloud/runtime-a/ada')).body).toMatchObject({ state: 'unknown' })
@@ -111,7 +111,7 @@ test('the canary of a changed plan is an agent that is ready now, and an outage 
     fleet.space.record(`seen/agent/${agent.agent}`).set(ready)
   }
   expect(await change('assistant:2')).toMatchObject([{ effect: expect.stringContaining('ada first') as string }])
-  fleet.space.as({ agent: 'keeper@b' }).presence.set({ keeper: { host: 'b' } })
+  fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   expect(await change('assistant:3')).toMatchObject([{ effect: expect.stringContaining('bob first') as string }])
 })
 

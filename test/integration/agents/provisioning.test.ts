@@ -280,7 +280,7 @@ test.concurrent("`skein-agents reconcile customers` compares Stripe's subscripti
       [dan, 'no welcome message was sent'],
     ],
   })
-  shop.space.as({ agent: 'keeper@a' }).presence.set({ keeper: { host: 'a' } })
+  shop.space.as({ agent: 'controller@a' }).presence.set({ controller: { host: 'a' } })
   expect(await compare()).toMatchObject({
     found: expect.arrayContaining([[bob, 'not paying, but the agent is running']]) as unknown,
   })
