@@ -29,6 +29,7 @@ import { defaultPlugins } from '../../packages/cli/daemon/plugins.ts'
 import { availableToolSets } from '../../src/service/mcp/tool-sets.ts'
 import { openOptionsSchema } from '../../src/node/open/open.ts'
 import { rules } from '../simulation/rules.ts'
+import { tracked } from './files.ts'
 import { playSession, wordsOf } from './docs-session.ts'
 import { routeRows, streamRows } from '../../scripts/docs/operations-reference.ts'
 import { workerSections } from '../../scripts/docs/worker-reference.ts'
@@ -74,8 +75,11 @@ describe('docs/internals/spec.md', () => {
   )
   const rows = /^\| ([A-Z]+\d+(?:\.\d+)?) \| .+ \|$/gm
 
-  test('every rule has a test that CI runs, and every rule that a test cites exists', async () => {
-    const rules = [...(await read('docs/internals/spec.md')).matchAll(rows)].map(([, id = '']) => id)
+  const readRules = async (): Promise<string[]> =>
+    [...(await read('docs/internals/spec.md')).matchAll(rows)].map(([, id = '']) => id)
+
+  test('every rule has a test that CI runs', async () => {
+    const rules = await readRules()
     const tested = new Set<string>()
     for (const path of [
       ...(await filesUnder('src', '.ts')),
@@ -90,10 +94,17 @@ describe('docs/internals/spec.md', () => {
       rules.filter((id) => !tested.has(id)),
       'rules without a test',
     ).toEqual([])
-    expect(
-      [...tested].filter((id) => !rules.includes(id)),
-      'tests whose rule is not in docs/internals/spec.md',
-    ).toEqual([])
+  })
+
+  test('every tag in a test title names a rule, in all tiers and helpers', async () => {
+    const rules = await readRules()
+    const tags = /(?<=['"`](?:\[[\w.]+\] ?)*)\[([A-Z]+\d+(?:\.\d+)?)\]/g
+    const unknown: string[] = []
+    for (const path of tracked.filter((name) => name.endsWith('.ts'))) {
+      for (const [, id = ''] of (await read(path)).matchAll(tags))
+        if (!rules.includes(id)) unknown.push(`${path}: ${id}`)
+    }
+    expect(unknown, 'tags whose rule is not in docs/internals/spec.md').toEqual([])
   })
 })
 
