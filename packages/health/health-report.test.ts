@@ -4,7 +4,7 @@ import type { SkeinNode } from '../../src/node/node.ts'
 import type { Fields } from '../../src/base/encoding/value.ts'
 import { trustedCaller, type Caller } from '../../src/service/auth/authorize.ts'
 import { getHealthReport, type Health } from './health-report.ts'
-import { Idempotency } from '../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../src/service/dedup/sessions.ts'
 import { Service, type Deadlines } from '../../src/service/service.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -16,7 +16,7 @@ async function openService(deadlines: Deadlines = {}): Promise<{
 }> {
   const node = await openNodeWithPlugins({ memory: true, name: 'node-1' })
   onTestFinished(() => node.close())
-  const service = new Service(node, await Idempotency.open(node), { deadlines: () => deadlines })
+  const service = new Service(node, await Sessions.open(node), { deadlines: () => deadlines })
   node
     .space('cloud')
     .as({ agent: 'controller@node-1' })

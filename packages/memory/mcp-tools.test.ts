@@ -1,7 +1,7 @@
 /** The memory tools, checked against a model of the official server, and their responses to oversized input. */
 import { expect, onTestFinished, test } from 'vitest'
 import { trustedCaller } from '../../src/service/auth/authorize.ts'
-import { Idempotency } from '../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../src/service/dedup/sessions.ts'
 import { executeOperation } from '../../src/service/operation.ts'
 import { loadOperations } from '../../src/service/operations/all-operations.ts'
 import { Service } from '../../src/service/service.ts'
@@ -28,7 +28,7 @@ async function agent(prepare: (it: { readonly node: SkeinNode }) => void = () =>
   const node = await openNodeWithPlugins({ memory: true })
   prepare({ node })
   onTestFinished(() => node.close())
-  const service = new Service(node, await Idempotency.open(node), { operations: await loadOperations(node.plugins) })
+  const service = new Service(node, await Sessions.open(node), { operations: await loadOperations(node.plugins) })
   const ask = (name: string, args: ToolInput): Promise<unknown> =>
     executeOperation(
       service.operations.get(name)!,

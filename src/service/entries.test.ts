@@ -5,7 +5,7 @@ import { set } from '../crdt/types/set.ts'
 import { OriginLog } from '../replica/origin-delta-log.ts'
 import type { SpaceHandle } from '../node/api/space-handle.ts'
 import { TokenStore } from './auth/tokens.ts'
-import { Idempotency } from './dedup/idempotency.ts'
+import { Sessions } from './dedup/sessions.ts'
 import { serveNode, temporaryDir, type TestRequest } from '../../test/support/service/http/server.test-kit.ts'
 import { Service } from './service.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
@@ -434,7 +434,7 @@ test('a content type without a body is accepted', async () => {
 test('a read that waits for a version backs off its polling', async () => {
   await using node = await openNodeWithPlugins({ memory: true })
   node.space('s').register('k').set(1)
-  const service = new Service(node, await Idempotency.open(node))
+  const service = new Service(node, await Sessions.open(node))
   using lookups = vi.spyOn(node.replica, 'find')
   vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] })
   try {

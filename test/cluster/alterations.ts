@@ -78,8 +78,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/service/dedup/sessions.ts',
-        from: 'const retained = this.#rows.get(rowOf(number))?.get(number)',
-        to: 'const retained = undefined as RetainedResponse | undefined',
+        from: 'const retained = this.#responses.get(number)\n    return',
+        to: 'const retained = undefined as RetainedResponse | undefined\n    return',
       },
     ],
   },

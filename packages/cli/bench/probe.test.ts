@@ -1,7 +1,7 @@
 /** The probe in real fleets. The tests assert counts and lower bounds, which hold on a busy machine too. */
 import { expect, test } from 'vitest'
 import type { SkeinNode } from '../../../src/index.ts'
-import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Service } from '../../../src/service/service.ts'
 import { cluster } from '../../testing/cluster/index.ts'
 import { LagProbe } from './probe.ts'
@@ -12,7 +12,7 @@ async function probeOf(
   settings: Partial<BenchSettings> = {},
   abandoned?: AbortSignal,
 ): Promise<LagProbe> {
-  const service = new Service(node, await Idempotency.open(node), { operations: [] })
+  const service = new Service(node, await Sessions.open(node), { operations: [] })
   return new LagProbe(
     service,
     { rate: 100, valueBytes: 16, durationMs: 200, timeoutMs: 60_000, ...settings },

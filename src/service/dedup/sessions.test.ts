@@ -3,12 +3,12 @@ import { expect, test } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { openNode } from '../../node/open/open.ts'
-import { Sessions, type StreamSession } from './sessions.ts'
+import { Sessions, type Session } from './sessions.ts'
 
 const response = 'a'.repeat(524_288)
 
 /** Sends writes with increasing numbers until one is rejected. */
-function fill(session: StreamSession, from: number = 1): number {
+function fill(session: Session, from: number = 1): number {
   for (let number = from; ; number++) {
     try {
       session.replay(number)
@@ -34,6 +34,7 @@ test('a caller cannot use all the capacity for responses, and continues after it
   expect(rejected).toBe(half + 1)
   expect(fill(second)).toBe(1)
   expect(fill(other)).toBe(half / 2 + 1)
+  expect(sessions.forKey('token:a', 'keys have their own quota', []).replay(1)).toBeUndefined()
   first.confirm(rejected - 1)
   expect(first.size).toBe(0)
   expect(fill(second)).toBeGreaterThan(half / 2)
@@ -100,12 +101,14 @@ test('abandoned sessions evict only responses of the same caller', async () => {
   }
 })
 
-test('retained responses beyond the limit are not loaded', async () => {
+test('retained responses beyond the limit are not loaded, and their writes are not executed again', async () => {
   await using node = await openNode({ memory: true })
   const session = (await Sessions.open(node)).open('token:a', 'session-1')
   const rows = 4
   for (let number = 0; number < 64 * rows; number++) session.retain(number, response)
   await node.flush()
-  const kept = (await Sessions.open(node)).open('token:a', 'session-1').size
-  expect(kept).toBe((2 * limits.sessionBytes) / response.length)
+  const loaded = (await Sessions.open(node)).open('token:a', 'session-1')
+  expect(loaded.size).toBe((2 * limits.sessionBytes) / response.length)
+  expect(loaded.replay(1)?.response).toBe(response)
+  expect(() => loaded.replay(64 * rows - 1)).toThrow('was evicted')
 })

@@ -1,81 +1,85 @@
 /**
- * Stream sessions make writes exactly-once across reconnects. The node retains the response to each write until the
- * client confirms it. If a response is lost with its connection, the client resends the write and receives the retained
- * response; the write is not executed again.
+ * Sessions make writes exactly-once. A session retains the response to each of its numbered writes. If a response is
+ * lost, the client resends the write and receives the retained response; the write is not executed again.
  *
- * A client numbers its writes, and reports the number up to which it has received responses. Only responses in flight
- * are therefore retained, and none that is still needed is dropped because of age or count. If there is no capacity for
- * another response, the write is rejected.
+ * - A stream client confirms the number up to which it has received responses, so only those in flight are retained.
+ *   If there is no capacity for another response, the write is rejected. The responses of a disconnected client may be
+ *   evicted, and its resent writes then fail with `outcome_unknown`.
+ * - An Idempotency-Key names a session of one write. Its client never confirms, so the session is deleted when it
+ *   expires or its capacity is needed. Keys have a quota of their own, so that they cannot displace a stream's responses.
  *
- * Each row on disk holds a few dozen responses. It is written in the same batch as their writes, so after a crash
- * either both exist or neither does. These rows are not replicated.
+ * A rejected write changed nothing and leaves no response, so it may be retried. A response is stored in the same batch
+ * as its write, so after a crash either both exist or neither does. These rows are not replicated.
  */
+import { createHash } from 'node:crypto'
 import { fromUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { roughSize, type Value } from '../../base/encoding/value.ts'
+import { invalid } from '../../base/schema.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { DeferredWrites } from './deferred-writes.ts'
-import type { ReplayedResponse } from './idempotency.ts'
 import { FairQuota, type QuotaItem } from '../fair-quota.ts'
-import { roughSize, type Value } from '../../base/encoding/value.ts'
+import { DeferredWrites } from './deferred-writes.ts'
 
 const rowPrefix = 'http/session/'
-/**
- * The number of retained responses per store row. A row is rewritten in full by every batch that adds a response to it.
- * Untuned.
- */
-const responsesPerRow = 64
 const namePattern = /^[\w-]{8,64}$/
-const dayMs = 24 * 60 * 60 * 1000
-/**
- * The retry delay suggested to a client whose write was rejected because too many of its responses are unconfirmed.
- * Untuned; clients confirm responses several times a second.
- */
-const retryAfterMs = 1000
-/**
- * The responses of a client that has been disconnected for this long may be evicted. Untuned; a live client reconnects
- * within seconds.
- */
-const evictableAfterMs = 60_000
-/**
- * Maximum number of sessions that the node remembers. Only `limits.sessions` of them may retain responses; the others
- * cost about 2 MB in total. Untuned.
- */
-const maxSessions = 4 * limits.sessions
-
-/**
- * Limit on the bytes of retained responses that are loaded at startup. It is twice the runtime limit, because each
- * caller's last response may overshoot that limit.
- */
+/** A key's response uses its size in these units, rounded up. One quota thus limits both their number and their size. */
+const keyUnitBytes = limits.idempotencyBytes / limits.idempotencyKeys
+/** Twice the runtime limit, because each caller's last response may overshoot that limit. */
 const maxLoadedBytes = 2 * limits.sessionBytes
+
+// These constants are untuned.
+
+/** A store row is rewritten in full by every batch that adds a response to it. */
+const responsesPerRow = 64
+/** The delay suggested to a client with too many unconfirmed responses. Clients confirm several times a second. */
+const retryAfterMs = 1000
+/** After this time, a disconnected client's responses may be evicted to free bytes. A live one returns in seconds. */
+const evictableAfterMs = 60_000
+/** Beyond this many, a session without responses is deleted, and a resent write would be executed again. */
+const maxEvictedSessions = 4 * limits.sessions
+
+export interface ReplayedResponse {
+  readonly response: Value
+  /** Resolves once the write is as durable as was requested. */
+  readonly durable: () => Promise<void>
+}
 
 interface RetainedResponse {
   readonly response: Value
-  readonly quotaItem: QuotaItem<number>
+  readonly quotaItem: QuotaItem<Session>
   /** The number of the commit batch that writes both the response and its write to disk. */
   readonly batch: number
 }
 
-/**
- * An item of a stored row: the number of a write, and the response to that write. An item without a response is a
- * marker, which records that all responses up to that number were evicted.
- */
-type StoredResponse = readonly [number: number, response?: Value]
+type StoredRow = readonly [
+  atMs: number,
+  caller: string,
+  fingerprint: string | null,
+  evictedUpTo: number,
+  ...responses: (readonly [number: number, response: Value])[],
+]
 
-export class StreamSession {
+export class Session {
   readonly name: string
+  /** Whose quota the responses count against. */
   readonly caller: string
-  readonly deferred: DeferredWrites = new DeferredWrites()
+  /** The hash of the request, if this is the session of an Idempotency-Key. */
+  readonly fingerprint: string | null
   atMs: number
-  readonly #node: SkeinNode
-  readonly #sessions: Sessions
-  /** Responses by row, and within a row by write number. */
-  readonly #rows = new Map<number, Map<number, RetainedResponse>>()
   /** The number of connections that use this session. */
   users = 0
+  readonly #table: Sessions
+  /** By write number. */
+  readonly #responses = new Map<number, RetainedResponse>()
+  /** The numbers of this session's rows in the store. */
+  #rows: readonly number[] = []
+  /** The row that was most recently scheduled for writing, and the batch that will write it. */
+  #scheduledRow = -1
+  #scheduledBatch = 0
   #confirmed = 0
   #evictedUpTo = 0
   /**
@@ -83,16 +87,27 @@ export class StreamSession {
    * higher numbers are rejected too, until the client resends that write or confirms its number.
    */
   #firstRejected = Infinity
-  size = 0
-  /** The store row that was most recently scheduled for writing, and the batch that will write it. */
-  #lastScheduled = { batch: 0, row: -1 }
+  #deferred: DeferredWrites | undefined = undefined
 
-  constructor(node: SkeinNode, sessions: Sessions, name: string, atMs: number) {
-    this.#node = node
-    this.#sessions = sessions
-    this.caller = name.slice(0, name.lastIndexOf('/'))
+  constructor(table: Sessions, name: string, caller: string, fingerprint: string | null, atMs: number) {
+    this.#table = table
     this.name = name
+    this.caller = caller
+    this.fingerprint = fingerprint
     this.atMs = atMs
+  }
+
+  get size(): number {
+    return this.#responses.size
+  }
+
+  /** Whether the client has received all of its responses. */
+  get isIdle(): boolean {
+    return this.size === 0 && this.#evictedUpTo <= this.#confirmed
+  }
+
+  get deferred(): DeferredWrites {
+    return (this.#deferred ??= new DeferredWrites())
   }
 
   /**
@@ -100,6 +115,8 @@ export class StreamSession {
    * no capacity for another one.
    */
   replay(number: number): ReplayedResponse | undefined {
+    const response = this.retained(number)
+    if (response !== undefined) return response
     if (number <= this.#evictedUpTo) {
       throw new SkeinError(
         'outcome_unknown',
@@ -111,14 +128,10 @@ export class StreamSession {
         argument: 'number',
       })
     }
-    const response = this.retained(number)
-    if (response !== undefined) return response
     if (this.size >= limits.sessionResponses) {
       throw new SkeinError('rate_limited', `this session has ${this.size} unconfirmed responses; confirm them first`)
     }
-    const sessions = this.#sessions
-    if (sessions.isFullFor(this.caller)) sessions.clear(this.caller)
-    if (number > this.#firstRejected || sessions.isFullFor(this.caller)) {
+    if (number > this.#firstRejected || !this.#table.makeRoomFor(this)) {
       this.#firstRejected = Math.min(this.#firstRejected, number)
       throw new SkeinError('rate_limited', 'unconfirmed responses exceed the size limit; confirm them first', {
         retryAfterMs,
@@ -129,40 +142,16 @@ export class StreamSession {
   }
 
   retained(number: number): ReplayedResponse | undefined {
-    const retained = this.#rows.get(rowOf(number))?.get(number)
-    return retained && { response: retained.response, durable: () => this.#node.whenStored(retained.batch) }
+    const retained = this.#responses.get(number)
+    return retained && { response: retained.response, durable: () => this.#table.node.whenStored(retained.batch) }
   }
 
   /**
    * Retains the response to a write. Must be called synchronously with the write, so that both are stored in one batch.
    */
   retain(number: number, response: Value): void {
-    const row = rowOf(number)
-    let responses = this.#rows.get(row)
-    if (responses === undefined) this.#rows.set(row, (responses = new Map<number, RetainedResponse>()))
-    const { replica } = this.#node
-    const { batch } = replica
-    // Schedule the row for writing only once per commit batch. The row is encoded only when the batch is written, so it
-    // will include any responses that are added until then.
-    if (this.#lastScheduled.batch !== batch || this.#lastScheduled.row !== row) {
-      this.#lastScheduled = { batch, row }
-      this.#store(row)
-    }
-    this.#put(responses, number, response, batch)
-  }
-
-  #store(row: number): void {
-    const batch = this.#node.replica.putLocal(this.#key(row), () => this.#encodeRow(row))
-    this.#node.requestCommit(batch, 'memory')
-  }
-
-  #put(responses: Map<number, RetainedResponse>, number: number, response: Value, batch: number): void {
-    responses.set(number, {
-      response,
-      batch,
-      quotaItem: this.#sessions.quota.hold(this.caller, number, roughSize(response)),
-    })
-    this.size++
+    this.#store(rowOf(number))
+    this.#put(number, response, this.#scheduledBatch)
   }
 
   /** Records that the client has all responses up to this number, and will not resend those writes. */
@@ -171,222 +160,269 @@ export class StreamSession {
     this.#confirmed = upTo
     this.deferred.confirm(upTo)
     if (upTo >= this.#firstRejected) this.#firstRejected = Infinity
-    for (const [row, responses] of this.#rows) {
-      if ((row + 1) * responsesPerRow - 1 <= upTo) this.#drop(row, responses)
-      else if (row * responsesPerRow <= upTo) this.#release(responses, upTo)
-    }
-    this.atMs = this.#node.now()
+    this.drop(upTo)
+    this.atMs = this.#table.node.now()
   }
 
-  /** @internal Loads a row from disk. */
-  load(row: number, storedResponses: readonly StoredResponse[]): void {
-    const responses = new Map<number, RetainedResponse>()
-    this.#rows.set(row, responses)
-    for (const [number, response] of storedResponses) {
-      if (response === undefined) this.#evictedUpTo = Math.max(this.#evictedUpTo, number)
-      else this.#put(responses, number, response, 0)
-    }
-  }
-
-  /**
-   * Evicts the responses of a disconnected client to free capacity. If the client returns and retries one of those
-   * writes, it gets the error `outcome_unknown`.
-   */
-  forget(): void {
-    if (this.size === 0) return
-    for (const responses of this.#rows.values()) this.#evictedUpTo = Math.max(this.#evictedUpTo, ...responses.keys())
-    this.end()
-    const row = rowOf(this.#evictedUpTo)
-    this.#rows.set(row, new Map())
-    this.#store(row)
-  }
-
-  end(): void {
-    for (const [row, responses] of this.#rows) this.#drop(row, responses)
-  }
-
-  /** Whether the client has received all of its responses. */
-  get isIdle(): boolean {
-    if (this.#evictedUpTo > this.#confirmed) return false
-    for (const responses of this.#rows.values())
-      for (const number of responses.keys()) if (number > this.#confirmed) return false
-    return true
-  }
-
-  /**
-   * Removes the responses up to the write number `upTo` from memory. Their row on disk is deleted only once the client
-   * has confirmed all responses in it.
-   */
-  #release(responses: Map<number, RetainedResponse>, upTo: number): void {
-    for (const [number, { quotaItem }] of responses) {
+  /** @internal Discards the responses up to a number. A row is deleted once all of its numbers are covered. */
+  drop(upTo: number): void {
+    for (const [number, { quotaItem }] of this.#responses) {
       if (number > upTo) continue
-      responses.delete(number)
-      this.#sessions.quota.release(quotaItem)
-      this.size--
+      this.#responses.delete(number)
+      this.#table.release(quotaItem)
     }
+    const firstKept = rowOf(upTo + 1)
+    for (const row of this.#rows) if (row < firstKept) this.#write(row, undefined)
+    this.#rows = this.#rows.filter((row) => row >= firstKept)
+    this.#scheduledRow = -1
   }
 
-  #drop(row: number, responses: Map<number, RetainedResponse>): void {
-    this.#release(responses, Infinity)
-    this.#rows.delete(row)
-    this.#lastScheduled = { batch: 0, row: -1 }
-    this.#node.requestCommit(this.#node.replica.putLocal(this.#key(row), undefined), 'memory')
+  /** @internal Discards all responses, and remembers that the outcome of their writes is unknown. */
+  evict(): void {
+    this.#evictedUpTo = Math.max(this.#evictedUpTo, ...this.#responses.keys())
+    this.drop(Infinity)
+    this.#store(rowOf(this.#evictedUpTo))
   }
 
-  #encodeRow(row: number): Uint8Array | undefined {
-    const responses = this.#rows.get(row)
-    const evicted = rowOf(this.#evictedUpTo) === row ? [[this.#evictedUpTo]] : []
-    return (
-      responses &&
-      encodeValue([this.atMs, ...evicted, ...[...responses].map(([number, { response }]) => [number, response])])
-    )
+  /** @internal */
+  load(row: number, [atMs, , , evictedUpTo, ...responses]: StoredRow): void {
+    this.atMs = atMs
+    this.#rows = this.#rows.concat(row)
+    this.#evictedUpTo = Math.max(this.#evictedUpTo, evictedUpTo)
+    for (const [number, response] of responses) this.#put(number, response, 0)
   }
 
-  #key(row: number): Uint8Array {
-    return localKey(`${rowPrefix}${this.name}/${row.toString(36)}`)
+  #put(number: number, response: Value, batch: number): void {
+    this.#responses.set(number, { response, batch, quotaItem: this.#table.hold(this, roughSize(response)) })
+    if (this.fingerprint !== null) this.#table.addKey(this)
+  }
+
+  /**
+   * Schedules a row for writing, once per commit batch. The row is encoded only when the batch is written, so it will
+   * include any responses that are added until then.
+   */
+  #store(row: number): void {
+    if (this.#scheduledRow === row && this.#scheduledBatch === this.#table.node.replica.batch) return
+    if (!this.#rows.includes(row)) this.#rows = this.#rows.concat(row)
+    this.#scheduledRow = row
+    this.#scheduledBatch = this.#write(row, () => this.#encode(row))
+  }
+
+  #encode(row: number): Uint8Array {
+    const responses: (readonly [number, Value])[] = []
+    for (let offset = 0; offset < responsesPerRow; offset++) {
+      const number = row * responsesPerRow + offset
+      const retained = this.#responses.get(number)
+      if (retained !== undefined) responses.push([number, retained.response])
+    }
+    return encodeValue([this.atMs, this.caller, this.fingerprint, this.#evictedUpTo, ...responses] satisfies StoredRow)
+  }
+
+  /** Returns the number of the batch that writes or deletes the row. */
+  #write(row: number, encode: (() => Uint8Array) | undefined): number {
+    const { node } = this.#table
+    const batch = node.replica.putLocal(localKey(`${rowPrefix}${this.name}/${row}`), encode)
+    node.requestCommit(batch, 'memory')
+    return batch
   }
 }
 
+/** All sessions of a node. When a limit is exceeded, the caller that holds the most loses its oldest session. */
 export class Sessions {
-  readonly #node: SkeinNode
-  /** Ordered by last use, the most recent last. */
-  readonly #all = new Map<string, StreamSession>()
-  /** @internal Accounts for the bytes of all retained responses. */
-  readonly quota: FairQuota<number> = new FairQuota<number>()
+  /** @internal */
+  readonly node: SkeinNode
+  readonly #byName = new Map<string, Session>()
+  /** The responses to keys, in units of `keyUnitBytes`. */
+  readonly #keyed = new FairQuota<Session>()
+  /** The responses of streams, in bytes. */
+  readonly #unconfirmed = new FairQuota<Session>()
+  /** The sessions of disconnected streams: those that still have their responses, and those that do not. */
+  readonly #disconnected = new FairQuota<Session>()
+  readonly #evicted = new FairQuota<Session>()
+  /** Removes a session from whichever of those two holds it. */
+  readonly #dequeue = new Map<Session, () => void>()
 
   private constructor(node: SkeinNode) {
-    this.#node = node
+    this.node = node
   }
 
   static async open(node: SkeinNode): Promise<Sessions> {
-    const sessions = new Sessions(node)
+    const table = new Sessions(node)
+    const rows: (readonly [name: string, row: StoredRow])[] = []
     const prefix = localKey(rowPrefix)
+    let streamBytes = 0
     for await (const page of node.localRows(prefix)) {
       for (const [key, bytes] of page) {
-        const name = fromUtf8(key.subarray(prefix.length))
-        const at = name.lastIndexOf('/')
-        const row = fromRow(bytes)
-        if (row === undefined || row.atMs < node.now() - dayMs || sessions.quota.size >= maxLoadedBytes) {
+        const row = decodeRow(bytes)
+        if (row === undefined || table.#hasExpired(row[0])) {
           node.replica.putLocal(key, undefined)
           continue
         }
-        const session = sessions.#get(name.slice(0, at), row.atMs)
-        session.atMs = Math.max(session.atMs, row.atMs)
-        session.load(Number.parseInt(name.slice(at + 1), 36), row.storedResponses)
+        const isOverLimit = row[2] === null && streamBytes >= maxLoadedBytes
+        if (row[2] === null) streamBytes += roughSize(row)
+        rows.push([fromUtf8(key.subarray(prefix.length)), isOverLimit ? asEvicted(row) : row])
       }
     }
-    for (const session of [...sessions.#all.values()].sort((a, b) => a.atMs - b.atMs)) sessions.#touch(session)
-    return sessions
+    for (const [path, row] of rows.sort(([, a], [, b]) => a[0] - b[0])) {
+      const [atMs, caller, fingerprint] = row
+      const name = path.slice(0, path.lastIndexOf('/'))
+      const session = table.#byName.get(name) ?? new Session(table, name, caller, fingerprint, atMs)
+      table.#byName.set(name, session)
+      session.load(Number(path.slice(name.length + 1)), row)
+      if (fingerprint === null) table.#enqueue(session)
+    }
+    return table
   }
 
-  /** Opens a caller's session. All connections of the caller share it. */
-  open(caller: string, name: string): StreamSession {
-    if (!namePattern.test(name)) {
-      throw new SkeinError('invalid_argument', 'a session name must consist of 8 to 64 letters, digits, - or _', {
-        argument: 'session',
-      })
-    }
-    const qualifiedName = `${caller}/${name}`
-    const session = this.#get(qualifiedName, this.#node.now())
-    this.#touch(session)
+  /** Opens the session of a stream. All connections of the caller share it. */
+  open(caller: string, clientName: string): Session {
+    if (!namePattern.test(clientName)) throw invalid('session', 'must consist of 8 to 64 letters, digits, - or _')
+    const name = `${caller}/${clientName}`
+    const session = this.#byName.get(name) ?? new Session(this, name, caller, null, this.node.now())
+    this.#byName.set(name, session)
+    this.#dequeue.get(session)?.()
     session.users++
-    if (this.#all.size > limits.sessions) this.#trim()
+    this.#trimStreams()
     return session
   }
 
   /** Called when a connection ends. The session is deleted if its client has all responses. */
-  leave(session: StreamSession): void {
-    session.users--
-    session.atMs = this.#node.now()
-    if (session.users > 0 || !session.isIdle) return this.#touch(session)
-    session.end()
-    this.#all.delete(session.name)
-  }
-
-  /** Marks the session as the most recently used one. */
-  #touch(session: StreamSession): void {
-    this.#all.delete(session.name)
-    this.#all.set(session.name, session)
-  }
-
-  #get(name: string, atMs: number): StreamSession {
-    let session = this.#all.get(name)
-    if (session === undefined) this.#all.set(name, (session = new StreamSession(this.#node, this, name, atMs)))
-    return session
+  leave(session: Session): void {
+    session.atMs = this.node.now()
+    if (--session.users > 0) return
+    if (session.isIdle) this.#delete(session)
+    else this.#enqueue(session)
   }
 
   /**
-   * @internal Reports whether the caller has used up its share of the memory for retained responses. A caller's share
-   * is used up once it holds as many bytes as are still free, so no caller can starve the others.
+   * Returns the session of a caller's Idempotency-Key. Throws if the key was used for another `request`, which is the
+   * target and content of the write. The response counts against the quota of `holder`.
    */
-  isFullFor(caller: string): boolean {
-    return this.quota.sizeOf(caller) + this.quota.size >= limits.sessionBytes
+  forKey(caller: string, key: string, request: readonly unknown[], holder: string = caller): Session {
+    const [name, fingerprint] = [hashOf([caller, key]), hashOf(request)]
+    const session = this.#byName.get(name)
+    if (session !== undefined && !this.#hasExpired(session.atMs)) {
+      if (session.fingerprint === fingerprint) return session
+      throw new SkeinError('idempotency_conflict', 'this Idempotency-Key was already used for a different request')
+    }
+    if (session !== undefined) this.#delete(session)
+    return new Session(this, name, holder, fingerprint, this.node.now())
+  }
+
+  /** Returns the number of responses to keys that each caller holds. A large response counts several times. */
+  keysByCaller(): Iterable<readonly [caller: string, size: number]> {
+    return this.#keyed.sizes()
   }
 
   /**
-   * @internal Frees capacity for a caller by evicting the responses of its disconnected clients, longest disconnected
-   * first.
+   * @internal Reports whether the session may retain another response. A key always may, at the expense of older keys.
+   * A stream's caller may not once it holds as many bytes as are still free, so no caller can starve the others. Evicts
+   * the responses of the caller's disconnected clients if that helps.
    */
-  clear(caller: string): void {
-    const cutoffMs = this.#node.now() - evictableAfterMs
-    for (const [name, session] of this.#all) {
-      if (!this.isFullFor(caller)) return
-      if (session.users === 0 && session.atMs <= cutoffMs && name.startsWith(`${caller}/`)) session.forget()
+  makeRoomFor({ caller, fingerprint }: Session): boolean {
+    if (fingerprint !== null) return true
+    while (this.#unconfirmed.sizeOf(caller) + this.#unconfirmed.size >= limits.sessionBytes) {
+      const oldest = this.#disconnected.oldestOf(caller)?.item
+      if (oldest === undefined || oldest.atMs > this.node.now() - evictableAfterMs) return false
+      this.#evict(oldest)
+    }
+    return true
+  }
+
+  /** @internal Accounts for a new response. */
+  hold(session: Session, bytes: number): QuotaItem<Session> {
+    if (session.fingerprint === null) return this.#unconfirmed.hold(session.caller, session, bytes)
+    return this.#keyed.hold(session.caller, session, Math.ceil(bytes / keyUnitBytes))
+  }
+
+  /** @internal */
+  release(quotaItem: QuotaItem<Session>): void {
+    const quota = quotaItem.item.fingerprint === null ? this.#unconfirmed : this.#keyed
+    quota.release(quotaItem)
+  }
+
+  /** @internal Adds the session of a key once it has its response. Deletes expired keys, and those beyond the limit. */
+  addKey(session: Session): void {
+    this.#byName.set(session.name, session)
+    for (;;) {
+      const own = this.#keyed.oldestOf(session.caller)?.item
+      if (own !== undefined && this.#hasExpired(own.atMs)) this.#delete(own)
+      else if (this.#keyed.size > limits.idempotencyKeys) this.#delete(oldestOfLargest(this.#keyed))
+      else return
     }
   }
 
-  /**
-   * Enforces the two limits on the number of sessions:
-   * - Beyond `limits.sessions`, a session loses its responses. If its client returns and retries a write, it gets an
-   *   error.
-   * - Beyond `maxSessions`, a session is deleted entirely. A retried write would then be executed again.
-   *
-   * The sessions are taken from the caller with the most disconnected sessions, so that a caller that opens many
-   * sessions cannot displace those of others.
-   */
-  #trim(): void {
-    const withResponses = [...this.#all.values()].filter(({ size }) => size > 0)
-    for (const session of unusedOfLargestCaller(withResponses).slice(
-      0,
-      Math.max(0, withResponses.length - limits.sessions),
-    ))
-      session.forget()
-    for (const session of unusedOfLargestCaller(this.#all.values()).slice(
-      0,
-      Math.max(0, this.#all.size - maxSessions),
-    )) {
-      session.end()
-      this.#all.delete(session.name)
-    }
+  #trimStreams(): void {
+    while (this.#disconnected.size > limits.sessions) this.#evict(oldestOfLargest(this.#disconnected))
+    while (this.#evicted.size > maxEvictedSessions) this.#delete(oldestOfLargest(this.#evicted))
+  }
+
+  /** Makes a disconnected session the newest of its queue. */
+  #enqueue(session: Session): void {
+    this.#dequeue.get(session)?.()
+    const queue = session.size > 0 ? this.#disconnected : this.#evicted
+    const item = queue.hold(session.caller, session)
+    this.#dequeue.set(session, () => {
+      queue.release(item)
+      this.#dequeue.delete(session)
+    })
+  }
+
+  #evict(session: Session): void {
+    session.evict()
+    this.#enqueue(session)
+  }
+
+  #delete(session: Session): void {
+    this.#dequeue.get(session)?.()
+    session.drop(Infinity)
+    this.#byName.delete(session.name)
+  }
+
+  #hasExpired(atMs: number): boolean {
+    return atMs < this.node.now() - limits.idempotencyMs
   }
 }
 
-/**
- * Finds the caller with the most sessions that no connection uses, and returns those sessions in their original order.
- */
-function unusedOfLargestCaller(sessions: Iterable<StreamSession>): readonly StreamSession[] {
-  const byCaller = Map.groupBy(sessions, ({ users, caller }) => (users === 0 ? caller : undefined))
-  byCaller.delete(undefined)
-  const [largest = []] = [...byCaller.values()].toSorted((a, b) => b.length - a.length)
-  return largest
+/** The quota must not be empty. */
+function oldestOfLargest(quota: FairQuota<Session>): Session {
+  return (quota.oldestOfLargest() as QuotaItem<Session>).item
 }
 
 function rowOf(number: number): number {
   return Math.floor(number / responsesPerRow)
 }
 
-/** Undefined if the row has an unknown format. */
-function fromRow(
-  bytes: Uint8Array,
-): { readonly atMs: number; readonly storedResponses: readonly StoredResponse[] } | undefined {
-  const parts = tryDecodeValue(bytes)
-  if (!Array.isArray(parts)) return undefined
-  const [atMs, ...storedResponses] = parts as readonly Value[]
-  if (
-    typeof atMs !== 'number' ||
-    !storedResponses.every((item) => Array.isArray(item) && typeof item[0] === 'number')
-  ) {
-    return undefined
+/** Returns undefined if the row is damaged. */
+function decodeRow(bytes: Uint8Array): StoredRow | undefined {
+  const row = tryDecodeValue(bytes)
+  if (!Array.isArray(row)) return undefined
+  const [atMs, caller, fingerprint, evictedUpTo, ...responses] = row as readonly Value[]
+  const isValid =
+    typeof atMs === 'number' &&
+    typeof caller === 'string' &&
+    (fingerprint === null || typeof fingerprint === 'string') &&
+    typeof evictedUpTo === 'number' &&
+    responses.every((item) => Array.isArray(item) && typeof item[0] === 'number')
+  return isValid ? (row as unknown as StoredRow) : undefined
+}
+
+function asEvicted([atMs, caller, fingerprint, evictedUpTo, ...responses]: StoredRow): StoredRow {
+  return [atMs, caller, fingerprint, Math.max(evictedUpTo, ...responses.map(([number]) => number))]
+}
+
+function hashOf(parts: readonly unknown[]): string {
+  let text: string
+  try {
+    text = JSON.stringify(parts)
+  } catch (error) {
+    if (error instanceof TypeError)
+      throw new SkeinError(
+        'invalid_argument',
+        'a number has too many digits to be represented exactly; send it as a string',
+      )
+    // JSON.stringify overflowed the stack. A value nested this deeply would be rejected anyway.
+    throw new SkeinError('too_large', 'the request is nested too deeply', {}, error)
   }
-  return { atMs, storedResponses: storedResponses as unknown as readonly StoredResponse[] }
+  return createHash('sha256').update(text).digest('base64url')
 }

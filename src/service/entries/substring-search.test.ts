@@ -2,14 +2,14 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
 import { find, type FindResponse } from './substring-search.ts'
-import { Idempotency } from '../dedup/idempotency.ts'
+import { Sessions } from '../dedup/sessions.ts'
 import { Service } from '../service.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 test('exact keys come first, then other keys, then values; a token finds only what it may read', async () => {
   const node = await openNodeWithPlugins({ memory: true })
   onTestFinished(() => node.close())
-  const service = new Service(node, await Idempotency.open(node))
+  const service = new Service(node, await Sessions.open(node))
   const shop = node.space('shop')
   shop.record('eu/note').set({ order: 4417, by: 'Günther' })
   shop.register('eu/o-4417-b').set(1)

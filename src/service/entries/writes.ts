@@ -13,7 +13,7 @@ import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
 import type { DeferredWrites } from '../dedup/deferred-writes.ts'
-import { fingerprintOf, type Idempotency, type ReplayedResponse } from '../dedup/idempotency.ts'
+import type { ReplayedResponse, Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
 import { checkOperation } from '../../crdt/types/all-types.ts'
 import { newTask } from '../../tasks/task-spec.ts'
@@ -91,17 +91,17 @@ export type WriteOutcome<Result = AppliedWrite> = Result &
 export class Writes {
   readonly #node: SkeinNode
   readonly #fleet: FleetView
-  readonly #idempotency: Idempotency
+  readonly #sessions: Sessions
   /**
    * Called with the error of each rejected write in a group of writes. The group's request succeeds as a whole, so the
    * error would not be counted or logged otherwise.
    */
   onRejected: (error: unknown) => void = () => undefined
 
-  constructor(node: SkeinNode, fleet: FleetView, idempotency: Idempotency) {
+  constructor(node: SkeinNode, fleet: FleetView, sessions: Sessions) {
     this.#node = node
     this.#fleet = fleet
-    this.#idempotency = idempotency
+    this.#sessions = sessions
   }
 
   operate(
@@ -228,41 +228,50 @@ export class Writes {
     request: BasedWriteRequest & VersionConditions,
     write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
   ): Promise<WriteOutcome<Result>> {
-    const { idempotencyKey, once, reason, durability, ttlMs, basedOn, local } = request
+    const { idempotencyKey, reason, durability, ttlMs, basedOn, local } = request
     const wait = parseWriteConcern(request.wait, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     for (const key of keys) checkKey(key)
     const agent = agentOf(caller, request.agent)
-    let fingerprint = ''
-    if (idempotencyKey !== undefined) {
-      const { ifMatch, ifNoneMatch } = request
-      // Include `basedOn` only if it is set, so that other requests keep the fingerprint that earlier Skein versions
-      // stored for them.
-      const based = basedOn === undefined ? [] : [basedOn]
-      fingerprint = fingerprintOf([space, keys, content, agent, reason, ttlMs, ifMatch, ifNoneMatch, ...based])
-      const cached = this.#idempotency.replay(caller.id, idempotencyKey, fingerprint)
-      if (cached !== undefined) return this.#replayResponse(space, cached, wait)
-    }
+    const { ifMatch, ifNoneMatch } = request
+    const once =
+      idempotencyKey === undefined
+        ? request.once
+        : this.#onceByKey(caller, agent, idempotencyKey, [
+            space,
+            keys,
+            content,
+            reason,
+            ttlMs,
+            ifMatch,
+            ifNoneMatch,
+            basedOn,
+          ])
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local } as WriteSettings
-    const [receipt, applied] = this.#inSpace(space, once, (handle) => write(handle.as(settings)))
+    const [receipt, applied] = this.#inSpace(space, request.once, (handle) => write(handle.as(settings)))
     // Do not retain a response, because the answer to a retry depends on whether the update still waits.
     if (receipt.isPending) throw updatePending()
-    if (idempotencyKey !== undefined) {
-      // Choose whose quota the cached response counts against. With a token, the caller id already identifies one
-      // agent. Without tokens, all requests have the same caller id, so append the agent name from the request to give
-      // each agent its own quota.
-      const holder = caller.agent === undefined && agent !== undefined ? `${caller.id} ${agent}` : caller.id
-      this.#idempotency.retain(caller.id, idempotencyKey, fingerprint, applied as unknown as Value, holder)
-    }
-    if (once !== undefined) once.session.retain(once.number, applied as unknown as Value)
+    once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
     // nothing has no delta, but it still waits until the state that it saw is durable.
     return {
       ...applied,
       ...(await awaitWriteConcern(this.#fleet, space, applied.version, () => receipt.durable, wait)),
     }
+  }
+
+  /** Identifies a write by its Idempotency-Key, as the only write of that key's session. */
+  #onceByKey(
+    caller: Caller,
+    agent: string | undefined,
+    key: string,
+    request: readonly unknown[],
+  ): { readonly session: SessionResponses; readonly number: number } {
+    // Without tokens, all requests have the same caller id, so append the agent's name to give each agent its own quota.
+    const holder = caller.agent === undefined && agent !== undefined ? `${caller.id} ${agent}` : caller.id
+    return { session: this.#sessions.forKey(caller.id, key, [agent, request], holder), number: 1 }
   }
 
   /**

@@ -20,7 +20,6 @@ import { createApp } from './request-pipeline.ts'
 import { Connections } from './connection-tracker.ts'
 import { EventStreams } from './server-sent-events.ts'
 import { RequestAdmission } from './admission.ts'
-import { Idempotency } from '../dedup/idempotency.ts'
 import { problemOf } from './problem-details.ts'
 import { listen, closeServer, type Tls } from './port-and-socket-listeners.ts'
 import { Service, type Deadlines } from '../service.ts'
@@ -155,9 +154,9 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     requestsPerSecond: options.requestsPerSecond ?? limits.httpRequestsPerSecond,
     now: () => performance.now(),
   })
-  const idempotency = await Idempotency.open(node)
+  const sessions = await Sessions.open(node)
   const operations = await loadOperations(node.plugins)
-  const service = new Service(node, idempotency, {
+  const service = new Service(node, sessions, {
     operations,
     metrics: async () => (await metrics?.()) ?? '',
     onBackup: options.onBackup,
@@ -170,7 +169,6 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   const graceMs = options.graceMs ?? defaultGraceMs
   const slots = new ServerSlots()
   const events = new EventStreams(timing, slots.streams)
-  const sessions = await Sessions.open(node)
   const onRejected = (error: unknown): void => {
     if (!(error instanceof SkeinError)) options.logger?.error(error)
     options.onRejected?.({ at: 'stream', code: problemOf(error).code })
@@ -264,7 +262,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
           ['streams', slots.streams.taken()],
           ['watches', service.watches.taken()],
           ['documents', sync.documents.taken()],
-          ['responses', idempotency.sizes()],
+          ['responses', sessions.keysByCaller()],
         ] as const
       ).flatMap(([resource, sizes]) => [...sizes].map(([caller, count]) => ({ resource, caller, count }))),
     idleMs: () => (connected > 0 ? 0 : performance.now() - lastDisconnectMs),

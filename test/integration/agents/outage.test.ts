@@ -10,7 +10,7 @@ import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { getHealthReport } from '../../../packages/health/health-report.ts'
 import { encodeSweep } from '../../../src/entry-points/tasks.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
-import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Service } from '../../../src/service/service.ts'
 import { agentsDaemon, skein, skeinAgents } from '../../support/cli/cli.test-kit.ts'
 import { openFleet, soon } from '../../support/controller.test-kit.ts'
@@ -122,7 +122,7 @@ test('an isolated node reports that it reaches no controller', async () => {
   await node.space('cloud').record('seen/agent/ada').set(ready).durable
   await fleet.converged()
   await fleet.partition([0], [1])
-  const service = new Service(node, await Idempotency.open(node), {})
+  const service = new Service(node, await Sessions.open(node), {})
   await expect
     .poll(() => getHealthReport(service, trustedCaller('local')), soon)
     .toMatchObject({

@@ -9,7 +9,7 @@ import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import { newFleetKey, openNode, type NodePlugin, type SkeinNode } from '../../../src/index.ts'
 import { Purges } from '../../../src/node/storage/purges.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
-import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Service } from '../../../src/service/service.ts'
 
 const until = (check: () => unknown): Promise<unknown> => vi.waitFor(check, { timeout: 60_000, interval: 20 })
@@ -121,7 +121,7 @@ test('repeated tampering on a link changes no data, and is a health problem', as
   await once(proxy, 'listening')
   const join = `ws://127.0.0.1:${(proxy.address() as AddressInfo).port}`
   await using b = await openNode({ memory: true, fleetKey, name: 'b', join, joinTimeoutMs: 60_000 })
-  const service = new Service(a, await Idempotency.open(a))
+  const service = new Service(a, await Sessions.open(a))
   const problems = async (): Promise<string[]> =>
     (await getHealthReport(service, trustedCaller('local'))).problems.map(({ summary }) => summary)
   for (const round of ['1', '2', '3']) {

@@ -94,10 +94,10 @@ export const nodeFaults: readonly Fault[] = [
     tests: ['src/node/machine/machine.test.ts'],
   },
   {
-    name: 'http: a response that is cached again is evicted with the slot of the old one',
-    file: 'src/service/dedup/idempotency.ts',
-    find: 'if (previous !== undefined) this.#quota.release(previous)\n    this.#responses.set(cached.name, this.#quota.hold(holder, cached, Math.ceil(sizeBytes / unitBytes)))',
-    replace: 'this.#responses.set(cached.name, this.#quota.hold(holder, cached, Math.ceil(sizeBytes / unitBytes)))',
+    name: 'http: an expired key that is used again keeps the slot of its old response',
+    file: 'src/service/dedup/sessions.ts',
+    find: '    if (session !== undefined) this.#delete(session)\n',
+    replace: '',
     tests: ['src/service/dedup/idempotency'],
   },
   {

@@ -7,7 +7,7 @@ import { FaultyStore, openCrashableStore } from '../../../test/support/store/fau
 import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store-interface.ts'
 import { SkeinNode } from '../../node/node.ts'
-import { Idempotency } from './idempotency.ts'
+import { Sessions } from './sessions.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
@@ -124,56 +124,67 @@ function nodeOn(store: Store, epoch: string, now: () => number = Date.now): Prom
   })
 }
 
-test('responses are cached for a day, up to a limit', async () => {
+const retain = (table: Sessions, caller: string, key: string, response: string | number, holder?: string): void =>
+  table.forKey(caller, key, [], holder).retain(1, response)
+const responseTo = (table: Sessions, caller: string, key: string): unknown =>
+  table.forKey(caller, key, []).replay(1)?.response
+const sizesOf = (table: Sessions): unknown => Object.fromEntries(table.keysByCaller())
+
+test('responses are retained for a day, up to a limit', async () => {
   let nowMs = 1_800_000_000_000
   const node = await nodeOn(openMemoryStore(), '0000000000000001', () => nowMs)
-  const table = await Idempotency.open(node)
+  const table = await Sessions.open(node)
   for (let i = 0; i < limits.idempotencyKeys + 10; i++) {
-    table.retain('local', `k${i}`, 'f', i)
+    retain(table, 'local', `k${i}`, i)
     if (i % 1000 === 0) await node.flush()
   }
-  expect(table.size).toBe(limits.idempotencyKeys)
-  expect(table.replay('local', 'k0', 'f')).toBeUndefined()
-  expect(table.replay('local', 'k10', 'f')).toMatchObject({ response: 10 })
-  expect(table.replay('another', 'k10', 'f')).toBeUndefined()
-  // A response that is cached again becomes the newest, so it is evicted last.
-  table.retain('local', 'k10', 'f', 'anew')
-  for (let i = 0; i < 3_000; i++) {
-    table.retain('local', `more${i}`, 'f', i)
-    if (i % 1000 === 0) await node.flush()
-  }
-  expect(table.size).toBe(limits.idempotencyKeys)
-  expect(table.replay('local', 'k10', 'f')).toMatchObject({ response: 'anew' })
-  expect(table.replay('local', 'k11', 'f')).toBeUndefined()
-  expect(table.replay('local', 'k3009', 'f')).toBeUndefined()
-  expect(table.replay('local', 'k3011', 'f')).toMatchObject({ response: 3011 })
+  expect(sizesOf(table)).toEqual({ local: limits.idempotencyKeys })
+  expect(responseTo(table, 'local', 'k9')).toBeUndefined()
+  expect(responseTo(table, 'local', 'k10')).toBe(10)
+  expect(responseTo(table, 'another', 'k10')).toBeUndefined()
   await node.flush()
   nowMs += limits.idempotencyMs - 1
-  const again = await Idempotency.open(node)
-  expect(again.size).toBe(limits.idempotencyKeys)
+  const again = await Sessions.open(node)
+  expect(sizesOf(again)).toEqual({ local: limits.idempotencyKeys })
   nowMs += 2
-  expect(again.replay('local', 'k10', 'f')).toBeUndefined()
+  expect(responseTo(again, 'local', 'k10')).toBeUndefined()
   await node.flush()
-  expect((await Idempotency.open(node)).size).toBe(0)
+  expect(sizesOf(await Sessions.open(node))).toEqual({})
   await node.close()
 })
 
-test('the caller with the most cached responses loses its oldest, also after a restart', async () => {
-  const node = await nodeOn(openMemoryStore(), '0000000000000001')
-  const table = await Idempotency.open(node)
-  const fill = async (filled: Idempotency, name: string): Promise<void> => {
-    for (let i = 0; i < limits.idempotencyKeys + 1000; i++) {
-      filled.retain('token:greedy', `${name}${i}`, 'f', i)
-      if (i % 1000 === 0) await node.flush()
-    }
-  }
-  table.retain('token:modest', 'refund', 'f', 'done')
-  await fill(table, 'k')
-  expect(table.replay('token:modest', 'refund', 'f')).toMatchObject({ response: 'done' })
+test('an expired key can be used again, and its new response outlives the old one', async () => {
+  let nowMs = 1_800_000_000_000
+  await using node = await nodeOn(openMemoryStore(), '0000000000000001', () => nowMs)
+  const table = await Sessions.open(node)
+  retain(table, 'local', 'daily', 'old', 'local ada')
+  nowMs += limits.idempotencyMs + 1
+  retain(table, 'local', 'daily', 'new', 'local bob')
+  retain(table, 'local', 'other', 1, 'local ada')
   await node.flush()
-  const again = await Idempotency.open(node)
-  await fill(again, 'more')
-  expect(again.replay('token:modest', 'refund', 'f')).toMatchObject({ response: 'done' })
-  expect(again.size).toBe(limits.idempotencyKeys)
-  await node.close()
+  for (const some of [table, await Sessions.open(node)]) expect(responseTo(some, 'local', 'daily')).toBe('new')
+})
+
+test("a flood of keys displaces neither another caller's key nor a stream's response, also after a restart", async () => {
+  await using node = await nodeOn(openMemoryStore(), '0000000000000001')
+  const table = await Sessions.open(node)
+  retain(table, 'token:modest', 'refund', 'done')
+  const stream = table.open('token:greedy', 'disconnected')
+  stream.retain(1, 'in flight')
+  table.leave(stream)
+  const flood = async (flooded: Sessions, name: string): Promise<void> => {
+    // These responses are large, so that they would also exceed `sessionBytes`.
+    for (let i = 0; i < 2_000; i++) {
+      retain(flooded, 'token:greedy', `${name}${i}`, 'a'.repeat(16_384))
+      if (i % 200 === 0) await node.flush()
+    }
+    await node.flush()
+    expect(responseTo(flooded, 'token:greedy', `${name}0`)).toBeUndefined()
+    expect(responseTo(flooded, 'token:modest', 'refund')).toBe('done')
+    const resumed = flooded.open('token:greedy', 'disconnected')
+    expect([resumed.replay(1)?.response, resumed.replay(2)]).toEqual(['in flight', undefined])
+    flooded.leave(resumed)
+  }
+  await flood(table, 'k')
+  await flood(await Sessions.open(node), 'more')
 })
