@@ -51,6 +51,13 @@ test('a partition is reported as a possible partition, with what each side lacks
   const { rows } = (await textOf('verify')) as Table
   expect(rows.find(([, peer]) => peer === far.id)?.slice(2, 4)).toEqual([{ text: 'unreachable', tone: 'warning' }, ''])
 
+  const { incidents } = await client.call('timeline', {})
+  expect(incidents.map(({ kind, until }) => [kind, until])).toEqual([
+    ['node', undefined],
+    ['node', undefined],
+  ])
+  expect((await near.replication.status()).history?.outages).toEqual([{ fromMs: incidents[0]?.since }])
+
   await skein(`peers forget ${far.id}`)
   expect(await textOf('status')).toContain('1 of 3 nodes unreachable')
 

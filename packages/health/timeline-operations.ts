@@ -1,30 +1,19 @@
 /** The `timeline` operation, which returns the fleet's recent history. */
 import { incidentKinds } from './event-text.ts'
 import { operation } from '@skein/core/plugin'
-import { boolean, count, integer, listOf, number, object, oneOf, string, type Schema } from '@skein/core/schema'
+import { boolean, count, integer, listOf, number, object, oneOf, string } from '@skein/core/schema'
 import { buildTimeline } from './timeline.ts'
-
-const span = {
-  type: 'array',
-  items: integer,
-  description: 'A time range: start and end.',
-} as Schema<readonly [from: number, to: number]>
-const timeSeries = {
-  type: 'array',
-  items: listOf(number),
-  description: 'Pairs of a time and the value from then on.',
-} as Schema<readonly (readonly [at: number, amount: number])[]>
 
 export const timeline = object({
   from: integer,
-  to: integer,
-  now: integer,
-  gaps: {
-    ...listOf(span),
-    description: 'Periods in which this node was not running, and so recorded nothing about nodes and agents.',
-  },
-  nodes: listOf(object({ node: string, name: string, unreachable: listOf(span), lagging: listOf(span) })),
-  budgets: listOf(object({ space: string, key: string, remaining: timeSeries })),
+  nodes: listOf(
+    object({
+      node: string,
+      name: string,
+      state: oneOf(['synced', 'lagging', 'unreachable'], 'Whether a node lags is checked once a minute.'),
+    }),
+  ),
+  budgets: listOf(object({ space: string, key: string, remaining: number })),
   incidents: listOf(
     object({
       kind: oneOf(
@@ -51,10 +40,7 @@ export const timelineOperations = [
     summary: 'Returns the recent history of the fleet as this node observed it: unreachable nodes, drift and budgets.',
     permission: 'any',
     parameters: object({
-      'from?': count(
-        'In milliseconds since the epoch. The default is six hours before `to`. The journal retains 7 days.',
-      ),
-      'to?': count('The default is now.'),
+      'from?': count('In milliseconds since the epoch. The default is six hours ago. The journal retains 7 days.'),
     }),
     response: timeline,
     codes: [],

@@ -33,7 +33,7 @@ test('a token that may read one prefix sees only incidents under that prefix', a
   journal.set(['budget', 'shop', 'us/refunds'], -Date.now())
   journal.set(['budget', 'bank', 'eu/refunds'], -Date.now())
   journal.set(['drift', 'shop', 'machine'], [2, 'missing', 1])
-  journal.set(['agent', 'shop', 'bob'], 'n1')
+  journal.set(['agent', 'shop', 'bob'], `n1@${Date.now()}`)
   journal.set(['stuck', 'shop', 'mail'], 2)
   journal.set(['node', 'n1'], -Date.now())
   const timeline = await readTimeline(reader('shop', 'eu/'))
@@ -43,7 +43,8 @@ test('a token that may read one prefix sees only incidents under that prefix', a
   ])
   expect(timeline.budgets.length).toBe(1)
   const all = await readTimeline(trustedCaller('local'))
-  expect(all.incidents.map(({ kind }) => kind)).toEqual(['budget', 'budget', 'budget', 'node', 'drift'])
+  expect(all.incidents.map(({ kind }) => kind)).toEqual(['drift', 'budget', 'budget', 'budget', 'node'])
+  expect([timeline, all].map(({ incidents }) => incidents.at(-1)?.count)).toEqual([0, 1])
 })
 
 test('the response size is bounded with 100 nodes, 200 budgets and hostile names', async () => {

@@ -22,7 +22,7 @@ export { defaultCallLimits, EndpointCaller } from '../node/egress/retrying-calle
 export type { FleetHealth } from '../node/fleet/replication-progress.ts'
 export type { ReplicationStatus } from '../node/fleet/replication-status-schema.ts'
 export { isRate } from '../node/history/journal-writer.ts'
-export { parseAgentLocation, type JournalName, type PastValues } from '../node/history/journal.ts'
+export { parseAgentLocation, type JournalIncident, type JournalName } from '../node/history/journal.ts'
 export type { NodeHooks } from '../node/lifecycle-hooks.ts'
 export type { MachineEvent } from '../node/machine/input-output.ts'
 export type { Latencies } from '../node/metrics/write-latency.ts'

@@ -263,24 +263,17 @@ function Rail(): VNode {
   return html`<aside class="rail">${value && html`<${TimelineSummary} data=${value} />`}</aside>`
 }
 
+const nodeLabels = { synced: 'in sync', lagging: 'catching up', unreachable: 'unreachable' } as const
+
 function TimelineSummary({ data }: { readonly data: Timeline }): VNode {
-  const isOngoing = (spans: Timeline['gaps']): boolean => spans.at(-1)?.[1] === data.to
   const line = (name: string, page: readonly string[], label: ComponentChildren): VNode =>
     html`<li class="line"><a href=${to(page)}>${name}</a><span class="soft num">${label}</span></li>`
   const budgets = data.budgets
     .slice(0, maxRows)
-    .map(({ space, key, remaining }) =>
-      line(key, ['budgets', space, key], (remaining.at(-1)?.[1] ?? 0).toLocaleString('en')),
-    )
+    .map(({ space, key, remaining }) => line(key, ['budgets', space, key], remaining.toLocaleString('en')))
   const nodes = data.nodes
     .slice(0, maxRows)
-    .map(({ node, name, unreachable, lagging }) =>
-      line(
-        name,
-        ['node', node],
-        isOngoing(unreachable) ? 'unreachable' : isOngoing(lagging) ? 'catching up' : 'in sync',
-      ),
-    )
+    .map(({ node, name, state }) => line(name, ['node', node], nodeLabels[state]))
   return html`${
       budgets.length > 0 &&
       html`<section>

@@ -10,12 +10,12 @@ import { nodeOf } from '../../crdt/version-vector.ts'
 import type { StoredVector } from '../../replica/durable-vectors.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
+import type { Journal, JournalIncident } from '../history/journal.ts'
 import { intervalMs, windowMs } from '../metrics/time-series.ts'
 import type { WriteLatency } from '../metrics/write-latency.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { MemberStatus, Peers } from './peer-status.ts'
 import { findOutage, isExpected, isReachable } from './reachability.ts'
-import type { ReplicationHistory } from './replication-history.ts'
 import type { Fleet } from './replication-progress.ts'
 import { statusLimits, type ReplicationStatus } from './replication-status-schema.ts'
 import { VectorMatrix } from './vector-matrix.ts'
@@ -55,7 +55,7 @@ interface ReplicationHost extends Pick<
   readonly fleet: Pick<Fleet, 'refreshReports' | 'health' | 'lag'>
   readonly peers: Pick<Peers, 'members' | 'names' | 'nameOf'>
   readonly writeLatency: WriteLatency
-  readonly replicationHistory: ReplicationHistory
+  readonly journal: Journal
 }
 
 export class Replication {
@@ -120,7 +120,7 @@ export class Replication {
         count: outage.members.length,
         sinceMs: outage.forMs === undefined ? undefined : nowMs - outage.forMs,
       },
-      relays: node.replicationHistory
+      relays: node.journal
         .relays(nowMs)
         .filter(({ writer, relay }) => listedIds.has(writer) && listedIds.has(relay))
         .slice(0, statusLimits.nodes)
@@ -128,8 +128,8 @@ export class Replication {
       spaceCount: spaces.length,
       spaces: summaries,
       clocks,
-      sessions: node.replicationHistory.sessions().filter(({ space }) => reader.canSee(space)),
-      history: this.#history(nowMs),
+      sessions: node.journal.sessions().filter(({ space }) => reader.canSee(space)),
+      history: this.#history(peers, nowMs),
     }
   }
 
@@ -167,7 +167,7 @@ export class Replication {
     nameOf: (node: string) => string,
     reader: Reader,
   ): Promise<Clocks> {
-    const { id, replica, replicationHistory, scheduler } = this.#node
+    const { id, replica, journal, scheduler } = this.#node
     const replicas = this.#replicasOf(space, peers)
     const matrix = new VectorMatrix()
     const vectors = new Map<string, StoredVector>()
@@ -200,7 +200,7 @@ export class Replication {
     const ageOf = (atMs: number): number => Math.max(0, nowMs - atMs)
     const hash = shortRoot(space)
     const rows = replicas.map(({ node, state }): ReplicaRow => {
-      const { vectorAtMs, digest } = replicationHistory.reportsOf(space, node)
+      const { vectorAtMs, digest } = journal.reportsOf(space, node)
       const reportAgeMs = vectorAtMs === undefined ? undefined : ageOf(vectorAtMs)
       return {
         ...positionOf(node),
@@ -227,7 +227,7 @@ export class Replication {
       const replicas = this.#replicasOf(space, peers)
       const counts = { equal: 0, different: 0, unreachable: 0 }
       for (const peer of replicas) {
-        const { digest } = this.#node.replicationHistory.reportsOf(space, peer.node)
+        const { digest } = this.#node.journal.reportsOf(space, peer.node)
         const verdict = isReachable(peer) ? digest && verdictOf(digest, root) : 'unreachable'
         if (verdict !== undefined && verdict !== 'undecided') counts[verdict]++
       }
@@ -244,17 +244,37 @@ export class Replication {
       .sort(byName)
   }
 
-  #history(nowMs: number): ReplicationStatus['history'] {
-    const { writeLatency, replicationHistory } = this.#node
+  #history(peers: readonly MemberStatus[], nowMs: number): ReplicationStatus['history'] {
+    const { writeLatency, journal } = this.#node
     return {
       fromMs: Math.min(nowMs, Math.max(this.#startedMs, nowMs - windowMs)),
       intervalMs,
       arrival: writeLatency.arrival.history(nowMs),
       acknowledged: writeLatency.acknowledged.history(nowMs),
-      rates: replicationHistory.rates.read(nowMs).map(({ atMs, value }) => ({ atMs, ...value })),
-      outages: replicationHistory.outages(nowMs),
+      rates: journal.rates.read(nowMs).map(({ atMs, value }) => ({ atMs, ...value })),
+      outages: outagesOf(journal.incidents(nowMs - windowMs), peers, nowMs),
     }
   }
+}
+
+/** Returns the periods in which any of the peers was unreachable. A period that continues has no end. */
+function outagesOf(
+  incidents: readonly JournalIncident[],
+  peers: readonly MemberStatus[],
+  nowMs: number,
+): NonNullable<ReplicationStatus['history']>['outages'] {
+  const byId = new Map(peers.map((peer) => [peer.node, peer]))
+  const periods: { readonly fromMs: number; toMs: number }[] = []
+  for (const { name, sinceMs, untilMs } of incidents) {
+    const peer = name[0] === 'node' ? byId.get(name[1] ?? '') : undefined
+    if (peer === undefined) continue
+    // A link to the peer can open before the failure detector reports it alive.
+    const toMs = untilMs ?? (isReachable(peer) ? nowMs : Infinity)
+    const last = periods.at(-1)
+    if (last !== undefined && sinceMs <= last.toMs) last.toMs = Math.max(last.toMs, toMs)
+    else periods.push({ fromMs: sinceMs, toMs })
+  }
+  return periods.map(({ fromMs, toMs }) => (toMs === Infinity ? { fromMs } : { fromMs, toMs }))
 }
 
 function selectSpace(spaces: readonly Space[], name: string | undefined): Space | undefined {

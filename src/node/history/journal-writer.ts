@@ -1,7 +1,9 @@
 /**
- * Records this node's observations in its journal: nodes and agents that come and go and, every minute, the state of
- * budgets and drift.
+ * Records this node's observations in its journal: replication, nodes and agents that come and go and, every minute,
+ * the state of budgets and drift. It saves the journal every minute, and when the node stops.
  */
+import type { AntiEntropyReport, SessionReport } from '../../anti-entropy/outputs-and-limits.ts'
+import { toHex } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asFields, type Value } from '../../base/encoding/value.ts'
@@ -9,27 +11,31 @@ import { isField } from '../../conflicts/rules/delta-edits.ts'
 import { budget } from '../../crdt/types/budget.ts'
 import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
 import { recordedStatePrefix, type Sweep } from '../../tasks/drift/resource-state-codec.ts'
+import { nodeOf } from '../../crdt/version-vector.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { taskName } from '../../tasks/task-record.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
-import { minuteMs, parseAgentLocation, type JournalName, type Journal } from './journal.ts'
+import { leavingMs, parseAgentLocation, setForPeer, type JournalName, type Journal } from './journal.ts'
 import type { DriftMetrics } from '../metrics/reconciler-drift.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { Fleet } from '../fleet/replication-progress.ts'
 import type { Peers } from '../fleet/peer-status.ts'
+import { findOutage } from '../fleet/reachability.ts'
 import type { NodeTasks } from '../tasks/node-tasks.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
 
-/** Events within this interval are written to the journal together, in one row. */
-const gatherMs = 200
+const minuteMs = 60_000
 /**
  * The delay between a change to a budget and the check whether the budget is exhausted. The journal's exhaustion times
  * are accurate to this delay.
  */
 const budgetCheckMs = 1_000
+/** The same delay after a request that the budget could not cover. */
+const shortfallCheckMs = 200
 /**
  * A peer that is missing at most this many deltas is not recorded as lagging, since a few deltas are always in flight.
  * Untuned.
@@ -39,6 +45,7 @@ const inFlightDeltas = 10
 const dayMs = 86_400_000
 const agentPrefix = `${recordedStatePrefix}agent/`
 const confirmMs = 200
+const maxKeysPerSession = 3
 
 /** The journal's caller name in the fair scheduler. */
 const callerName = 'journal'
@@ -47,7 +54,7 @@ interface JournalWriterHost extends Pick<NodeCore, 'replica' | 'machine' | 'sche
   readonly journal: Journal
   readonly driver: Pick<Driver, 'feed'>
   readonly fleet: Pick<Fleet, 'confirm'>
-  readonly peers: Pick<Peers, 'list'>
+  readonly peers: Pick<Peers, 'list' | 'members'>
   readonly drift: Pick<DriftMetrics, 'sweeps'>
   readonly tasks: Pick<NodeTasks, 'inUse'>
   handleOf(space: Space): SpaceHandle
@@ -62,9 +69,9 @@ export class JournalWriter implements NodeHooks {
    * until its balance rises above that value.
    */
   readonly #shortfalls = new Map<string, number>()
-  #started: Promise<void> | undefined
+  /** What the anti-entropy sessions in progress have repaired, by peer. */
+  readonly #repairs = new WeakMap<Space, Map<string, { newDeltas: number; readonly keys: string[] }>>()
   #timer: NodeJS.Timeout | undefined
-  #writeTimer: NodeJS.Timeout | undefined
   #budgetTimer: NodeJS.Timeout | undefined
 
   constructor(node: JournalWriterHost) {
@@ -73,20 +80,13 @@ export class JournalWriter implements NodeHooks {
 
   start(): void {
     this.#timer = setInterval(() => void this.#minute(), minuteMs).unref()
-    this.#started = this.#node.journal.start()
-    void this.#begin(this.#started)
-  }
-
-  async #begin(started: Promise<void>): Promise<void> {
-    await started.catch(ignoreSkeinError)
-    await this.#sample().catch(ignoreSkeinError)
+    void this.#sample().catch(ignoreSkeinError)
   }
 
   stop(): void {
     clearInterval(this.#timer)
-    clearTimeout(this.#writeTimer)
     clearTimeout(this.#budgetTimer)
-    this.#node.journal.write(true)
+    this.#node.journal.save()
   }
 
   event(event: MachineEvent): void {
@@ -95,12 +95,10 @@ export class JournalWriter implements NodeHooks {
     if (event.kind === 'member') {
       const { node, state } = event.member
       const name: JournalName = ['node', node]
-      const isDown = Number(journal.get(...name) ?? 0) < 0
       // A node that left cleanly is not expected back, so remove its journal value instead of recording it as down.
       if (state === 'left') journal.set(name, null)
-      else if (state === 'dead') journal.set(name, isDown ? (journal.get(...name) ?? 0) : -nowMs)
-      else if (isDown || journal.get(...name) === undefined) journal.set(name, 0)
-      else return
+      else if (state === 'dead') this.#recordDown(node)
+      else if (Number(journal.get(...name) ?? -1) < 0) journal.set(name, 0)
     } else if (event.kind === 'retired') {
       journal.set(['node', event.node], null)
     } else if (event.kind === 'presence') {
@@ -114,10 +112,38 @@ export class JournalWriter implements NodeHooks {
       if (isKnown === (value !== undefined)) return
       if (value !== undefined) journal.set(name, node)
       // Record the time at which the agent disappeared, in case the cause is a failure of its node. If the node turns
-      // out to be up, the next `#sample` removes this record.
+      // out to be up, a later `#sample` removes this record.
       else journal.set(name, `${node}@${nowMs}`)
-    } else return
-    this.#writeSoon()
+    } else if (event.kind === 'conflict') {
+      const { change } = event.event
+      if (change === 'opened' || change === 'reopened') journal.rates.at(nowMs).conflictsOpened++
+      else if (change === 'closed') journal.rates.at(nowMs).conflictsClosed++
+    } else if (event.kind === 'peer-report') this.#recordReport(event.report, nowMs)
+    else if (event.kind === 'session') this.#recordSession(event.report, nowMs)
+  }
+
+  /** Begins the outage of a member, at the time that the status and the health report give for it. */
+  #recordDown(id: string): void {
+    const { journal, peers } = this.#node
+    if (Number(journal.get('node', id) ?? 0) < 0) return
+    const forMs = peers.members().find(({ node }) => node === id)?.unreachableForMs ?? 0
+    journal.set(['node', id], forMs - this.#node.now())
+  }
+
+  #recordReport(report: Exclude<AntiEntropyReport, SessionReport>, atMs: number): void {
+    // An equal digest of a durable replica tells this node the peer's version vector too.
+    const hasVector = report.kind === 'stored' || (report.found === 'equal' && report.durable)
+    this.#node.journal.addReports(report.space, report.peer, {
+      ...(report.kind === 'compared' && { digest: { atMs, root: toHex(report.root), found: report.found } }),
+      ...(hasVector && { vectorAtMs: atMs }),
+    })
+  }
+
+  #recordSession({ kind: _kind, space, ...report }: SessionReport, atMs: number): void {
+    const inProgress = report.step === 'deltas' ? this.#repairs.get(space) : undefined
+    const repairs = inProgress?.get(report.peer) ?? { newDeltas: 0, keys: [] }
+    inProgress?.delete(report.peer)
+    this.#node.journal.addSession({ ...report, ...repairs, space: space.name, atMs })
   }
 
   /** Records whether the store rejects writes, and advertises that to the other members. */
@@ -125,27 +151,33 @@ export class JournalWriter implements NodeHooks {
     this.#node.journal.set(['disk'], error === undefined ? 0 : -this.#node.now())
     const word = error === undefined ? '' : error.code === 'store_full' ? 'full' : 'failing'
     this.#node.driver.feed({ kind: 'problem', code: word })
-    this.#writeSoon()
   }
 
-  #writeSoon(): void {
-    this.#writeTimer ??= setTimeout(() => {
-      this.#writeTimer = undefined
-      void this.#checkBudgets()
-      this.#node.journal.write(false)
-    }, gatherMs).unref()
-  }
-
-  applied({ space, delta }: Pick<AppliedDelta, 'space' | 'delta'>): void {
+  applied(applied: AppliedDelta): void {
+    const { space, delta, source, nowMs } = applied
+    const { journal } = this.#node
+    journal.rates.at(nowMs).changes++
+    if (source?.from !== undefined && source.cause === 'catch-up') this.#recordRepair(applied, source.from)
+    else if (source?.from !== undefined && source.hops === 2)
+      journal.addRelay(delta.origin, { writer: nodeOf(delta.origin), relay: source.from, atMs: nowMs })
     for (const { key, type, path, value } of delta.writes) {
       if (key.startsWith(agentPrefix) && isField(path, 'Ready')) {
         const { is, reason, since } = asFields(value && tryDecodeValue(value))
         const isDown = is === 'no' && (reason === 'degraded' || reason === 'asks')
-        this.#node.journal.set(['down', space.name, key.slice(agentPrefix.length)], isDown ? -Number(since) : 0)
+        journal.set(['down', space.name, key.slice(agentPrefix.length)], isDown ? -Number(since) : 0)
       }
       if (type !== budget.id) continue
       this.#dirtyBudgets.set(`${space.id} ${key}`, [space, key])
       this.#budgetTimer ??= setTimeout(() => void this.#checkBudgets(), budgetCheckMs).unref()
+    }
+  }
+
+  #recordRepair({ space, delta }: AppliedDelta, peer: string): void {
+    const repairs = this.#repairs.get(space)?.get(peer) ?? { newDeltas: 0, keys: [] }
+    if (repairs.newDeltas++ === 0) setForPeer(this.#repairs, space, peer, repairs)
+    for (const { key } of [...delta.clears, ...delta.writes]) {
+      if (repairs.keys.length === maxKeysPerSession) break
+      if (!isSystemKey(key) && !repairs.keys.includes(key)) repairs.keys.push(key)
     }
   }
 
@@ -177,7 +209,7 @@ export class JournalWriter implements NodeHooks {
     if (left >= amount || isRate(key)) return
     this.#shortfalls.set(`${space.id} ${key}`, Math.max(0, left))
     this.#dirtyBudgets.set(`${space.id} ${key}`, [space, key])
-    this.#writeSoon()
+    this.#budgetTimer ??= setTimeout(() => void this.#checkBudgets(), shortfallCheckMs).unref()
   }
 
   /**
@@ -196,15 +228,14 @@ export class JournalWriter implements NodeHooks {
       this.#shortfalls.delete(`${space.id} ${key}`)
       this.#node.journal.set(journalName, available)
     } else this.#node.journal.set(journalName, before < 0 ? before : -this.#node.now())
-    const after = Number(this.#node.journal.get(...journalName) ?? 0)
-    if (after < 0 !== before < 0) this.#writeSoon()
   }
 
   async #minute(): Promise<void> {
     try {
-      await this.#started
       await this.#sample()
-      this.#node.journal.write(true)
+      // A member that went down while this node was not running causes no event.
+      for (const { node } of findOutage(this.#node.peers.members())?.members ?? []) this.#recordDown(node)
+      this.#node.journal.save()
     } catch (error) {
       ignoreSkeinError(error)
     }
@@ -213,6 +244,7 @@ export class JournalWriter implements NodeHooks {
   async #sample(): Promise<void> {
     const node = this.#node
     const { journal, machine } = node
+    await journal.load().catch(ignoreSkeinError)
     await node.fleet.confirm(confirmMs)
     const peers = node.peers.list()
     for (const [name] of journal.all('node')) if (!peers.some((peer) => peer.node === name[1])) journal.set(name, null)
@@ -227,7 +259,7 @@ export class JournalWriter implements NodeHooks {
     for (const [name, at] of journal.all('agent')) {
       const { peer, goneMs } = parseAgentLocation(at)
       const isBack = Number(journal.get('node', peer) ?? 0) >= 0
-      if (goneMs !== undefined && (isBack || goneMs < node.now() - dayMs)) journal.set(name, null)
+      if (goneMs !== undefined && goneMs < node.now() - (isBack ? leavingMs : dayMs)) journal.set(name, null)
     }
     for (const { space, key } of machine.rights.own) this.#dirtyBudgets.set(`${space.id} ${key}`, [space, key])
     await this.#checkBudgets()

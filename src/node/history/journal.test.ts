@@ -1,7 +1,11 @@
-/** The journal and its gaps. */
-import { setTimeout as sleep } from 'node:timers/promises'
+/** The incidents of the journal, and what outlasts a restart. */
 import { expect, test } from 'vitest'
-import { Journal, journalRetentionMs, minuteMs, type JournalHost } from './journal.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { limits } from '../../base/limits.ts'
+import { openNode } from '../open/open.ts'
+import { Journal, journalRetentionMs, type JournalHost } from './journal.ts'
+
+const minuteMs = 60_000
 
 /** A clock and the rows of a store. */
 class Host implements JournalHost {
@@ -12,7 +16,7 @@ class Host implements JournalHost {
     return this.nowMs
   }
 
-  async keep(key: Uint8Array, value: Uint8Array | undefined): Promise<void> {
+  keep(key: Uint8Array, value: Uint8Array | undefined): void {
     const name = Buffer.from(key).toString('hex')
     if (value === undefined) this.rows.delete(name)
     else this.rows.set(name, [key, value])
@@ -25,48 +29,78 @@ class Host implements JournalHost {
   }
 }
 
-test('the journal returns the values at each time, and prunes them after a week', async () => {
+test('an incident lasts while its value denotes a problem, and is deleted a week after its end', () => {
   const host = new Host()
   const journal = new Journal(host)
-  await journal.start()
   const startMs = host.nowMs
-  for (let minute = 0; minute < 180; minute++) {
-    host.nowMs += minuteMs
-    if (minute === 100) journal.set(['node', 'n1'], -host.nowMs)
-    if (minute === 110) journal.set(['node', 'n1'], 0)
-    journal.set(['budget', 's', 'eur'], 1_000 - minute)
-    journal.write(true)
-  }
-  const { past, gaps } = await journal.read(startMs + 95 * minuteMs, startMs + 120 * minuteMs)
-  const downMs = startMs + 101 * minuteMs
-  expect(gaps).toEqual([])
-  expect(past.find(([name]) => name[0] === 'node')?.[1]).toEqual([
-    [downMs, -downMs],
-    [downMs + 10 * minuteMs, 0],
+  journal.set(['agent', 'shop', 'long-gone'], `n1@${startMs - minuteMs}`)
+  journal.set(['agent', 'shop', 'first'], `n1@${startMs - 1}`)
+  journal.set(['node', 'n1'], -startMs)
+  journal.set(['agent', 'shop', 'second'], `n1@${startMs + 1}`)
+  for (const count of [2, 14, 3]) journal.set(['drift', 'shop', 'machine'], [count, 'missing', startMs + count])
+  host.nowMs += minuteMs
+  journal.set(['node', 'n1'], 0)
+  journal.set(['drift', 'shop', 'machine'], [1, 'extra', host.nowMs])
+  expect(journal.incidents(startMs)).toMatchObject([
+    { name: ['node', 'n1'], sinceMs: startMs, untilMs: host.nowMs, agents: [['shop', 2]] },
+    { sinceMs: startMs + 2, untilMs: host.nowMs, drift: { class: 'missing', count: 14 } },
+    { sinceMs: host.nowMs, drift: { class: 'extra', count: 1 } },
   ])
-  const eur = past.find(([name]) => name[0] === 'budget')?.[1]
-  expect([eur?.[0], eur?.length]).toEqual([[startMs + 95 * minuteMs, 906], 26])
+  expect(journal.incidents(host.nowMs)).toHaveLength(1)
+  journal.save()
+  const rows = host.rows.size
   host.nowMs += journalRetentionMs + 1
-  journal.write(true)
-  await sleep(1)
-  expect(host.rows.size).toBe(1)
+  journal.save()
+  expect([journal.incidents(0).length, host.rows.size]).toEqual([1, rows - 2])
 })
 
-test('downtime is a gap, and ongoing problems persist across it', async () => {
+test('a flapping peer cannot grow the journal beyond its limit', () => {
+  const host = new Host()
+  const journal = new Journal(host)
+  for (let at = 0; at < limits.journalValues + 10; at++) {
+    journal.set(['node', 'n1'], -++host.nowMs)
+    journal.set(['node', 'n1'], 0)
+  }
+  journal.save()
+  expect([journal.incidents(0).length, host.rows.size]).toEqual([limits.journalValues, limits.journalValues])
+})
+
+test('ongoing problems outlast a restart, unless the new run has seen them end', async () => {
   const host = new Host()
   const first = new Journal(host)
-  await first.start()
   const downMs = host.nowMs
-  first.set(['node', 'n1'], -downMs)
-  first.set(['node', 'n2'], 0)
-  first.write(true)
-  await sleep(1)
-  const stoppedMs = host.nowMs + 1
+  first.set(['node', 'still-down'], -downMs)
+  first.set(['node', 'back'], -(downMs + 1))
+  first.set(['disk'], -(downMs + 2))
+  first.set(['node', 'healthy'], 0)
+  first.save()
   host.nowMs += 60 * minuteMs
+  const restartMs = host.nowMs
   const second = new Journal(host)
-  await second.start()
-  const { past, gaps } = await second.read(downMs, host.nowMs)
-  expect(gaps).toEqual([[stoppedMs, host.nowMs]])
-  expect(past).toContainEqual([['node', 'n1'], [[stoppedMs, -downMs]]])
-  expect(second.get('node', 'n2')).toBeUndefined()
+  second.set(['node', 'back'], 0)
+  await second.load()
+  second.save()
+  host.nowMs += minuteMs
+  const third = new Journal(host)
+  await third.load()
+  for (const journal of [second, third])
+    expect(journal.incidents(downMs).map(({ untilMs }) => untilMs)).toEqual([undefined, restartMs, restartMs])
+  expect([...third.all('node')]).toEqual([[['node', 'still-down'], -downMs]])
+})
+
+test('a node still knows after a restart when a budget was exhausted', async () => {
+  await using folder = await temporaryDir()
+  const dir = folder.path('data')
+  let before
+  {
+    await using node = await openNode({ dir })
+    const budget = node.space('shop').budget('eur')
+    budget.grant(10)
+    await budget.spend(10).durable
+    await expect.poll(() => node.journal.incidents(0), { timeout: 20_000 }).toHaveLength(1)
+    before = node.journal.incidents(0)
+  }
+  await using node = await openNode({ dir })
+  await node.journal.load()
+  expect(node.journal.incidents(0)).toEqual(before)
 })

@@ -1,19 +1,23 @@
 /**
- * The journal: the events of the last few days, as this node observed them. Each node keeps its own, in local rows
- * beside the audit log, because each has a different view of the others. Tasks, conflicts and entries are not included;
- * the log has their history.
+ * The journal: what this node has observed of its fleet. Each node keeps its own, because each has a different view of
+ * the others. Tasks, conflicts and entries are not included; the log has their history. It has three parts:
  *
- * The journal is a set of named values. A row holds the values that changed since the previous row, and is written
- * every minute, or immediately when a node comes or goes. Every hour and at startup, a full row holds all values, and
- * readers start from one. A row is `[kind, new names, name index, value, …]`.
+ * - Named values, such as the state of each peer and budget.
+ * - The incidents of the last week. An incident lasts for as long as a value denotes a problem.
+ * - The last minutes of replication: peers' reports, anti-entropy sessions, relayed deltas, and rates.
+ *
+ * All of it is in memory, and bounded. Incidents, and the values that outlast a restart, are also saved in local rows.
  */
-import { toHex } from '../../base/encoding/bytes.ts'
+import { createHash } from 'node:crypto'
+import type { Comparison, SessionReport } from '../../anti-entropy/outputs-and-limits.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { Row, RowRange } from '../../base/row-interfaces.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
 import { localKey, prefixRange } from '../../replica/row-keys.ts'
+import type { Space } from '../../replica/space.ts'
+import { IntervalSeries, windowMs } from '../metrics/time-series.ts'
 
 /**
  * The name of a journal value: a kind, followed by up to two identifiers. Where a value can be either a count or a
@@ -34,68 +38,88 @@ export type JournalName = readonly [
   key?: string,
 ]
 
-/** The values that a name has had, each with its start time. `null` means no value. */
-export type PastValues = readonly (readonly [at: number, value: Value])[]
-
-/** Parses an agent's journal value into its node and the time at which it disappeared, if it did. */
-export function parseAgentLocation(value: Value): { readonly peer: string; readonly goneMs: number | undefined } {
-  const [peer = '', gone] = typeof value === 'string' ? value.split('@') : []
-  return { peer, goneMs: gone === undefined ? undefined : Number(gone) }
+/** A period in which a value was a negated time, or described drift of one class. */
+export interface JournalIncident {
+  readonly name: JournalName
+  readonly sinceMs: number
+  /** Absent while the incident is ongoing. */
+  readonly untilMs?: number
+  /** The incident ended because its value was removed. */
+  readonly isRemoved?: boolean
+  /** The most frequent difference, and the largest number of resources that had drifted. */
+  readonly drift?: { readonly class: string; readonly count: number }
+  /** For a node, the number of agents in each space that disappeared with it. */
+  readonly agents?: readonly (readonly [space: string, count: number])[]
 }
 
-interface JournalHistory {
-  readonly past: readonly (readonly [name: JournalName, past: PastValues])[]
-  /** Intervals with no information on nodes and agents, because this node was not running. */
-  readonly gaps: readonly (readonly [from: number, to: number])[]
+/** What a peer last reported about one space. The version vector itself is in the stable frontier. */
+export interface PeerReports {
+  readonly vectorAtMs?: number
+  readonly digest?: { readonly atMs: number; readonly root: string; readonly found: Comparison }
+}
+
+export interface RecordedSession extends Omit<SessionReport, 'kind' | 'space'> {
+  readonly atMs: number
+  readonly space: string
+  /** The deltas of the session that this node did not have yet, and the first few keys that they changed. */
+  readonly newDeltas: number
+  readonly keys: readonly string[]
+}
+
+/** A delta that `writer` pushed to `relay`, which forwarded it to this node. It proves a link between the two. */
+interface Relay {
+  readonly writer: string
+  readonly relay: string
+  readonly atMs: number
 }
 
 export interface JournalHost {
   now(): number
-  /** Stores a local row, or removes it. Resolves when that is in the store. */
-  keep(key: Uint8Array, value: Uint8Array | undefined): Promise<void>
+  /** Stores a local row, or removes it. */
+  keep(key: Uint8Array, value: Uint8Array | undefined): void
   range(range: RowRange): AsyncIterable<readonly Row[]>
 }
 
-/**
- * The kinds of journal row. `changes` holds only changed values. `all` and `start` hold all values, and are written
- * hourly and at startup.
- */
-const kinds = { changes: 0, all: 1, start: 2 } as const
+type StoredRow =
+  | readonly [kind: 'value', name: JournalName, value: Value]
+  | readonly [kind: 'incident', incident: JournalIncident]
 
 export const journalRetentionMs: number = 7 * 86_400_000
-export const minuteMs = 60_000
-const fullRowIntervalMs = 60 * minuteMs
-/** A longer interval without a row means that the host was suspended or the node was not running. */
-const maxRowGapMs = 3 * minuteMs
-const rowsKey = localKey('journal/')
+const rowPrefix = 'journal/'
 
-function rowKey(atMs: number): Uint8Array {
-  const key = new Uint8Array(rowsKey.length + 8)
-  key.set(rowsKey)
-  new DataView(key.buffer).setBigUint64(rowsKey.length, BigInt(Math.max(0, Math.floor(atMs))))
-  return key
-}
+// These limits are untuned.
 
-const decodeRowTime = (key: Uint8Array): number =>
-  Number(new DataView(key.buffer, key.byteOffset).getBigUint64(rowsKey.length))
+/** When a node is stopped, its agents may disappear up to this long before the node does. */
+export const leavingMs = 10_000
+const maxPeers = 1_000
+/** This many of the latest sessions are retained, and as many of the largest. */
+const maxSessions = 10
+const relayExpiryMs = 60_000
 
 export class Journal {
+  readonly rates: IntervalSeries<{ changes: number; conflictsOpened: number; conflictsClosed: number }> =
+    new IntervalSeries(() => ({ changes: 0, conflictsOpened: 0, conflictsClosed: 0 }))
   readonly #host: JournalHost
-  /** The current values, keyed by their names as JSON. */
+  /** The current values and their incidents, keyed by their names as JSON. */
   readonly #values = new Map<string, Value>()
-  readonly #changed = new Set<string>()
-  /** The index by which rows refer to each value's name. Indexes restart at 0 with every row that holds all values. */
-  readonly #numbers = new Map<string, number>()
-  /** Rows not yet in the store, by key. The store may reject writes for a long time. */
-  readonly #waiting = new Map<string, Row>()
-  /** Keys of the rows that the next once-a-minute write will pass to the store. */
-  #next: string[] = []
-  #lastFullRowMs = -Infinity
-  #lastMs = 0
+  readonly #ongoing = new Map<string, JournalIncident>()
+  /** By `idOf`, in the order in which they ended. */
+  readonly #ended = new Map<string, JournalIncident>()
+  /** The rows that the next `save` writes or removes, by the name of a value or the id of an incident. */
+  readonly #unsaved = new Map<string, StoredRow | undefined>()
+  #loaded: Promise<void> | undefined
+  readonly #reports = new WeakMap<Space, Map<string, PeerReports>>()
+  /** The last relay of each origin. */
+  readonly #relays = new Map<string, Relay>()
+  #latestSessions: readonly RecordedSession[] = []
+  /** Under load, many small sessions would displace the one that repaired a partition, so large ones are kept apart. */
+  #largestSessions: readonly RecordedSession[] = []
 
   constructor(host: JournalHost) {
     this.#host = host
   }
+
+  // Values and incidents
 
   get(...name: JournalName): Value | undefined {
     return this.#values.get(JSON.stringify(name))
@@ -107,167 +131,189 @@ export class Journal {
     for (const [name, value] of this.#values) if (name.startsWith(begin)) yield [JSON.parse(name) as JournalName, value]
   }
 
-  /** Null removes the value. */
+  /** Sets a value, and begins or ends its incident. Null removes the value. */
   set(name: JournalName, value: Value): void {
     const text = JSON.stringify(name)
-    if (JSON.stringify(this.#values.get(text) ?? null) === JSON.stringify(value)) return
-    if (!this.#values.has(text) && this.#values.size >= limits.journalValues) return
+    const before = this.#values.get(text) ?? null
+    if (JSON.stringify(before) === JSON.stringify(value)) return
+    if (before === null && this.#values.size >= limits.journalValues) return
     if (value === null) this.#values.delete(text)
     else this.#values.set(text, value)
-    this.#changed.add(text)
+    if (outlastsRestart(name, value)) this.#unsaved.set(text, ['value', name, value])
+    else if (outlastsRestart(name, before)) this.#unsaved.set(text, undefined)
+
+    const [ongoing, next] = [this.#ongoing.get(text), incidentOf(name, value)]
+    if (ongoing?.drift !== undefined && ongoing.drift.class === next?.drift?.class) {
+      if (next.drift.count > ongoing.drift.count) this.#record({ ...ongoing, drift: next.drift })
+      return
+    }
+    if (ongoing !== undefined) this.#record({ ...ongoing, untilMs: this.#host.now(), isRemoved: value === null })
+    if (next !== undefined) this.#record(next)
+    if (name[0] === 'agent') this.#countAgent(name, value)
+    else if (name[0] === 'node' && next !== undefined) {
+      for (const [agent, location] of this.all('agent'))
+        if (parseAgentLocation(location).peer === name[1]) this.#countAgent(agent, location)
+    }
   }
 
-  /** Continues the journal of an earlier run. */
-  async start(): Promise<void> {
-    const nowMs = this.#host.now()
-    let lastMs = 0
-    for await (const rows of this.#host.range(prefixRange(rowsKey))) {
-      for (const [key] of rows.slice(-1)) lastMs = decodeRowTime(key)
-    }
-    const { past } = await this.#read(lastMs, lastMs)
-    const isLasting = (value: Value): boolean =>
-      typeof value === 'number' ? value < 0 : Array.isArray(value) || parseAgentLocation(value).goneMs !== undefined
-    for (const [name, values] of past) {
-      const value = values.at(-1)?.[1] ?? null
-      const text = JSON.stringify(name)
-      if (this.#values.has(text)) continue
-      if (name[0] === 'budget' || name[0] === 'name' || (isLasting(value) && name[0] !== 'disk'))
-        this.#values.set(text, value)
-    }
-    this.#lastMs = Math.max(lastMs, this.#lastMs)
-    this.#write('start', nowMs)
+  /** Returns the incidents that are ongoing, or that ended after `fromMs`, in the order in which they began. */
+  incidents(fromMs: number): JournalIncident[] {
+    return [...this.#ended.values(), ...this.#ongoing.values()]
+      .filter(({ untilMs = Infinity }) => untilMs > fromMs)
+      .sort((a, b) => a.sinceMs - b.sinceMs)
   }
 
-  /**
-   * Writes a row with the values that have changed. `isDue` marks the once-a-minute write, which produces a row even if
-   * nothing has changed, as evidence that the node is running.
-   */
-  write(isDue: boolean): void {
-    const nowMs = this.#host.now()
-    if (nowMs - this.#lastFullRowMs >= fullRowIntervalMs) {
-      this.#write('all', nowMs)
-      void this.#prune(nowMs)
-    } else if (isDue || this.#changed.size > 0) this.#write('changes', nowMs)
-    if (isDue) this.#store()
+  /** Adds an agent to the ongoing outage of its node, if it disappeared with that node. */
+  #countAgent([, space = '']: JournalName, location: Value): void {
+    const { peer, goneMs = -Infinity } = parseAgentLocation(location)
+    const outage = this.#ongoing.get(JSON.stringify(['node', peer]))
+    if (outage === undefined || goneMs < outage.sinceMs - leavingMs) return
+    const agents = new Map(outage.agents)
+    this.#record({ ...outage, agents: [...agents.set(space, (agents.get(space) ?? 0) + 1)] })
   }
 
-  #write(kind: keyof typeof kinds, nowMs: number): void {
-    const isFull = kind !== 'changes'
-    if (isFull) {
-      this.#lastFullRowMs = nowMs
-      this.#numbers.clear()
+  /** Adds an incident, or replaces its earlier state. */
+  #record(incident: JournalIncident): void {
+    const id = idOf(incident)
+    this.#unsaved.set(id, ['incident', incident])
+    this.#ended.delete(id)
+    if (incident.untilMs === undefined) this.#ongoing.set(JSON.stringify(incident.name), incident)
+    else {
+      this.#ongoing.delete(JSON.stringify(incident.name))
+      this.#ended.set(id, incident)
+      this.#prune()
     }
-    const names: string[] = []
-    const values: Value[] = []
-    for (const name of isFull ? this.#values.keys() : this.#changed) {
-      let number = this.#numbers.get(name)
-      if (number === undefined) {
-        this.#numbers.set(name, (number = this.#numbers.size))
-        names.push(name)
+  }
+
+  #prune(): void {
+    const oldestMs = this.#host.now() - journalRetentionMs
+    for (const [id, { untilMs = 0 }] of this.#ended) {
+      if (untilMs >= oldestMs && this.#ended.size <= limits.journalValues) return
+      this.#ended.delete(id)
+      this.#unsaved.set(id, undefined)
+    }
+  }
+
+  // Storage
+
+  /** Continues the journal of an earlier run. Only the first call reads the store. */
+  load(): Promise<void> {
+    return (this.#loaded ??= this.#load())
+  }
+
+  async #load(): Promise<void> {
+    const pages = await Array.fromAsync(this.#host.range(prefixRange(localKey(rowPrefix))))
+    const rows = pages.flat().map(([, bytes]) => asList(tryDecodeValue(bytes)) as StoredRow)
+    const incidents = rows.flatMap((row) => (row[0] === 'incident' ? [row[1]] : []))
+    // What this run has observed during the read is newer than what the earlier run saved.
+    const restored = new Set<string>()
+    for (const row of rows) {
+      if (row[0] !== 'value') continue
+      const text = JSON.stringify(row[1])
+      if (!this.#values.has(text)) restored.add(text)
+      if (restored.has(text)) this.#values.set(text, row[2])
+      else if (!this.#unsaved.has(text)) this.#unsaved.set(text, undefined)
+    }
+    const ended = [...this.#ended.values()]
+    for (const incident of incidents) {
+      const text = JSON.stringify(incident.name)
+      if (incident.untilMs !== undefined) ended.push(incident)
+      else if (restored.has(text)) this.#ongoing.set(text, incident)
+      else if (!this.#unsaved.has(idOf(incident))) {
+        const closed = { ...incident, untilMs: this.#host.now() }
+        ended.push(closed)
+        this.#unsaved.set(idOf(closed), ['incident', closed])
       }
-      values.push(number, this.#values.get(name) ?? null)
     }
-    this.#changed.clear()
-    // Rows are keyed by time, so keep the times strictly increasing, even if two events coincide or the clock is set
-    // back.
-    this.#lastMs = Math.max(nowMs, this.#lastMs + 1)
-    const key = rowKey(this.#lastMs)
-    const value = encodeValue([kinds[kind], names, ...values]).slice()
-    const name = toHex(key)
-    this.#waiting.set(name, [key, value])
-    this.#next.push(name)
+    this.#ended.clear()
+    for (const incident of ended.sort((a, b) => Number(a.untilMs) - Number(b.untilMs)))
+      this.#ended.set(idOf(incident), incident)
   }
 
-  #store(): void {
-    for (const name of this.#next) {
-      const [key, value] = this.#waiting.get(name) as Row
-      this.#host.keep(key, value).then(
-        () => void this.#waiting.delete(name),
-        () => undefined,
-      )
+  /** Writes what has changed to the store, in one batch, and deletes the incidents that have expired. */
+  save(): void {
+    this.#prune()
+    for (const [id, row] of this.#unsaved) {
+      // Names can be longer than the key of a row.
+      const key = localKey(rowPrefix + createHash('sha256').update(id).digest('base64url'))
+      this.#host.keep(key, row && encodeValue(row as unknown as Value).slice())
     }
-    this.#next = []
+    this.#unsaved.clear()
   }
 
-  async #prune(nowMs: number): Promise<void> {
-    const old = { gte: prefixRange(rowsKey).gte, lt: rowKey(nowMs - journalRetentionMs) }
-    // Ignore errors: the node may close during the deletion, and a later hourly run then deletes the remaining rows.
-    await Array.fromAsync(this.#host.range(old), (rows) =>
-      Promise.all(rows.map(([key]) => this.#host.keep(key, undefined))),
-    ).catch(() => undefined)
+  // Replication
+
+  addReports(space: Space, peer: string, reports: PeerReports): void {
+    setForPeer(this.#reports, space, peer, { ...this.reportsOf(space, peer), ...reports })
   }
 
-  /** Reads the history of an interval. Without `toMs`, it includes the current values. */
-  read(fromMs: number, toMs?: number): Promise<JournalHistory> {
-    if (toMs !== undefined) return this.#read(fromMs, toMs)
-    this.write(false)
-    return this.#read(fromMs, Math.max(this.#host.now(), this.#lastMs))
+  reportsOf(space: Space, peer: string): PeerReports {
+    return this.#reports.get(space)?.get(peer) ?? {}
   }
 
-  async #read(fromMs: number, toMs: number): Promise<JournalHistory> {
-    const from = Math.max(0, fromMs - fullRowIntervalMs - maxRowGapMs)
-    const range = { gte: rowKey(from), lt: rowKey(toMs + 1) }
-    const waiting = [...this.#waiting.values()].filter(
-      ([key]) => decodeRowTime(key) >= from && decodeRowTime(key) <= toMs,
-    )
-    const stored = (await Array.fromAsync(this.#host.range(range))).flat()
-    const rows = new Map([...stored, ...waiting].map(([key, row]) => [decodeRowTime(key), row]))
-    const reader = new JournalReader(fromMs)
-    for (const [at, row] of [...rows].sort(([a], [b]) => a - b)) reader.take(at, tryDecodeValue(row))
-    return reader.end(toMs)
+  addSession(session: RecordedSession): void {
+    const sizeOf = ({ newDeltas, deltasOut, cellsIn, cellsOut }: RecordedSession): number =>
+      newDeltas + deltasOut + cellsIn + cellsOut
+    this.#latestSessions = [session, ...this.#latestSessions].slice(0, maxSessions)
+    this.#largestSessions = [session, ...this.#largestSessions.filter(({ atMs }) => atMs > session.atMs - windowMs)]
+      .sort((a, b) => sizeOf(b) - sizeOf(a))
+      .slice(0, maxSessions)
+  }
+
+  /** Returns the latest and the largest sessions, newest first. */
+  sessions(): RecordedSession[] {
+    return [...new Set([...this.#latestSessions, ...this.#largestSessions])].sort((a, b) => b.atMs - a.atMs)
+  }
+
+  addRelay(origin: string, relay: Relay): void {
+    setBounded(this.#relays, origin, relay)
+  }
+
+  relays(nowMs: number): Relay[] {
+    return [...this.#relays.values()].filter(({ atMs }) => atMs > nowMs - relayExpiryMs)
   }
 }
 
-class JournalReader {
-  readonly #fromMs: number
-  readonly #past = new Map<string, [at: number, value: Value][]>()
-  readonly #gaps: [from: number, to: number][] = []
-  #names: string[] = []
-  #beforeMs: number | undefined
+/** Parses an agent's journal value into its node and the time at which it disappeared, if it did. */
+export function parseAgentLocation(value: Value): { readonly peer: string; readonly goneMs: number | undefined } {
+  const [peer = '', gone] = typeof value === 'string' ? value.split('@') : []
+  return { peer, goneMs: gone === undefined ? undefined : Number(gone) }
+}
 
-  constructor(fromMs: number) {
-    this.#fromMs = fromMs
-  }
+/** Returns the incident that a value denotes, if any. */
+function incidentOf(name: JournalName, value: Value): JournalIncident | undefined {
+  if (typeof value === 'number') return value < 0 ? { name, sinceMs: -value } : undefined
+  const [count, driftClass, sinceMs] = asList(value)
+  if (typeof count !== 'number' || typeof driftClass !== 'string' || typeof sinceMs !== 'number') return undefined
+  return { name, sinceMs, drift: { class: driftClass, count } }
+}
 
-  take(at: number, row: Value | undefined): void {
-    const [kind, names, ...values] = asList(row)
-    const before = this.#beforeMs
-    const isFull = kind !== kinds.changes
-    // Skip rows until the first one that holds all values, because the name indexes in `changes` rows refer to such a
-    // row.
-    if (before === undefined && !isFull) return
-    if (before === undefined ? at > this.#fromMs : kind === kinds.start || at - before > maxRowGapMs)
-      this.#gaps.push([before ?? this.#fromMs, at])
-    this.#beforeMs = at
-    const listed = asList(names).filter((name) => typeof name === 'string')
-    this.#names = isFull ? listed : [...this.#names, ...listed]
-    const included = new Set<string>()
-    for (let index = 0; index + 1 < values.length; index += 2) {
-      const name = this.#names[values[index] as number]
-      if (name === undefined) continue
-      included.add(name)
-      this.#add(name, at, values[index + 1] as Value)
-    }
-    if (isFull) for (const name of this.#past.keys()) if (!included.has(name)) this.#add(name, at, null)
-  }
+function idOf({ name, sinceMs, drift }: JournalIncident): string {
+  return JSON.stringify([sinceMs, name, drift?.class])
+}
 
-  #add(name: string, at: number, value: Value): void {
-    const past = this.#past.get(name) ?? []
-    this.#past.set(name, past)
-    // Discard the name's earlier values until the requested interval begins. Only the last value before the interval is
-    // needed.
-    if (at <= this.#fromMs) past.length = 0
-    if (JSON.stringify(past.at(-1)?.[1] ?? null) !== JSON.stringify(value))
-      past.push([Math.max(at, this.#fromMs), value])
-  }
+/** Reports whether a value still holds after a restart of this node. The others are observed anew. */
+function outlastsRestart(name: JournalName, value: Value): boolean {
+  const [kind] = name
+  if (value === null || kind === 'disk') return false
+  if (kind === 'agent') return parseAgentLocation(value).goneMs !== undefined
+  return kind === 'budget' || kind === 'name' || incidentOf(name, value) !== undefined
+}
 
-  end(toMs: number): JournalHistory {
-    const before = this.#beforeMs ?? this.#fromMs
-    if (toMs - before > maxRowGapMs) this.#gaps.push([before, toMs])
-    const gaps = this.#gaps
-      .map(([from, to]) => [Math.max(from, this.#fromMs), to] as const)
-      .filter(([from, to]) => to > from)
-    const past = [...this.#past].filter(([, values]) => values.length > 0)
-    return { past: past.map(([name, values]) => [JSON.parse(name) as JournalName, values]), gaps }
-  }
+/** Sets the entry of a peer in a space. The number of peers is bounded. */
+export function setForPeer<Entry>(
+  bySpace: WeakMap<Space, Map<string, Entry>>,
+  space: Space,
+  peer: string,
+  entry: Entry,
+): void {
+  let byPeer = bySpace.get(space)
+  if (byPeer === undefined) bySpace.set(space, (byPeer = new Map<string, Entry>()))
+  setBounded(byPeer, peer, entry)
+}
+
+/** Sets an entry, and evicts the one that was added first if the map then exceeds `maxPeers`. */
+function setBounded<Entry>(map: Map<string, Entry>, key: string, entry: Entry): void {
+  map.set(key, entry)
+  if (map.size > maxPeers) map.delete(map.keys().next().value as string)
 }

@@ -1,42 +1,31 @@
-/** A journal with six hours of incidents, for screenshots and timeline tests. */
-import { Journal } from '../../../src/node/history/journal.ts'
+/** A journal with two hours of incidents, for screenshots and timeline tests. */
+import { vi } from 'vitest'
+import type { Value } from '../../../src/base/encoding/value.ts'
+import type { JournalName } from '../../../src/node/history/journal.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 
 const minuteMs = 60_000
 const [lima, cairo] = ['71c2a90b6dd04e1f', '0fd23b11c8a94470']
 
 export async function writeIncidentJournal(node: SkeinNode): Promise<void> {
+  const { journal } = node
+  await journal.load()
   const endMs = Date.now() - minuteMs
-  let nowMs = endMs - 400 * minuteMs
-  const past = new Journal({
-    now: () => nowMs,
-    keep: (key, value) => {
-      const batch = node.replica.putLocal(key, value)
-      node.requestCommit(batch, 'memory')
-      return node.whenStored(batch)
-    },
-    range: async function* () {},
-  })
-  await past.start()
-  past.set(['name', lima], 'lima')
-  past.set(['name', cairo], 'cairo')
-  const emptyMs = endMs - 23 * minuteMs
-  for (; nowMs < endMs; nowMs += minuteMs) {
-    const left = (endMs - nowMs) / minuteMs
-    if (left > 82 || left < 65) past.set(['node', lima], left < 65 && left > 60 ? 4_180 : 0)
-    else if (left === 82) past.set(['node', lima], -nowMs)
-    past.set(['node', cairo], left > 16 ? 0 : -(endMs - 16 * minuteMs))
-    for (const agent of ['billing-7', 'writer-4', 'triage-1'])
-      past.set(['agent', 'shop', agent], left > 16 ? cairo : `${cairo}@${endMs - 16 * minuteMs}`)
-    const spent = left > 104 ? 3_000 * (400 - left) : 3_000 * 296 + 13_700 * (104 - left)
-    past.set(['budget', 'shop', 'tokens'], left > 23 ? 2_000_000 - spent : -emptyMs)
-    past.set(['budget', 'shop', 'images'], 120_000 - 200 * (400 - left))
-    if (left < 114 && left > 86) past.set(['drift', 'fleet', 'machine'], [14, 'missing', endMs - 114 * minuteMs])
-    else past.set(['drift', 'fleet', 'machine'], null)
-    past.write(true)
+  const ago = (minutes: number): number => endMs - minutes * minuteMs
+  /** Sets a value as if the node had observed it that many minutes ago. */
+  const setEarlier = (minutes: number, name: JournalName, value: Value): void => {
+    using _clock = vi.spyOn(node, 'now').mockReturnValue(ago(minutes))
+    journal.set(name, value)
   }
-  // The live journal continues from the values of the last minute.
-  for (const kind of ['node', 'name', 'agent', 'budget'] as const)
-    for (const [name, value] of past.all(kind)) node.journal.set(name, value)
-  node.journal.write(true)
+  journal.set(['name', lima], 'lima')
+  journal.set(['name', cairo], 'cairo')
+  journal.set(['drift', 'fleet', 'machine'], [14, 'missing', ago(114)])
+  setEarlier(86, ['drift', 'fleet', 'machine'], null)
+  journal.set(['node', lima], -ago(82))
+  setEarlier(64, ['node', lima], 0)
+  journal.set(['budget', 'shop', 'tokens'], -ago(23))
+  journal.set(['budget', 'shop', 'images'], 40_200)
+  journal.set(['node', cairo], -ago(16))
+  for (const agent of ['billing-7', 'writer-4', 'triage-1'])
+    journal.set(['agent', 'shop', agent], `${cairo}@${ago(16)}`)
 }

@@ -231,7 +231,6 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
           spaceOf(at.short()).expiries.add(latin1(at.rest()))
           break
         case tables.local: {
-          // A row of the journal has a time in its name.
           const name = latin1(at.rest())
           if (!/^(?:(?:budget|journal|audit-page)\/|audit-chain$)/.test(name))
             findings.add('rows', `an unexpected row of the node's own: ${name}`)
