@@ -119,7 +119,7 @@ const tasks = {
     run: (args) => passWithCache(['scripts/test/run-suite.ts', ...args]),
   },
   check: { summary: checks.map((step) => step.title).join(', '), run: check },
-  bench: { summary: 'run the benchmarks', run: (args) => pass(['bench/harness/run.ts', ...args]) },
+  bench: { summary: 'run a benchmark, or list them', run: (args) => pass(['bench/harness/run.ts', ...args]) },
   'example:editor': {
     summary: 'run a collaborative editor on two nodes, with an agent',
     run: (args) => pass(['examples/editor/start.ts', ...args]),

@@ -13,7 +13,7 @@ export interface Machine {
 }
 
 /** Packages that are measured, compared with, or used underneath. */
-const packages = ['yjs', '@automerge/automerge', 'loro-crdt', 'msgpackr', 'level', 'classic-level'] as const
+const packages = ['yjs', '@automerge/automerge', 'msgpackr', 'level', 'classic-level'] as const
 
 const root = new URL('../../', import.meta.url)
 

@@ -17,11 +17,6 @@ export interface Contender {
   readonly name: string
   /** What one operation does and includes, for the report. */
   readonly does: string
-  /**
-   * The share of the operations that this contender does, if all would take too long. Rates are compared, so this is
-   * fair.
-   */
-  readonly share?: number
   /** Sets up a fresh subject, not timed. */
   readonly prepare: (count: number) => Work | Promise<Work>
 }
@@ -59,7 +54,7 @@ setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc') as (options: { readonly type: 'minor' | 'major' }) => void
 
 /** Collects the young garbage of the setup. A full collection would also drop the type feedback of V8. */
-export function collectYoung(): void {
+function collectYoung(): void {
   collect({ type: 'minor' })
 }
 
@@ -86,8 +81,7 @@ export function exactly(value: number): Spread {
 }
 
 /** Measures one contender once, in operations per second. */
-async function rate({ prepare, share = 1 }: Contender, operations: number, clock: Clock): Promise<number> {
-  const count = Math.max(1, Math.round(operations * share))
+async function rate({ prepare }: Contender, count: number, clock: Clock): Promise<number> {
   const work = await prepare(count)
   collectYoung()
   const startedMs = clocks[clock]()
@@ -134,13 +128,9 @@ export function race({ name, measures, operations, rounds, warmUps = 1, contende
         figures.push({ name: each.name, unit: 'ops/s', value: spread(rates.get(each) ?? []) })
       const notes = [
         `${count.toLocaleString('en')} operations a round, ${clock === 'wall' ? 'wall time' : 'processor time of the whole process'}`,
-        ...contenders.map((each) => `${each.name}: ${each.does}${shareOf(each)}`),
+        ...contenders.map((each) => `${each.name}: ${each.does}`),
       ]
       return { figures, notes }
     },
   }
-}
-
-function shareOf({ share = 1 }: Contender): string {
-  return share === 1 ? '' : ` (${100 * share} % of the operations, for time)`
 }

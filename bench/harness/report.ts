@@ -51,7 +51,6 @@ export function number(value: number, unit: Unit): string {
     case 'frames':
     case 'steps':
       return `${Number.isInteger(value) ? value : value.toFixed(2)} ${unit}`
-    case 'rows':
     case 'nodes':
     case 'orders':
     case 'entries':

@@ -1,26 +1,18 @@
-/** `npm run bench` runs suites of scenarios, prints the figures, and reports missed goals. */
+/** `npm run bench` runs the named suites, prints the figures, and reports missed goals. Without a name, it lists them. */
 import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { abuse } from '../service/abuse.ts'
 import { accuracy } from '../convergence/accuracy.ts'
-import { agents } from '../tasks/agents.ts'
 import { baseline } from './baseline.ts'
 import { checkpoints } from '../integrations/checkpoints/suite.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
 import { churn } from '../replication/churn/run.ts'
 import { compare } from '../convergence/compare.ts'
-import { webConsole } from '../service/console.ts'
 import { convergence } from '../convergence/run.ts'
-import { crdt } from '../engine/crdt.ts'
-import { drift } from '../tasks/drift.ts'
 import { editors } from '../editors/suite.ts'
 import { effects } from '../tasks/effects/suite.ts'
-import { hop } from '../replication/hop.ts'
-import { http } from '../service/http.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
-import { memoryServer } from '../service/mcp/suite.ts'
-import { memory } from '../engine/large-space.ts'
 import { merge } from '../engine/conflict-detection.ts'
 import { pairs } from './compare-commits.ts'
 import { svgOf } from './plot.ts'
@@ -31,52 +23,90 @@ import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
 import { spaces } from '../replication/spaces.ts'
 import { startup } from '../engine/startup.ts'
-import { store } from '../engine/store.ts'
 import { sync } from '../replication/sync.ts'
 import { tasks } from '../tasks/task-throughput.ts'
-import { year } from '../replication/long-running.ts'
 
-const suites: readonly Suite[] = [
-  crdt,
-  store,
-  memory,
-  startup,
-  queries,
-  http,
-  editors,
-  abuse,
-  hop,
-  sync,
-  scale,
-  spaces,
-  merge,
-  tasks,
-  agents,
-  effects,
-  checkpoints,
-  drift,
-  memoryServer,
-  recallSuite,
-  webConsole,
-  year,
+/** Each suite is listed with the decision or published claim that rests on its figures. One that has none is deleted. */
+const suites: readonly (readonly [suite: Suite, supports: string])[] = [
+  [startup, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
+  [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/indexes.md'],
+  [merge, 'the cost of rules in docs/reference/conflicts.md'],
+  [editors, 'decisions/editors.md and decisions/documents.md'],
+  [abuse, 'the fairness between callers that the abuse suite cannot judge (docs/internals/testing.md)'],
+  [sync, 'decisions/catch-up.md, and the baseline'],
+  [scale, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
+  [spaces, 'the limit on spaces in docs/reference/limits.md, and decisions/many-spaces.md'],
+  [tasks, 'decisions/tasks.md'],
+  [effects, 'the comparison with job queues and workflow engines in docs/guide/compare.md'],
+  [checkpoints, 'the cost of a step in docs/reference/frameworks.md'],
+  [recallSuite, 'the ranking and the default model in decisions/recall.md'],
 ]
 
-const help = `npm run bench -- [suite …] [options]
+interface Command {
+  readonly description: string
+  readonly supports: string
+  /** Returns the exit code. */
+  readonly run: (args: string[]) => number | Promise<number>
+}
 
-Suites (the default is all of them):
-${suites.map(({ name, description }) => `  ${name.padEnd(8)} ${description}`).join('\n')}
+/** The benchmarks that have options of their own. */
+const commands: Readonly<Record<string, Command>> = {
+  convergence: {
+    description: 'fleets of processes, compared with other systems',
+    supports: 'the plot in the README, docs/guide/compare.md, decisions/hop.md and decisions/client.md',
+    run: convergence,
+  },
+  compare: {
+    description: 'compares two runs of convergence',
+    supports: 'whether a difference is a regression or noise',
+    run: compare,
+  },
+  accuracy: {
+    description: 'checks that skein bench reports a known delay, on four hosts in network namespaces',
+    supports: 'the accuracy stated in docs/guide/benchmarking.md',
+    run: accuracy,
+  },
+  baseline: {
+    description: 'compares bytes, round trips, copies and hops with the committed figures',
+    supports: 'the check in CI',
+    run: baseline,
+  },
+  churn: {
+    description: '2,000 short-lived diskless jobs, a quarter of them killed: origins, costs, lost writes and budgets',
+    supports: 'decisions/writer-names.md',
+    run: churn,
+  },
+  conflicts: {
+    description: 'recall and precision of conflict detection, for five ways in which two writes meet',
+    supports: 'the table in docs/guide/conflicts.md',
+    run: benchConflicts,
+  },
+  meaning: {
+    description: 'precision, recall and cost of a model as the detector of contradictions',
+    supports: 'the choice of a model in docs/reference/meaning.md',
+    run: meaning,
+  },
+  pairs: {
+    description: 'compares the processor time of a write with that of another commit, also on a busy machine',
+    supports: 'whether a change slows the write path, and the cost of the default rules in docs/reference/conflicts.md',
+    run: pairs,
+  },
+}
 
-Other commands, each with its own --help:
-  convergence  fleets of processes, compared with other systems
-  compare      compares two convergence runs: regression or noise
-  accuracy     checks that skein bench reports a known delay, on four hosts in network namespaces
-  baseline     compares bytes, round trips, copies and hops with the committed figures
-  churn        2,000 short-lived diskless jobs, a quarter of them killed: origins, costs, lost writes and budgets
-  conflicts    recall and precision of conflict detection, for five ways in which two writes meet
-  meaning      precision, recall and cost of a model as the detector of contradictions
-  pairs        compares the processor time of a write with that of another commit, also on a busy machine
+const listed = (name: string, description: string, supports: string): string =>
+  `  ${name.padEnd(13)}${description}\n${' '.repeat(15)}supports: ${supports}`
 
-Options:
+const help = `npm run bench -- NAME … [options]
+
+Suites (decisions/ is docs/internals/decisions/):
+${suites.map(([{ name, description }, supports]) => listed(name, description, supports)).join('\n')}
+
+Run alone, each with its own --help:
+${Object.entries(commands)
+  .map(([name, { description, supports }]) => listed(name, description, supports))
+  .join('\n')}
+
+Options of the suites:
   --quick        smaller, each suite within a minute: to check that it works, not for figures to quote
   --only TEXT    only scenarios whose name contains the text
   --size N       the number of records of the queries suite (default 1000000) and of the memory rule (200000)
@@ -86,7 +116,7 @@ Options:
   --check        exit with 1 if a figure misses its goal
   --help         this
 
-Example: npm run bench -- crdt --quick --check
+Example: npm run bench -- sync --quick --check
 Data is written to the system's temporary directory and removed afterwards. Set TMPDIR to a real disk.
 `
 
@@ -144,20 +174,15 @@ async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string
   return { suite: name, command, date: new Date().toISOString().slice(0, 10), quick, machine: facts, results }
 }
 
-if (process.argv[2] === 'convergence') process.exit(await convergence(process.argv.slice(3)))
-if (process.argv[2] === 'accuracy') process.exit(await accuracy(process.argv.slice(3)))
-if (process.argv[2] === 'baseline') process.exit(await baseline(process.argv.slice(3)))
-if (process.argv[2] === 'churn') process.exit(await churn(process.argv.slice(3)))
-if (process.argv[2] === 'conflicts') process.exit(await benchConflicts(process.argv.slice(3)))
-if (process.argv[2] === 'meaning') process.exit(await meaning(process.argv.slice(3)))
-if (process.argv[2] === 'pairs') process.exit(await pairs(process.argv.slice(3)))
-if (process.argv[2] === 'compare') process.exit(compare(process.argv.slice(3)))
+const [commandName = '', ...rest] = process.argv.slice(2)
+if (Object.hasOwn(commands, commandName)) process.exit(await (commands[commandName] as Command).run(rest))
 const { values, positionals } = parsed()
-if (values.help) {
+if (values.help || process.argv.length === 2) {
   process.stdout.write(help)
   process.exit(0)
 }
-for (const name of positionals) if (!suites.some((suite) => suite.name === name)) usage(`There is no suite ${name}.`)
+if (positionals.length === 0) usage('Name at least one suite.')
+for (const name of positionals) if (!suites.some(([suite]) => suite.name === name)) usage(`There is no suite ${name}.`)
 if (values.docs && (values.quick || values.only !== ''))
   usage('The page shows complete runs: --docs cannot be combined with --quick or --only.')
 const size = values.size === undefined ? undefined : Number(values.size)
@@ -165,8 +190,8 @@ if (size !== undefined && !(Number.isSafeInteger(size) && size >= 10_000))
   usage('--size must be an integer of at least 10000.')
 
 const reports: Report[] = []
-for (const suite of suites) {
-  if (positionals.length > 0 && !positionals.includes(suite.name)) continue
+for (const [suite] of suites) {
+  if (!positionals.includes(suite.name)) continue
   const report = await runSuite(suite, values.quick, values.only, size)
   reports.push(report)
   if (values.docs) writeInto(new URL('../results.md', import.meta.url), report)
@@ -179,5 +204,5 @@ const short = reports.flatMap(missedGoals)
 process.stdout.write(
   short.length === 0 ? '\nAll goals are met.\n' : `\nMissed goals:\n${short.map((line) => `  ${line}\n`).join('')}`,
 )
-const strict = reports.filter(({ suite }) => suites.some(({ name, isStrict }) => name === suite && isStrict === true))
+const strict = reports.filter(({ suite }) => suites.some(([{ name, isStrict }]) => name === suite && isStrict === true))
 process.exitCode = (values.check ? short : strict.flatMap(missedGoals)).length > 0 ? 1 : 0

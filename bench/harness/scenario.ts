@@ -29,7 +29,6 @@ export type Unit =
   | 'kB'
   | 'MB'
   | 'bytes'
-  | 'rows'
   | 'entries'
   | 'elements'
   | 'nodes'

@@ -1,22 +1,17 @@
 /** The memories that are compared. Each is filled with texts and their vectors, and then asked for the ten best. */
 import { memoriesOf } from '../../../packages/memory/node/node-indexes.ts'
 import { existsSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { DatabaseSync } from 'node:sqlite'
-import { fileURLToPath } from 'node:url'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { entryOf, toIndexedMemory, memoryRecord } from '../../../packages/memory/storage-layout.ts'
 import { modelEntry, encodeEmbedding, vectorField } from '../../../packages/memory/embedding-codec.ts'
 import { quantize } from '../../../packages/memory/embedding-search.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
-import { agent } from '../../service/mcp/suite.ts'
 import { heldMb } from '../../harness/measure.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 export const peers: URL = new URL('competitors/', import.meta.url)
-export const mcpPeers: URL = new URL('../../service/mcp/competitors/', import.meta.url)
-export const official = '@modelcontextprotocol/server-memory'
 export const found = 10
 
 export interface Text {
@@ -44,8 +39,6 @@ export interface OpenMemory extends AsyncDisposable {
 
 export interface Memory {
   readonly name: string
-  /** It runs in a process of its own, so only its wall time is known. */
-  readonly isRemote?: true
   /** The goal for 95 % of the searches in 100,000 texts. */
   readonly maxMs?: number
   /** Several memories can share the folder. */
@@ -153,33 +146,9 @@ function bytesOf({ buffer, byteOffset, byteLength }: Float32Array): Uint8Array {
   return new Uint8Array(buffer, byteOffset, byteLength)
 }
 
-const officialServer: Memory = {
-  name: 'official memory server',
-  isRemote: true,
-  async open(texts, dir) {
-    const lines = texts.map(({ about, text }, at) =>
-      JSON.stringify({ type: 'entity', name: `${at} ${about}`, entityType: 'fact', observations: [text] }),
-    )
-    await writeFile(`${dir}/memory.jsonl`, lines.join('\n'))
-    const script = fileURLToPath(new URL(`node_modules/${official}/dist/index.js`, mcpPeers))
-    const client = await agent([script], { MEMORY_FILE_PATH: `${dir}/memory.jsonl` })
-    return {
-      search: async ({ text }) => {
-        const answer = await client.callTool({ name: 'search_nodes', arguments: { query: text } })
-        const { entities = [] } = answer.structuredContent as {
-          readonly entities?: readonly { readonly name: string }[]
-        }
-        return entities.slice(0, found).map(({ name }) => Number.parseInt(name, 10))
-      },
-      [Symbol.asyncDispose]: () => client.close(),
-    }
-  },
-}
-
 export const memories: readonly Memory[] = [
   skein('Skein, words', false, 10),
   fts,
-  officialServer,
   skein('Skein, words and meaning', true, 20),
   vectorStore,
 ]

@@ -1,5 +1,5 @@
 /**
- * Benchmarks memory search against the official memory server, SQLite and a vector store. `LOCOMO=FOLDER` also measures
+ * Benchmarks memory search against SQLite and a vector store. `LOCOMO=FOLDER` also measures
  * recall on the LoCoMo conversations; the folder must contain the JSON files of `data/locomo10.zip` in the repository
  * snap-research/locomo.
  */
@@ -12,8 +12,8 @@ import { installPackages, versionsIn } from '../../convergence/competitors/packa
 import { inFolder } from '../../harness/temp-dir.ts'
 import { exactly, percentile } from '../../harness/measure.ts'
 import type { Figure, Plan, Scenario, Suite } from '../../harness/scenario.ts'
-import { found, mcpPeers, meaningOf, memories, official, peers } from './memories.ts'
-import type { Embed, Memory, OpenMemory, Query, Text } from './memories.ts'
+import { found, meaningOf, memories, peers } from './memories.ts'
+import type { Embed, OpenMemory, Query, Text } from './memories.ts'
 import { customers, things, type Conversation } from './generated.ts'
 import { facts } from './questions.ts'
 
@@ -60,7 +60,6 @@ async function recall(conversations: readonly Conversation[], embed: Embed): Pro
       const filled = texts.map((text, at) => ({ ...text, vector: vectors[at]! }))
       for (const memory of memories) {
         // It matches only the whole question as a substring, which never occurs.
-        if (memory.isRemote === true) continue
         await using open = await memory.open(filled, dir, embed)
         for (const { text, answers } of questions) {
           const [vector] = await embed([text])
@@ -80,9 +79,9 @@ async function recall(conversations: readonly Conversation[], embed: Embed): Pro
 }
 
 async function install(progress: Plan['progress']): Promise<string> {
-  const missing = (await installPackages(progress, peers)) ?? (await installPackages(progress, mcpPeers))
+  const missing = await installPackages(progress, peers)
   if (missing !== undefined) throw new Error(missing)
-  return `${versionsIn(peers, ['sqlite-vec', '@huggingface/transformers'])}, ${versionsIn(mcpPeers, [official])}`
+  return versionsIn(peers, ['sqlite-vec', '@huggingface/transformers'])
 }
 
 /** `minLead` is the number of percentage points by which Skein must beat both baselines. */
@@ -161,15 +160,15 @@ function manyTexts(count: number): { texts: Text[]; near: () => Float32Array } {
   return { texts, near }
 }
 
-/** Processor time of each search in ms, or wall time if another process does the work. */
-async function timesOf({ isRemote }: Memory, { search }: OpenMemory, queries: readonly Query[]): Promise<number[]> {
+/** Processor time of each search in ms. */
+async function timesOf({ search }: OpenMemory, queries: readonly Query[]): Promise<number[]> {
   const times: number[] = []
   for (const [at, query] of queries.entries()) {
-    const [startMs, usage] = [performance.now(), process.cpuUsage()]
+    const usage = process.cpuUsage()
     await search(query)
     const { user, system } = process.cpuUsage(usage)
     // The first searches warm up the compiler.
-    if (at >= queries.length / 4) times.push(isRemote === true ? performance.now() - startMs : (user + system) / 1_000)
+    if (at >= queries.length / 4) times.push((user + system) / 1_000)
   }
   return times
 }
@@ -186,16 +185,15 @@ const speed: Scenario = {
     await inFolder(async (dir) => {
       for (const memory of memories) {
         progress(`speed: ${memory.name}`)
-        const count = memory.isRemote === true ? 8 : 200
-        const queries = Array.from({ length: count }, (_, at) => ({
+        const queries = Array.from({ length: 200 }, (_, at) => ({
           text: questions[at % questions.length]!,
           vector: near(),
         }))
         const vectorOf = new Map(queries.map(({ text, vector }) => [text, vector]))
         const embed: Embed = (all) => Promise.resolve(all.map((text) => vectorOf.get(text)!))
         await using open = await memory.open(texts, dir, embed)
-        const times = await timesOf(memory, open, queries)
-        const name = `${memory.name}${memory.isRemote === true ? ' (wall time)' : ''}`
+        const times = await timesOf(open, queries)
+        const { name } = memory
         const { heldMb } = open
         const goal = memory.maxMs === undefined ? {} : { goal: { atMost: memory.maxMs } }
         figures.push({ name: `${name}: median`, unit: 'ms', value: exactly(percentile(times, 0.5)) })
@@ -219,8 +217,7 @@ const folder = process.env['LOCOMO']
 export const recallSuite: Suite = {
   name: 'recall',
   isStrict: true,
-  description:
-    'memory search, compared with the official server, SQLite and a vector store (LOCOMO=FOLDER adds the questions of LoCoMo)',
+  description: 'memory search, compared with SQLite and a vector store (LOCOMO=FOLDER adds the questions of LoCoMo)',
   scenarios: [
     speed,
     recallOn('own questions', '50 questions, half of which share no word with their answer', () => [own], 0),

@@ -13,7 +13,7 @@ import { describeWithFleet } from './suite.ts'
 
 const widths = [1440, 768, 390, 320]
 
-/** Finds overflowing elements and unnamed controls. A string: see bench/service/console.ts. */
+/** Finds overflowing elements and unnamed controls. A string, because only the console package has the DOM's types. */
 const findDefects = `(() => {
   const width = document.documentElement.clientWidth
   const scrolls = (item) => item !== null && (['auto', 'scroll', 'hidden', 'clip'].includes(getComputedStyle(item).overflowX) || scrolls(item.parentElement))
