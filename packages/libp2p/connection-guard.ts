@@ -4,7 +4,7 @@
  */
 import type { Connection, MultiaddrConnection, Stream } from '@libp2p/interface'
 import { IncomingConnections, type ConnectionRejectionReason, type SocketLimits } from '@skein/core/transport'
-import { InvalidProofError, type Proof } from './fleet-key-proof.ts'
+import type { Proof } from './fleet-key-proof.ts'
 import { provenProtocol, type OwnedConnections } from './host.ts'
 import { beforeData, IncomingLibp2pSocket } from './incoming-socket.ts'
 
@@ -53,7 +53,7 @@ export class ConnectionGuard implements OwnedConnections {
     // If libp2p closes the connection because of an error, report that error as the reason for the rejection.
     raw.addEventListener('close', ({ error, local }) => {
       if (local !== true || error === undefined || isReset(error)) return
-      this.#incoming.reject(socket, error instanceof InvalidProofError ? 'proof' : 'request', error.message)
+      this.#incoming.reject(socket, 'request', error.message)
     })
     this.#incoming.add(socket)
     if (this.#config.hasFleetKey) this.#limitUntilAdmitted(state, socket)

@@ -289,7 +289,7 @@ describe('libp2p', () => {
       await until(() => server.events.length === before + 1)
       expect(socket.answer().length).toBe(0)
     }
-    expect(new Set(server.reasons())).toEqual(new Set(['proof', 'slow']))
+    expect(new Set(server.reasons())).toEqual(new Set(['request', 'slow']))
     expect(server.ends).toEqual([])
   })
 
