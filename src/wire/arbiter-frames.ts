@@ -2,12 +2,13 @@
 import { limits } from '../base/limits.ts'
 import { bool, frameOf, textPart, uint, type FrameCodecs } from './frame-fields.ts'
 
+const method = textPart(limits.arbiterKeyBytes, 'bytes of a method')
 const key = textPart(limits.arbiterKeyBytes, 'bytes of a key')
 const value = textPart(limits.arbiterValueBytes, 'bytes of a value')
 const version = textPart(limits.arbiterKeyBytes, 'bytes of a version')
 
 export const arbiterFrames: FrameCodecs<'arbiter-request' | 'arbiter-response'> = {
-  'arbiter-request': frameOf('arbiter-request', 0x2b, { seq: uint, isWrite: bool, key, value, version }),
+  'arbiter-request': frameOf('arbiter-request', 0x2b, { seq: uint, method, key, value, version }),
   'arbiter-response': frameOf('arbiter-response', 0x2c, {
     seq: uint,
     ok: bool,

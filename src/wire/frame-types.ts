@@ -506,14 +506,16 @@ export interface PresenceFrame {
   readonly updates: readonly PresenceUpdate[]
 }
 
-/** Asks the receiver, which hosts the fleet's arbiter, to read or write one of its objects. */
+/** Calls a method of the receiver: on an object of the arbiter that it hosts, or one that every node has. */
 export interface ArbiterRequestFrame {
   readonly kind: 'arbiter-request'
   /** The request's id, unique since the sender last started. The response repeats it. */
   readonly seq: number
-  readonly isWrite: boolean
+  /** `read`, `write`, `exchange`, `ticket` or `keep`. The response rejects any other. */
+  readonly method: string
+  /** The object to read or write. */
   readonly key: string
-  /** Empty for a read. */
+  /** The value to write, or the argument of another method. */
   readonly value: string
   /**
    * For a conditional write, the version that the object must currently have. Empty if the object must not exist yet.

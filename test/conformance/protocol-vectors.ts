@@ -346,8 +346,8 @@ function frames(): Frame[] {
       heads: [{ space: id, seq: 7 }],
       rights: [{ space: id, key: 'tokens', received: 500, pooled: 2 }],
     },
-    { kind: 'arbiter-request', seq: 1, isWrite: false, key: 'fleet', value: '', version: '' },
-    { kind: 'arbiter-request', seq: 2, isWrite: true, key: 'claim/1', value: '{"by":null}', version: 'v1' },
+    { kind: 'arbiter-request', seq: 1, method: 'read', key: 'fleet', value: '', version: '' },
+    { kind: 'arbiter-request', seq: 2, method: 'write', key: 'claim/1', value: '{"by":null}', version: 'v1' },
     { kind: 'arbiter-response', seq: 2, ok: true, value: '', version: 'v2', rejection: '' },
     {
       kind: 'presence',

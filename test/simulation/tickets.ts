@@ -77,7 +77,7 @@ export function tickets(context: CheckerContext): Checker {
       waiting.delete(seq)
       if (host.current === nodeRun) then(context.now < host.frozenUntil ? undefined : said)
     })
-    send(host, peer, { kind: 'arbiter-request', seq, isWrite: false, key: 'ticket', value: shown, version: '' })
+    send(host, peer, { kind: 'arbiter-request', seq, method: 'ticket', key: '', value: shown, version: '' })
     context.plan(context.now + waitMs, () => waiting.get(seq)?.(undefined))
   }
 

@@ -1,4 +1,7 @@
-/** RPC for the node-hosted arbiter `node:ID`. That node stores the objects, and the others call it over fleet links. */
+/**
+ * RPC for the node-hosted arbiter `node:ID`. That node stores the objects, and the others call it over fleet links. The
+ * same frames carry the requests that every node answers: `exchange`, `ticket` and `keep`.
+ */
 import { nodeHostedArbiter, type ArbiterRows } from './node-hosted.ts'
 import type { Arbiter } from './arbiter-interface.ts'
 import { IssuedTickets } from '../fleet/origin-resumption.ts'
@@ -7,22 +10,6 @@ import { limits } from '../../base/limits.ts'
 import type { ArbiterResponseFrame, ArbiterRequestFrame, NodeId } from '../../wire/frame-types.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
-
-/**
- * A special request key, which does not refer to a stored object. A node that receives a read request for this key
- * syncs with its peers.
- */
-const exchangeKey = 'exchange'
-/**
- * A special request key, which does not refer to a stored object. A node sends a read request for this key to obtain or
- * redeem a ticket: the single-use token that lets it reuse its origin after a restart (see `origin-resumption.ts`).
- */
-const ticketKey = 'ticket'
-/**
- * A special request key, which does not refer to a stored object. A node that wants to drop a space sends a read
- * request for this key to ask whether the peer keeps its copy (see `held-spaces.ts`).
- */
-const keepKey = 'keep'
 
 /**
  * Maximum number of outstanding requests. At the limit, the oldest request is forgotten, since its caller times out and
@@ -55,7 +42,7 @@ export class ArbiterRpc {
   open(node: string): Arbiter {
     if (node === this.#node.id) return (this.#localArbiter ??= nodeHostedArbiter(this.#rows))
     const request = async (
-      frame: Pick<ArbiterRequestFrame, 'isWrite' | 'key' | 'value' | 'version'>,
+      frame: Pick<ArbiterRequestFrame, 'method' | 'key' | 'value' | 'version'>,
     ): Promise<ArbiterResponseFrame> => {
       const response = await this.#request(node as NodeId, frame)
       if (response.rejection !== '') throw new SkeinError('dependency_failed', `node ${node}: ${response.rejection}`)
@@ -63,11 +50,11 @@ export class ArbiterRpc {
     }
     return {
       async read(key) {
-        const { ok, value, version } = await request({ isWrite: false, key, value: '', version: '' })
+        const { ok, value, version } = await request({ method: 'read', key, value: '', version: '' })
         return ok ? { value, version } : undefined
       },
       async write(key, value, before = '') {
-        const { ok, version } = await request({ isWrite: true, key, value, version: before })
+        const { ok, version } = await request({ method: 'write', key, value, version: before })
         return ok ? version : undefined
       },
     }
@@ -78,29 +65,24 @@ export class ArbiterRpc {
    * failed.
    */
   async exchange(peer: NodeId): Promise<readonly string[] | undefined> {
-    const { ok, value } = await this.#request(peer, { isWrite: false, key: exchangeKey, value: '', version: '' })
+    const { ok, value } = await this.#request(peer, { method: 'exchange', key: '', value: '', version: '' })
     return ok ? value.split(' ') : undefined
   }
 
   /**
-   * Obtains or redeems a ticket, the single-use token that lets this node reuse its origin after a restart. If
-   * `presented` is empty, the peer responds with a new ticket. Otherwise `presented` is the ticket to redeem, and the
-   * peer responds with 'yes' if it is valid.
+   * Obtains or redeems a ticket, the single-use token that lets this node reuse its origin after a restart (see
+   * `origin-resumption.ts`). If `presented` is empty, the peer responds with a new ticket. Otherwise `presented` is the
+   * ticket to redeem, and the peer responds with 'yes' if it is valid.
    */
   async ticket(peer: NodeId, presented: string): Promise<string | undefined> {
-    const { ok, value } = await this.#request(peer, {
-      isWrite: false,
-      key: ticketKey,
-      value: presented,
-      version: '',
-    })
+    const { ok, value } = await this.#request(peer, { method: 'ticket', key: '', value: presented, version: '' })
     return ok ? value : undefined
   }
 
-  /** Asks a peer whether it keeps its copy of a space. Returns undefined if the peer does not know this request. */
-  async keep(peer: NodeId, space: string): Promise<string | undefined> {
-    const { ok, value } = await this.#request(peer, { isWrite: false, key: keepKey, value: space, version: '' })
-    return ok ? value : undefined
+  /** Asks a peer whether it keeps its copy of a space. Returns 'yes', or the reason why not. */
+  async keep(peer: NodeId, space: string): Promise<string> {
+    const { value } = await this.#request(peer, { method: 'keep', key: '', value: space, version: '' })
+    return value
   }
 
   async #request(node: NodeId, frame: Omit<ArbiterRequestFrame, 'kind' | 'seq'>): Promise<ArbiterResponseFrame> {
@@ -138,22 +120,23 @@ export class ArbiterRpc {
 
   async #handleRequest(
     from: NodeId,
-    { seq, isWrite, key, value, version }: ArbiterRequestFrame,
+    { seq, method, key, value, version }: ArbiterRequestFrame,
   ): Promise<ArbiterResponseFrame> {
     const response = { kind: 'arbiter-response', seq, ok: false, value: '', version: '', rejection: '' } as const
-    if (key === exchangeKey) {
+    if (method === 'exchange') {
       const late = (await this.#exchange()).join(' ')
       return late.length > limits.arbiterValueBytes ? response : { ...response, ok: true, value: late }
     }
-    if (key === keepKey) return { ...response, ok: true, value: this.#node.held.respond(value) }
-    if (key === ticketKey) {
+    if (method === 'keep') return { ...response, ok: true, value: this.#node.held.respond(value) }
+    if (method === 'ticket') {
       const result = this.#tickets.respond(from, value)
       return result === undefined ? response : { ...response, ok: true, value: result }
     }
+    if (method !== 'read' && method !== 'write') return { ...response, rejection: 'it does not know this request' }
     if (this.#localArbiter === undefined) {
       return { ...response, rejection: `it is not the arbiter: set \`arbiter\` to node:${this.#node.id} there` }
     }
-    if (isWrite) {
+    if (method === 'write') {
       const written = await this.#localArbiter.write(key, value, version === '' ? undefined : version)
       return { ...response, ok: written !== undefined, version: written ?? '' }
     }

@@ -203,10 +203,7 @@ export class HeldSpaces {
 
   /** Asks a peer whether it keeps its copy. Returns undefined if it does not respond in time. */
   #ask(node: NodeId, space: Space): Promise<string | undefined> {
-    const response = this.#node.exclusive.links.keep(node, space.id).then(
-      (answer) => answer ?? 'runs a version that cannot confirm a drop',
-      () => undefined,
-    )
+    const response = this.#node.exclusive.links.keep(node, space.id).catch(() => undefined)
     return Promise.race([response, sleep(responseTimeoutMs, undefined, { ref: false })])
   }
 

@@ -112,7 +112,7 @@ test('[FL22] hosts leave one after the other, and the last has all writes and bu
   // Only the second node can inherit the rights, and it never uses the budget itself.
   await fleet.partition([0], [2], { mode: 'reset' })
   c.space('s').register('last').set('unflushed')
-  expect(await c.leave(patient)).toEqual({ node: c.id, confirmedBy: [b.id], outdatedPeers: [], keptBudgets: [] })
+  expect(await c.leave(patient)).toEqual({ node: c.id, confirmedBy: [b.id], keptBudgets: [] })
   expect([c.hasLeft, c.status().state]).toEqual([true, 'closed'])
   expect(await b.leave(patient)).toMatchObject({ confirmedBy: [a.id], keptBudgets: [] })
 

@@ -284,7 +284,7 @@ export const framesOfKind: Kinds = {
   'arbiter-request': fc.record({
     kind: fc.constant('arbiter-request'),
     seq: count,
-    isWrite: fc.boolean(),
+    method: text(10),
     key: text(30),
     value: text(30),
     version: text(30),
