@@ -1,10 +1,11 @@
 /** Measures the start and the resident memory of an empty `skein up`, beside version 0.3. Both are built packages. */
 import { execFile } from 'node:child_process'
-import { rm } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { previousReleaseCommit, versionAt } from '../../test/e2e/upgrade/versions.ts'
+import { versionAt } from '../../test/e2e/upgrade/versions.ts'
 import { usageOf } from '../convergence/usage.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
@@ -16,13 +17,19 @@ interface Start {
   readonly residentMb: number
 }
 
+/** The last commit of version 0.3.0, against which the goals were set. */
+const baselineCommit = '71b33341'
 /** Memory is read this long after the node is ready, when its start has settled. */
 const settleMs = 1_000
 
 /** Builds version 0.3 and returns its launcher, or undefined if this checkout lacks the history. */
 async function buildPrevious(home: string): Promise<string | undefined> {
-  const version = versionAt(previousReleaseCommit, home)
+  const version = versionAt(baselineCommit, home)
   if (version === undefined) return undefined
+  // That version imports the Prometheus client, a development dependency, under its former name.
+  const formerClient = join(home, 'node_modules/prom-client')
+  if (!existsSync(formerClient))
+    await symlink(join(import.meta.dirname, '../../node_modules/@prometheus-io/client'), formerClient)
   for (const step of [['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], ['scripts/build/packages.mjs']])
     await promisify(execFile)(process.execPath, step, { cwd: home })
   // The launcher runs the build only if the sources are missing.

@@ -8,7 +8,7 @@ import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
 import type { createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinClient, connect } from '../../../packages/client/index.ts'
 import type { TestMember } from '../../cluster/member.ts'
-import { nameIn, translateTo, type Requester } from './api.ts'
+import type { Requester } from './api.ts'
 import type { Version } from './versions.ts'
 
 const space = 'shop'
@@ -67,7 +67,7 @@ class Application {
     const modules = (await Promise.all(version.libraries.map((path) => import(path)))) as readonly object[]
     const library = Object.assign({}, ...modules) as Readonly<Record<string, unknown>>
     const client = await (library['connect'] as typeof connect)({ node: `unix:${member.socket}`, agent: name })
-    const openWorker = library[nameIn(version, 'createWorker')] as typeof createWorker
+    const openWorker = library['createWorker'] as typeof createWorker
     return new Application(name, version, client, openWorker, provider)
   }
 
@@ -88,7 +88,7 @@ class Application {
       key,
       leaseMs,
       run: (order, { idempotencyKey }) => provider.act(`refund/${order}`, idempotencyKey),
-      once: { receipt, ...translateTo(version, { idempotencyWindowMs: 3_600_000 }) },
+      once: { receipt, idempotencyWindowMs: 3_600_000 },
       spend: () => ({ budget: money, amount: 1 }),
     })
     const mail = worker.task<string, Resource>('mail', {
@@ -98,14 +98,14 @@ class Application {
       once: {
         receipt,
         find: (order) => provider.find(`mail/${order}`),
-        ...translateTo(version, { visibilityDelayMs: 100 }),
+        visibilityDelayMs: 100,
       },
     })
     const { signal } = this.#closed
     const failed = (error: unknown): void => {
       if (!signal.aborted) this.errors.push(String(error))
     }
-    worker.work({ ...translateTo(version, { concurrency: 4 }), signal }).catch(failed)
+    worker.work({ concurrency: 4, signal }).catch(failed)
     this.#writing = this.#write([(order) => refund.add(order), (order) => mail.add(order)]).catch(failed)
   }
 

@@ -30,7 +30,7 @@ const maxPrinted = 12
 
 const help = `npm run test:suite -- upgrade [options]
 
-  --from COMMIT  the previous version (${previousReleaseCommit}, which is 0.3.0)
+  --from COMMIT  the previous version (${previousReleaseCommit})
   --transport T  ws or libp2p (ws)
   --keep         keep the directories and logs even if the run passes
   --save         only write a data directory of this version to test/e2e/upgrade/data, for later versions to read
@@ -90,7 +90,7 @@ class Upgrade {
   }
 
   requester(index: number): Requester {
-    return requesterOf(this.#cluster.member(index), this.#versions[index] as Version)
+    return requesterOf(this.#cluster.member(index))
   }
 
   /** Runs a command on a node, with the command line of that node's version. */
@@ -147,12 +147,6 @@ class Upgrade {
     }
     await Promise.all([check(first, second), check(second, first)])
     this.log(`nodes ${first} and ${second} continue each other's tasks`)
-  }
-
-  /** Checks that a node cannot leave while all its peers run 0.3, because any of them may be diskless. */
-  async checkCannotLeave(index: number): Promise<void> {
-    const { code, output } = await this.#skein(index, 'leave', '--timeout', '2s')
-    if (code !== 1 || !output.includes('version 0.3')) this.problems.push(`skein leave on node ${index}:\n${output}`)
   }
 
   async #checkCommands(index: number): Promise<void> {
@@ -234,7 +228,6 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await sleep(stepPauseMs)
     await run.restart(0, current)
     await run.checkMixed(0, 1, 'upgraded')
-    if (before.number.startsWith('0.3.')) await run.checkCannotLeave(0)
     await run.restart(1, current)
     await run.restart(1, before)
     // The rolled-back node now reads a directory that the current version has written.
@@ -272,7 +265,7 @@ async function saveCurrent(home: string): Promise<void> {
   const cluster = await TestCluster.open({ count: 1, home, random: prng(1) })
   const member = cluster.member(0)
   await cluster.restart(0)
-  const request = requesterOf(member, current)
+  const request = requesterOf(member)
   await fill(request)
   const state = await readState(request)
   await cluster.stop(0)

@@ -1,4 +1,4 @@
-/** Snapshots between this version and a real node of release 0.3. */
+/** Snapshots between this version and a real node of the previous release. */
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { prng } from '../../../src/base/prng.ts'
@@ -33,7 +33,7 @@ test('[AE5] an empty node of either version catches up from a snapshot of the ot
   await using cluster = await TestCluster.open({ count: 2, home: folder.dir, random: prng(1) })
   const requesters = versions.map((version, index) => {
     cluster.member(index).program = version.program
-    return requesterOf(cluster.member(index), version)
+    return requesterOf(cluster.member(index))
   })
   await cluster.restart(0)
   await fill(requesters[0] as Requester)

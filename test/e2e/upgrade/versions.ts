@@ -1,12 +1,12 @@
 /** Other versions of Skein, checked out from the repository's history. */
 import { execFile, execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { linkNodeModules } from '../../support/link-modules.ts'
 
 const root = join(import.meta.dirname, '../../..')
-/** The last commit of version 0.3.0. */
-export const previousReleaseCommit = '71b33341'
+/** The last commit of the previous release. Until a release has a frozen format, the checkout stands in for it. */
+export const previousReleaseCommit = 'HEAD'
 /** Untuned: an installation takes about 20 s. */
 const installTimeoutMs = 120_000
 
@@ -33,12 +33,10 @@ const readManifest = (home: string): Manifest =>
   JSON.parse(readFileSync(join(home, 'package.json'), 'utf8')) as Manifest
 
 function readVersion(home: string): Version {
-  // In version 0.3, the worker library is `packages/world`.
-  const libraries = ['client', 'worker', 'world'].map((name) => join(home, 'packages', name, 'index.ts'))
   return {
     number: readManifest(home).version,
     program: join(home, 'packages/cli/main.ts'),
-    libraries: libraries.filter((path) => existsSync(path)),
+    libraries: ['client', 'worker'].map((name) => join(home, 'packages', name, 'index.ts')),
   }
 }
 
@@ -63,9 +61,6 @@ export function versionAt(commit: string, home: string): Version | undefined {
     const args = ['ci', '--omit=dev', '--prefer-offline', '--no-audit', '--no-fund']
     execFileSync('npm', args, { cwd: home, timeout: installTimeoutMs })
   }
-  // Version 0.3 imports the Prometheus client, a development dependency, under its former name.
-  const formerClient = join(home, 'node_modules/prom-client')
-  if (!existsSync(formerClient)) symlinkSync(join(root, 'node_modules/@prometheus-io/client'), formerClient)
   return readVersion(home)
 }
 
