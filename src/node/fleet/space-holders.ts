@@ -99,7 +99,7 @@ export class SpaceHolders {
   }
 
   #add({ id, name, generation }: ReplicatedSpace, { node, isDiskless }: Peer): void {
-    const { replica, machine } = this.#node
+    const { replica } = this.#node
     let space = this.#foreign.get(name)
     if (this.#isOnDisk(name)) return space && this.#remove(space)
     if (generation <= (replica.tombstones.get(name) ?? 0)) return
