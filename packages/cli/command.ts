@@ -122,7 +122,7 @@ export interface Command {
 }
 
 /** An executable with its commands, such as `skein`. */
-export interface Program {
+export interface Executable {
   /** The name of the executable, with which the examples of its commands begin. */
   readonly name: string
   /** How the user invoked it, so that printed commands can be copied. */

@@ -1,6 +1,14 @@
 /** Help pages. They are generated from the command definitions, so the help cannot diverge from the commands. */
 import { sentence } from '@skein/core/common'
-import { commonOptions, nodeOptions, optionsOf, usageOf, type Command, type Options, type Program } from './command.ts'
+import {
+  commonOptions,
+  nodeOptions,
+  optionsOf,
+  usageOf,
+  type Command,
+  type Options,
+  type Executable,
+} from './command.ts'
 
 /** Width of the name column. A longer name gets a line of its own. */
 const usageColumn = 26
@@ -9,7 +17,7 @@ const shortNameColumn = 12
 const maxColumns = 100
 
 /** Renders the help page of a command. */
-export function helpFor(program: Program, command: Command, columns: number): string {
+export function helpFor(program: Executable, command: Command, columns: number): string {
   const subcommands = program.commands.filter(({ name }) => name.startsWith(`${command.name} `))
   const width = Math.min(columns, maxColumns)
   const options = optionLines(optionsOf(command), width)
@@ -30,11 +38,11 @@ export function helpFor(program: Program, command: Command, columns: number): st
   ].join('\n')
 }
 
-function titleOf({ name, summary }: Program): string {
+function titleOf({ name, summary }: Executable): string {
   return `${name}: ${summary}`
 }
 
-export function introductoryHelp(program: Program, columns: number): string {
+export function introductoryHelp(program: Executable, columns: number): string {
   const { commands: table, introduction, invocation } = program
   const width = Math.min(columns, maxColumns)
   const sections = introduction.flatMap(({ heading, commands = [], text }) => [
@@ -56,7 +64,7 @@ export function introductoryHelp(program: Program, columns: number): string {
   ].join('\n')
 }
 
-export function helpForAll(program: Program, columns: number): string {
+export function helpForAll(program: Executable, columns: number): string {
   const { commands: table, invocation } = program
   const width = Math.min(columns, maxColumns)
   return [

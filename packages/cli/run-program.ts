@@ -14,7 +14,7 @@ import {
   type CommandResult,
   type Call,
   type Command,
-  type Program,
+  type Executable,
 } from './command.ts'
 import { matchCommand, parse, type ParsedArguments } from './parse-arguments.ts'
 import { programName } from './program-name.ts'
@@ -24,7 +24,7 @@ import { Screen } from './terminal.ts'
 const defaultAgent = 'operator'
 
 /** Runs the command that the arguments of this process name, and sets the exit code. */
-export async function runProgram(program: Program): Promise<void> {
+export async function runProgram(program: Executable): Promise<void> {
   // Exit quietly if the reading process closes the pipe early, as in `skein ls | head`.
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code === 'EPIPE') process.exit(0)
@@ -34,7 +34,7 @@ export async function runProgram(program: Program): Promise<void> {
   process.exitCode = await runWords(program, process.argv.slice(2))
 }
 
-async function runWords(program: Program, words: readonly string[]): Promise<number> {
+async function runWords(program: Executable, words: readonly string[]): Promise<number> {
   const { env } = process
   const screen = new Screen(process.stdout, process.stderr, env)
   const match = matchCommand(words, program.commands)
@@ -92,7 +92,7 @@ async function nodesFor(command: Command, call: Call): Promise<readonly string[]
 }
 
 function clientOf(
-  { readOperations = [] }: Program,
+  { readOperations = [] }: Executable,
   { environment, text, screen }: Call,
   node: readonly string[],
 ): Client {
@@ -103,7 +103,7 @@ function clientOf(
 }
 
 /** Handles input that matches no command: prints the general or group help, or suggests a similar command. */
-async function handleUnmatched(program: Program, words: readonly string[], screen: Screen): Promise<number> {
+async function handleUnmatched(program: Executable, words: readonly string[], screen: Screen): Promise<number> {
   const { commands } = program
   const { helpForAll, introductoryHelp } = await import('./help.ts')
   const positionals = words.filter((word) => !word.startsWith('-'))
@@ -146,7 +146,7 @@ async function handleUnmatched(program: Program, words: readonly string[], scree
   return 2
 }
 
-async function printHelp(program: Program, command: Command, screen: Screen): Promise<void> {
+async function printHelp(program: Executable, command: Command, screen: Screen): Promise<void> {
   const { helpFor } = await import('./help.ts')
   screen.line(helpFor(program, command, screen.columns))
 }
@@ -164,12 +164,12 @@ function groupOf(
   return undefined
 }
 
-function version({ name }: Program, screen: Screen): number {
+function version({ name }: Executable, screen: Screen): number {
   screen.line(`${name} ${ownVersion()} on Node ${process.versions.node}`)
   return 0
 }
 
-function callOf(program: Program, { args, options }: ParsedArguments, screen: Screen, client: () => Client): Call {
+function callOf(program: Executable, { args, options }: ParsedArguments, screen: Screen, client: () => Client): Call {
   const { env } = process
   const text = (option: string): string | undefined => options.get(option)?.at(-1)
   let stop: AbortSignal | undefined

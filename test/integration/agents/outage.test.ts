@@ -4,6 +4,7 @@ import { writeFile } from 'node:fs/promises'
 import { get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
+import { agentsPlugin } from '../../../packages/agents/plugin.ts'
 import { fakeStripe } from '../../../packages/agents/fakes/index.ts'
 import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
@@ -116,7 +117,7 @@ test('the canary of a changed plan is an agent that is ready now, and an outage 
 })
 
 test('an isolated node reports that it reaches no controller', async () => {
-  await using fleet = await cluster(2)
+  await using fleet = await cluster(2, { node: () => ({ plugins: [agentsPlugin] }) })
   const [node] = fleet.nodes
   node.space('cloud').record('want/agent/ada').set(ada)
   await node.space('cloud').record('seen/agent/ada').set(ready).durable
