@@ -33,4 +33,3 @@ export {
   waitForNode,
 } from '../node/storage/own-nodes.ts'
 export { ownVersion } from '../node/package-version.ts'
-export { checkDirectoryFormat } from '../store/format-version.ts'

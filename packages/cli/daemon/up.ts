@@ -42,7 +42,6 @@ import { UnreachableError, UsageError, type CommandResult, type Call } from '../
 import { toDialableUrl } from '@skein/client/discovery'
 import { programName, quoted } from '../program-name.ts'
 import {
-  checkDirectoryFormat,
   defaultNodeDir,
   directoryBytes,
   lastBackupMs,
@@ -57,6 +56,7 @@ import {
   writeOwner,
   type Owner,
 } from '@skein/core/data-dir'
+import { checkDirectoryFormat } from '@skein/core/format-version'
 import { embeddingsOf, type ConfigValues, type ResolvedConfig } from '../config.ts'
 import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { openingLines, sizeText } from '../terminal.ts'

@@ -14,7 +14,6 @@ import { fileURLToPath } from 'node:url'
 import { serialize } from 'node:v8'
 import { SkeinError } from '@skein/core/common'
 import {
-  checkDirectoryFormat,
   isListening,
   liveOwner,
   logPath,
@@ -24,6 +23,7 @@ import {
   startingPath,
   stopRequestPath,
 } from '@skein/core/data-dir'
+import { checkDirectoryFormat } from '@skein/core/format-version'
 import type { OpenOptions } from '@skein/core'
 
 /** Options for a node in another process. They must be serializable, so they cannot contain functions. */
