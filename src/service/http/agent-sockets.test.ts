@@ -20,8 +20,7 @@ async function start(grants: readonly Grant[], options: { readonly tokens?: Toke
   // Docker creates this directory if a container starts before the node.
   mkdirSync(folder.path('sockets/ada'), { recursive: true, mode: 0o755 })
   const grant = (current: readonly Grant[]): void => {
-    const stored = current.map(({ space, prefix, permissions }) => ({ space, prefix, rights: permissions }))
-    writeFileSync(folder.path('new'), JSON.stringify({ ada: stored }))
+    writeFileSync(folder.path('new'), JSON.stringify({ ada: current }))
     renameSync(folder.path('new'), folder.path('sockets.json'))
   }
   grant(grants)
