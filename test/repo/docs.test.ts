@@ -98,7 +98,8 @@ describe('docs/internals/spec.md', () => {
 
   test('every tag in a test title names a rule, in all tiers and helpers', async () => {
     const rules = await readRules()
-    const tags = /(?<=['"`](?:\[[\w.]+\] ?)*)\[([A-Z]+\d+(?:\.\d+)?)\]/g
+    // A string that follows a word is not a title, but for example the argument of a shell command.
+    const tags = /(?<=(?<!\w )['"`](?:\[[\w.]+\] ?)*)\[([A-Z]+\d+(?:\.\d+)?)\]/g
     const unknown: string[] = []
     for (const path of tracked.filter((name) => name.endsWith('.ts'))) {
       for (const [, id = ''] of (await read(path)).matchAll(tags))
