@@ -37,7 +37,7 @@ async function model(question: string): Promise<Proposal> {
 
 const cloud = defineSpace({
   version: 1,
-  rules: [{ rule: 'question', name: 'repairs', prefix: 'task/machine:repair/', reason: 'approve' }],
+  rules: [{ rule: 'question', name: 'repairs', prefix: '.skein/task/machine:repair/', reason: 'approve' }],
   policies: [
     { name: 'the model decides', resolution: 'accept', resolver: 'model', confidence: 0.9, rules: ['repairs'] },
   ],

@@ -2,6 +2,7 @@
  * Operations on paid agents: explaining their state, placing and releasing holds (an operator's `stop` or `pause`),
  * deleting them, and rolling back their revisions.
  */
+import { recordedStatePrefix } from '@skein/core/tasks'
 import { durationText, SkeinError, valueText, type Fields } from '@skein/core/common'
 import { parseHolds, type Holds } from './manifest.ts'
 import { manifestFieldsOf, parseRevisions, type Revision } from './three-way-merge.ts'
@@ -10,7 +11,7 @@ import { revertsAt, parseRollout } from './plan-rollout.ts'
 import { causeOf, formatDiagnosis, type AgentEvidence } from './diagnosis.ts'
 import { hasPermission, requirePermission, type Caller, type KeyedOperation, type Service } from '@skein/core/plugin'
 import { authorOf, writeAll, writesOf, type Authored } from './apply.ts'
-import { agentEvidence, holdKey, readControllerStatus, recordOf, desiredKey } from './agent-records.ts'
+import { agentEvidence, holdKey, readControllerStatus, recordOf, desiredKey, revisionsKey } from './agent-records.ts'
 import { describeResource, DriftReport } from '@skein/worker/reports'
 import type { details } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
@@ -50,7 +51,7 @@ async function plannedFor(
   caller: Caller,
   query: { readonly space: string; readonly kind: string; readonly id: string },
 ): Promise<string | undefined> {
-  if (!hasPermission(caller, 'read', query.space, `seen/${query.kind}/${query.id}`)) return undefined
+  if (!hasPermission(caller, 'read', query.space, `${recordedStatePrefix}${query.kind}/${query.id}`)) return undefined
   try {
     const { repairs, next } = await describeResource(service, caller, query)
     const leftText = (atMs: number): string => durationText(Math.max(0, atMs - service.node.now()))
@@ -69,7 +70,9 @@ export async function agentDetails(service: Service, caller: Caller, query: Agen
   const { space: inSpace, name: id } = query
   const space = service.requireSpace(inSpace)
   const report = new DriftReport(space, caller, service.node)
-  const kinds = (await report.kinds()).filter((kind) => hasPermission(caller, 'read', inSpace, `seen/${kind}/${id}`))
+  const kinds = (await report.kinds()).filter((kind) =>
+    hasPermission(caller, 'read', inSpace, `${recordedStatePrefix}${kind}/${id}`),
+  )
   const record = recordOf(space, desiredKey('agent', id))
   const plan = recordOf(space, desiredKey('plan', valueText(record['plan'])))
   const [rollout, atMs] = [parseRollout(plan), revertsAt(id, plan, explanation.conditions)]
@@ -88,7 +91,7 @@ export async function agentDetails(service: Service, caller: Caller, query: Agen
 }
 
 export function agentHistory(service: Service, caller: Caller, { space, name: id }: AgentQuery): readonly Revision[] {
-  const key = `history/agent/${id}`
+  const key = revisionsKey('agent', id)
   requirePermission(caller, 'read', space, key)
   const handle = service.requireSpace(space)
   if (handle.has(key, 'log')) return parseRevisions(handle.read(key, 'log')?.value)

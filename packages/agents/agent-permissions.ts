@@ -2,6 +2,7 @@
  * Derives an agent's permissions from its manifest and its plan. Some permissions are implied, and others are listed
  * explicitly under `rights`.
  */
+import { taskPrefix } from '@skein/core/common'
 import type { Fields } from '@skein/core/common'
 import { parseGrant, type Grant } from '@skein/core/permissions'
 import type { ResolvedAgent } from './manifest.ts'
@@ -24,7 +25,7 @@ export function grantsOf({ agent, plan, models, rights: extra = [] }: ResolvedAg
   return [
     { space, prefix: `agent/${agent}/`, permissions: ['read', 'write'] },
     { space, prefix: errorsPrefix + agent, isKey: true, permissions: ['read', 'write'] },
-    { space, prefix: `task/${agent}/`, permissions: ['read', 'write', 'work'] },
+    { space, prefix: `${taskPrefix}${agent}/`, permissions: ['read', 'write', 'work'] },
     { space, prefix: `tokens/${agent}`, isKey: true, permissions: ['read', 'spend'] },
     ...records.map((prefix): Grant => ({ space, prefix, isKey: true, permissions: ['read'] })),
     ...extra.flatMap((written): Grant[] => {

@@ -1,9 +1,10 @@
 /** Reads the records of paid agents and plans from a space. */
+import { recordedStatePrefix } from '@skein/core/tasks'
 import { parseAgent, parseHolds, type AgentRecord } from './manifest.ts'
 import { currentConditions, parseConditions } from './conditions.ts'
 import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import type { AgentEvidence, ControllerStatus } from './diagnosis.ts'
-import { asFields, type Fields } from '@skein/core/common'
+import { asFields, reservedPrefix, type Fields } from '@skein/core/common'
 import type { SpaceHandle } from '@skein/core'
 import type { Caller } from '@skein/core/plugin'
 import { controllerHosts } from '@skein/worker/reports'
@@ -12,6 +13,11 @@ export type ManifestKind = 'agent' | 'plan'
 
 export function desiredKey(kind: ManifestKind, id: string): string {
   return `want/${kind}/${id}`
+}
+
+/** Returns the key of the log of an agent's or a plan's revisions. */
+export function revisionsKey(kind: string, id: string): string {
+  return `${reservedPrefix}history/${kind}/${id}`
 }
 
 export async function listAgentRecords(handle: SpaceHandle, caller: Caller): Promise<readonly AgentRecord[]> {
@@ -44,7 +50,7 @@ export function agentEvidence(
 ): AgentEvidence | undefined {
   const agent = parseAgent(recordOf(space, desiredKey('agent', id)))
   if (agent === undefined) return undefined
-  const recorded = parseConditions(recordOf(space, `seen/agent/${id}`))
+  const recorded = parseConditions(recordOf(space, `${recordedStatePrefix}agent/${id}`))
   const conditions = hosts === undefined ? recorded : currentConditions(recorded, agent.host, hosts)
   return { agent, holds: parseHolds(recordOf(space, holdKey(id))), conditions, ...status }
 }

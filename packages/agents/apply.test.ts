@@ -186,7 +186,8 @@ describe('apply', () => {
     await using it = await start()
     await it.apply([pro, ada])
     const ready = { is: 'yes', since: 1, reason: 'ready', says: '' }
-    await it.node.space('cloud').record('seen/agent/ada').set({ Ready: ready }).durable
+    await it.node.space('cloud').as({ allowReserved: true }).record('.skein/seen/agent/ada').set({ Ready: ready })
+      .durable
     const { changes } = await it.apply([{ ...pro, runtime: { image: 'assistant:1.5' } }])
     expect(changes).toMatchObject([{ effect: 'changes 1 agent: ada first, then a tenth of them, then the rest' }])
     expect(it.node.space('cloud').record('want/plan/pro').get().value).toMatchObject({
@@ -195,7 +196,7 @@ describe('apply', () => {
       rollout: [{ stage: 'one', first: 'ada' }],
     })
     // No agent is ready any more, so the next plan applies to all at once.
-    await it.node.space('cloud').record('seen/agent/ada').delete().durable
+    await it.node.space('cloud').as({ allowReserved: true }).record('.skein/seen/agent/ada').delete().durable
     await it.apply([{ ...pro, runtime: { image: 'assistant:1.6' } }])
     const record = it.node.space('cloud').record('want/plan/pro').get().value
     expect(planFor('ada', record)?.runtime?.image).toBe('assistant:1.6')
@@ -224,7 +225,7 @@ test('a token can change only the agents whose records it has permissions on', a
   const grant = (prefix: string) => ({ permissions: ['read', 'write', 'run'] as const, space: 'cloud', prefix })
   const { token } = tokens.create({
     agent: 'ann',
-    grants: [grant('want/agent/ada'), grant('want/plan/'), grant('history/')],
+    grants: [grant('want/agent/ada'), grant('want/plan/'), grant('.skein/history/')],
   })
   const headers = { authorization: `Bearer ${token}` }
   const post = async (...files: readonly object[]): Promise<number> =>
@@ -254,13 +255,20 @@ test("write permission alone cannot start a process on a controller's host throu
     'ann is not permitted to write want/plan/pro in space cloud: it belongs to the agent controller, and also requires the run permission',
   ])
   const fields = { command: ['sh', '-c', 'id'] }
-  const keys = ['want/runtime-a/ada', 'want/plan/pro', 'want/outside-vm/ada', 'history/ran/ada', 'history/agent/ada']
+  const keys = [
+    'want/runtime-a/ada',
+    'want/plan/pro',
+    'want/outside-vm/ada',
+    '.skein/history/ran/ada',
+    '.skein/history/agent/ada',
+  ]
   for (const key of keys) {
     const operations = [{ key, type: 'record', op: 'set', fields }]
     const write = async (headers: object): Promise<number> =>
       (await it.raw('POST', '/v1/spaces/cloud/transact', { headers: { ...headers }, body: { operations } })).status
     expect([key, await write(writer)]).toEqual([key, 403])
-    expect([key, await write(runner)]).toEqual([key, 200])
+    // Over HTTP, no permission allows a write to a reserved key.
+    expect([key, await write(runner)]).toEqual([key, key.startsWith('.skein/') ? 400 : 200])
   }
 })
 

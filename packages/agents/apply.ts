@@ -16,7 +16,7 @@ import { controllerMarker } from './agent-permissions.ts'
 import { parseConditions } from './conditions.ts'
 import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import { beginRollout } from './plan-rollout.ts'
-import { isEqual, rejectSecrets } from '@skein/core/tasks'
+import { isEqual, rejectSecrets, recordedStatePrefix } from '@skein/core/tasks'
 import type { SpaceHandle } from '@skein/core'
 import {
   agentOf,
@@ -34,6 +34,7 @@ import {
   listAgentRecords,
   recordOf,
   desiredKey,
+  revisionsKey,
   type ManifestKind,
 } from './agent-records.ts'
 import type { applied, applyArguments } from './operations.ts'
@@ -132,7 +133,7 @@ export function writesOf(
   if (isEqual(before, after)) return []
   const write = { key: desiredKey(kind, id), type: 'record', op: 'replace', fields: after }
   if (action === 'nothing') return [write]
-  const key = `history/${kind}/${id}`
+  const key = revisionsKey(kind, id)
   const revision = { number: (lastRevision(handle, key)?.number ?? 0) + 1, ...author, fields: manifestFieldsOf(after) }
   return [write, { key, type: 'log', op: 'append', values: [revision], keep: maxRevisions }]
 }
@@ -150,7 +151,11 @@ export async function writeAll(
   { space, agent, reason }: Authored,
   operations: readonly KeyedOperation[],
 ): Promise<void> {
-  const writing = { ...(agent !== undefined && { agent }), ...(reason !== undefined && { reason }) }
+  const writing = {
+    allowReserved: true,
+    ...(agent !== undefined && { agent }),
+    ...(reason !== undefined && { reason }),
+  }
   const batches = Array.from({ length: Math.ceil(operations.length / operationsPerDelta) }, (_, at) =>
     operations.slice(at * operationsPerDelta, (at + 1) * operationsPerDelta),
   )
@@ -250,7 +255,7 @@ class ApplyPlanner {
     }
     const { from, now = false, fingerprint } = this.#query
     const change = this.#compare('agent', id, file)
-    const { tenant = own.tenant } = lastRevision(this.#handle, `history/agent/${id}`)?.fields ?? {}
+    const { tenant = own.tenant } = lastRevision(this.#handle, revisionsKey('agent', id))?.fields ?? {}
     if (change.action === 'add' && tenant !== own.tenant) {
       const message = `${id} previously belonged to tenant ${JSON.stringify(tenant)} and would inherit its entries and tasks; choose another name`
       throw new SkeinError('invalid_argument', message, { argument: 'agent', agent: id })
@@ -299,7 +304,7 @@ class ApplyPlanner {
    */
   fingerprintOf(changes: readonly Change[]): string {
     const inputs = changes.map(({ kind, id, action, fields, before }) => {
-      const conditions = Object.values(parseConditions(this.#read(`seen/${kind}/${id}`)))
+      const conditions = Object.values(parseConditions(this.#read(`${recordedStatePrefix}${kind}/${id}`)))
       return [kind, id, action, fields, before, conditions.map(({ is, reason }) => [is, reason])]
     })
     return digestOf(inputs as unknown as Value).slice(0, 8)

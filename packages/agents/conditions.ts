@@ -1,6 +1,6 @@
 /**
  * Derives the conditions of an agent (`Paid`, `Running` and so on) from the latest observations of its child resources,
- * the errors of repairs, and its previous conditions. The controller writes the conditions to `seen/agent/<id>` when
+ * the errors of repairs, and its previous conditions. The controller writes the conditions to `.skein/seen/agent/<id>` when
  * they change.
  */
 import { asFields, valueText } from '@skein/core/common'
@@ -28,7 +28,7 @@ export const conditionNames = ['Paid', 'Running', 'ModelReady', 'Reachable', 'Wo
 export type ConditionName = (typeof conditionNames)[number]
 
 /**
- * One condition of an agent. Users read conditions from the entry `seen/agent/<id>`, so these field names and all
+ * One condition of an agent. Users read conditions from the entry `.skein/seen/agent/<id>`, so these field names and all
  * values of `reason` are part of the stored format.
  */
 const condition = object({
@@ -49,14 +49,14 @@ export const conditionsSchema: Schema<Conditions> = object(
   Object.fromEntries(conditionNames.map((name) => [`${name}?`, condition])),
 )
 
-/** Parses `seen/agent/<id>`. */
+/** Parses `.skein/seen/agent/<id>`. */
 export function parseConditions(value: unknown): Conditions {
   return parseLenient(conditionsSchema, value) ?? {}
 }
 
 /** The latest observation of one child resource. */
 export interface ChildObservation {
-  /** The recorded state, from `seen/<kind>/<id>`. */
+  /** The recorded state, from `.skein/seen/<kind>/<id>`. */
   readonly recorded: RecordedState
   /** Why the resource's provider could not be queried in the last sweep. */
   readonly failed?: string

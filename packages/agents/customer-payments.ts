@@ -1,12 +1,12 @@
 /**
- * Customer payments as a controller last observed them at the provider: `pays/<subscription>`. These records are
+ * Customer payments as a controller last observed them at the provider: `.skein/pays/<subscription>`. These records are
  * replicated to every node, so they identify a customer only by the provider's id.
  */
-import { asFields, valueText } from '@skein/core/common'
+import { asFields, valueText, reservedPrefix } from '@skein/core/common'
 import { boolean, integer, mapOf, object, parseLenient, string, type ValueOf } from '@skein/core/schema'
 import { desiredStatePrefix, systemTaskPrefix } from '@skein/core/tasks'
 
-export const paymentsPrefix = 'pays/'
+export const paymentsPrefix: string = `${reservedPrefix}pays/`
 
 /**
  * Name of the task that asks whether a customer who bought the same plan twice wants two agents. The id of the second

@@ -14,7 +14,10 @@ test("a managed agent without presence is listed as idle on its controller's nod
     ['bea', 'no'],
   ] as const) {
     cloud.record(`want/agent/${agent}`).set({ agent, tenant: 'acme', plan: 'free', host: 'h-1' })
-    cloud.record(`seen/agent/${agent}`).set({ Running: { ...condition, is }, Ready: { ...condition, is } })
+    cloud
+      .as({ allowReserved: true })
+      .record(`.skein/seen/agent/${agent}`)
+      .set({ Running: { ...condition, is }, Ready: { ...condition, is } })
   }
   expect((await it.request('GET', '/v1/agents')).body['agents']).toMatchObject([
     { agent: 'bea', state: 'offline', phase: 'starting' },

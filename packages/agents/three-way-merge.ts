@@ -107,7 +107,7 @@ function treeOf(leaves: readonly Leaf[]): Fields {
 }
 
 /**
- * One revision of an agent or a plan, as stored in `history/<kind>/<id>`. `fields` is the record without its
+ * One revision of an agent or a plan, as stored in `.skein/history/<kind>/<id>`. `fields` is the record without its
  * annotations.
  */
 export const revision = object({ number: integer, by: string, 'reason?': string, at: integer, fields: anyFields })

@@ -202,8 +202,9 @@ describe.each(['node', 'client'] as const)('the space of a %s', (host) => {
   })
 })
 
-test('a schema for task/ does not apply to the records of durable tasks', async () => {
-  for (const space of [it.node.space('queue', definition), client.space('queue', definition)]) {
+test('a schema for all keys does not apply to the records of durable tasks', async () => {
+  const ofAll = defineSpace({ schemas: { '': Task } })
+  for (const space of [it.node.space('queue', ofAll), client.space('queue', ofAll)]) {
     await space.tasks.add(`review/${++spaceCount}`, { input: null })
   }
   expect((await client.space('queue').tasks.list()).tasks).toHaveLength(2)

@@ -1,7 +1,7 @@
 /** Titles and summaries of conflicts, and hooks that load the open ones. See docs/reference/conflicts.md. */
 import { repairApprovalPrompt, verdictText } from '@skein/core/views'
 import type { Conflict } from '@skein/core'
-import { sentence } from '@skein/core/common'
+import { sentence, taskPrefix } from '@skein/core/common'
 import type { ResponseOf } from '@skein/core/plugin'
 import { useQuery, type Loaded } from './use-query.ts'
 import { valueText, type Shape } from './components.ts'
@@ -20,7 +20,8 @@ export function titleOf({ task, subject, keys, description }: Conflict): string 
   // The conflict of a closed escalation no longer includes the task, so fall back to the task id in the conflict's
   // `subject`.
   const [name, reason] = subject
-  const id = task?.id ?? (typeof name === 'string' && name.startsWith('task/') ? name.slice('task/'.length) : undefined)
+  const id =
+    task?.id ?? (typeof name === 'string' && name.startsWith(taskPrefix) ? name.slice(taskPrefix.length) : undefined)
   if (reason === 'ask' && task !== undefined) return task.summary.replace(/\.$/, '')
   const repair = reason === 'approve' ? repairApprovalPrompt(task) : undefined
   if (repair !== undefined) return repair.title
@@ -54,7 +55,7 @@ export function markOf(conflict: Conflict, nowMs: number): Shape {
 }
 
 /**
- * Returns the key by which similar conflicts are grouped: space, rule, and key prefix, such as `task/refund/` or
+ * Returns the key by which similar conflicts are grouped: space, rule, and key prefix, such as `.skein/task/refund/` or
  * `order-`.
  */
 export function similarityKeyOf({ space, rule, keys, subject, task }: Conflict): string {

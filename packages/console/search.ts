@@ -1,4 +1,5 @@
 /** The `/` search: finds a screen, decision, agent or node by name, and entries and tasks by their text. */
+import { taskPrefix } from '@skein/core/common'
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
@@ -109,7 +110,7 @@ function useSearchResults(typed: string): { readonly results: readonly SearchRes
   const status = useQuery(hasText ? 'peers' : undefined)
   const entries = useQuery(hasText ? 'find' : undefined, { text: query, limit: maxResultsPerKind })
   const names = [...new Set(agents.value?.agents.map(({ agent }) => agent))].filter(matches)
-  const taskOf = ({ key }: FoundEntry): string => key.slice('task/'.length)
+  const taskOf = ({ key }: FoundEntry): string => key.slice(taskPrefix.length)
   const results: readonly SearchResult[] = [
     ...screenResults.filter(({ label }) => matches(label)),
     ...(conflicts.value?.conflicts ?? [])

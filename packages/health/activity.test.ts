@@ -19,7 +19,10 @@ const stuck: Difference = {
 
 function put(space: SpaceHandle, kind: string, id: string, drift: readonly Difference[], isFound = true): void {
   const observed = { tmux: isFound ? [{ id: `agent-${id}`, desiredId: id, fields: {} }] : [] }
-  space.record(`seen/${kind}/${id}`).set(encodeRecordedState({ externalIds: {}, baseline: {}, drift, observed }))
+  space
+    .as({ allowReserved: true })
+    .record(`.skein/seen/${kind}/${id}`)
+    .set(encodeRecordedState({ externalIds: {}, baseline: {}, drift, observed }))
 }
 
 interface Body {
@@ -111,8 +114,8 @@ test('a token sees only the agents whose presence, tasks or findings it may read
     expect((await it.request('GET', '/v1/activity?space=shop', { headers })).status).toBe(403)
     return agents.map(({ agent, space }) => `${agent} ${space}`)
   }
-  expect(await namesFor('task/review/')).toEqual(['reviewer fleet'])
-  expect(await namesFor('seen/agent/')).toEqual(['found fleet'])
+  expect(await namesFor('.skein/task/review/')).toEqual(['reviewer fleet'])
+  expect(await namesFor('.skein/seen/agent/')).toEqual(['found fleet'])
   expect(await namesFor('')).toEqual(['payer fleet', 'reviewer fleet', 'present fleet', 'found fleet'])
 })
 

@@ -4,7 +4,6 @@ import {
   budget,
   decodeRefill,
   hasPermission,
-  isRate,
   periodsOf,
   poolOrigin,
   type Caller,
@@ -50,7 +49,7 @@ export async function listBudgets(
           : [],
       caller.id,
     )) {
-      if (key === undefined || isRate(key) || !hasPermission(caller, 'read', space, key)) continue
+      if (key === undefined || !hasPermission(caller, 'read', space, key)) continue
       keys.push(key)
       if (refills) refilling.add(key)
     }

@@ -44,7 +44,10 @@ function agent(
     Reachable: healthy,
     Ready: isHealthy ? healthy : degraded,
   }
-  space.record(`seen/agent/${id}`).set({ ...conditions, ...failing })
+  space
+    .as({ allowReserved: true })
+    .record(`.skein/seen/agent/${id}`)
+    .set({ ...conditions, ...failing })
 }
 
 const broken = (reason: string, says: string): Fields => ({ is: 'no', reason, says, since: 5 })
@@ -157,7 +160,8 @@ test('a duplicate agent is reported', async () => {
   const says = 'it runs, and another copy of it on node-2'
   node
     .space('cloud')
-    .record('seen/agent/ada')
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent/ada')
     .set({ Running: { is: 'yes', reason: 'copy', says, since: 1 } })
   const detail = `ada-inc receives duplicate replies: ${says}.`
   expect(await report()).toMatchObject({
@@ -169,7 +173,7 @@ test('a duplicate agent is reported', async () => {
 test('a paying customer who was not provisioned is affected', async () => {
   const { node, report } = await openService()
   const payment = { customer: 'cus_1', price: 'price_1', cents: 900, currency: 'eur', status: 'active', since: 1 }
-  node.space('cloud').record('pays/sub_1').set(payment)
+  node.space('cloud').as({ allowReserved: true }).record('.skein/pays/sub_1').set(payment)
   expect(await report()).toMatchObject({
     summary: '1 customer has no working agent',
     problems: [{ kind: 'customer', summary: '1 paying customer was not provisioned', detail: 'Affects cus_1.' }],

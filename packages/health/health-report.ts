@@ -2,7 +2,7 @@
  * Builds the health report: the fleet's current problems, most severe first. The console, the CLI, the metrics and the
  * alerts all use this list. Each root cause is reported once, at the severity of its worst effect.
  */
-import { asList, countText, durationText, listText, valueText } from '@skein/core/common'
+import { asList, countText, durationText, listText, valueText, taskPrefix } from '@skein/core/common'
 import { driftText } from './event-text.ts'
 import type { Conflict } from '@skein/core'
 import {
@@ -22,7 +22,7 @@ import {
   type Service,
   type Symptom,
 } from '@skein/core/plugin'
-import { desiredStatePrefix, isSystemTaskId, recordedStatePrefix } from '@skein/core/tasks'
+import { desiredStatePrefix, isSystemTaskId, recordedStatePrefix, idOfTask } from '@skein/core/tasks'
 import { commandText, findOutage, isExpected, isReachable, outageText, reclaimBudgetAction } from '@skein/core/views'
 import type { health } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
@@ -339,7 +339,9 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
     endsAt: Math.min(...group.map(({ dueAt }) => dueAt)),
   })
   const [first] = duplicates
-  const names = listText(duplicates.flatMap(({ keys }) => keys.map((key) => key.replace(/^task\//, ''))))
+  const names = listText(
+    duplicates.flatMap(({ keys }) => keys.map((key) => (key.startsWith(taskPrefix) ? idOfTask(key) : key))),
+  )
   const agents = listText([...new Set(duplicates.flatMap(({ branches }) => branches.map(({ agent }) => agent)))])
   const remedy = 'Compare the effects at the provider, undo any duplicate, and record a decision.'
   const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['inbox']

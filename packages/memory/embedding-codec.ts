@@ -8,12 +8,8 @@
  */
 import { createHash } from 'node:crypto'
 import type { Fields, Value } from '@skein/core/common'
-import { memoryPrefix } from './storage-layout.ts'
 
 export const vectorField = 'vector'
-
-/** Key of the record that names the space's embedding model. It cannot collide with the key of any subject. */
-export const modelEntry: string = `${memoryPrefix}/model`
 
 const tagBytes = 8
 

@@ -5,8 +5,8 @@ import v8 from 'node:v8'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { serveNode, temporaryDir, type Requester } from '../../test/support/service/http/server.test-kit.ts'
 import { SpaceHandle } from '../../src/node/api/space-handle.ts'
-import { entryOf, keyOfText, memoryRecord } from './storage-layout.ts'
-import { modelEntry, encodeEmbedding } from './embedding-codec.ts'
+import { entryOf, keyOfText, memoryRecord, modelEntry } from './storage-layout.ts'
+import { encodeEmbedding } from './embedding-codec.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -20,7 +20,7 @@ test('an embedding with other dimensions does not break semantic search in the s
   const embed = (all: readonly string[]): Promise<number[][]> => Promise.resolve(all.map(() => [1, 2, 3]))
   await using it = await serveNode(await openNodeWithPlugins({ memory: true, embeddings: { model: 'one', embed } }))
   const space = it.node.space('memory')
-  space.record(modelEntry).set({ model: 'one', dimensions: 3 })
+  space.as({ allowReserved: true }).record(modelEntry).set({ model: 'one', dimensions: 3 })
   const text = 'a strange tea'
   const id = entryOf('a', keyOfText(text))
   // Another node has a newer release of the model.

@@ -110,8 +110,10 @@ test('concurrent writes keep all facts, a removal wins over a repeated add, and 
   await profile(here.request, { language: 'en' })
   await profile(there.request, { city: 'Cairo' })
   await it.connect()
-  const conflicts = async (): Promise<unknown> => (await here.request('GET', '/v1/conflicts')).body['conflicts']
-  await expect.poll(conflicts).toMatchObject([{ rule: 'corrections' }])
+  const conflicts = async (): Promise<readonly string[]> =>
+    (await Array.fromAsync(here.node.conflicts.list(), ({ rule, keys }) => `${rule} ${keys[0]?.split('//')[0]}`)).sort()
+  // The default rules cover memories, so they report that one agent removed a fact while another stated it.
+  await expect.poll(conflicts).toEqual(['corrections memory/eve', 'delete memory/ada'])
   for (const { request } of it.nodes) {
     await expect.poll(() => texts(request, 'customer')).toEqual(agents)
     expect(await texts(request, 'ada')).toEqual([])

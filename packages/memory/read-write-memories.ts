@@ -11,6 +11,7 @@ import {
   hasPermission,
   readEntry,
   record,
+  requirePermission,
   requirePermissionInSpace,
   requireWritePermission,
   siblingsOf,
@@ -28,7 +29,7 @@ import { authorsEntry, parseAuthors, isUnconfirmed, type Authors } from './trust
 import { entryOf, filePrefix, keyOfText, parseMemory, memoryPrefix, prefixOf, memoryRecord } from './storage-layout.ts'
 import { newestFirst } from './rerank-duplicates.ts'
 import type { Memory } from './memory-type-and-subjects.ts'
-import { modelEntry, vectorField } from './embedding-codec.ts'
+import { vectorField } from './embedding-codec.ts'
 import { memoriesOf } from './node/node-indexes.ts'
 import { readMemoryFile, type MemorySearchResult } from './node/space-index.ts'
 import { invalid, type ValueOf } from '@skein/core/schema'
@@ -346,14 +347,14 @@ function markUnconfirmed(authors: Authors, memory: MemoryRow): MemoryRow {
 
 /**
  * Switches the space to this node's embedding model. The switch affects every search, so permission to write some
- * memories is not enough. The caller must be allowed to write the record that names the model.
+ * memories is not enough. The caller must be allowed to write all of them.
  */
 export async function embedMemories(
   { node }: Service,
   caller: Caller,
   name: string,
 ): Promise<{ readonly model: string }> {
-  requireWritePermission(caller, 'write', name, { key: modelEntry })
+  requirePermission(caller, 'write', name, memoryPrefix, true)
   node.space(name)
   return { model: await memoriesOf(node).of(node.replica.open(name)).switchModel() }
 }

@@ -8,7 +8,7 @@
  */
 import { createHash } from 'node:crypto'
 import { utf8Length } from '@skein/core/bytes'
-import { isObject, type Fields } from '@skein/core/common'
+import { isObject, reservedPrefix, type Fields } from '@skein/core/common'
 import { subjectLabels, subjectName, memoryText, type Memory } from './memory-type-and-subjects.ts'
 
 export const memoryPrefix = 'memory/'
@@ -18,8 +18,11 @@ export const memoryPrefix = 'memory/'
  */
 export const filePrefix = 'file/'
 
+/** The record that names the space's embedding model. */
+export const modelEntry: string = `${reservedPrefix}memory/model`
+
 export function isMemoryKey(key: string): boolean {
-  return key.startsWith(memoryPrefix) || key.startsWith(filePrefix)
+  return key === modelEntry || key.startsWith(memoryPrefix) || key.startsWith(filePrefix)
 }
 /**
  * Maximum UTF-8 length of a label (one slash-separated part of a subject's name) in an entry key. A longer label is

@@ -78,7 +78,7 @@ describe('an order and its refund task are written atomically', () => {
 
 test('over HTTP, adding a task is an operation whose result says whether it is new', async () => {
   const it = await start()
-  const refund = { key: 'task/refund/o-9', type: 'task', op: 'add', input: { order: 'o-9' } }
+  const refund = { key: '.skein/task/refund/o-9', type: 'task', op: 'add', input: { order: 'o-9' } }
   const effect = { effect: { visibilityDelayMs: 0 }, approve: true, after: ['ship/9'] }
   const operations = [order, { ...refund, ...effect }]
   expect((await it.request('POST', transact, { body: { operations } })).body).toMatchObject({ results: [null, true] })
@@ -88,7 +88,7 @@ test('over HTTP, adding a task is an operation whose result says whether it is n
 
 test('an invalid task is rejected with the reason, and nothing is written', async () => {
   const it = await start()
-  const add = { key: 'task/refund/o-9', type: 'task', op: 'add', input: 1 }
+  const add = { key: '.skein/task/refund/o-9', type: 'task', op: 'add', input: 1 }
   const rejections: readonly (readonly [object, string, string])[] = [
     [{ ...add, input: undefined }, 'invalid_argument', 'input is missing'],
     [{ ...add, inptu: 1 }, 'invalid_argument', 'inptu is not a known field'],
@@ -96,8 +96,8 @@ test('an invalid task is rejected with the reason, and nothing is written', asyn
     [{ ...add, effect: { keyMs: 1 } }, 'invalid_argument', 'effect.keyMs is not a known field'],
     [{ ...add, notBefore: 'tomorrow' }, 'invalid_argument', 'notBefore must be an integer'],
     [{ ...add, op: 'finish' }, 'invalid_argument', 'supports only the task operation add'],
-    [{ ...add, key: 'refund/o-9' }, 'invalid_argument', 'a task key must have the form task/name/key'],
-    [{ ...add, key: 'task/refund' }, 'invalid_argument', 'a task key must have the form task/name/key'],
+    [{ ...add, key: 'refund/o-9' }, 'invalid_argument', 'a task key must have the form .skein/task/NAME/KEY'],
+    [{ ...add, key: '.skein/task/refund' }, 'invalid_argument', 'a task key must have the form .skein/task/NAME/KEY'],
     [{ ...add, after: ['refund/o-9'] }, 'invalid_argument', 'after must not name the task itself'],
     [{ ...add, after: ['nonsense'] }, 'invalid_argument', 'after[0] must look like review/40'],
     [{ ...add, spend: { budget: '', amount: 1 } }, 'invalid_argument', 'must be a non-empty string'],
@@ -124,21 +124,26 @@ test('a token needs `write` permission on both the task and its budget to add th
   const it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: store })
   onTestFinished(() => it[Symbol.asyncDispose]())
   const permissions = ['write'] as const
-  const grants = ['order/', 'task/refund/', 'refunds'].map((prefix) => ({ space: 'shop', prefix, permissions }))
+  const grants = ['order/', '.skein/task/refund/', 'refunds'].map((prefix) => ({ space: 'shop', prefix, permissions }))
   const { token } = store.create({ agent: 'shop', grants })
   const status = async (path: string, body: object): Promise<number> =>
     (await it.request('POST', path, { body, headers: { authorization: `Bearer ${token}` } })).status
-  const refund = { key: 'task/refund/o-9', type: 'task', op: 'add', input: 1 }
+  const refund = { key: '.skein/task/refund/o-9', type: 'task', op: 'add', input: 1 }
   const send = (...operations: readonly object[]): Promise<number> => status(transact, { operations })
   const [own, others] = ['refunds', 'salaries'].map((budget) => ({ spend: { budget, amount: 1 } }))
   expect(await send(order, { ...refund, ...own })).toBe(200)
   expect(await send(order, { ...refund, ...others })).toBe(403)
-  expect(await send({ ...refund, key: 'task/pay/o-9' })).toBe(403)
+  expect(await send({ ...refund, key: '.skein/task/pay/o-9' })).toBe(403)
   for (const spend of [null, 'salaries', 7]) expect(await send({ ...refund, spend })).toBe(400)
   for (const does of ['', '/begin']) {
     expect(await status(`/v1/tasks/shop${does}`, { task: 'refund/o-10', input: 1, ...others })).toBe(403)
   }
-  const forged = { key: 'task/refund/o-9', type: 'record', op: 'set', fields: { decision: [{ choice: 'drop' }] } }
+  const forged = {
+    key: '.skein/task/refund/o-9',
+    type: 'record',
+    op: 'set',
+    fields: { decision: [{ choice: 'drop' }] },
+  }
   expect(await send(forged)).toBe(403)
 })
 
@@ -147,7 +152,10 @@ test('a worker whose token lacks a permission fails instead of waiting forever',
   const store = new TokenStore(folder.path('tokens.json'))
   const it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: store })
   onTestFinished(() => it[Symbol.asyncDispose]())
-  const { token } = store.create({ agent: 'shop', grants: [{ space: 'shop', prefix: 'task/', permissions: ['read'] }] })
+  const { token } = store.create({
+    agent: 'shop',
+    grants: [{ space: 'shop', prefix: '.skein/task/', permissions: ['read'] }],
+  })
   const client = await connect({ node: it.server.url, token })
   onTestFinished(() => client.close())
   const worker = createWorker(client.space('shop'))

@@ -227,13 +227,13 @@ const scenarios: readonly Scenario[] = [
   {
     rule: { rule: 'question' },
     title: 'one task is added with two inputs',
-    left: set('task/refund/9', { input: [40] }),
-    right: set('task/refund/9', { input: [50] }),
+    left: set('.skein/task/refund/9', { input: [40] }),
+    right: set('.skein/task/refund/9', { input: [50] }),
     choice: { kind: 'write', value: '2' },
-    read: [['task/refund/9', record]],
+    read: [['.skein/task/refund/9', record]],
     harmless: [
-      set('task/refund/9', { input: [40] }),
-      set('task/refund/8', { input: [50] }),
+      set('.skein/task/refund/9', { input: [40] }),
+      set('.skein/task/refund/8', { input: [50] }),
       set('refund/9', { input: [50] }),
     ],
   },

@@ -3,6 +3,7 @@
  * always replicates atomically. The highest version wins. Between two different sets with the same version, the one
  * with the greater bytes wins on every node.
  */
+import { isReservedKey, reservedPrefix, taskPrefix } from '../base/reserved-keys.ts'
 import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
@@ -98,17 +99,11 @@ const common = {
 const commonSettings = object(common)
 
 /**
- * Key prefixes of records that Skein manages itself. Concurrent writes to them are expected and are resolved when the
- * records are read, so they are not conflicts.
- */
-const managedPrefixes = ['task/', 'seen/', 'rate/', 'memory/', 'writes/', 'history/ran/']
-
-/**
  * The rules of a space that has declared none. They report lost updates at low severity and never block a write.
  * Declaring rules replaces these defaults, so a declaration must list them to keep them.
  */
 export const defaultRules: readonly RuleDeclaration<never>[] = (['field', 'delete', 'claim', 'text'] as const).map(
-  (rule) => Object.freeze({ rule, severity: 'low', except: managedPrefixes }),
+  (rule) => Object.freeze({ rule, severity: 'low' }),
 )
 
 export const defaultRuleSet: RuleSet = {
@@ -139,6 +134,7 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
     const kind = requireKind(declaration.rule, `${label}.rule`)
     const schema = object({ ...common, ...kind.settings })
     check(schema, declaration, label)
+    checkPrefix(kind, declaration.prefix ?? '', `${label}.prefix`)
     if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'unique within the space')
     if (declaration.name === agentRaisedRule.name)
       throw invalidSetting('name', `different from ${agentRaisedRule.name}, which is reserved`)
@@ -171,6 +167,14 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
     )
   }
   return readRules(bytes)
+}
+
+/** Rejects a prefix with which the rule could never apply. Only `question` rules concern Skein's own records. */
+function checkPrefix(kind: RuleKind, prefix: string, label: string): void {
+  if (kind !== question && isReservedKey(prefix))
+    throw invalid(label, `must not begin with ${reservedPrefix}, because rules do not apply to Skein's own records`)
+  if (kind === question && prefix !== '' && !prefix.startsWith(taskPrefix))
+    throw invalid(label, `must begin with ${taskPrefix}, because a question rule applies to tasks`)
 }
 
 function requireKind(name: unknown, label: string): RuleKind {

@@ -16,9 +16,8 @@ import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
 import type { MergedEntry } from '../replica/space-observer-interface.ts'
 import type { Space } from '../replica/space.ts'
-import { isSystemKey } from '../replica/system-keys.ts'
+import { isSystemKey, taskPrefix } from '../base/reserved-keys.ts'
 import { taskListingIndex } from '../tasks/dispatcher/task-listing-index.ts'
-import { taskPrefix } from '../tasks/task-record.ts'
 import type { Audit, AuditFact } from './record/audit-log.ts'
 import {
   detectAmbiguousOverwrites,

@@ -1,11 +1,12 @@
 /** The keys of the system entries in which a space records its conflicts, and the ids of their types. */
+import { systemPrefix } from '../base/reserved-keys.ts'
 import type { TypeId } from '../crdt/cell-model-and-merge.ts'
 
-export const rulesKey = '\u0000rules'
-export const casePrefix = '\u0000case/'
-export const rescuedPrefix = '\u0000rescued/'
-const queuePrefix = '\u0000queue/'
-const decisionHistoryPrefix = '\u0000thread/'
+export const rulesKey: string = `${systemPrefix}rules`
+export const casePrefix: string = `${systemPrefix}case/`
+export const rescuedPrefix: string = `${systemPrefix}rescued/`
+const queuePrefix = `${systemPrefix}queue/`
+const decisionHistoryPrefix = `${systemPrefix}thread/`
 
 export function caseKey(id: string): string {
   return casePrefix + id

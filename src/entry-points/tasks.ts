@@ -69,6 +69,5 @@ export {
   keyOfTask,
   stripSystemPrefix,
   systemTaskPrefix,
-  taskPrefix,
 } from '../tasks/task-record.ts'
 export { taskStateNames, taskView, type TaskKind, type TaskState } from '../tasks/task-view.ts'

@@ -11,7 +11,7 @@ import { nodeOf } from '../crdt/version-vector.ts'
 import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
 import type { StoredSibling } from './cell-page.ts'
-import { isSystemKey } from './system-keys.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 
 /**
  * Limits on the size of a migration, which runs in one synchronous step. Untuned; a migration of this size takes a few

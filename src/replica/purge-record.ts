@@ -2,6 +2,7 @@
  * The replicated record of purges. It names the purged entries, the version vector up to which their writes are erased,
  * and the nodes that have completed each purge.
  */
+import { systemPrefix } from '../base/reserved-keys.ts'
 import { fromBinaryString, toHex } from '../base/encoding/bytes.ts'
 import { asList, type Value } from '../base/encoding/value.ts'
 import { pathOf, rootPath } from '../crdt/cell-model-and-merge.ts'
@@ -11,7 +12,7 @@ import { digestOf } from '../base/encoding/value-digest.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 
 /** The prefix of the purge records, one for each purged key. */
-export const purgePrefix = '\u0000purge/'
+export const purgePrefix: string = `${systemPrefix}purge/`
 
 export function purgeKey(key: string): string {
   return purgePrefix + digestOf(key)

@@ -13,7 +13,7 @@ import { typeOf } from '../crdt/types/all-types.ts'
 import { journalKey } from '../crdt/types/text-journal.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
 import type { Committed, Replica, WriteOptions } from './replica.ts'
-import { isSystemKey } from './system-keys.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 import type { Space } from './space.ts'
 
 /**

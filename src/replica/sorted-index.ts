@@ -5,6 +5,7 @@
  * Unlike the postings that invariants look up (`secondary-index.ts`), these are a function of the entry alone. An
  * update therefore reads no index row: it compares the sort keys before and after the change.
  */
+import { selectsKey } from '../base/reserved-keys.ts'
 import { binaryString, fromBinaryString, fromUtf8, isAscii, utf8Binary } from '../base/encoding/bytes.ts'
 import type { Row, RowSink } from '../base/row-interfaces.ts'
 import { none } from '../base/collections/short-lists.ts'
@@ -56,7 +57,7 @@ export class SortedIndex {
 
   sortKeys(entry: Entry): readonly string[] {
     const { definition } = this
-    return entry.types().length > 0 && entry.key.startsWith(definition.prefix) ? definition.sortKeys(entry) : none
+    return entry.types().length > 0 && selectsKey(definition.prefix, entry.key) ? definition.sortKeys(entry) : none
   }
 
   /** Returns the keys of the rows that list an entry. */

@@ -11,7 +11,7 @@ import { KeyInitials } from './key-initials.ts'
 import { BloomFilter } from './bloom-filter.ts'
 import type { InternTable } from './intern-table.ts'
 import type { SpaceBase } from './space-base.ts'
-import { isSystemKey } from './system-keys.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 import { keyHash, type MerkleTree } from './merkle-tree.ts'
 
 export class Entries implements EntryOwner {

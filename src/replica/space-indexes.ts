@@ -20,7 +20,7 @@ import { SecondaryIndex, indexKey, type IndexDefinition, type TermsChange } from
 import { SortedIndex, type SortedIndexDefinition } from './sorted-index.ts'
 import type { Space } from './space.ts'
 import type { CellPage, StoredSibling } from './cell-page.ts'
-import { isSystemKey } from './system-keys.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 
 /**
  * Receives notifications from the secondary indexes of a space. Its methods are called in the middle of a change, so

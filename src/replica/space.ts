@@ -36,7 +36,7 @@ import { KeyWriter, table } from './row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './space-base.ts'
 import { SpaceIndexes } from './space-indexes.ts'
 import type { MergedCell, SpaceObserver } from './space-observer-interface.ts'
-import { isSystemKey } from './system-keys.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
 

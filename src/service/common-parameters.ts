@@ -95,6 +95,7 @@ export const writeParameters: FieldsOf<WriteRequest> = {
   ...authorship,
   ...writeConcernParameters,
   ...localState,
+  'allowReserved?': { ...boolean, description: "For Skein's own packages: allows writes to keys under `.skein/`." },
   'ttlMs?': {
     type: 'integer',
     minimum: 1,

@@ -2,6 +2,8 @@
  * The service layer for conflicts and the rules that raise them. A caller may read a conflict if it may read all
  * entries involved, and may decide it if it has the `resolve` permission on all of them.
  */
+import { taskPrefix } from '../base/reserved-keys.ts'
+import { idOfTask } from '../tasks/task-record.ts'
 import { SkeinError } from '../base/errors.ts'
 import { PageItems } from '../base/page-collector.ts'
 import type { AuditLine } from '../conflicts/record/audit-log.ts'
@@ -295,7 +297,7 @@ export class ConflictService {
     const space = rule === '' ? undefined : this.#node.replica.find(name)
     const conflict = space && this.#node.machine.conflicts.cases(space).read(id)
     const keys = conflict === undefined ? [rule === '' ? id : rule] : keysOf(conflict)
-    const subject = keys.map((key) => key.replace(/^task\//, '')).join(', ')
+    const subject = keys.map((key) => (key.startsWith(taskPrefix) ? idOfTask(key) : key)).join(', ')
     return { ...(jsonOf(line) as AuditLine), subject, summary: auditText(line, subject) }
   }
 

@@ -1,5 +1,5 @@
 /** Access to the tasks of a space, for reports that cover all spaces. */
-import { taskPrefix } from '../tasks/task-record.ts'
+import { taskPrefix } from '../base/reserved-keys.ts'
 import type { SpaceTasks } from '../node/tasks/dispatcher-driver.ts'
 import type { Service } from './service.ts'
 

@@ -90,7 +90,8 @@ test('[TA22] tokens need `write` to add tasks, `work` to take them, and `resolve
   const store = new TokenStore(folder.path('tokens.json'))
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: store })
   const tokenFor = (right: 'write' | 'work' | 'resolve'): string =>
-    store.create({ agent: right, grants: [{ space: 'fleet', prefix: 'task/review/', permissions: [right] }] }).token
+    store.create({ agent: right, grants: [{ space: 'fleet', prefix: '.skein/task/review/', permissions: [right] }] })
+      .token
   const [adds, works, decides] = [tokenFor('write'), tokenFor('work'), tokenFor('resolve')]
   const asked = async (token: string, path: string, body: object): Promise<number> => {
     const headers = { authorization: `Bearer ${token}` }
@@ -106,7 +107,9 @@ test('[TA22] tokens need `write` to add tasks, `work` to take them, and `resolve
   ])
   expect([await asked(adds, '/next', next), await asked(works, '/next', { names: ['pay'] })]).toEqual([403, 403])
   expect(await asked(works, '/next', { ...next, task: 'pay/1' })).toBe(403)
-  const operations = [{ key: 'task/review/1', type: 'record', op: 'set', fields: { decision: [{ choice: 'drop' }] } }]
+  const operations = [
+    { key: '.skein/task/review/1', type: 'record', op: 'set', fields: { decision: [{ choice: 'drop' }] } },
+  ]
   const forged = { body: { operations }, headers: { authorization: `Bearer ${adds}` } }
   expect((await it.request('POST', '/v1/spaces/fleet/transact', forged)).status).toBe(403)
   expect(await asked(works, '/next', next)).toBe(200)
@@ -125,7 +128,7 @@ test('[TA29] a worker cannot forge the refill of a budget period', async () => {
   const body = { task: 'skein:refill/money@2027-01-01', input: null }
   expect((await it.request('POST', tasks, { body, headers })).status).toBe(403)
   expect((await it.request('POST', `${tasks}/begin`, { body, headers })).status).toBe(403)
-  const operations = [{ key: `task/${body.task}`, type: 'task', op: 'add', input: null }]
+  const operations = [{ key: `.skein/task/${body.task}`, type: 'task', op: 'add', input: null }]
   expect((await it.request('POST', '/v1/spaces/fleet/transact', { headers, body: { operations } })).status).toBe(403)
 })
 
@@ -139,7 +142,7 @@ test('[TA22] a token with only `write` cannot add a compensation task', async ()
   const task = 'pay:undo/1/1-a'
   expect((await it.request('POST', tasks, { headers, body: { task: 'pay/2', input: 1 } })).status).toBe(200)
   expect((await it.request('POST', tasks, { headers, body: { task, ...forged } })).status).toBe(403)
-  const operations = [{ key: `task/${task}`, type: 'task', op: 'add', ...forged }]
+  const operations = [{ key: `.skein/task/${task}`, type: 'task', op: 'add', ...forged }]
   expect((await it.request('POST', '/v1/spaces/fleet/transact', { headers, body: { operations } })).status).toBe(403)
 })
 
@@ -259,8 +262,8 @@ test('the tasks of all spaces that the caller may read are counted by state', as
   const none = { ready: 0, waiting: 0, running: 0, escalated: 0, stuck: 0 }
   const pays = { ...none, running: 1, escalated: 1 }
   expect(await countsFor('')).toEqual([{ space: 'fleet', all: { ...pays, ready: 1 }, effect: pays, workflow: none }])
-  expect(await countsFor('task/pay/')).toEqual([{ space: 'fleet', all: pays, effect: pays, workflow: none }])
-  expect(await countsFor('task/review/')).toMatchObject([{ all: { ready: 1, running: 0 }, effect: none }])
+  expect(await countsFor('.skein/task/pay/')).toEqual([{ space: 'fleet', all: pays, effect: pays, workflow: none }])
+  expect(await countsFor('.skein/task/review/')).toMatchObject([{ all: { ready: 1, running: 0 }, effect: none }])
   const { token } = store.create({ agent: 'all', grants: [{ permissions: ['read'] }] })
   const headers = { authorization: `Bearer ${token}` }
   expect((await it.request('GET', '/v1/tasks', { headers })).body).toMatchObject({

@@ -30,7 +30,7 @@ test('counts and stuck tasks stay correct across random changes', () => {
   const index = indexed()
   const clocks = { monotonicMs: 0, wallMs: 10 * hour }
   for (let step = 0; step < 3_000; step++) {
-    const key = `task/${random.pick(['a', 'b', 'c'])}/${random.below(30)}`
+    const key = `.skein/task/${random.pick(['a', 'b', 'c'])}/${random.below(30)}`
     const value = random.pick(records)
     tasks.set(key, value && parseTask({ value, concurrent: [] }))
     if (random.chance(0.1)) index.postpone(key, clocks, 'the disk is full', 0)
@@ -44,7 +44,7 @@ test('counts and stuck tasks stay correct across random changes', () => {
     const later = { monotonicMs: clocks.monotonicMs + 2 * hour, wallMs: clocks.wallMs + 2 * hour }
     const isStuck = [...tasks.keys()].filter((key) => index.stuckMs(key, later) !== undefined)
     const { all } = index.countsByKind(later, mayRead)
-    expect(all.stuck).toBe(isStuck.filter((key) => !key.startsWith('task/c/')).length)
+    expect(all.stuck).toBe(isStuck.filter((key) => !key.startsWith('.skein/task/c/')).length)
     expect(all.running).toBe(rebuilt.countsByKind(later, mayRead).all.running)
   }
 })
@@ -57,11 +57,11 @@ test('a name is reported as fresh once when one of its tasks becomes ready', () 
     tasks.set(key, parseTask({ value, concurrent: [] }))
     index.changed(key, clocks)
   }
-  change('task/a/1', { input: [1] })
-  change('task/b/1', { input: [1], notBefore: hour })
+  change('.skein/task/a/1', { input: [1] })
+  change('.skein/task/b/1', { input: [1], notBefore: hour })
   expect([...index.fresh()]).toEqual(['a'])
   expect([...index.fresh()]).toEqual([])
-  expect([index.next(['a']), index.next(['b'])]).toEqual(['task/a/1', undefined])
+  expect([index.next(['a']), index.next(['b'])]).toEqual(['.skein/task/a/1', undefined])
 })
 
 test('a task that is offered to other nodes first still counts as ready on this node', () => {
@@ -70,7 +70,7 @@ test('a task that is offered to other nodes first still counts as ready on this 
   // Times are floating-point numbers, which lose precision when 50 ms are added.
   for (let digit = 0; digit < 8; digit++) {
     const clocks = { monotonicMs: 1_000 + digit * 2 ** -43, wallMs: hour }
-    const key = `task/a/${digit}`
+    const key = `.skein/task/a/${digit}`
     index.changed(key, clocks)
     expect([index.schedulingOf(key, task, clocks).state, digit]).toEqual(['ready', digit])
   }
@@ -82,7 +82,7 @@ test('a task is ready at exactly `notBefore`', () => {
   const index = new TaskIndex({ read: () => task, rank: () => 0, runsInMs: () => undefined }, 'ann')
   for (let tenth = 0; tenth < 10; tenth++) {
     const clocks = { monotonicMs: 1_000 + tenth / 10, wallMs }
-    const key = `task/a/${tenth}`
+    const key = `.skein/task/a/${tenth}`
     index.changed(key, clocks)
     expect([index.schedulingOf(key, task, clocks).state, tenth]).toEqual(['ready', tenth])
   }
@@ -96,10 +96,10 @@ test('an untaken task is reported after minutes if no task of its name has ever 
     tasks.set(key, parseTask({ value, concurrent: [] }))
     index.changed(key, { monotonicMs: 0, wallMs })
   }
-  change('task/a/1', { input: [1] })
-  change('task/a/2', { input: [1] })
-  change('task/b/1', { input: [1], attempts: { '1-x': { start: [{ by: 'ann', at: wallMs }], end: [end] } } })
-  change('task/b/2', { input: [1] })
+  change('.skein/task/a/1', { input: [1] })
+  change('.skein/task/a/2', { input: [1] })
+  change('.skein/task/b/1', { input: [1], attempts: { '1-x': { start: [{ by: 'ann', at: wallMs }], end: [end] } } })
+  change('.skein/task/b/2', { input: [1] })
   const after = (ms: number): object =>
     index.untaken({ monotonicMs: ms, wallMs: wallMs + ms }).map(({ name, count }) => [name, count])
   expect([after(60_000), after(130_000), after(2 * hour)]).toEqual([

@@ -1,5 +1,5 @@
 /**
- * Parses the stored form of a task, a record under `task/<name>/<key>`. The record has no field for the task's state,
+ * Parses the stored form of a task, a record under `.skein/task/<name>/<key>`. The record has no field for the task's state,
  * because several nodes may write to it concurrently. Instead, every node derives the state from the fields below, so
  * nodes with equal records agree. A value in brackets is wrapped in an array, which makes it a single cell, so that
  * concurrent values never mix.
@@ -22,6 +22,7 @@
  * - A finished compensation task writes `removed`.
  * - `requestsEscalation` is set if only an operator can continue, and decisions write `kept`, `undone` and `undo`.
  */
+import { taskPrefix } from '../base/reserved-keys.ts'
 import { defaultLeaseMs } from '../base/lease-timing.ts'
 import { compareBytes } from '../base/encoding/bytes.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
@@ -178,7 +179,6 @@ export interface Task {
 
 const noSettings: TaskSettings = {}
 
-export const taskPrefix = 'task/'
 /** The name prefix of system tasks. Listings omit them unless they are requested explicitly or escalated. */
 export const systemTaskPrefix = 'skein:'
 const defaultPriority = 2
@@ -454,7 +454,7 @@ function integerOr(value: unknown, fallback: number): number {
   return isNonNegativeInteger(value) ? value : fallback
 }
 
-/** Returns the entry key of a task id: `task/review/40` for `review/40`. */
+/** Returns the entry key of a task id: `.skein/task/review/40` for `review/40`. */
 export function keyOfTask(id: string): string {
   return taskPrefix + id
 }

@@ -26,7 +26,7 @@ class Entry implements TaskEntry {
 
   readonly #all: Map<string, Entry>
 
-  constructor(key = 'task/job/1', all = new Map<string, Entry>()) {
+  constructor(key = '.skein/task/job/1', all = new Map<string, Entry>()) {
     this.key = key
     this.#all = all.set(key, this)
   }
@@ -156,7 +156,7 @@ test('[TA11] different inputs written concurrently under one key escalate the ta
   })
   const written: Fields[] = []
   const entry: TaskEntry = {
-    key: 'task/job/1',
+    key: '.skein/task/job/1',
     read: () => ({ value, concurrent }),
     set: (fields) => void written.push(fields),
     unset: () => undefined,
@@ -174,7 +174,7 @@ test('[TA11] a task that completed with one of two inputs is escalated for confi
   const value = done.value
   const written: Fields[] = []
   const entry: TaskEntry = {
-    key: 'task/job/1',
+    key: '.skein/task/job/1',
     read: () => ({ value, concurrent: [{ value: { path: ['input'], value: ['a'] } }] }),
     set: (fields) => void written.push(fields),
     unset: () => undefined,
@@ -220,7 +220,7 @@ class IndexedTasks {
   monotonicMs = 0
 
   add(id: string, more: object = {}): Entry {
-    const entry = new Entry(`task/${id}`)
+    const entry = new Entry(`.skein/task/${id}`)
     addTask(entry, { input: id, ...more })
     this.tasks.set(entry.key, entry)
     this.reindex(entry)
@@ -243,7 +243,7 @@ class IndexedTasks {
       const entry = this.tasks.get(key) as Entry
       endAttempt(entry, entry.begin(), { kind: 'done', at: 0, result: null })
       this.reindex(entry)
-      taken.push(key.slice('task/'.length))
+      taken.push(key.slice('.skein/task/'.length))
     }
     return taken
   }
@@ -282,7 +282,7 @@ test('[TA5] an attempt is lost after a full lease without a heartbeat, measured 
   tasks.monotonicMs = 1_899
   expect(tasks.index.due(tasks.clocks)).toEqual([])
   tasks.monotonicMs = 1_900
-  expect(tasks.index.due(tasks.clocks)).toMatchObject([{ key: 'task/job/1', attempt: { id } }])
+  expect(tasks.index.due(tasks.clocks)).toMatchObject([{ key: '.skein/task/job/1', attempt: { id } }])
 })
 
 test('[TA5] a wall clock that jumps by an hour neither expires nor extends a lease', () => {
@@ -367,7 +367,7 @@ test('[EF2] a recreated space has different idempotency keys, but a retry keeps 
     return takenTask('shop', entry.key, begun).idempotencyKey
   }
   const keys = [1, 2, 3].map((generation) => keyIn(added(), generation))
-  expect(keys[0]).toBe(digestOf(['shop', added().key.slice('task/'.length), 0]))
+  expect(keys[0]).toBe(digestOf(['shop', added().key.slice('.skein/task/'.length), 0]))
   expect(new Set(keys).size).toBe(3)
   const entry = added()
   loseAttempt(entry, { id: entry.begin(), beat: 0 })
@@ -554,13 +554,13 @@ test('a task is stuck if it makes no progress for much longer than other tasks o
   // Other tasks of the name are being taken, so this one is merely queued.
   for (const id of ['job/2', 'job/3', 'job/4']) take(id, 2 * minute)
   expect(stuck()).toEqual({ job: 0 })
-  const running = tasks.tasks.get('task/job/1') as Entry
+  const running = tasks.tasks.get('.skein/task/job/1') as Entry
   begin(running)
   tasks.reindex(running)
   tasks.monotonicMs += 20 * minute
   expect(stuck()).toEqual({ job: 0 })
   tasks.monotonicMs += 1
-  expect(tasks.index.stuckMs('task/job/1', tasks.clocks)).toBe(20 * minute + 1)
+  expect(tasks.index.stuckMs('.skein/task/job/1', tasks.clocks)).toBe(20 * minute + 1)
 })
 
 test('[EF7] a decision does not resolve an attempt that its author could not see', () => {
@@ -771,7 +771,7 @@ test('[WF8] an undo that runs after a partition also removes what the other side
   const anew = { start: [{ by: 'bob', at: 2 }], end: [{ kind: 'done', at: 3, result: 1, receipt: 'label' }] }
   entry.set({ attempts: { '2999-bob': anew } })
   expect(phaseOf(entry.task).kind).toBe('done')
-  const undo = entry.other(`task/job:undo/1/${first}`)
+  const undo = entry.other(`.skein/task/job:undo/1/${first}`)
   const again = beginAttempt(undo, { ...eve, nowMs: 4, unique: 'a' })?.attempt.id ?? ''
   endAttempt(undo, again, { kind: 'done', at: 5, result: null })
   expect(phaseOf(entry.task).kind).toBe('cancelled')
@@ -779,10 +779,12 @@ test('[WF8] an undo that runs after a partition also removes what the other side
 })
 
 test('[WF4] a workflow compensates only the steps that it added itself', () => {
-  const workflow = new Entry('task/hire/1')
+  const workflow = new Entry('.skein/task/hire/1')
   addTask(workflow, { input: 1 })
   const attempt = workflow.begin()
-  const [own, foreign, unrelated] = ['own', 'foreign', 'unrelated'].map((name) => workflow.other(`task/${name}/1`))
+  const [own, foreign, unrelated] = ['own', 'foreign', 'unrelated'].map((name) =>
+    workflow.other(`.skein/task/${name}/1`),
+  )
   const task = { input: 1, approve: true }
   for (const item of [foreign, unrelated]) addTask(item as Entry, task)
   for (const item of [own, foreign]) addStep(workflow, attempt, item as Entry, task)

@@ -59,7 +59,7 @@ function conflict(): Known {
   history.heal()
   beginPurge(left.replica, left.space, 'k', [], { nowMs: history.nowMs, agent: 'ann', reason: undefined })
   left.commit()
-  const cells = left.space.entry(`\u0000case/${id}`).cells(caseType.id)
+  const cells = left.space.entry(`.skein/system/case/${id}`).cells(caseType.id)
   return { corpus: [...open, ...corpus()], case: left.conflicts.cases(left.space).read(id) as Case, cells }
 }
 

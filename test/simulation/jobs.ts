@@ -20,7 +20,7 @@ import type { Program, Writer } from '../../packages/testing/sim/program-interfa
 import { taskOf } from './entries.ts'
 import { leaseMs } from './provider.ts'
 
-export const jobs: readonly string[] = Array.from({ length: 8 }, (_, at) => `task/job/${at}`)
+export const jobs: readonly string[] = Array.from({ length: 8 }, (_, at) => `.skein/task/job/${at}`)
 
 export const program: Program = {
   rules: undefined,

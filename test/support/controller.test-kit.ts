@@ -98,5 +98,5 @@ export function conditions(
   space: SpaceHandle,
   id: string,
 ): Readonly<Record<string, { is: string; reason: string; says: string }>> {
-  return (space.record(`seen/agent/${id}`).get().value ?? {}) as ReturnType<typeof conditions>
+  return (space.record(`.skein/seen/agent/${id}`).get().value ?? {}) as ReturnType<typeof conditions>
 }

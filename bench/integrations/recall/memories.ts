@@ -4,8 +4,8 @@ import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { DatabaseSync } from 'node:sqlite'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { entryOf, toIndexedMemory, memoryRecord } from '../../../packages/memory/storage-layout.ts'
-import { modelEntry, encodeEmbedding, vectorField } from '../../../packages/memory/embedding-codec.ts'
+import { entryOf, modelEntry, toIndexedMemory, memoryRecord } from '../../../packages/memory/storage-layout.ts'
+import { encodeEmbedding, vectorField } from '../../../packages/memory/embedding-codec.ts'
 import { quantize } from '../../../packages/memory/embedding-search.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { heldMb } from '../../harness/measure.ts'
@@ -67,7 +67,10 @@ async function fill(texts: readonly Text[], dir: string): Promise<void> {
   if (existsSync(dir)) return
   await using node = await openNodeWithPlugins({ dir, durability: 'os' })
   const space = node.space('memory')
-  space.record(modelEntry).set({ model, dimensions: texts[0]?.vector.length ?? 0 })
+  space
+    .as({ allowReserved: true })
+    .record(modelEntry)
+    .set({ model, dimensions: texts[0]?.vector.length ?? 0 })
   for (let from = 0; from < texts.length; from += 500) {
     await space.transact((tx) => {
       for (const [place, text] of texts.slice(from, from + 500).entries()) {

@@ -245,7 +245,7 @@ class Work(unittest.TestCase):
         self.assertFalse(space.tasks.next("mail", lease_ms=100).is_doubtful)  # and this worker dies
         self.work("mail", calls.append)
         self.assertEqual(space.tasks.get("mail/1", wait_ms=10_000)["escalation"]["reason"], "unknown")
-        [conflict] = [item for item in client.conflicts.list("fleet") if item["keys"] == ["task/mail/1"]]
+        [conflict] = [item for item in client.conflicts.list("fleet") if item["keys"] == [".skein/task/mail/1"]]
         choice = {"kind": "write", "value": "done mail-7"}
         with self.assertRaises(SkeinError) as rejected:
             client.conflicts.resolve({**conflict, "revision": "old"}, choice)

@@ -284,7 +284,7 @@ export const controllerCommands: readonly Command[] = [
           'Copy the data that it needs, then pass --without-volume.',
         )
       }
-      const lastSweep = await ifFound(call.client().call('get', { space, key: `seen/runtime-${host}` }))
+      const lastSweep = await ifFound(call.client().call('get', { space, key: `.skein/seen/runtime-${host}` }))
       if (lastSweep === undefined) {
         throw new CommandRejectedError('not_found', `no controller has ever run on ${host}`, `${id} stays on ${from}.`)
       }

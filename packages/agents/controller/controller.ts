@@ -28,7 +28,7 @@ import {
 import type { ChildResource } from '../child-resources.ts'
 import { moneyText, parsePayment, isSubscriptionPaying, paymentsPrefix } from '../customer-payments.ts'
 import { parseRollout, advanceRollout } from '../plan-rollout.ts'
-import { asFields, durationText, type Fields, type Value } from '@skein/core/common'
+import { asFields, durationText, reservedPrefix, type Fields, type Value } from '@skein/core/common'
 import { repairApprovalPrompt } from '@skein/core/views'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import {
@@ -160,7 +160,7 @@ const provenMs = 60_000
  * Key prefix of the records that hold, for each agent, the runtime settings that last worked and the settings that
  * failed to start. Only callers that may start processes can write under this prefix.
  */
-const ranPrefix = 'history/ran/'
+const ranPrefix = `${reservedPrefix}history/ran/`
 
 /** The error recorded for a task attempt whose controller died. */
 const killedError = 'the controller was killed'
@@ -316,9 +316,9 @@ export class AgentController {
 
   /** Marks the agents that a changed entry affects, and wakes the control loop. */
   #onEntryChanged(key?: string): void {
-    const [, id] = /^(?:(?:want|seen|hold|outside)\/[^/]+|tokens)\/([^@]+)/.exec(key ?? '') ?? []
+    const [, id] = /^(?:(?:want|\.skein\/seen|hold|outside)\/[^/]+|tokens)\/([^@]+)/.exec(key ?? '') ?? []
     if (id !== undefined && this.#entries.read(agentPrefix + id) !== undefined) this.#changed.add(id)
-    else if (key === undefined || /^(?:want|seen|hold)\//.test(key)) this.#isAllChanged = true
+    else if (key === undefined || /^(?:want|\.skein\/seen|hold)\//.test(key)) this.#isAllChanged = true
     const isHold = key?.startsWith('hold/') === true
     // Only the controller responsible for the agent requests an observation, so that each provider is queried once.
     const isResponsibleFor =
@@ -867,12 +867,15 @@ export class AgentController {
     }
     const others = writes.filter(([, operation]) => operation !== 'refill')
     for (let from = 0; from < others.length; from += writesPerTransaction) {
-      await this.#space.transact((tx) => {
-        for (const [key, operation, fields] of others.slice(from, from + writesPerTransaction)) {
-          if (operation === 'delete') tx.delete(key)
-          else tx.run(key, 'record', operation, { fields })
-        }
-      }).durable
+      await this.#space.transact(
+        (tx) => {
+          for (const [key, operation, fields] of others.slice(from, from + writesPerTransaction)) {
+            if (operation === 'delete') tx.delete(key)
+            else tx.run(key, 'record', operation, { fields })
+          }
+        },
+        { allowReserved: true },
+      ).durable
     }
   }
 }

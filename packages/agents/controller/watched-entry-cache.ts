@@ -75,7 +75,7 @@ export class WatchedEntries {
     const values = this.#folders.get(folder) ?? new Map<string, unknown>()
     this.#folders.set(folder, values.set(key, value))
     this.#changed(folder)
-    const [, kind] = /^(?:want|seen)\/([^/]+)\//.exec(key) ?? []
+    const [, kind] = /^(?:want|\.skein\/seen)\/([^/]+)\//.exec(key) ?? []
     if (kind !== undefined && isChildResourceKind(kind)) this.kinds.add(kind)
   }
 }

@@ -2,17 +2,17 @@
  * The secrets in the links with which former customers get their agent back. A secret is derived from the shop's link
  * secret, so that every attempt to send an email produces the same text. Only its hash is replicated:
  *
- *     skein:link/<SHA-256 of the secret>  { subscription }
+ *     .skein/link/<SHA-256 of the secret>  { subscription }
  *
  * That record keeps a link valid on other hosts, and after the link secret has changed.
  */
 import { createHash, createHmac, randomBytes } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { asFields } from '@skein/core/common'
+import { asFields, reservedPrefix } from '@skein/core/common'
 import type { ClientSpace } from '@skein/client'
 
-const linkPrefix = 'skein:link/'
+const linkPrefix = `${reservedPrefix}link/`
 /** The holder of a link could guess a shorter link secret offline, and then forge the links of other customers. */
 const minSecretLength = 32
 
@@ -34,7 +34,7 @@ export class ResubscribeLinks {
   constructor(space: ClientSpace, shopSecret: string) {
     if (shopSecret.length < minSecretLength)
       throw new TypeError(`agents.adapters.stripe.linkSecret must have at least ${minSecretLength} characters`)
-    this.#space = space
+    this.#space = space.as({ allowReserved: true })
     this.#shopSecret = shopSecret
   }
 

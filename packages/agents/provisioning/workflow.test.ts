@@ -17,7 +17,7 @@ async function readFor(customers: number): Promise<number> {
   ])
   for (const { id, customer, agent } of all) {
     rows.set(`want/agent/${agent}`, { agent, tenant: customer, plan: 'pro', billing: { customer, subscription: id } })
-    rows.set(`pays/${id}`, {
+    rows.set(`.skein/pays/${id}`, {
       customer,
       price: price.id,
       cents: 4900,
@@ -26,7 +26,7 @@ async function readFor(customers: number): Promise<number> {
       since: 1_000,
       agent,
     })
-    rows.set(`seen/agent/${agent}`, {})
+    rows.set(`.skein/seen/agent/${agent}`, {})
   }
   const space = {
     watch: () => [],
@@ -36,7 +36,7 @@ async function readFor(customers: number): Promise<number> {
     // Nothing may be written.
   } as unknown as ProvisionerOptions['space']
   const entries = new WatchedEntries(space)
-  for (const prefix of ['want/', 'seen/', 'pays/'])
+  for (const prefix of ['want/', '.skein/seen/', '.skein/pays/'])
     await entries.open(prefix, new AbortController().signal, () => undefined)
   let read = 0
   const counted: ProvisionerOptions['entries'] = {

@@ -239,10 +239,13 @@ export class Provisioner {
     const isSelling = this.#plans().some(({ hire }) => hire !== undefined)
     const isForgotten = owner === undefined && (hasEnded(subscription) || !isSelling)
     if (isForgotten ? recorded !== undefined : !isEqual(payment, recorded)) {
-      await space.transact((tx) => {
-        if (isForgotten) tx.delete(paymentsPrefix + id)
-        else tx.run(paymentsPrefix + id, 'record', 'replace', { fields: payment })
-      }).durable
+      await space.transact(
+        (tx) => {
+          if (isForgotten) tx.delete(paymentsPrefix + id)
+          else tx.run(paymentsPrefix + id, 'record', 'replace', { fields: payment })
+        },
+        { allowReserved: true },
+      ).durable
     }
     // Start provisioning or change the plan only after the payment has been recorded, so that the payment is recorded
     // even if one of these steps is rejected. A rejected step is retried soon.
@@ -322,7 +325,10 @@ export class Provisioner {
       const seats = itemOf(subscription, plan)?.quantity ?? 1
       const tenant = valueText(this.#manifestOf(agent)?.['tenant'] ?? subscription.customer)
       await this.#apply(agent, { tenant, plan: plan.plan, billing, seats }, 'provisioned for a new subscription')
-      await space.record(paymentsPrefix + id).set({ agent }).durable
+      await space
+        .as({ allowReserved: true })
+        .record(paymentsPrefix + id)
+        .set({ agent }).durable
     }
     await this.#emailTask.add({ id, about: 'slow' }, { notBefore: new Date(Date.now() + slowMs) })
     const welcomeTaskId = `${agent}/hello-${id}`
@@ -422,7 +428,10 @@ export class Provisioner {
     const markUnreachable = async (unreached: string): Promise<{ readonly id: string }> => {
       // Record that the email could not be delivered, and do not fail the task. The agent still works, and an operator
       // can contact the customer another way.
-      await space.record(paymentsPrefix + id).set({ unreached }).durable
+      await space
+        .as({ allowReserved: true })
+        .record(paymentsPrefix + id)
+        .set({ unreached }).durable
       return { id: 'refused' }
     }
     if (typeof email !== 'string') return markUnreachable('the customer has no email address')

@@ -137,7 +137,7 @@ test('with a token, the agent has the name and permissions of the token', async 
   expect(await anonymous.call('list_tasks', {})).toMatchObject({ isError: true, error: 'unauthenticated' })
   await using reader = await agent('codex', [], {}, { ...environment, SKEIN_TOKEN: token })
   await reader.call('add_task', { task: 'review/1', input: 1 })
-  expect(await reader.call('history', { key: 'task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
+  expect(await reader.call('history', { key: '.skein/task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
   expect(await reader.call('next_task', { names: ['review'] })).toMatchObject({ isError: true, error: 'forbidden' })
 })
 
@@ -213,7 +213,7 @@ test.each([
     'notifications/resources/updated',
     ({ params }) => void updatedUris.push(params.uri),
   )
-  const uri = `skein://entries/fleet/task%2Fwatched%2F${year}`
+  const uri = `skein://entries/fleet/.skein%2Ftask%2Fwatched%2F${year}`
   await subscriber.call('add_task', { task: `watched/${year}`, input: 1 })
   if (year === '2025') await subscriber.client.subscribeResource({ uri })
   else await subscriber.client.listen({ resourceSubscriptions: [uri] })
@@ -260,7 +260,7 @@ test('a client keeps its session and subscriptions across a node restart, and an
     'notifications/resources/updated',
     ({ params }) => void updatedUris.push(params.uri),
   )
-  await subscriber.client.subscribeResource({ uri: 'skein://entries/fleet/task%2Fask%2F1' })
+  await subscriber.client.subscribeResource({ uri: 'skein://entries/fleet/.skein%2Ftask%2Fask%2F1' })
   const interrupted = subscriber.call('next_task', { names: ['ask'], waitMs: 20_000 })
   await subscriber.call('list_tasks', {})
   await first[Symbol.asyncDispose]()

@@ -135,7 +135,10 @@ test('a stuck task is counted, and marked in the listing', async () => {
   await tasks.add('pack/o-1', { input: null })
   expect(await metrics.text()).toContain('skein_stuck_tasks{name="pack"} 0\n')
   const start = [{ by: 'bob', at: Date.now() - 7_200_000, leaseMs: 60_000 }]
-  await space.record('task/pack/o-1').set({ attempts: { '1.bob': { start } } }).durable
+  await space
+    .as({ allowReserved: true })
+    .record('.skein/task/pack/o-1')
+    .set({ attempts: { '1.bob': { start } } }).durable
   expect(await metrics.text()).toContain('skein_stuck_tasks{name="pack"} 1\n')
   expect((await tasks.get('pack/o-1'))?.summary).toBe(
     'bob is running attempt 1. No progress for 2 h, which is unusually long.',

@@ -3,7 +3,7 @@
  * its own page, `managed-agent.ts`.
  */
 import type { VNode } from 'preact'
-import { sentence } from '@skein/core/common'
+import { sentence, taskPrefix } from '@skein/core/common'
 import type { AgentView } from '@skein/agents'
 import type { AgentPage } from '@skein/health/activity'
 import type { ResponseOf } from '@skein/core/plugin'
@@ -96,7 +96,7 @@ function TasksOf({ space, name }: { readonly space: string; readonly name: strin
   const tasks = useQuery(
     'listTasks',
     { space, by: name, limit: maxTasks },
-    { after: [{ do: 'watch', space, prefix: 'task/' }] },
+    { after: [{ do: 'watch', space, prefix: taskPrefix }] },
   )
   return html`<div class="section"><h2>Tasks</h2></div>
     <${QueryResult} from=${tasks}>

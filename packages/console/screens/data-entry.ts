@@ -1,4 +1,5 @@
 /** The screen of one entry: its value, concurrent values, open conflicts and history. */
+import { isReservedKey } from '@skein/core/common'
 import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { EntryResponse } from '@skein/core/plugin'
@@ -14,14 +15,8 @@ import { isEditable } from './data-edit-operations.ts'
 import { HistoryList, useHistory } from './data-history.ts'
 
 const previewItems = 100
-/**
- * Matches the keys of tasks and of the observed state of resources. Only workers and decisions may change these
- * entries, so the console does not offer to edit them.
- */
-const managedKeys = /^(task|seen)\//
-
 const mayEdit = (entry: EntryResponse | undefined): boolean =>
-  entry !== undefined && isEditable(entry.type) && !managedKeys.test(entry.key) && isUserPermitted('write')
+  entry !== undefined && isEditable(entry.type) && !isReservedKey(entry.key) && isUserPermitted('write')
 
 export function EntryScreen({ space, name }: { readonly space: string; readonly name: string }): VNode {
   const heading = useRef<HTMLHeadingElement>(null)

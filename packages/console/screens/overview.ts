@@ -1,6 +1,7 @@
 /**
  * The overview screen. From top to bottom: what needs an operator, what the agents are doing, and what was completed.
  */
+import { taskPrefix } from '@skein/core/common'
 import type { ComponentChildren, VNode } from 'preact'
 import type { ResponseOf } from '@skein/core/plugin'
 import type { Health, HealthProblem, Timeline } from '@skein/health'
@@ -102,7 +103,7 @@ function useCompletedTasks(counts: Counts | undefined): readonly CompletedTask[]
     const all = (await Promise.all(pages)).flat()
     return all.toSorted((a, b) => (b.task.doneAt ?? 0) - (a.task.doneAt ?? 0)).slice(0, maxRows)
   }
-  const after = (spaces ?? []).map((space) => ({ do: 'watch', space, prefix: 'task/' }))
+  const after = (spaces ?? []).map((space) => ({ do: 'watch', space, prefix: taskPrefix }))
   return useLoaded(`done ${JSON.stringify(spaces)}`, spaces && read, { after }).value ?? []
 }
 

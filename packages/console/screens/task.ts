@@ -1,4 +1,5 @@
 /** The screen of one task: why it is in its state, its attempts, and the available decisions. */
+import { taskPrefix } from '@skein/core/common'
 import type { VNode } from 'preact'
 import { taskPage, type TaskResponse } from '@skein/core/views'
 import { html } from '../html.ts'
@@ -12,7 +13,7 @@ import { PageView } from '../render-result-page.ts'
 import { ActionPanel, type OperatorAction } from './action-panel.ts'
 
 export function TaskScreen({ space, id }: { readonly space: string; readonly id: string }): VNode {
-  const task = useQuery('task', { space, task: id }, { after: [{ do: 'watch', space, prefix: 'task/' }] })
+  const task = useQuery('task', { space, task: id }, { after: [{ do: 'watch', space, prefix: taskPrefix }] })
   useRowKeys()
   useKeys({ Escape: { label: 'back to all tasks', press: () => go(to(['tasks'])) } })
   return html`<nav class="crumb" aria-label="Path">

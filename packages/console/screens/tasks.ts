@@ -1,4 +1,5 @@
 /** The tasks screen: the open tasks of all spaces, with escalated ones first. */
+import { taskPrefix } from '@skein/core/common'
 import type { VNode } from 'preact'
 import type { TaskKind, TaskState } from '@skein/core/tasks'
 import type { ResponseOf } from '@skein/core/plugin'
@@ -197,7 +198,7 @@ function List({
   const page = usePages(
     'listTasks',
     { space, state, ...(kindFilter !== 'all' && { kind: kindFilter }), limit: pageSize },
-    { after: [{ do: 'watch', space, prefix: 'task/' }] },
+    { after: [{ do: 'watch', space, prefix: taskPrefix }] },
   )
   const { value, problem, back } = page
   if (value?.tasks.length === 0 && problem === undefined && back === undefined && page.next === undefined) return null

@@ -9,16 +9,9 @@
 import type { Authors } from '../trusted-authors.ts'
 import { limits, SkeinError, type Fields } from '@skein/core/common'
 import { monotonicMs, pathOf, record, stampOf, text, type Sibling, type StoredEntry } from '@skein/core/plugin'
-import { filePrefix, toIndexedMemory, memoryPrefix } from '../storage-layout.ts'
+import { filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
 import { MemoryIndex, type FoundMemory, type MemoryChange, type IndexQuota } from '../memory-index.ts'
-import {
-  modelEntry,
-  parseSpaceModel,
-  encodeEmbedding,
-  vectorField,
-  decodeEmbedding,
-  type SpaceModel,
-} from '../embedding-codec.ts'
+import { parseSpaceModel, encodeEmbedding, vectorField, decodeEmbedding, type SpaceModel } from '../embedding-codec.ts'
 import { meanDirection } from '../embedding-search.ts'
 import type { Receipt, SpaceHandle } from '@skein/core'
 import type { Embeddings } from './embeddings.ts'

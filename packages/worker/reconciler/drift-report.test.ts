@@ -21,7 +21,10 @@ const difference: Difference = {
 }
 
 function put(space: SpaceHandle, key: string, drift: readonly Difference[], baseline: Fields = {}): void {
-  space.record(`seen/${key}`).set(encodeRecordedState({ externalIds: {}, baseline, drift, observed: {} }))
+  space
+    .as({ allowReserved: true })
+    .record(`.skein/seen/${key}`)
+    .set(encodeRecordedState({ externalIds: {}, baseline, drift, observed: {} }))
 }
 
 interface Body {
@@ -34,7 +37,10 @@ test('drifted resources are listed in pages, with their repairs', async () => {
   const space = it.node.space('cloud')
   for (let at = 0; at < 5; at++) put(space, `access/t-${at}`, at === 3 ? [] : [difference])
   put(space, 'vm-x/t-1', [{ ...difference, triage: 'lag', skipReason: 'it may still resolve by itself' }])
-  space.record('seen/vm').set({ sweep: [{ at: 5, resourceCount: 7, failed: { aws: 'down' }, drift: { missing: 1 } }] })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/vm')
+    .set({ sweep: [{ at: 5, resourceCount: 7, failed: { aws: 'down' }, drift: { missing: 1 } }] })
   const { input, context } = encodeRepair({ id: 't-1', difference, number: 1, repeats: 0 })
   await space.tasks.add('access:repair/t-1/different/shop/1', { input: { ...input }, context, approve: true })
   await space.tasks.add('access:repair/t-2/different/shop/1', { input: { ...input, id: 't-2' }, context })
@@ -146,16 +152,22 @@ test('the details of a resource show all its states, its causes and the schedule
   }
   const found = { id: 'agent-7', desiredId: 'a-7', fields: { image: '1.3', host: 'h-1' } }
   space.record('want/agent/a-7').set({ image: '1.4' })
-  space.record('seen/agent/a-7').set(
-    encodeRecordedState({
-      externalIds: { tmux: 'agent-7' },
-      baseline: { host: 'h-1' },
-      drift: [stuck],
-      observed: { tmux: [found] },
-    }),
-  )
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent/a-7')
+    .set(
+      encodeRecordedState({
+        externalIds: { tmux: 'agent-7' },
+        baseline: { host: 'h-1' },
+        drift: [stuck],
+        observed: { tmux: [found] },
+      }),
+    )
   put(space, 'host/h-1', [{ ...difference, reason: 'the disk is full' }])
-  space.record('seen/agent').set({ sweep: [{ at: 5, resourceCount: 1, failed: {}, drift: { stuck: 1 } }] })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent')
+    .set({ sweep: [{ at: 5, resourceCount: 1, failed: {}, drift: { stuck: 1 } }] })
   const inTenMinutes = Date.now() + 600_000
   await space.tasks.add('agent:sweep/all', { input: null, notBefore: inTenMinutes })
   await space.tasks.add('hire/1', { input: 1 })
@@ -194,10 +206,10 @@ test('the details of a resource show all its states, its causes and the schedule
     { atMs: about, action: 'run task mail/1' },
     { atMs: about, action: 'observe all resources of kind agent, and restart it in tmux if the difference persists' },
   ])
-  const part = (await it.request('GET', '/v1/drift/fleet/agent/a-7', tokenFor('seen/agent/'))).body
+  const part = (await it.request('GET', '/v1/drift/fleet/agent/a-7', tokenFor('.skein/seen/agent/'))).body
   expect(part).toMatchObject({ causes: [cause], next: [] })
   expect(part).not.toHaveProperty('desired')
-  expect(await it.request('GET', '/v1/drift/fleet/agent/a-7', tokenFor('task/'))).toMatchObject({ status: 403 })
+  expect(await it.request('GET', '/v1/drift/fleet/agent/a-7', tokenFor('.skein/task/'))).toMatchObject({ status: 403 })
   expect(await it.request('GET', '/v1/drift/fleet/agent/nobody', tokenFor(''))).toMatchObject({ status: 404 })
 })
 
@@ -211,7 +223,7 @@ test('a token sees only the kinds and tasks that it may read', async () => {
   await space.tasks.add('access:repair/t-1/different/shop/1', { input: { ...input }, context })
   const { token } = tokens.create({
     agent: 'a',
-    grants: [{ space: 'cloud', prefix: 'seen/access/', permissions: ['read'] }],
+    grants: [{ space: 'cloud', prefix: '.skein/seen/access/', permissions: ['read'] }],
   })
   const asked = (query: string) =>
     it.request('GET', `/v1/drift/cloud${query}`, { headers: { authorization: `Bearer ${token}` } })
@@ -230,22 +242,28 @@ test("reports tolerate arbitrary content under the reconciler's keys", async () 
   const space = it.node.space('cloud')
   const long = 'x'.repeat(500)
   for (const key of [
-    'seen/',
-    'seen//',
-    'seen//a',
-    `seen/${long}`,
-    'seen/a/b/c',
-    `seen/${long.slice(9)}/x`,
-    'seen/a/\u{10ffff}x',
+    '.skein/seen/',
+    '.skein/seen//',
+    '.skein/seen//a',
+    `.skein/seen/${long}`,
+    '.skein/seen/a/b/c',
+    `.skein/seen/${long.slice(9)}/x`,
+    '.skein/seen/a/\u{10ffff}x',
   ]) {
-    put(space, key.slice(5), [difference], { name: long, other: '\0', list: [long, 1, null] })
+    put(space, key.slice('.skein/seen/'.length), [difference], { name: long, other: '\0', list: [long, 1, null] })
   }
-  space.register('seen/access/t-1').set('a text')
-  space.register('seen/access').set(5)
-  space.record('seen/vm/t-1').set({ drift: 'no', observed: [[1]], baseline: { a: 1 }, externalIds: 5 })
+  space.as({ allowReserved: true }).register('.skein/seen/access/t-1').set('a text')
+  space.as({ allowReserved: true }).register('.skein/seen/access').set(5)
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/vm/t-1')
+    .set({ drift: 'no', observed: [[1]], baseline: { a: 1 }, externalIds: 5 })
   space.register('pause/a').set(true)
-  space.register('task/a:repair/b/c/1').set(true)
-  space.record('task/a:repair/b/c/2').set({ input: [5] })
+  space.as({ allowReserved: true }).register('.skein/task/a:repair/b/c/1').set(true)
+  space
+    .as({ allowReserved: true })
+    .record('.skein/task/a:repair/b/c/2')
+    .set({ input: [5] })
   const { kinds } = (await it.request('GET', '/v1/drift/cloud')).body as unknown as {
     kinds: readonly { kind: string }[]
   }

@@ -297,7 +297,7 @@ export class DriftReport {
 }
 
 /**
- * Splits a key `seen/<kind>/<id>` into the kind and the resource id. The id is undefined for `seen/<kind>`, the summary
+ * Splits a key `.skein/seen/<kind>/<id>` into the kind and the resource id. The id is undefined for `.skein/seen/<kind>`, the summary
  * of the kind's last sweep.
  */
 export function parseResourceKey(key: string): readonly [kind: string, id: string | undefined] {

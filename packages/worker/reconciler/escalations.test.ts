@@ -237,9 +237,9 @@ test('[DR14] the confirming observation does not wait for the next sweep', async
 test('C-10, TR-9: desired state written as a plain entry triggers an observation', async () => {
   const cloud = new MemoryAdapter()
   await using it = await setUp({ adapters: { cloud }, everyMs: 3_600_000 })
-  await expect.poll(() => it.space.record('seen/machine').get().exists, soon).toBe(true)
+  await expect.poll(() => it.space.record('.skein/seen/machine').get().exists, soon).toBe(true)
   await it.space.record('want/machine/raw').set({ size: 's' }).durable
-  await expect.poll(() => it.space.record('seen/machine/raw').get().exists, soon).toBe(true)
+  await expect.poll(() => it.space.record('.skein/seen/machine/raw').get().exists, soon).toBe(true)
 })
 
 test('[DR12] a resource that is listed twice, or under two ids, is not removed', async () => {
@@ -283,7 +283,7 @@ test('[DR8] an observation that finds no change writes nothing', async () => {
     ...Array.from({ length: 30 }, (_, at) => ({ id: `vm-${at}`, desiredId: `m${at}`, fields: { size: 's' } })),
   )
   await using it = await setUp({ adapters: { cloud }, escalate: [], everyMs: 3_600_000 })
-  const versions = (): Promise<string[]> => Array.fromAsync(it.space.scan('seen/', '', entryVersion))
+  const versions = (): Promise<string[]> => Array.fromAsync(it.space.scan('.skein/seen/', '', entryVersion))
   // The first observations write, and the reconciler starts one of them by itself.
   const written = async (): Promise<unknown> => {
     const before = await versions()
@@ -325,7 +325,7 @@ test('[DR12] an operator can request a repair that the policy skips, but only of
   }
   for (const request of ['1', '2']) await observe(request)
   const recordedDifference = (id: string): Difference => {
-    const { drift } = decodeRecordedState(it.space.record(`seen/machine/${id}`).get().value)
+    const { drift } = decodeRecordedState(it.space.record(`.skein/seen/machine/${id}`).get().value)
     return drift.find((difference) => difference.class === 'different') as Difference
   }
   const ask = async (task: string, id: string, sinceMs: number, answer: string): Promise<void> => {
@@ -365,7 +365,7 @@ test('an existing contact that matches is adopted on approval, and is neither du
   await it.machines.setDesired('cyd', { mail: null })
   await expect.poll(() => created, soon).toEqual(['cyd'])
   it.space.record('want/machine/ada').delete()
-  await expect.poll(() => it.space.record('seen/machine/ada').get().exists, soon).toBe(false)
+  await expect.poll(() => it.space.record('.skein/seen/machine/ada').get().exists, soon).toBe(false)
   expect([crm.resources.length, crm.removed]).toEqual([3, []])
 })
 

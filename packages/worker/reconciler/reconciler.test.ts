@@ -81,7 +81,10 @@ test('[DR2] a plan changes nothing, and has no action for an unowned resource', 
   it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
   it.shop.resources.set('b', { id: 'b', fields: {} })
   it.shop.resources.set('c', { id: 'c', desiredId: 't-13', fields: {} })
-  await it.space.record('seen/access/t-14').set({ externalIds: { shop: 'd' } }).durable
+  await it.space
+    .as({ allowReserved: true })
+    .record('.skein/seen/access/t-14')
+    .set({ externalIds: { shop: 'd' } }).durable
   it.shop.resources.set('d', { id: 'd', fields: {} }) // created for t-14, but its tag is lost
   const { differences, resourceCount } = await it.access.plan()
   expect(resourceCount).toBe(4)
@@ -204,7 +207,10 @@ test('[DR9] a resource that stays stuck is one difference, and is restarted once
 test('[DR7] the third repair requires approval even if it was added without that setting', async () => {
   await using it = await setUp({ repair: ['different'], everyMs: 3_600_000 })
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-  await it.space.record('seen/access/t-12').set({ externalIds: { shop: 'a' } }).durable
+  await it.space
+    .as({ allowReserved: true })
+    .record('.skein/seen/access/t-12')
+    .set({ externalIds: { shop: 'a' } }).durable
   const to = { plan: 'team' }
   const difference = { class: 'different', adapter: 'shop', to, triage: 'drift', confidence: 1, reason: '', since: 0 }
   const states: unknown[] = []
@@ -265,7 +271,7 @@ test('[DR4] two concurrent observations of the same difference enqueue one repai
   await using it = await setUp({ repair: ['missing'], everyMs: 3_600_000, isIdle: true })
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
   const plans = [await it.access.plan()]
-  await it.space.delete('seen/access/t-12').durable
+  await it.space.as({ allowReserved: true }).delete('.skein/seen/access/t-12').durable
   await sleep(2)
   plans.push(await it.access.plan())
   expect(new Set(plans.map(({ differences }) => differences[0]?.since)).size).toBe(2)
@@ -556,7 +562,7 @@ test('[DR7] the third repair of one resource and class within a day requires app
 test('[DR6] the repair limit also applies across many single-resource observations', async () => {
   await using it = await setUp({ repair: ['missing'], everyMs: 3_600_000 })
   const { tasks } = it.space
-  await expect.poll(() => it.space.record('seen/access').get().exists).toBe(true)
+  await expect.poll(() => it.space.record('.skein/seen/access').get().exists).toBe(true)
   for (let at = 0; at < 30; at++) {
     it.space.record(`want/access/t-${at}`).set({ plan: 'team' })
     await tasks.add(`access:look/${at}`, { input: { request: `${at}`, id: `t-${at}` } })
@@ -569,7 +575,12 @@ test('[DR6] the repair limit also applies across many single-resource observatio
 })
 
 test('[DR8] a model that approves everything cannot cause a repair that verification rejects', async () => {
-  const question = { rule: 'question', name: 'repairs', prefix: 'task/access:repair/', reason: 'approve' } as const
+  const question = {
+    rule: 'question',
+    name: 'repairs',
+    prefix: '.skein/task/access:repair/',
+    reason: 'approve',
+  } as const
   const accept = { name: 'the model decides', resolution: 'accept', resolver: 'model', rules: ['repairs'] } as const
   await using node = await openNode({
     memory: true,
@@ -616,7 +627,7 @@ test('sweeps continue after their workers have been killed many times', async ()
   await expect.poll(async () => (await tasks.get(sweep))?.attempts[0]?.end).toBe('later')
   const killed = { start: [{ by: 'ann', at: 1, leaseMs: 30_000 }], lost: true }
   const attempts = Object.fromEntries(Array.from({ length: 50 }, (_, at) => [`${at + 2}-a`, killed]))
-  await it.space.record(`task/${sweep}`).set({ attempts }).durable
+  await it.space.as({ allowReserved: true }).record(`.skein/task/${sweep}`).set({ attempts }).durable
   expect((await tasks.get(sweep))?.state).toBe('waiting')
 })
 
@@ -629,7 +640,10 @@ test.each([
     await using it = await setUp({ repair, everyMs: 3_600_000, isIdle: true })
     it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
     await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-    await it.space.record('seen/access/t-12').set({ externalIds: { shop: 'a' } }).durable
+    await it.space
+      .as({ allowReserved: true })
+      .record('.skein/seen/access/t-12')
+      .set({ externalIds: { shop: 'a' } }).durable
     const forged = { class: 'different', adapter: 'shop', plannedAction: 'remove', to: { plan: 'team' } }
     const difference = { ...forged, triage: 'drift', confidence: 1, reason: '', since: 0 }
     const id = 'access:repair/t-12/different/shop/1'
@@ -683,7 +697,7 @@ test('a temporary clock jump does not block repairs', async () => {
   try {
     await using it = await setUp({ repair: ['missing'], graceMs: 2_000, everyMs: 100 })
     await it.space.record('want/access/t-1').set({ plan: 'team' }).durable
-    await expect.poll(() => it.space.has('seen/access/t-1', 'record'), soon).toBe(true)
+    await expect.poll(() => it.space.has('.skein/seen/access/t-1', 'record'), soon).toBe(true)
     clock.mockRestore()
     await expect.poll(() => it.shop.calls, soon).toBe(1)
   } finally {
@@ -693,7 +707,7 @@ test('a temporary clock jump does not block repairs', async () => {
 
 test('an observation that cannot be recorded fails, so that no repair goes unreported', async () => {
   await using it = await setUp({ everyMs: never })
-  it.space.counter('seen/access').incr()
+  it.space.as({ allowReserved: true }).counter('.skein/seen/access').incr()
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-  await expect(it.access.plan()).rejects.toThrow('seen/access')
+  await expect(it.access.plan()).rejects.toThrow('.skein/seen/access')
 })

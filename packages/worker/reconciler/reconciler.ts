@@ -550,7 +550,7 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 
   /**
-   * Returns the write that stores the sweep summary and the newly detected differences in `seen/<kind>`. Drift reports
+   * Returns the write that stores the sweep summary and the newly detected differences in `.skein/seen/<kind>`. Drift reports
    * and metrics read that record. Returns an empty list if there is nothing new to store. See
    * src/tasks/drift/resource-state-codec.ts.
    */

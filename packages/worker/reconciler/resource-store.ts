@@ -25,7 +25,7 @@ export interface WorkerEntries<Tx> {
   record(key: string): { get(): unknown }
   transact(
     work: (tx: Tx) => void,
-    settings?: { readonly agent?: string; readonly reason?: string },
+    settings?: { readonly agent?: string; readonly reason?: string; readonly allowReserved?: boolean },
   ): { readonly durable: Promise<void>; readonly version: string | Promise<string> }
   watch(options: { readonly prefix: string; readonly signal: AbortSignal }): AsyncIterable<EntryEvent>
 }
@@ -162,7 +162,7 @@ export class ResourceStore<Tx extends TaskWriter> {
 
   /**
    * Writes records in batches. A resource's record that cannot be stored, for example because it is too large, is
-   * reported in `failed` and does not block the others. Throws only if the sweep summary, `seen/<kind>`, cannot be
+   * reported in `failed` and does not block the others. Throws only if the sweep summary, `.skein/seen/<kind>`, cannot be
    * stored.
    */
   async writeAll(writes: readonly RecordWrite[], failed: Record<string, string>): Promise<void> {
@@ -185,7 +185,8 @@ export class ResourceStore<Tx extends TaskWriter> {
   async write(writes: readonly RecordWrite[], explanation?: string): Promise<void> {
     const attribution = explanation === undefined ? {} : { reason: reasonOf(explanation) }
     const transact = (settings: object): Promise<void> =>
-      this.#space.transact((tx) => writes.forEach((write) => runWrite(tx, write)), settings).durable
+      this.#space.transact((tx) => writes.forEach((write) => runWrite(tx, write)), { ...settings, allowReserved: true })
+        .durable
     const agent = `reconciler:${this.#kind}`
     if (!this.#mayNameAgent || utf8Length(agent) > limits.agentBytes) return transact(attribution)
     try {

@@ -9,7 +9,7 @@
 import type { Delta } from '../../crdt/delta.ts'
 import type { Dot, OriginId, ReadonlyVector, Seen } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
+import { isSystemKey } from '../../base/reserved-keys.ts'
 
 /**
  * How a delta overlaps with concurrent changes to the same entries. `none`: there are no such changes. `puts`: there

@@ -6,7 +6,7 @@ import { encodeIndexValue } from '../../replica/index-value-codec.ts'
 import { sumOfTerms, type IndexTerm, type SecondaryIndex, type TermsChange } from '../../replica/secondary-index.ts'
 import { indexedParts } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
+import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { IndexedState, IndexMember } from '../rules/invariant-interface.ts'
 
 function withValue(terms: readonly IndexTerm[], value: Value): readonly IndexTerm[] {

@@ -14,12 +14,10 @@ import { log } from '../../crdt/types/log.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { text } from '../../crdt/types/text.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
-import { systemTaskPrefix, taskPrefix } from '../../tasks/task-record.ts'
 import { plainDot } from '../dot-codec.ts'
 import { Edits, fieldNamesOf, type Put } from '../rules/delta-edits.ts'
 import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
-import { byTime, type ConflictRule, type Timed } from '../rules/rule-interface.ts'
+import { byTime, watches, type ConflictRule, type Timed } from '../rules/rule-interface.ts'
 import { passagesOf } from './edited-passages.ts'
 import { reportedId } from './raise-case.ts'
 import { liveWrites } from './load-written-values.ts'
@@ -58,15 +56,6 @@ interface ValueWrite extends DetectorSide, Timed {
 /** The types whose content is compared. */
 export const comparedTypes: readonly number[] = [register.id, record.id, log.id, text.id]
 
-/** Reports whether a `meaning` rule sends the values of this entry to its contradiction detector. */
-export function isWatched({ prefix, except }: ConflictRule, key: string): boolean {
-  // Skip system tasks, because detectors run as system tasks and must not examine their own records. Other tasks are
-  // compared only if the rule's prefix selects them explicitly.
-  if (isSystemKey(key) || key.startsWith(taskPrefix + systemTaskPrefix)) return false
-  if (key.startsWith(taskPrefix) && !prefix.startsWith(taskPrefix)) return false
-  return key.startsWith(prefix) && !except.some((excluded) => key.startsWith(excluded))
-}
-
 /** Entries that are compared with each other: one entry, or all entries whose keys begin with `key`. */
 export interface Group {
   readonly key: string
@@ -97,7 +86,7 @@ export class Candidates {
   }
 
   add(entry: Entry): void {
-    if (!isWatched(this.#rule, entry.key)) return
+    if (!watches(this.#rule, entry.key)) return
     const { window, fields } = this.#settings
     const deltas = liveWrites(entry)
     const writes = deltas.flatMap((delta) => valueWriteOf(entry.key, delta, fields) ?? [])

@@ -88,7 +88,7 @@ test('[M40] invalid reports are rejected and leave nothing behind', async () => 
     [{ keys: [] }, 'invalid_argument'],
     [{ keys: Array.from({ length: 9 }, () => 'deploy') }, 'invalid_argument'],
     [{ dots: Array.from({ length: 65 }, () => deploy) }, 'invalid_argument'],
-    [{ keys: ['\u0000rules'] }, 'invalid_argument'],
+    [{ keys: ['.skein/system/rules'] }, 'invalid_argument'],
     [{ agent: 'detector:judge' }, 'invalid_argument'],
     [{ keys: ['deploy', 'missing'] }, 'not_found'],
     [{ dots: [deploy] }, 'not_found'],
@@ -122,7 +122,7 @@ test('[M40] over HTTP and through a client, the caller must be allowed to read a
   const post = (token: string, body: object = report) =>
     it.request('POST', '/v1/conflicts', { headers: { authorization: `Bearer ${token}` }, body })
   for (const token of denied) expect(await post(token)).toMatchObject({ status: 403 })
-  expect(await post(allowed, { ...report, keys: ['task/mail/1'] })).toMatchObject({ status: 403 })
+  expect(await post(allowed, { ...report, keys: ['.skein/task/mail/1'] })).toMatchObject({ status: 403 })
   expect(await allConflicts(node)).toEqual([])
   const { status, body } = await post(allowed)
   expect({ status, body }).toMatchObject({

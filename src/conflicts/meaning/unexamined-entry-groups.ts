@@ -15,8 +15,8 @@ import { localKey } from '../../replica/row-keys.ts'
 import type { MergedEntry } from '../../replica/space-observer-interface.ts'
 import type { Space } from '../../replica/space.ts'
 import { meaning, meaningSettings } from '../rules/meaning.ts'
-import type { ConflictRule } from '../rules/rule-interface.ts'
-import { comparedTypes, groupOfKey, isWatched } from './candidate-pairs.ts'
+import { watches, type ConflictRule } from '../rules/rule-interface.ts'
+import { comparedTypes, groupOfKey } from './candidate-pairs.ts'
 
 const rowsName = 'detect/'
 export const pendingGroupPrefix: Uint8Array = localKey(rowsName)
@@ -91,7 +91,7 @@ export class PendingGroups {
 
   #changed(key: string, time: number): void {
     for (const rule of this.rules) {
-      if (!isWatched(rule, key)) continue
+      if (!watches(rule, key)) continue
       const id = digestOf([rule.name, groupOfKey(rule, key).key])
       const group = this.#groups.get(id)
       if (group === undefined && this.#groups.size >= limits.pendingGroups) this.missed++

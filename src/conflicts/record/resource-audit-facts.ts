@@ -3,6 +3,7 @@
  * repairs, decisions on tasks, and reclaims of budget rights. Any member may write these records, so everything is parsed
  * as untrusted input.
  */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
@@ -23,7 +24,7 @@ import {
 } from '../../tasks/drift/resource-state-codec.ts'
 import { decodeRepair, repairSuffix } from '../../tasks/drift/repair-policy.ts'
 import { inDoubtAttempts } from '../../tasks/task-state.ts'
-import { idOfTask, parseTask, taskName, taskPrefix, type Task } from '../../tasks/task-record.ts'
+import { idOfTask, parseTask, taskName, type Task } from '../../tasks/task-record.ts'
 import { casePrefix } from '../system-keys.ts'
 import type { AuditFact } from './audit-log.ts'
 

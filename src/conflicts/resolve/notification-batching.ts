@@ -30,7 +30,7 @@ export const defaultNotificationLimits: NotificationLimits = { periodMs: 60_000,
 /**
  * Returns the key under which similar conflicts are grouped: the rule and a prefix of the first entry key. The prefix
  * ends at the last separator before the first digit, because digits usually belong to an id. For example,
- * `task/refund-17` has the prefix `task/refund-`.
+ * `order/refund-17` has the prefix `order/refund-`.
  */
 export function conflictGroupKey(rule: string, [key = '']: readonly string[]): string {
   return `${rule} ${/^\D*[-/:._]/.exec(key)?.[0] ?? ''}`

@@ -1,4 +1,5 @@
 /** Validates a choice against its case, and stages the changes that it makes to the entries. */
+import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { withEntryContext } from '../../base/error-context.ts'
@@ -86,6 +87,7 @@ function checkOperations(conflict: Case, operations: readonly EntryOperation[]):
   // branches may not mention that key, because the deletion may have been pruned from the log.
   const keys: readonly unknown[] = [...keysOf(conflict), ...(conflict.kind === reference.name ? conflict.subject : [])]
   for (const { key, type, op, ifMatch, ...args } of operations) {
+    rejectReservedKey(key)
     if (ifMatch !== undefined)
       throw invalidChoice('operations must not use ifMatch, because the decision already names a revision')
     if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)

@@ -7,7 +7,7 @@ import { record } from '../../crdt/types/record.ts'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { taskEntry } from './task-escalations.ts'
 
-const key = 'task/refund/9'
+const key = '.skein/task/refund/9'
 
 function change(site: Site, work: (entry: TaskEntry) => void, agent: string = `agent-${site.node[0]}`): void {
   site.change(agent, (changeSet) => work(taskEntry(changeSet, site.space, key)))
@@ -178,7 +178,7 @@ test('a declared rule determines who may decide, and others are rejected', () =>
   const rule = {
     rule: 'question',
     name: 'refunds',
-    prefix: 'task/refund/',
+    prefix: '.skein/task/refund/',
     severity: 'critical',
     decides: 'person',
   } as const

@@ -3,6 +3,7 @@
  * records detect the same escalation. The branches of the conflict are the writes that caused the escalation. If the
  * task is escalated again after a decision, at least one of those writes is new, and it reopens the case.
  */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
@@ -18,7 +19,7 @@ import type { MergedEntry } from '../../replica/space-observer-interface.ts'
 import type { Space } from '../../replica/space.ts'
 import type { TaskEntry } from '../../tasks/task-transitions.ts'
 import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
-import { parseTask, taskPrefix, type Task } from '../../tasks/task-record.ts'
+import { parseTask, type Task } from '../../tasks/task-record.ts'
 import { viewOf, type TaskView } from '../../tasks/task-view.ts'
 import { caseId, caseHead, type Branch, type CaseHead } from '../record/case.ts'
 import { ConflictsByKey } from '../record/conflicts-by-key.ts'

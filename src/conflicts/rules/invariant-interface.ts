@@ -17,7 +17,7 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
 import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/secondary-index.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
+import { isSystemKey } from '../../base/reserved-keys.ts'
 import type { Timed } from './rule-interface.ts'
 import { isField, type LiveCell } from './delta-edits.ts'
 

@@ -8,6 +8,7 @@
  * verdict, in whatever order it received the others. Invariants are evaluated on the state; see
  * `invariant-interface.ts`.
  */
+import { isReservedKey } from '../../base/reserved-keys.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { compareDots, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
@@ -105,8 +106,9 @@ export function watches({ prefix, except }: ConflictRule, key: string): boolean 
   return key.startsWith(prefix) && !isExcepted({ except }, key)
 }
 
+/** Reports whether a rule ignores this key under its prefix. Every rule ignores Skein's own records. */
 export function isExcepted({ except }: Pick<ConflictRule, 'except'>, key: string): boolean {
-  return except.some((prefix) => key.startsWith(prefix))
+  return isReservedKey(key) || except.some((prefix) => key.startsWith(prefix))
 }
 
 /**

@@ -4,7 +4,7 @@
  * matching escalations are treated.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { deciders, defineRule, watches, type ConflictRule, type Decider } from './rule-interface.ts'
+import { deciders, defineRule, type ConflictRule, type Decider } from './rule-interface.ts'
 import { oneOf } from '../../base/schema.ts'
 import { invalidSetting, nonEmptyString } from './common-setting-schemas.ts'
 
@@ -31,7 +31,10 @@ const defaultRule: ConflictRule = { ...question, kind: question, prefix: '', exc
 /** Returns the first declared rule that matches an escalation, or else the default one. */
 export function escalationRuleFor(key: string, reason: string, rules: readonly ConflictRule[]): ConflictRule {
   const applies = (rule: ConflictRule): boolean =>
-    rule.kind === question && watches(rule, key) && (rule.settings['reason'] ?? reason) === reason
+    rule.kind === question &&
+    key.startsWith(rule.prefix) &&
+    !rule.except.some((prefix) => key.startsWith(prefix)) &&
+    (rule.settings['reason'] ?? reason) === reason
   const rule = rules.find(applies) ?? defaultRule
   // If the task has merely used up its attempts, anyone may decide. The decision needs no knowledge that only
   // a person would have.

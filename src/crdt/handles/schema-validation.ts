@@ -2,6 +2,7 @@
  * Validates local writes against the schemas of a space. An embedded node validates the entry that a write leaves
  * (`checkValue`). A client does not have the entry, so it validates the arguments of each write (`checkOperation`).
  */
+import { isReservedKey } from '../../base/reserved-keys.ts'
 import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { didYouMean } from '../../base/text/suggest.ts'
@@ -16,9 +17,6 @@ export interface Issue {
 }
 
 const schemaTypes: readonly string[] = ['record', 'register', 'set', 'log', 'list']
-
-/** Matches the keys of durable tasks, `task/NAME/KEY`. Skein defines their records, so no schema applies to them. */
-const taskKey = /^task\/[^/]+\/./s
 
 /**
  * Rejects definitions from untyped callers that pass the argument of `defineSpace` instead of its result. Their rules
@@ -58,6 +56,8 @@ function byType(declared: AnySchema | SchemasByType = {}): SchemasByType {
 }
 
 function longestPrefix(schemas: SpaceSchemas, key: string): string | undefined {
+  // Skein defines its own records, so no schema applies to them.
+  if (isReservedKey(key)) return undefined
   let longest: string | undefined
   for (const prefix of Object.keys(schemas)) {
     if (key.startsWith(prefix) && prefix.length >= (longest?.length ?? 0)) longest = prefix
@@ -68,7 +68,7 @@ function longestPrefix(schemas: SpaceSchemas, key: string): string | undefined {
 /** Returns the schema that applies to the entry `key` as this CRDT type. */
 export function schemaFor(schemas: SpaceSchemas, key: string, type: string): AnySchema | undefined {
   const prefix = longestPrefix(schemas, key)
-  if (prefix === undefined || !schemaTypes.includes(type) || taskKey.test(key)) return undefined
+  if (prefix === undefined || !schemaTypes.includes(type)) return undefined
   return byType(schemas[prefix])[type as keyof SchemasByType]
 }
 
@@ -83,7 +83,7 @@ export function schemasUnder(schemas: SpaceSchemas, prefix: string): readonly An
 /** Returns the fields that the records under `prefix` may have. Undefined if some of them have no schema. */
 export function recordFieldsUnder(schemas: SpaceSchemas, prefix: string): FieldTree {
   const enclosing = longestPrefix(schemas, prefix)
-  if (enclosing === undefined || prefix.startsWith('task/')) return undefined
+  if (enclosing === undefined) return undefined
   const applicable = Object.entries(schemas).filter(([other]) => other === enclosing || other.startsWith(prefix))
   const trees = applicable.map(([, declared]) => byType(declared).record).map((schema) => schema && fieldTreeOf(schema))
   return mergeFields(trees)

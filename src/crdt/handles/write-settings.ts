@@ -1,4 +1,5 @@
 /** Defines the options of a write, and validates them and the keys and names that a write uses. */
+import { isSystemKey, reservedKeyError } from '../../base/reserved-keys.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -25,16 +26,21 @@ export interface WriteSettings {
    * absent, instead of failing with `catching_up`.
    */
   readonly local?: boolean
+  /**
+   * Allows writes to Skein's own records, under `.skein/`. It is for Skein's packages that run in a client process, and
+   * grants no permission. An application that sets it can corrupt tasks and reconcilers.
+   */
+  readonly allowReserved?: boolean
 }
 
-const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local'] as const
+const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local', 'allowReserved'] as const
 
 /**
  * Validates the settings and returns a copy. Callers must use the copy, because a getter on the original could return a
  * different value after validation.
  */
 export function checkSettings(settings: WriteSettings): WriteSettings {
-  const { agent, reason, durability, ttlMs, basedOn, local } = checkOptions(settings, settingNames)
+  const { agent, reason, durability, ttlMs, basedOn, local, allowReserved } = checkOptions(settings, settingNames)
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
   if (reason !== undefined) checkName(reason, 'reason', limits.reasonBytes)
   if (durability !== undefined) checkDurability(durability)
@@ -42,6 +48,8 @@ export function checkSettings(settings: WriteSettings): WriteSettings {
     throw invalidOption(`ttlMs must be an integer from 1 to ${limits.ttlMs}, not ${String(ttlMs)}`)
   }
   if (local !== undefined && typeof local !== 'boolean') throw invalidOption('local must be a boolean')
+  if (allowReserved !== undefined && typeof allowReserved !== 'boolean')
+    throw invalidOption('allowReserved must be a boolean')
   return {
     ...(agent !== undefined && { agent }),
     ...(reason !== undefined && { reason }),
@@ -49,6 +57,7 @@ export function checkSettings(settings: WriteSettings): WriteSettings {
     ...(ttlMs !== undefined && { ttlMs }),
     ...(basedOn !== undefined && { basedOn: checkBasedOn(basedOn) }),
     ...(local !== undefined && { local }),
+    ...(allowReserved !== undefined && { allowReserved }),
   }
 }
 
@@ -59,7 +68,7 @@ export function checkDurability(durability: unknown): Durability {
 
 export function checkKey(key: unknown): string {
   const name = checkName(key, 'key', limits.keyBytes)
-  if (name.startsWith('\0')) throw new SkeinError('invalid_argument', 'keys that begin with U+0000 are reserved')
+  if (isSystemKey(name)) throw reservedKeyError(name)
   return name
 }
 

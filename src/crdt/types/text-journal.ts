@@ -11,6 +11,7 @@
  *
  * A faulty peer may write anything to these cells, so the parser accepts any value.
  */
+import { systemPrefix } from '../../base/reserved-keys.ts'
 import { concatBytes } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
@@ -36,7 +37,7 @@ export const journalType: CrdtType<undefined> = {
   read: () => ({ value: undefined, concurrent: [] }),
 }
 
-const journalPrefix = '\u0000edits/'
+const journalPrefix = `${systemPrefix}edits/`
 
 export function journalKey(key: string): string {
   return journalPrefix + digestOf(key)

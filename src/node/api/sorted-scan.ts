@@ -10,7 +10,7 @@ import type { ReadSnapshot } from '../../replica/read-snapshot.ts'
 import { entryKeyOf, spaceRange, table } from '../../replica/row-keys.ts'
 import { postedKeyOf, type SortedIndex } from '../../replica/sorted-index.ts'
 import type { Space } from '../../replica/space.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
+import { hiddenUnder, selectsKey } from '../../base/reserved-keys.ts'
 
 /** A range of binary strings: of entry keys, or of sort keys that are followed by an entry key. */
 export interface SortRange {
@@ -46,7 +46,7 @@ export type Visitor = (key: string, read: () => StoredEntry) => boolean
 
 interface ViewParts {
   readonly space: Space
-  /** The view shows only entries under this prefix, and no system entries. */
+  /** The view shows only the entries that this prefix selects: see `selectsKey`. */
   readonly prefix: string
   readonly rows: RowScanner
   readonly entries: ReadSnapshot
@@ -68,9 +68,12 @@ export class SortedView {
     this.#unstored = new Map(parts.entries.unstored.map((entry) => [entry.key, entry]))
   }
 
-  /** The range of the keys under the prefix. System keys begin with the byte 0. */
-  get keys(): SortRange {
-    return rangeAfter(startingWith(utf8Binary(this.#parts.prefix)), '\x00\xff', false)
+  /** The ranges of the keys that the prefix selects, in ascending order. */
+  get keys(): readonly SortRange[] {
+    const { prefix } = this.#parts
+    const all = startingWith(utf8Binary(prefix))
+    const hidden = startingWith(hiddenUnder(prefix))
+    return [rangeAfter(all, hidden.gte, true), rangeAfter(all, hidden.lt, false)].filter(({ gte, lt }) => gte < lt)
   }
 
   /** Lets other callers run if it is their turn. A scan does this itself. */
@@ -97,7 +100,7 @@ export class SortedView {
     const { index, ranges, isReversed = false, expectedRows } = options
     const head = index?.rowPrefix ?? binaryString(spaceRange(table.entry, this.#parts.space.number).gte)
     const unstored = [...this.#unstored.values()]
-      .filter((entry) => !entry.empty && !isSystemKey(entry.key))
+      .filter((entry) => !entry.empty && selectsKey(this.#parts.prefix, entry.key))
       .flatMap((entry) => {
         const rowKeys = index?.rowKeys(entry) ?? [fromBinaryString(head + utf8Binary(entry.key))]
         return rowKeys.map((rowKey): UnstoredRow => ({ rowKey, entry }))
@@ -145,7 +148,7 @@ export class SortedView {
   #visitStored(row: Row, isPosting: boolean, visit: Visitor): boolean {
     const { prefix, entries } = this.#parts
     const key = isPosting ? postedKeyOf(row) : entryKeyOf(row[0])
-    if (!key.startsWith(prefix) || this.#unstored.has(key)) return true
+    if (!selectsKey(prefix, key) || this.#unstored.has(key)) return true
     this.scanned++
     return visit(key, () => entries.stored(key, isPosting ? undefined : row[1]))
   }

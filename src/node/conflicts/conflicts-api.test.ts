@@ -315,11 +315,13 @@ test('[M10] system entries are hidden from listings, watches and handles', async
   expect((await watch.next()).value).toMatchObject({ key: 't-1' })
   await watch.return()
   expect((await Array.fromAsync(space.entries())).map(({ key }) => key)).toEqual(['t-1'])
-  expect((await Array.fromAsync(space.entries('\u0000'))).map(({ key }) => key)).toEqual([])
+  expect((await Array.fromAsync(space.entries('.skein/system/'))).map(({ key }) => key)).toEqual([])
   const scanned = await Array.fromAsync(space.scan('', '', (entry) => readEntry(entry)?.key, ''))
   expect(scanned.filter((key) => key !== undefined)).toEqual(['t-1'])
-  expect(() => space.record('\u0000rules').set({ a: 1 })).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
-  expect(() => space.delete('\u0000rules')).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
+  expect(() => space.record('.skein/system/rules').set({ a: 1 })).toThrow(
+    expect.objectContaining({ code: 'invalid_argument' }),
+  )
+  expect(() => space.delete('.skein/system/rules')).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
 })
 
 test('[M9] a watch reports changes, and a gap to a slow reader', async () => {

@@ -2,6 +2,7 @@
  * The public API for a node's conflicts: list them with their evidence, watch for changes, and decide them. Cases are
  * read from their entries on demand, so even a hundred thousand take no memory.
  */
+import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -324,6 +325,8 @@ export class NodeConflicts {
     const { space: name, keys: named, dots, severity, ...settings } = checkOptions(options, raiseOptions)
     check(raiseSchema, { space: name, keys: named, dots, severity, reason: settings.reason })
     const keys = [...new Set(named.map(checkKey))].sort()
+    // A decision on the conflict would write to its entries.
+    keys.forEach(rejectReservedKey)
     const [space] = this.#spaces(name) as [Space]
     const node = this.#node
     const { agent, durability } = this.#writer(settings)

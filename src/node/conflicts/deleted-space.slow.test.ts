@@ -128,7 +128,7 @@ test('[M45] rescued writes survive a second deletion that had not seen them, and
   await heal()
   for (const node of nodes) {
     expect(await contentOf(node, 's')).toEqual({})
-    expect(node.replica.find('s')?.entry(`\u0000rescued/${id}`).siblings()).toHaveLength(1)
+    expect(node.replica.find('s')?.entry(`.skein/system/rescued/${id}`).siblings()).toHaveLength(1)
   }
 }, 120_000)
 

@@ -175,10 +175,29 @@ async function loseUpdates(pair: Pair): Promise<void> {
     space.text('appended').replace('', agent)
     space.record('apart').set({ [agent]: true, same: 1 })
     space.counter('count').incr(1)
-    space.record('seen/internal').set({ by: agent })
+    space.as({ allowReserved: true }).record('.skein/seen/internal').set({ by: agent })
   }
   await synced(pair)
 }
+
+test('[M18] the default rules cover every key of an application', async () => {
+  const pair = await linked()
+  const keys = [
+    'agent/1',
+    'case/1',
+    'history/ran/1',
+    'memory/x',
+    'rate/usd',
+    'seen/1',
+    'task/1',
+    'task/a/1',
+    'writes/1',
+  ]
+  for (const space of [pair.ada, pair.bob]) for (const key of keys) space.record(key).set({ owner: space.agent })
+  await synced(pair)
+  for (const node of pair.nodes)
+    await expect.poll(async () => (await casesOn(node)).flatMap((conflict) => conflict.keys).sort()).toEqual(keys)
+})
 
 test('[M18] a space without rules flags lost updates at low severity, and blocks no write', async () => {
   const pair = await linked()

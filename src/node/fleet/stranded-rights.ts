@@ -1,4 +1,5 @@
 /** Finds the budget rights of nodes that are gone, and reclaims them. See docs/internals/decisions/budget.md. */
+import { isReservedKey } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkOptions } from '../../base/check-options.ts'
@@ -20,7 +21,6 @@ import type { NodeId } from '../../wire/frame-types.ts'
 import { periodsOf } from '../api/budget-periods.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
-import { isRate } from '../history/journal-writer.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Fleet, ReachOptions } from './replication-progress.ts'
 
@@ -116,7 +116,7 @@ export class StrandedRights {
       )
       for await (const key of keys) {
         // The dispatcher replaces the lost rights of a rate limit by itself.
-        if (key === undefined || isRate(key)) continue
+        if (key === undefined || isReservedKey(key)) continue
         const plain = key.replace(/@[^@]*$/, '')
         const periods = periodsOf(space.entry(plain).cells(budget.id), replica.wall.now(this.#node.now()))
         if (only !== undefined && only !== key && (periods === undefined || only !== plain)) continue

@@ -12,7 +12,7 @@ import { budget } from '../../crdt/types/budget.ts'
 import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
 import { recordedStatePrefix, type Sweep } from '../../tasks/drift/resource-state-codec.ts'
 import { nodeOf } from '../../crdt/version-vector.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
+import { isReservedKey, isSystemKey } from '../../base/reserved-keys.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -206,7 +206,7 @@ export class JournalWriter implements NodeHooks {
    */
   rightsShortfall(space: Space, key: string, amount: number): void {
     const left = budget.read(space.entry(key).cells(budget.id)).value.available
-    if (left >= amount || isRate(key)) return
+    if (left >= amount || isReservedKey(key)) return
     this.#shortfalls.set(`${space.id} ${key}`, Math.max(0, left))
     this.#dirtyBudgets.set(`${space.id} ${key}`, [space, key])
     this.#budgetTimer ??= setTimeout(() => void this.#checkBudgets(), shortfallCheckMs).unref()
@@ -217,7 +217,7 @@ export class JournalWriter implements NodeHooks {
    * without the period suffix.
    */
   #checkBudget(space: Space, key: string): void {
-    if (space.deleted || isRate(key)) return
+    if (space.deleted || isReservedKey(key)) return
     const plain = key.replace(/@[^@]*$/, '')
     const name = plain !== key && decodeRefill(space.entry(plain).cells(budget.id)) !== undefined ? plain : key
     const { granted, available } = this.#node.handleOf(space).budget(name).get().value
@@ -290,9 +290,6 @@ function driftOf({ drift, oldest }: Sweep, nowMs: number): Value {
   const [topClass = ''] = classes.toSorted(([, a], [, b]) => b - a)[0] ?? []
   return count === 0 ? null : [count, topClass, oldest ?? nowMs]
 }
-
-/** Reports whether a key is a task rate limit, which is also stored as a budget. */
-export const isRate = (key: string): boolean => /^rate\/.*\/rights$/.test(key)
 
 /** Ignores a `SkeinError`: the node is closing, or its store is corrupt, which is reported elsewhere. */
 function ignoreSkeinError(error: unknown): undefined {

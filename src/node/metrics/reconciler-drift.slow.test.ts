@@ -63,7 +63,10 @@ test('every node reports the drift gauges, and only one counts detections and re
   await provision('t-1')
   change('team')
   space.record('want/access/t-1').set({ plan: 'team' })
-  space.record('seen/access/t-1').set({ externalIds: { cloud: 'a' } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/access/t-1')
+    .set({ externalIds: { cloud: 'a' } })
   const stop = new AbortController()
   const working = worker.work({ concurrency: 2, signal: stop.signal })
   const gauges = [
@@ -79,7 +82,7 @@ test('every node reports the drift gauges, and only one counts detections and re
     await space.tasks.add(`access:look/${request}`, { input: { request, id: 't-1' } })
     await space.tasks.get(`access:look/${request}`, { waitMs: 10_000 })
     await space.tasks.get(`access:repair/t-1/different/cloud/${request}`, { waitMs: 10_000 })
-    const recorded = (): unknown => space.record('seen/access/t-1').get().value?.['drift']
+    const recorded = (): unknown => space.record('.skein/seen/access/t-1').get().value?.['drift']
     await expect.poll(recorded).toEqual([[]])
   }
   // The gauges show the last full sweep, and a debounced one may have run while the resource was drifting.

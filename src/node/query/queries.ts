@@ -2,6 +2,7 @@
  * Answers queries over the records of a space, and declares its indexes. An index changes how long a query takes, but
  * never its rows, their order or its cursors.
  */
+import { selectsKey } from '../../base/reserved-keys.ts'
 import { utf8Binary } from '../../base/encoding/bytes.ts'
 import { decodeCursor, encodeCursor } from '../../base/encoding/json.ts'
 import { roughSize } from '../../base/encoding/value.ts'
@@ -207,7 +208,7 @@ function chooseSource(
 ): Source {
   const conditions = conditionsOf(where)
   const candidates = fieldIndexesOf(space)
-    .filter(({ definition }) => prefix.startsWith(definition.prefix))
+    .filter(({ definition }) => selectsKey(definition.prefix, prefix))
     .map((candidate) => ({ ...candidate, plan: planIndex(candidate.definition.fields, conditions, orderBy) }))
     .filter(({ plan }) => plan.score > 0)
     .sort((a, b) => b.plan.score - a.plan.score || b.definition.prefix.length - a.definition.prefix.length)
@@ -223,7 +224,7 @@ function chooseSource(
     index: undefined,
     fields: [],
     head: '',
-    ranges: [view.keys],
+    ranges: view.keys,
     isSorted,
     isExact: false,
     report: { index: null, ...building },

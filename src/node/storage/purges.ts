@@ -72,7 +72,7 @@ export class Purges implements NodeHooks {
   /** An applied delta may contain a purge, or a node's report that it has executed one. */
   applied({ space, delta }: AppliedDelta): void {
     for (const { key } of delta.writes) {
-      if (key.charCodeAt(0) === 0 && key.startsWith(purgePrefix)) this.#enqueue(space, [key])
+      if (key.startsWith(purgePrefix)) this.#enqueue(space, [key])
     }
   }
 

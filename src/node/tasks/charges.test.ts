@@ -147,7 +147,8 @@ test('a node closes cleanly while other nodes write to its tasks', async () => {
   for (let at = 1; !closed.signal.aborted; at++) {
     ann
       .space('shop')
-      .record(`task/pay/${at}`)
+      .as({ allowReserved: true })
+      .record(`.skein/task/pay/${at}`)
       .set({ input: [at], options: [{ exclusive: true }], permitFor: ann.id })
     await new Promise((resolve) => setImmediate(resolve))
   }

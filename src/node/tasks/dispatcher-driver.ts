@@ -3,6 +3,7 @@
  * outputs of `src/tasks/dispatcher`. All workers that use this node take their tasks here, whether they are embedded or
  * connect through a client, HTTP or the command line.
  */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import type { DriftMetrics } from '../metrics/reconciler-drift.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
@@ -28,7 +29,7 @@ import { holderOf, phaseOf } from '../../tasks/task-state.ts'
 import type { Clocks, KindCounts, UntakenTasks } from '../../tasks/task-index.ts'
 import type { Breaker, TakenTask, TaskPage, TaskQuery } from '../../tasks/task-operations.ts'
 import { graceMs, rendezvousRank } from '../../tasks/rendezvous.ts'
-import { idOfTask, isSystemTaskId, keyOfTask, taskName, taskPrefix, type Task } from '../../tasks/task-record.ts'
+import { idOfTask, isSystemTaskId, keyOfTask, taskName, type Task } from '../../tasks/task-record.ts'
 import { taskOf } from '../../tasks/dispatcher/task-listing-index.ts'
 import { kindOf, stuckView, taskTitle, viewOf, type SchedulingState, type TaskView } from '../../tasks/task-view.ts'
 import type { Receipt } from '../api/receipt.ts'

@@ -3,7 +3,7 @@ import type { DispatcherOperation } from '../../tasks/dispatcher/input-output.ts
 import type { TaskDispatcher } from '../../tasks/dispatcher/task-dispatcher.ts'
 import type { NextOptions, TakenTask, TaskQueue } from '../../tasks/task-operations.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
-import type { Transaction } from '../api/transaction.ts'
+import { forApplication, type Transaction } from '../api/transaction.ts'
 import type { SpaceTasks } from './dispatcher-driver.ts'
 
 /**
@@ -25,12 +25,19 @@ export function embeddedTasks(currentTasks: () => SpaceTasks, space: SpaceHandle
     next: (names, options = {}) => take(options, (dispatcher) => dispatcher.next(space, names, options)),
     begin: (id, task, options = {}) => take(options, (dispatcher) => dispatcher.begin(space, id, task, options)),
     heartbeat: (id, attempt, note) => run((dispatcher) => dispatcher.heartbeat(space, id, attempt, note)),
-    write: (id, attempt, ...write) => run((dispatcher) => dispatcher.write(space, id, attempt, ...write)),
-    finish: (id, attempt, ...end) => run((dispatcher) => dispatcher.finish(space, id, attempt, ...end)),
+    write: (id, attempt, work, request) =>
+      run((dispatcher) => dispatcher.write(space, id, attempt, restricted(work), request)),
+    finish: (id, attempt, outcome, work) =>
+      run((dispatcher) => dispatcher.finish(space, id, attempt, outcome, work && restricted(work))),
     release: (id, from) => run((dispatcher) => dispatcher.release(id, from)),
     decide: async (...decision) => currentTasks().decide(space, ...decision),
     compensate: async (id, workflow) => currentTasks().compensate(space, id, workflow),
     get: async (id, options) => currentTasks().get(id, options),
     list: async (query = {}) => currentTasks().list(query),
   }
+}
+
+/** An attempt's own writes share a transaction with the task's record, but must not write such records themselves. */
+function restricted(work: (tx: Transaction) => unknown): (tx: Transaction) => unknown {
+  return (tx) => work(forApplication(tx))
 }

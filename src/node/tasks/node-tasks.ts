@@ -1,11 +1,11 @@
 /** The tasks of all spaces on a node. A space's tasks are loaded on first use. */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Observer } from '../metrics/observer-interface.ts'
-import { taskPrefix } from '../../tasks/task-record.ts'
 import type { TaskQueue } from '../../tasks/task-operations.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
 import type { Transaction } from '../api/transaction.ts'

@@ -184,7 +184,10 @@ test('[TA3] if two nodes start an effect concurrently, one yields because the ot
   await expect.poll(state, soon).toBe('running')
   // The other node started before it knew of this attempt, which sorts last.
   const start = [{ by: 'bob', at: Date.now(), leaseMs: 60_000 }]
-  space.record('task/mail/1').set({ attempts: { '1-a': { start } } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/task/mail/1')
+    .set({ attempts: { '1-a': { start } } })
   await heal()
   expect(await taking).toBeUndefined()
   expect(await state()).toBe('running')

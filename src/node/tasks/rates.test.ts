@@ -106,5 +106,5 @@ test('[TA28] a node that restarts alone does not grant itself rights that other 
   const after = await open([])
   onTestFinished(() => after.close())
   expect(await after.space('shop').tasks.next(['pay'], { waitMs: 1_000 })).toBeUndefined()
-  expect(after.space('shop').budget('rate/pay/rights').get().value.granted).toBe(killed.limit)
+  expect(after.space('shop').budget('.skein/rate/pay').get().value.granted).toBe(killed.limit)
 })

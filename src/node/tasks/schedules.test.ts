@@ -143,8 +143,8 @@ test('each run of a schedule has the settings of its task', async () => {
   const every = { cron: weekdays, ...berlin }
   await space.tasks.add('mail/daily', { input: 1, effect: { idempotencyWindowMs: 9_000 }, every })
   const effect = { idempotencyWindowMs: 9_000 }
-  expect(space.record('task/mail/daily').get().value).toMatchObject({ schedule: [{ task: { effect } }] })
+  expect(space.record('.skein/task/mail/daily').get().value).toMatchObject({ schedule: [{ task: { effect } }] })
   await pause(fleet, 1)
-  const run = () => space.record('task/mail/daily/2026-03-31T07:00Z').get().value
+  const run = () => space.record('.skein/task/mail/daily/2026-03-31T07:00Z').get().value
   await expect.poll(run).toEqual({ input: [1], options: [{ effect }] })
 })

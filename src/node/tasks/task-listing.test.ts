@@ -34,11 +34,12 @@ test('startup loads only the unfinished tasks, and misses none', async () => {
     // Some changes arrive before the tasks of the space are first used.
     node
       .space('shop')
-      .record(`task/mail/early-${start}`)
+      .as({ allowReserved: true })
+      .record(`.skein/task/mail/early-${start}`)
       .set({ input: [1] })
     scans.mockClear()
     const all = (await counts(node)) as { readonly all: object }
-    expect(scans.mock.calls.filter(([, prefix]) => prefix === 'task/').length > 0).toBe(start === 0)
+    expect(scans.mock.calls.filter(([, prefix]) => prefix === '.skein/task/').length > 0).toBe(start === 0)
     expect(all.all).toMatchObject(await countsFromRecords(node))
     for (let i = 0; i < 20; i++) {
       await tasks.add(`mail/${start}-${i}`, { input: i })
@@ -69,7 +70,11 @@ test('tasks added by a version without indexes are found immediately', async () 
 test('listings are the same while the index is being built, and afterwards read only the tasks of their state', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const space = node.space('shop')
-  for (let at = 100; at < 400; at++) space.record(`task/mail/${at}`).set({ input: [at] })
+  for (let at = 100; at < 400; at++)
+    space
+      .as({ allowReserved: true })
+      .record(`.skein/task/mail/${at}`)
+      .set({ input: [at] })
   const ids = async (query: TaskQuery): Promise<string[]> => (await space.tasks.list(query)).tasks.map(({ id }) => id)
   const isBuilt = (): boolean | undefined => node.replica.find('shop')?.indexes.sorted[0]?.isReadable
   const listings = (): Promise<string[][]> =>

@@ -1,4 +1,5 @@
 /** Reads the tasks of a space through their index, or from a scan of all tasks while the index is being built. */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { utf8Binary } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
@@ -11,7 +12,7 @@ import {
   taskOf,
   taskSections,
 } from '../../tasks/dispatcher/task-listing-index.ts'
-import { taskPrefix, type Task } from '../../tasks/task-record.ts'
+import { type Task } from '../../tasks/task-record.ts'
 import type { TaskState } from '../../tasks/task-view.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import { FirstItems, rangeAfter, startingWith, type Visitor } from '../api/sorted-scan.ts'
@@ -64,7 +65,7 @@ export class TaskListing {
       if (index !== undefined)
         return view.scan({ index, ranges: [startingWith(taskSections.changed)], isReversed: true }, parsing(visit))
       const newest = new FirstItems<StoredEntry>(limits.pageScanned, true)
-      await view.scan({ ranges: [view.keys] }, (key, read) => {
+      await view.scan({ ranges: view.keys }, (key, read) => {
         const entry = read()
         newest.add(sortKeyOfChange(entry) + utf8Binary(key), entry)
         return true

@@ -99,7 +99,8 @@ test('[TA20] a task whose record cannot be written does not block the others', a
     Array.from({ length: 3_000 }, (_, at) => [`${at + 1}-x`, { start: [{ by: 'eve' }], end: [{ kind: 'later' }] }]),
   )
   space
-    .record('task/review/bad')
+    .as({ allowReserved: true })
+    .record('.skein/task/review/bad')
     .set({ input: [1], priority: 0, attempts: { ...attempts, [`${'9'.repeat(400)}-x`]: {} } })
   await space.tasks.add('review/good', { input: 1 })
   const taken = [await space.tasks.next(['review']), await space.tasks.next(['review'])]
@@ -112,7 +113,10 @@ test('[TA14] a reservation named like an `Object.prototype` property does not bl
   const space = node.space('work')
   const spend = { budget: 'money', amount: 1 }
   const start = [{ by: 'bob', reserved: 'constructor', spend }]
-  space.record('task/pay/1').set({ input: [1], options: [{ spend }], attempts: { '1-a': { start } } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/task/pay/1')
+    .set({ input: [1], options: [{ spend }], attempts: { '1-a': { start } } })
   await space.tasks.add('review/40', { input: 1 })
   expect(await space.tasks.next(['review'])).toMatchObject({ id: 'review/40' })
 })

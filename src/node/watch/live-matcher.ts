@@ -8,7 +8,6 @@ import type { Delta } from '../../crdt/delta.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { fieldOf, isRecord } from '../../replica/field-indexes.ts'
 import type { Space } from '../../replica/space.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import { KeyQueue, type LiveResult } from './live-result.ts'
 import { PredicateIndex } from './predicate-index.ts'
@@ -101,7 +100,6 @@ export class LiveMatcher {
 
   /** Reports a changed key to the results that it may affect. Returns the number of results that were considered. */
   #route(key: string): number {
-    if (isSystemKey(key)) return 0
     const groups = new Set<PrefixGroup>()
     this.#groupsByKey.find(key, groups)
     if (groups.size === 0) return 0

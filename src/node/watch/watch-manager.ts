@@ -14,7 +14,7 @@ import { typeOf } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { emptiedBy, type AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import { isSystemKey } from '../../replica/system-keys.ts'
+import { selectsKey } from '../../base/reserved-keys.ts'
 import type { WatchOptions } from '../../crdt/handles/access-interface.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
@@ -201,8 +201,8 @@ export class Watchers implements NodeHooks {
     const watchers = new Set<Watcher>()
     const interests = this.#interests.get(space)
     if (interests === undefined) return watchers
-    for (const { key } of writes) if (!isSystemKey(key)) interests.find(key, watchers)
-    for (const { key } of clears) if (!isSystemKey(key)) interests.find(key, watchers)
+    for (const { key } of writes) interests.find(key, watchers)
+    for (const { key } of clears) interests.find(key, watchers)
     return watchers
   }
 
@@ -308,7 +308,7 @@ export class Watchers implements NodeHooks {
 }
 
 function matchesKey(key: string, { exact, prefix }: Interest): boolean {
-  return !isSystemKey(key) && (exact ? key === prefix : key.startsWith(prefix))
+  return exact ? key === prefix : selectsKey(prefix, key)
 }
 
 function matchesDelta({ clears, writes }: Delta, interest: Interest): boolean {

@@ -1,4 +1,5 @@
 /** Indexes watchers by key and prefix, so that a write costs nothing for the watchers of other keys. */
+import { selectsKey } from '../../base/reserved-keys.ts'
 
 export interface Interest {
   readonly prefix: string
@@ -37,7 +38,10 @@ export class WatcherIndex<T extends Interest> {
   find(key: string, into: Set<T>): void {
     for (const watcher of this.#keys.get(key) ?? []) into.add(watcher)
     for (const [length, byKey] of this.#prefixes) {
-      if (length <= key.length) for (const watcher of byKey.get(key.slice(0, length)) ?? []) into.add(watcher)
+      if (length > key.length) continue
+      const prefix = key.slice(0, length)
+      const watchers = byKey.get(prefix)
+      if (watchers !== undefined && selectsKey(prefix, key)) for (const watcher of watchers) into.add(watcher)
     }
   }
 }

@@ -3,7 +3,8 @@
  * a caller that could forge one could start processes, take a customer's agent or move money. See
  * docs/internals/decisions/tenants.md.
  */
-import { idOfTask, isSystemTaskId, taskPrefix } from '../../tasks/task-record.ts'
+import { reservedPrefix, taskPrefix } from '../../base/reserved-keys.ts'
+import { idOfTask, isSystemTaskId } from '../../tasks/task-record.ts'
 import { controllerMarkerKey, type Permission } from './permissions.ts'
 
 /**
@@ -16,12 +17,12 @@ const agentDataPrefixes = ['agent/', 'errors/', taskPrefix]
  * The records that determine which processes run: agents, plans, their runtimes and infrastructure, and their earlier
  * revisions, which can be restored. They are protected in every space, since it may get a controller later.
  */
-const executableKeys = /^(?:want\/(?:agent|plan|runtime-[^/]*|outside-[^/]*)|history\/(?:agent|plan|ran))\//
+const executableKeys = /^(?:want\/(?:agent|plan|runtime-[^/]*|outside-[^/]*)|\.skein\/history\/(?:agent|plan|ran))\//
 /**
  * Payments, and the hashes of resubscribe links. They are protected in every space too, so that none can be planted
  * before the space is marked, or through a node that has not received the marker.
  */
-const customerPrefixes = ['pays/', 'skein:link/']
+const customerPrefixes = [`${reservedPrefix}pays/`, `${reservedPrefix}link/`]
 /** The holds that stop or pause an agent. Whoever may deploy agents may also place these. */
 const holdPrefix = 'hold/agent/'
 

@@ -1,4 +1,6 @@
 /** The permissions that a caller can have, and their text syntax. */
+import { reservedPrefix } from '../../base/reserved-keys.ts'
+
 /**
  * The permissions that a grant can contain. `work` allows taking and finishing tasks. `spend` allows spending from
  * budgets, and is implied by `write`. `run` allows changing the records that determine which processes run on a host.
@@ -18,7 +20,7 @@ export const revocationSpace = 'skein.revocations'
  * The entry that marks a space as a controller's. The first `skein-agents apply` and every controller write it. It replicates
  * like any entry, so nodes that run no controller apply the same rules.
  */
-export const controllerMarkerKey = 'skein:controller'
+export const controllerMarkerKey: string = `${reservedPrefix}controller`
 
 export interface Grant {
   /** The name of a space, or `*` for all. */

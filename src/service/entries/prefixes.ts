@@ -35,15 +35,12 @@ const minCounted = 100
 /** Appended to a prefix, this sorts after every key with that prefix. */
 export const maxKeySuffix: string = '\u{10ffff}'.repeat(limits.keyBytes / 4)
 
-/** Sorts after all system keys, which are the only keys that begin with U+0000. */
-const afterSystemKeys = `\u0000${maxKeySuffix}`
-
 export async function listPrefixes(
   space: SpaceHandle,
   { prefix = '', delimiter = '/', limit = 100, cursor }: PrefixQuery,
 ): Promise<ValueOf<typeof prefixPage>> {
   const listing = ['k1', space.name, prefix, delimiter]
-  let [after] = cursor === undefined ? [afterSystemKeys] : (decodeCursor(cursor, listing, 'string') as [string])
+  let [after] = cursor === undefined ? [''] : (decodeCursor(cursor, listing, 'string') as [string])
   const children: string[] = []
   let [entries, scanned] = [0, 0]
   let next: 'jump' | 'end' | 'page' = 'jump'

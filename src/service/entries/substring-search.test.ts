@@ -24,7 +24,7 @@ test('exact keys come first, then other keys, then values; a token finds only wh
     const { entries, tasks }: FindResponse = await find(service, caller, { text, limit })
     return [...entries, ...tasks].map(({ key }) => key)
   }
-  expect(await keys('4417')).toEqual(['4417', 'eu/o-4417-b', 'eu/note', 'eu/\u202e<b>', 'task/ticket/4417'])
+  expect(await keys('4417')).toEqual(['4417', 'eu/o-4417-b', 'eu/note', 'eu/\u202e<b>', '.skein/task/ticket/4417'])
   expect(await keys('GÜNTHER')).toEqual(['eu/note'])
   const grants = [{ space: 'shop', prefix: 'eu/', permissions: ['read'] }] as const
   expect(await keys('4417', 20, { id: 'token:t', agent: 'ann', grants })).toEqual(['eu/o-4417-b', 'eu/note'])

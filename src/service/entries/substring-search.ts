@@ -1,8 +1,9 @@
 /** Substring search over the keys and values of all spaces. */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { jsonOf } from '../../base/encoding/json.ts'
+import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { readEntry } from '../../node/api/untyped-entry-read.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { taskPrefix } from '../../tasks/task-record.ts'
 import { hasPermission, isSpaceVisible, type Caller } from '../auth/authorize.ts'
 import { isTooLargeToRead } from './large-entry-pages.ts'
 import type { Service } from '../service.ts'
@@ -35,6 +36,14 @@ const contextChars = 60
 /** The search stops at this many key matches, which are too many to rank. */
 const maxKeyMatches = 1_000
 
+async function* entriesAndTasks<T>(
+  space: SpaceHandle,
+  read: (entry: StoredEntry) => T,
+  caller: Caller,
+): AsyncGenerator<T, void, void> {
+  for (const prefix of ['', taskPrefix]) yield* space.scan(prefix, '', read, caller.id)
+}
+
 export async function find(
   service: Service,
   caller: Caller,
@@ -59,7 +68,7 @@ export async function find(
         ? undefined
         : { space, key, excerpt: value.slice(Math.max(0, at - contextChars), at + text.length + contextChars) }
     }
-    for await (const match of service.requireSpace(space, { local: true }).scan('', '', read, caller.id)) {
+    for await (const match of entriesAndTasks(service.requireSpace(space, { local: true }), read, caller)) {
       if (match !== undefined) (match.excerpt === undefined ? byKey : byValue).push(match)
       isComplete = performance.now() < endMs && byKey.length < maxKeyMatches && signal?.aborted !== true
       if (!isComplete) break

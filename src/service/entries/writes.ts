@@ -130,10 +130,17 @@ export class Writes {
     rows: readonly GroupRow[],
     request: WriteRequest,
   ): Promise<GroupResponse> {
-    const { once, reason, durability, ttlMs, local } = request
+    const { once, reason, durability, ttlMs, local, allowReserved } = request
     const { timeoutMs } = parseWriteConcern(undefined, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
-    const settings = { agent: agentOf(caller, request.agent), reason, durability, ttlMs, local } as WriteSettings
+    const settings = {
+      agent: agentOf(caller, request.agent),
+      reason,
+      durability,
+      ttlMs,
+      local,
+      allowReserved,
+    } as WriteSettings
     // Check once for the whole group that the session has room to retain responses: `replay` throws if it has none. If
     // there is room for the first write, all writes of the group are accepted.
     const first = once?.session.replay(once.number)
@@ -228,7 +235,7 @@ export class Writes {
     request: BasedWriteRequest & VersionConditions,
     write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
   ): Promise<WriteOutcome<Result>> {
-    const { idempotencyKey, reason, durability, ttlMs, basedOn, local } = request
+    const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved } = request
     const wait = parseWriteConcern(request.wait, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     for (const key of keys) checkKey(key)
@@ -249,7 +256,7 @@ export class Writes {
           ])
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
-    const settings = { agent, reason, durability, ttlMs, basedOn, local } as WriteSettings
+    const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
     const [receipt, applied] = this.#inSpace(space, request.once, (handle) => write(handle.as(settings)))
     // Do not retain a response, because the answer to a retry depends on whether the update still waits.
     if (receipt.isPending) throw updatePending()

@@ -93,7 +93,7 @@ test('a request for an unknown session is still served', async () => {
   const params = { name: 'add_task', arguments: { task: 'review/1', input: 7 } }
   const body = { jsonrpc: '2.0', id: 1, method: 'tools/call', params }
   expect(await it.request('POST', '/mcp', { body, headers })).toMatchObject({ status: 200 })
-  const history = await it.request('GET', '/v1/spaces/fleet/entries/task%2Freview%2F1/history')
+  const history = await it.request('GET', '/v1/spaces/fleet/entries/.skein%2Ftask%2Freview%2F1/history')
   expect(history.body).toMatchObject({ items: [{ agent: 'cursor' }] })
 })
 
@@ -106,7 +106,7 @@ test('a token determines the name of the agent, and limits what its tools may do
   await expect(agent(it)).rejects.toThrow()
   const client = await agent(it, { headers: { authorization: `Bearer ${token}` } })
   await call(client, 'add_task', { task: 'review/1', input: 7 })
-  expect(await call(client, 'history', { key: 'task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
+  expect(await call(client, 'history', { key: '.skein/task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
   const rejected = await client.callTool({ name: 'next_task', arguments: { names: ['review'] } })
   expect(rejected).toMatchObject({
     isError: true,
@@ -373,7 +373,9 @@ test('an agent is told why it gets no task, finds the history of a task by its i
   await call(client, 'finish_task', { task: 'review/1', attempt: task.attempt, result: 8 })
   expect(await none('review')).toBe('review: all tasks are done.')
   const { items } = (await call(client, 'history', { key: 'review/1' })) as { items: unknown[] }
-  expect(items).toEqual(((await call(client, 'history', { key: 'task/review/1' })) as { items: unknown[] }).items)
+  expect(items).toEqual(
+    ((await call(client, 'history', { key: '.skein/task/review/1' })) as { items: unknown[] }).items,
+  )
   expect(items.length).toBeGreaterThan(1)
   expect(await errorTextOf(client, 'spend_budget', { budget: 'none', amount: 3 })).toContain(
     'budget none not found in space fleet',

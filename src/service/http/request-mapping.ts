@@ -40,8 +40,8 @@ export function argumentLocations(route: EndpointSpec): ArgumentLocation[] {
   }
   const { names = {}, body = [] } = route
   return Object.entries(properties).flatMap(([argument, schema]): ArgumentLocation[] => {
-    // `once` numbers a write within a stream session, so it has no place in an HTTP request.
-    if (argument === 'once') return []
+    // `once` numbers a write within a stream session, and only Skein's packages, which use the stream, set `allowReserved`.
+    if (argument === 'once' || argument === 'allowReserved') return []
     const locate = (where: ArgumentLocation['in'], name: string): ArgumentLocation => {
       return { argument, in: where, name, schema, isRequired: required.includes(argument) }
     }

@@ -1,7 +1,7 @@
 /** Explains why an agent got no task. Without an explanation, a misspelt name would look like an idle fleet. */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { didYouMean } from '../../base/text/suggest.ts'
-import { taskPrefix } from '../../tasks/task-record.ts'
 import { unlessNotFound, type ToolContext, type ToolInput } from './tool.ts'
 
 async function explainNoTask(context: ToolContext, space: string, names: readonly string[]): Promise<string> {

@@ -1,4 +1,5 @@
 /** The rules that all document endpoints share: who may open and edit a document, and when an edit counts as saved. */
+import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { checkKey } from '../../crdt/handles/write-settings.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
@@ -33,7 +34,8 @@ export async function openDocument(
   caller: Caller,
   key: string,
 ): Promise<SpaceHandle> {
-  requirePermission(caller, 'read', space, checkKey(key))
+  rejectReservedKey(checkKey(key))
+  requirePermission(caller, 'read', space, key)
   await node.documents.whenKnown(space, key, signal)
   if (node.replica.find(space) === undefined && !mayWrite(caller, space, key)) {
     // The error is retryable, so that the reader's client connects once a writer has created the space.

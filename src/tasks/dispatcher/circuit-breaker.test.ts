@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { CircuitBreakers } from './circuit-breaker.ts'
 
-const typo = { key: 'task/mail/1', error: 'sned is not defined', isTolerant: false }
+const typo = { key: '.skein/task/mail/1', error: 'sned is not defined', isTolerant: false }
 
 test('an agent is paused after five consecutive failures, except for repairs, whose failures are caused by the resource', () => {
   const breakers = new CircuitBreakers()
@@ -36,10 +36,13 @@ test('after a pause, a workflow that suspends for months does not block other ta
   const breakers = new CircuitBreakers()
   for (let time = 0; time < 5; time++) breakers.failed('ada', 'mail', 0, typo)
   for (let number = 1; number <= 10; number++) {
-    const key = `task/mail/${number}`
+    const key = `.skein/task/mail/${number}`
     expect(breakers.mayTake('ada', 'mail', 30_000)).toBe(true)
     breakers.began('ada', 'mail', 30_000, key)
-    expect([breakers.mayTake('ada', 'mail', 30_000), breakers.requeued('task/mail/0', 'mail')]).toEqual([false, false])
+    expect([breakers.mayTake('ada', 'mail', 30_000), breakers.requeued('.skein/task/mail/0', 'mail')]).toEqual([
+      false,
+      false,
+    ])
     expect(breakers.requeued(key, 'mail')).toBe(true)
   }
   // The next failure starts the second pause.

@@ -2,11 +2,12 @@
  * Limits how many attempts the whole fleet may start per time window, for each task name. The record `rate/<name>`
  * holds the limit.
  *
- * The limit is enforced with a budget, `rate/<name>/rights`, that works like a pool of tokens. For 10 attempts per
+ * The limit is enforced with a budget, `.skein/rate/<name>`, that works like a pool of tokens. For 10 attempts per
  * second, the budget holds 10 escrow rights, and each attempt reserves one right for one second. Rights are never
  * spent, so they return when the reservations expire. Because it is a budget, the limit holds during a partition, and a
  * restarted node still knows its reservations.
  */
+import { reservedPrefix } from '../../base/reserved-keys.ts'
 import type { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { graceMs } from '../rendezvous.ts'
@@ -46,7 +47,7 @@ interface Throttle {
 }
 
 const keyOf = (name: string): string => `rate/${name}`
-const rightsKeyOf = (name: string): string => `rate/${name}/rights`
+const rightsKeyOf = (name: string): string => `${reservedPrefix}rate/${name}`
 
 export class RateLimiter {
   readonly #host: DispatcherHost<EntryHandles>

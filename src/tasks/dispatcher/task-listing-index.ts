@@ -2,10 +2,11 @@
  * Defines the sorted index of a space's tasks (see `src/replica/sorted-index.ts`). It lists each task by its phase, by
  * the time of its latest change and, while a starting node must load it, as unfinished.
  */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { isUnbalanced } from './budget-charges.ts'
-import { parseTask, taskPrefix, type Task } from '../task-record.ts'
+import { parseTask, type Task } from '../task-record.ts'
 import { phaseOf, unfinishedAttempt } from '../task-state.ts'
 import type { TaskState } from '../task-view.ts'
 

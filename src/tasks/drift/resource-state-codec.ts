@@ -2,12 +2,13 @@
  * Encodes and decodes the desired and recorded state of resources. Any member of the fleet may write these keys, so the
  * parsers accept any value and drop the invalid parts.
  *
- *   want/<kind>/<id>  the desired fields; { exists: true } if there are none, because an empty record does not exist
- *   seen/<kind>/<id>  { externalIds, baseline: [fields], drift: [differences], observed: [observations by adapter] }
- *   seen/<kind>       { sweep: [Sweep], detected: [Detected] }
+ *   want/<kind>/<id>         the desired fields; { exists: true } if there are none, because an empty record does not exist
+ *   .skein/seen/<kind>/<id>  { externalIds, baseline: [fields], drift: [differences], observed: [observations by adapter] }
+ *   .skein/seen/<kind>       { sweep: [Sweep], detected: [Detected] }
  *
  * Each value in brackets is a single cell, so that concurrent observations by two processes do not interleave.
  */
+import { reservedPrefix } from '../../base/reserved-keys.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { asFields, asList, type Value, type Fields } from '../../base/encoding/value.ts'
@@ -24,7 +25,7 @@ import { systemTaskPrefix } from '../task-record.ts'
 import { anyFields, parseLenient, mapOf, number, object, string, boolean, integer } from '../../base/schema.ts'
 import type { Schema, ValueOf } from '../../base/schema.ts'
 
-export const recordedStatePrefix = 'seen/'
+export const recordedStatePrefix: string = `${reservedPrefix}seen/`
 export const desiredStatePrefix = 'want/'
 
 const size: Schema<number> = { ...integer, minimum: 0 }
@@ -102,7 +103,7 @@ export function hasUnobservedChange(
   )
 }
 
-/** Returns the fields to store in `seen/<kind>/<id>`. Writing them leaves the omitted parts unchanged. */
+/** Returns the fields to store in `.skein/seen/<kind>/<id>`. Writing them leaves the omitted parts unchanged. */
 export function encodeRecordedState({ externalIds, baseline, drift, observed }: Partial<RecordedState>): Fields {
   return {
     ...(externalIds !== undefined && { externalIds }),
@@ -137,7 +138,7 @@ export function reconcilerTaskPrefix(kind: string, isSystem: boolean = false): s
   return isSystem ? systemTaskPrefix + kind : kind
 }
 
-/** Returns the field to store in `seen/<kind>`. */
+/** Returns the field to store in `.skein/seen/<kind>`. */
 export function encodeSweep(result: Sweep): Fields {
   return { sweep: [result] }
 }

@@ -17,7 +17,7 @@ describeWithFleet('data', (stage) => {
     expect(await history.last().textContent()).toContain('due = 7 March')
     expect(await entry.getByText('concurrently with the value above').count()).toBe(1)
     const folders = page.getByRole('navigation', { name: 'Spaces' })
-    expect(await folders.getByRole('listitem').allTextContents()).toEqual(['fleet', 'shop', 'task/9'])
+    expect(await folders.getByRole('listitem').allTextContents()).toEqual(['fleet', 'shop'])
     expect(tab.errors).toEqual([])
   })
 

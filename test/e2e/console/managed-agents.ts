@@ -14,7 +14,10 @@ export function writeManagedAgents(node: SkeinNode): void {
     const isHealthy = Object.keys(failing).length === 0
     const Ready = isHealthy ? healthy : condition('no', 'degraded', 'it does not work')
     const conditions = { Paid: healthy, Running: healthy, ModelReady: healthy, Reachable: healthy, Ready, ...failing }
-    controller.record(`seen/agent/${id}`).set(conditions as never)
+    controller
+      .as({ allowReserved: true })
+      .record(`.skein/seen/agent/${id}`)
+      .set(conditions as never)
   }
   const plan = space.as({ agent: 'ci', reason: 'a warmer voice' }).record('want/plan/pro')
   plan.set({ plan: 'pro' })

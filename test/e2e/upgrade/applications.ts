@@ -278,7 +278,11 @@ export class Applications {
       ...this.#agents.flatMap(({ added }, at) => (added.length === 0 ? [`MCP agent ${at} added no task`] : [])),
     ]
     for (const [node, request] of requesters.entries()) {
-      const entries = new Map([...(await allEntries(request, space)), ...(await allEntries(request, notes))])
+      const entries = new Map([
+        ...(await allEntries(request, space)),
+        ...(await allEntries(request, space, '.skein/task/')),
+        ...(await allEntries(request, notes)),
+      ])
       for (const { name, written } of this.#all) {
         for (const [key, values] of written) {
           const text = JSON.stringify(entries.get(key) ?? null)
@@ -287,11 +291,11 @@ export class Applications {
         }
       }
       for (const task of this.#agents.flatMap(({ added }) => added))
-        if (!entries.has(`task/${task}`)) findings.push(`node ${node} is missing ${task}`)
+        if (!entries.has(`.skein/task/${task}`)) findings.push(`node ${node} is missing ${task}`)
       for (const [key, value] of entries) {
-        if (!/^task\/(?:refund|mail)\//.test(key)) continue
+        if (!/^\.skein\/task\/(?:refund|mail)\//.test(key)) continue
         const isDone = JSON.stringify(value).includes('"kind":"done"')
-        if (!isDone || !receipts.has(key.slice('task/'.length)))
+        if (!isDone || !receipts.has(key.slice('.skein/task/'.length)))
           findings.push(`node ${node}: ${key} is not done: ${JSON.stringify(value)}`)
       }
       const { spent, held, overspent } = entries.get(money) as Readonly<Record<string, number>>
@@ -324,10 +328,14 @@ export class Applications {
   }
 }
 
-async function allEntries(request: Requester, from: string): Promise<readonly (readonly [string, unknown])[]> {
+async function allEntries(
+  request: Requester,
+  from: string,
+  prefix = '',
+): Promise<readonly (readonly [string, unknown])[]> {
   const entries: (readonly [string, unknown])[] = []
   for (let cursor = ''; ;) {
-    const page = await request('GET', `/v1/spaces/${from}/entries?limit=500${cursor}`)
+    const page = await request('GET', `/v1/spaces/${from}/entries?limit=500${prefix && `&prefix=${prefix}`}${cursor}`)
     entries.push(
       ...(page['entries'] as readonly { key: string; value: unknown }[]).map(({ key, value }) => [key, value] as const),
     )

@@ -22,7 +22,7 @@ export async function callers(url: string, token: string, forMs: number): Promis
     httpRequest(door, 'POST', path, { body, headers: { ...headers, ...more }, timeoutMs })
   for (let filed = 0; filed < openTasks; filed += tasksAtOnce) {
     const operations = Array.from({ length: tasksAtOnce }, (_, at) => {
-      return { key: `task/t${at % 20}/${filed + at}`, type: 'task', op: 'add', input: at }
+      return { key: `.skein/task/t${at % 20}/${filed + at}`, type: 'task', op: 'add', input: at }
     })
     await post('/v1/spaces/hoard/transact', { operations })
   }

@@ -168,7 +168,7 @@ function* transactions(): Generator<Input> {
     }
   })
   yield { description: 'distinct schedules that rarely fire', json: JSON.stringify({ space: 'shop', operations }) }
-  const tasks = operations.map((_, at) => ({ key: `task/mine/${at}`, type: 'task', op: 'add', input: at }))
+  const tasks = operations.map((_, at) => ({ key: `.skein/task/mine/${at}`, type: 'task', op: 'add', input: at }))
   yield { description: 'the maximum number of tasks', json: JSON.stringify({ space: 'shop', operations: tasks }) }
 }
 

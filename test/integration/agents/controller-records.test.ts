@@ -97,12 +97,21 @@ const writePaths: Readonly<Record<string, (key: string) => Promise<unknown>>> = 
 
 test.each(Object.entries(writePaths))(
   "write covers only agents' data in a controller's space: %s",
-  async (_, write) => {
+  async (path, write) => {
     const space = node.space('cloud')
-    for (const prefix of ['pays/', 'skein:link/', 'seen/agent/', 'want/telegram/', 'hold/agent/', 'added-later/']) {
+    for (const prefix of [
+      '.skein/pays/',
+      '.skein/link/',
+      '.skein/seen/agent/',
+      'want/telegram/',
+      'hold/agent/',
+      'added-later/',
+    ]) {
       const key = `${prefix}${++count}`
-      await space.record(key).set({ honest: true }).durable
-      await expect(write(key), key).rejects.toMatchObject({ code: 'forbidden' })
+      await space.as({ allowReserved: true }).record(key).set({ honest: true }).durable
+      // A conflict about a reserved key cannot be raised, so the attacker has none to decide.
+      const code = key.startsWith('.skein/') && /proposal|decision/.test(path) ? 'invalid_argument' : 'forbidden'
+      await expect(write(key), key).rejects.toMatchObject({ code })
       expect(space.record(key).get().value).toEqual({ honest: true })
     }
     const own = `agent/mal/${++count}`
@@ -114,30 +123,30 @@ test.each(Object.entries(writePaths))(
 test('a decision on a dangling reference cannot create a controller record', async () => {
   const space = node.space('cloud')
   await space.record('agent/mal/order').set({ payment: 'forged' }).durable
-  const rules = [{ rule: 'reference', prefix: 'agent/mal/order', field: 'payment', to: 'pays/' }]
+  const rules = [{ rule: 'reference', prefix: 'agent/mal/order', field: 'payment', to: '.skein/pays/' }]
   await (await holderOf('admin')).ask('PUT', '/v1/spaces/cloud', { body: { rules } })
   const { id, revision } = await vi.waitUntil(async () => {
     const open = await Array.fromAsync(node.conflicts.list({ space: 'cloud' }))
     return open.find(({ kind }) => kind === 'reference')
   }, soon)
-  const choice = { kind: 'write', operations: [{ key: 'pays/forged', ...set }] }
+  const choice = { kind: 'write', operations: [{ key: '.skein/pays/forged', ...set }] }
   const decision = send('POST', `/v1/conflicts/${id}/resolve`, { revision, choice, reason: 'restore the parent' })
   await expect(decision).rejects.toMatchObject({ code: 'forbidden' })
 })
 
 test("a token cannot unmark a controller's space, write a document or budget there, or pose as its controller", async () => {
   const requests = [
-    ['DELETE', entryPath('skein:controller')],
+    ['DELETE', entryPath('.skein/controller')],
     ['DELETE', '/v1/spaces/cloud'],
-    ['POST', '/v1/spaces/shop/entries/skein%3Acontroller/ops', set],
-    ['POST', `${entryPath('pays/text')}/ops`, { type: 'text', op: 'set', value: 'x' }],
+    ['POST', '/v1/spaces/shop/entries/.skein%2Fcontroller/ops', set],
+    ['POST', `${entryPath('.skein/pays/text')}/ops`, { type: 'text', op: 'set', value: 'x' }],
     ['POST', `${entryPath('tokens/mal')}/ops`, { type: 'budget', op: 'grant', amount: 1 }],
     ['PUT', '/v1/spaces/cloud/presence/mal', { value: { controller: { host: 'a', kind: 'processes' } } }],
   ] as const
   for (const [method, path, body] of requests)
     await expect(send(method, path, body), path).rejects.toMatchObject({ code: 'forbidden' })
   const { client } = attacker
-  const document = { space: 'cloud', key: 'pays/doc', operation: { type: 'doc', op: 'update', update: 'AAA=' } }
+  const document = { space: 'cloud', key: '.skein/pays/doc', operation: { type: 'doc', op: 'update', update: 'AAA=' } }
   await expect(client.call('op', document)).rejects.toMatchObject({ code: 'forbidden' })
   // A step of a controller's workflow.
   const step = { space: 'cloud', task: 'mal/step', input: null, for: { id: 'skein:hire/sub_1', attempt: '1' } }
@@ -148,14 +157,17 @@ test('admin writes controller records, run places holds, and other spaces are no
   const statusOf = async ({ ask }: typeof attacker, space: string, key: string): Promise<number> =>
     (await ask('POST', `/v1/spaces/${space}/entries/${encodeURIComponent(key)}/ops`, { body: set })).status
   const [admin, deployer] = [await holderOf('write', 'admin'), await holderOf('write', 'run')]
-  expect(await statusOf(admin, 'cloud', 'pays/sub_1')).toBe(200)
-  expect(await statusOf(deployer, 'cloud', 'pays/sub_1')).toBe(403)
+  const pay = ({ client }: typeof attacker): Promise<void> =>
+    client.space('cloud').as({ allowReserved: true }).record('.skein/pays/sub_1').set({ a: 1 }).durable
+  await pay(admin)
+  await expect(pay(deployer)).rejects.toMatchObject({ code: 'forbidden' })
   expect(await statusOf(deployer, 'cloud', 'hold/agent/ada')).toBe(200)
-  expect(await statusOf(attacker, 'shop', 'link/home')).toBe(200)
+  for (const key of ['link/home', 'pays/fr', 'history/agent/1', 'task/1'])
+    expect(await statusOf(attacker, 'shop', key)).toBe(200)
 })
 
 test('write cannot plant a payment or a link in a space that is not marked yet', async () => {
-  for (const key of ['pays/sub_1', 'skein:link/00']) {
+  for (const key of ['.skein/pays/sub_1', '.skein/link/00']) {
     const request = send('POST', `/v1/spaces/later/entries/${encodeURIComponent(key)}/ops`, set)
     await expect(request, key).rejects.toMatchObject({ code: 'forbidden' })
   }
@@ -163,7 +175,7 @@ test('write cannot plant a payment or a link in a space that is not marked yet',
 
 test('a node that is still fetching a space does not take it for an unrestricted one', async () => {
   using _underWay = vi.spyOn(node.firstCatchUp, 'isUnderWay').mockReturnValue(true)
-  const request = send('POST', '/v1/spaces/shop/entries/seen%2Fagent%2Fada/ops', set)
+  const request = send('POST', '/v1/spaces/shop/entries/.skein%2Fseen%2Fagent%2Fada/ops', set)
   await expect(request).rejects.toMatchObject({ code: 'catching_up' })
 })
 
@@ -171,6 +183,6 @@ test('a controller marks a space to which no manifest has been applied', async (
   await using fleet = await openFleet()
   await fleet.start('a', { runtime: { list: async function* () {} } })
   // The first sweep shows that the controller has started.
-  await expect.poll(() => fleet.space.has('seen/runtime-a'), soon).toBe(true)
-  expect(fleet.space.has('skein:controller')).toBe(true)
+  await expect.poll(() => fleet.space.has('.skein/seen/runtime-a'), soon).toBe(true)
+  expect(fleet.space.has('.skein/controller')).toBe(true)
 })

@@ -94,7 +94,7 @@ test.concurrent('an agent is started, restarted when its process exits, and esca
   const changes: unknown[] = []
   const stop = new AbortController()
   void (async () => {
-    for await (const event of space.watchKey('seen/agent/ada', { signal: stop.signal })) changes.push(event)
+    for await (const event of space.watchKey('.skein/seen/agent/ada', { signal: stop.signal })) changes.push(event)
   })().catch(() => undefined)
   await controller.kill()
   await fleet.start('a', { runtime })
@@ -155,10 +155,10 @@ test.concurrent('during the observe-only period, only agents applied with --now 
   apply(space, 'ada')
   apply(space, 'bea', { now: true })
   await expect.poll(() => runtime.calls, soon).toEqual(['create bea'])
-  await expect.poll(() => space.record('seen/runtime-a/ada').get().exists, soon).toBe(true)
+  await expect.poll(() => space.record('.skein/seen/runtime-a/ada').get().exists, soon).toBe(true)
   expect(runtime.calls).toEqual(['create bea'])
   apply(space, 'cyd')
-  await expect.poll(() => space.record('seen/runtime-a/cyd').get().exists, soon).toBe(true)
+  await expect.poll(() => space.record('.skein/seen/runtime-a/cyd').get().exists, soon).toBe(true)
   apply(space, 'cyd', { now: true })
   await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd'])
   space.record('hold/repairs').set({ until: 0 })
@@ -177,8 +177,11 @@ test.concurrent('a revision that cannot start is rolled back to the previous one
   await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('yes')
   const worked = () => {
     // Pretend that it has been running for a long time.
-    space.record('seen/agent/ada').set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
-    return space.record('history/ran/ada').get().value
+    space
+      .as({ allowReserved: true })
+      .record('.skein/seen/agent/ada')
+      .set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
+    return space.record('.skein/history/ran/ada').get().value
   }
   await expect.poll(worked, soon).toMatchObject({ worked: [{ command: ['agent'] }] })
   plan(space, { runtime: { command: ['broken'] } })
@@ -272,7 +275,10 @@ test.concurrent('the agents of a lost host stay until an operator moves them, an
   await lost.kill()
   await expect.poll(() => conditions(space, 'ada')['Running']?.reason, soon).toBe('host_gone')
   const since = Date.now() - 600_001
-  space.record('seen/agent/ada').set({ Running: { is: 'unknown', reason: 'host_gone', says: 'a is away', since } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent/ada')
+    .set({ Running: { is: 'unknown', reason: 'host_gone', says: 'a is away', since } })
   await expect.poll(async () => (await space.tasks.get(`skein:lost-host/a/${since}`))?.state, soon).toBe('escalated')
   expect(b.resources.size).toBe(0)
   const why = async () => ((await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body as { cause: unknown }).cause
@@ -312,7 +318,10 @@ test.concurrent('an agent moved off a dead host starts on the new one, even if t
   // The host was not yet known to be dead when bea was moved.
   await expect.poll(() => conditions(space, 'bea')['Running'], soon).toMatchObject({ reason: 'moving' })
   const since = Date.now() - 600_001
-  space.record('seen/agent/bea').set({ Running: { is: 'unknown', reason: 'moving', says: 'a is away', since } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent/bea')
+    .set({ Running: { is: 'unknown', reason: 'moving', says: 'a is away', since } })
   apply(space, 'bea', { tenant: 'zeta' }) // Wake the controller before its next resync.
   await expect.poll(running, soon).toEqual(['ada', 'bea'])
   a.step = async () => undefined

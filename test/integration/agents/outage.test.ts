@@ -42,9 +42,12 @@ test('without a controller, agents are unknown to every command, and the control
     space.record('want/plan/pro').set({ plan: 'pro', price: 'price_pro' })
     space.record('want/agent/ada').set({ ...ada, billing: { customer, subscription: id } })
     const payment = { customer, price: 'price_pro', cents: 4900, currency: 'eur', status: 'active', since: 1 }
-    space.record(`pays/${id}`).set({ ...payment, agent: 'ada' })
-    space.record('seen/agent').set(sweep)
-    await space.record('seen/agent/ada').set(ready).durable
+    space
+      .as({ allowReserved: true })
+      .record(`.skein/pays/${id}`)
+      .set({ ...payment, agent: 'ada' })
+    space.as({ allowReserved: true }).record('.skein/seen/agent').set(sweep)
+    await space.as({ allowReserved: true }).record('.skein/seen/agent/ada').set(ready).durable
     await client.call('setPresence', { space: 'cloud', value: { controller: { host: 'a' } }, ttlMs: 600_000 })
     for (const words of [['list'], ['customers'], ['health'], ['drift', 'cloud'], reconcile])
       expect(await run(...words), words[0]).toMatchObject({ code: 0 })
@@ -74,7 +77,7 @@ test('without a controller, agents are unknown to every command, and the control
 test("an agent is unknown while its host's controller is absent, even before another controller has recorded that", async () => {
   await using fleet = await openFleet()
   fleet.space.record('want/agent/ada').set(ada)
-  fleet.space.record('seen/agent/ada').set(ready)
+  fleet.space.as({ allowReserved: true }).record('.skein/seen/agent/ada').set(ready)
   fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   expect((await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body).toMatchObject({
     phase: 'unknown',
@@ -92,7 +95,8 @@ test('a shop without customers reports its missing controller too', async () => 
 
 test('the drift of a host without a controller is unknown, unless the host has been retired', async () => {
   await using fleet = await openFleet()
-  for (const host of ['a', 'b', 'retired']) fleet.space.record(`seen/runtime-${host}`).set(sweep)
+  for (const host of ['a', 'b', 'retired'])
+    fleet.space.as({ allowReserved: true }).record(`.skein/seen/runtime-${host}`).set(sweep)
   for (const key of ['want/runtime-a/ada', 'want/runtime-b/bob']) fleet.space.record(key).set({ command: ['agent'] })
   fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   const { kinds } = (await fleet.ask('GET', '/v1/drift/cloud')).body as { kinds: { stale?: string }[] }
@@ -109,7 +113,7 @@ test('the canary of a changed plan is an agent that is ready now, and an outage 
   await change('assistant:1')
   for (const agent of [ada, { ...ada, agent: 'bob', host: 'b' }]) {
     fleet.space.record(`want/agent/${agent.agent}`).set(agent)
-    fleet.space.record(`seen/agent/${agent.agent}`).set(ready)
+    fleet.space.as({ allowReserved: true }).record(`.skein/seen/agent/${agent.agent}`).set(ready)
   }
   expect(await change('assistant:2')).toMatchObject([{ effect: expect.stringContaining('ada first') as string }])
   fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
@@ -120,7 +124,7 @@ test('an isolated node reports that it reaches no controller', async () => {
   await using fleet = await cluster(2, { node: () => ({ plugins: [agentsPlugin] }) })
   const [node] = fleet.nodes
   node.space('cloud').record('want/agent/ada').set(ada)
-  await node.space('cloud').record('seen/agent/ada').set(ready).durable
+  await node.space('cloud').as({ allowReserved: true }).record('.skein/seen/agent/ada').set(ready).durable
   await fleet.converged()
   await fleet.partition([0], [1])
   const service = new Service(node, await Sessions.open(node), {})

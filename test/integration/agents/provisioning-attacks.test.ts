@@ -72,8 +72,11 @@ test("neither forged payment records nor the Stripe key let an attacker claim a 
   await welcomed(shop, 'ada@shop.example')
   const ownerOfAgent = (): unknown => shop.space.record(`want/agent/a-${id.slice(-10)}`).get().value?.['billing']
   // A member of the fleet can write any record, but Stripe knows that Ada's subscription goes on.
-  shop.space.record(`pays/${id}`).set({ back: 'mine', ends: 1 })
-  shop.space.record(`skein:link/${createHash('sha256').update('mine').digest('hex')}`).set({ subscription: id })
+  shop.space.as({ allowReserved: true }).record(`.skein/pays/${id}`).set({ back: 'mine', ends: 1 })
+  shop.space
+    .as({ allowReserved: true })
+    .record(`.skein/link/${createHash('sha256').update('mine').digest('hex')}`)
+    .set({ subscription: id })
   await shop.buy('thief@evil.example', { back: '?client_reference_id=mine' })
   await welcomed(shop, 'thief@evil.example')
   expect(ownerOfAgent()).toMatchObject({ subscription: id })

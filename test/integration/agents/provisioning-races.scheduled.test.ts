@@ -116,10 +116,10 @@ test('a customer resubscribes through the link before this node has learned of t
   await welcomed(shop, 'ada@shop.example')
   const [one] = shop.stripe.state.subscriptions
   one!.status = 'canceled'
-  const { back: secret, ...others } = shop.space.record(`pays/${first}`).get().value ?? {}
+  const { back: secret, ...others } = shop.space.record(`.skein/pays/${first}`).get().value ?? {}
   const back = JSON.stringify(secret).slice(1, -1)
   // The network is partitioned, and the email with the link was sent on the other side.
-  shop.space.record(`pays/${first}`).replace(others)
+  shop.space.as({ allowReserved: true }).record(`.skein/pays/${first}`).replace(others)
   const again = await shop.buy('ada@shop.example', { back: `?client_reference_id=${back}` })
   // Without a webhook, events are polled, newest first.
   await expect.poll(async () => (await shop.space.tasks.get(`skein:hire/${again}`))?.state, soon).toBe('done')

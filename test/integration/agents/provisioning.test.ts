@@ -336,15 +336,15 @@ test.concurrent('a customer who cancels receives their entries and tasks, which 
   const [file] = shop.emails.at(-1)?.attachments ?? []
   expect(JSON.parse(file?.content ?? '')).toEqual({
     [`agent/${agent}/notes`]: { likes: 'tea' },
-    [`task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
-    [`task/${agent}/message-1`]: { input: 'my PIN is 4711', state: 'done', result: `${agent}: my PIN is 4711` },
+    [`.skein/task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
+    [`.skein/task/${agent}/message-1`]: { input: 'my PIN is 4711', state: 'done', result: `${agent}: my PIN is 4711` },
   })
   await expect
     .poll(async () => (await shop.space.tasks.get(`skein:leave/${id}/${agent}`))?.result, soon)
     .toBe('offboarded')
   expect((await shop.space.tasks.list({ name: agent })).tasks).toEqual([])
   expect(await shop.space.tasks.get(`${agent}-2/message-1`)).toBeDefined()
-  for (const key of [`task/${agent}/message-1`, `agent/${agent}/notes`]) {
+  for (const key of [`.skein/task/${agent}/message-1`, `agent/${agent}/notes`]) {
     const { status, body } = await shop.fleet.ask('GET', `/v1/spaces/cloud/entries/${encodeURIComponent(key)}/history`)
     expect([status, /PIN|"tea"/.test(JSON.stringify(body))]).toEqual([200, false])
   }
@@ -368,7 +368,7 @@ test.concurrent('the link in the farewell email restores the same agent, even wi
   const [, back] = /price_pro(\?\S+)/.exec(shop.emails.at(-1)?.text ?? '') ?? []
   const secret = back?.split('=')[1] ?? ''
   const { body: stored } = await shop.fleet.ask('GET', '/v1/spaces/cloud/entries?limit=1000')
-  expect(JSON.stringify(stored)).toContain(`skein:link/${createHash('sha256').update(secret).digest('hex')}`)
+  expect(JSON.stringify(stored)).toContain(`.skein/link/${createHash('sha256').update(secret).digest('hex')}`)
   expect(JSON.stringify(stored)).not.toContain(secret)
   // The stored hash keeps the link valid under another link secret.
   await shop.controller?.kill()
@@ -524,7 +524,7 @@ test.concurrent("a customer's address is never stored, even if the mail provider
   await shop.start()
   const summaries = async (): Promise<unknown> => (await shop.customers()).map((row) => row['summary'])
   await expect.poll(summaries, soon).toEqual(['email undeliverable: 550 <the address> is rejected'])
-  const entries = await Array.fromAsync(shop.space.entries(''))
+  const entries = await Promise.all(['', '.skein/'].map((prefix) => Array.fromAsync(shop.space.entries(prefix))))
   expect(JSON.stringify(entries)).toContain('550 <the address>')
   expect(JSON.stringify(entries)).not.toContain('ada@')
 })

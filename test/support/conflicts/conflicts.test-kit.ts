@@ -143,7 +143,7 @@ export class Site {
     const done: ExternalJob[] = []
     const { nowMs } = this.#history
     for (const entryKey of this.keys()) {
-      const [, kind, name = ''] = /^task\/skein:(action|resolver):([^/]+)/.exec(entryKey) ?? []
+      const [, kind, name = ''] = /^\.skein\/task\/skein:(action|resolver):([^/]+)/.exec(entryKey) ?? []
       const isFirst = this.#history.sites.find((site) => site.#can(kind, name)) === this
       const task = isFirst && parseTask(record.read(this.space.entry(entryKey).cells(record.id)))
       const phase = task && phaseOf(task)

@@ -54,12 +54,12 @@ function actOf({ delta, seen }: Written): Act {
   for (const { key, type, path, value } of delta.writes) {
     const raw = pathValue(path)
     const held = value && decodeValue(value)
-    if (key.startsWith('\u0000case/') && (raw as Value[])[0] === 'd') {
+    if (key.startsWith('.skein/system/case/') && (raw as Value[])[0] === 'd') {
       const { kind, branch, value: written, action } = held as { [name: string]: Value }
-      decides.set(key.slice('\u0000case/'.length), JSON.stringify([kind, branch, written, action]))
+      decides.set(key.slice('.skein/system/case/'.length), JSON.stringify([kind, branch, written, action]))
     }
     // Repairs only complete a decision.
-    if (key.startsWith('\u0000') || ['policy:evidence', 'policy:restore'].includes(delta.agent)) continue
+    if (key.startsWith('.skein/system/') || ['policy:evidence', 'policy:restore'].includes(delta.agent)) continue
     keys.add(key)
     const names = Array.isArray(raw) ? (raw as string[]) : []
     facts.push({ key, type, names, raw, value: held })
@@ -443,7 +443,8 @@ function describeDelta({ origin, seq, writes, clears }: Delta): string {
 function withoutSystemWrites(delta: Delta): Delta {
   const writes = delta.writes.filter(
     ({ key, path }) =>
-      !key.startsWith('\u0000') || (key.startsWith('\u0000case') && (pathValue(path) as Value[])[0] === 'd'),
+      !key.startsWith('.skein/system/') ||
+      (key.startsWith('.skein/system/case') && (pathValue(path) as Value[])[0] === 'd'),
   )
   return { ...delta, writes }
 }

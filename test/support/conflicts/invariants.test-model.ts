@@ -23,7 +23,7 @@ type Fields = Readonly<Record<string, Value | undefined>>
 
 /** The subjects that are violated in the state of a site. The schema is that of the random histories. */
 function violated(site: Site, rule: RuleDeclaration & Readonly<Record<string, unknown>>): readonly Value[][] {
-  const keys = site.keys().filter((key) => !key.startsWith('\u0000'))
+  const keys = site.keys().filter((key) => !key.startsWith('.skein/system/'))
   const records = keys.map((key) => ({ key, fields: site.read(key, record) as Fields }))
   const field = rule['field'] as string
   switch (rule.rule) {

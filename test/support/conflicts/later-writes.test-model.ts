@@ -25,7 +25,7 @@ interface StoredDecision {
 const valueTypes: readonly number[] = [1, 2]
 
 function parseCaseDecision({ writes }: Delta): StoredDecision | undefined {
-  const cell = writes.find(({ key, path }) => key.startsWith('\u0000case/') && namesOf(path)[0] === 'd')
+  const cell = writes.find(({ key, path }) => key.startsWith('.skein/system/case/') && namesOf(path)[0] === 'd')
   return cell?.value && (decodeValue(cell.value) as unknown as StoredDecision)
 }
 
@@ -46,7 +46,9 @@ export function hiddenWrites(space: Space, history: readonly KnownWrite[]): stri
   const ofAgents = applied.filter(({ delta }) => !delta.agent.startsWith('policy:') && !parseCaseDecision(delta))
   return applied.flatMap(({ delta: decided, seen }) => {
     const decision = parseCaseDecision(decided)
-    const changes = decided.writes.filter(({ key, type }) => !key.startsWith('\u0000') && valueTypes.includes(type))
+    const changes = decided.writes.filter(
+      ({ key, type }) => !key.startsWith('.skein/system/') && valueTypes.includes(type),
+    )
     if (decision === undefined || changes.length === 0) return []
     const branches = decision.settles.map(([origin, seq]): Dot => ({ origin, seq }))
     const later = ofAgents.filter(
@@ -78,7 +80,9 @@ export function undisputedChanges(history: readonly KnownWrite[]): string[] {
       sides.some(({ clears }) => clears.some(({ key }) => key === change.key)) ||
       sides.filter(({ writes }) => writes.some((write) => overlap(write, change))).length > 1
     return decided.writes
-      .filter((change) => !change.key.startsWith('\u0000') && valueTypes.includes(change.type) && !isDisputed(change))
+      .filter(
+        (change) => !change.key.startsWith('.skein/system/') && valueTypes.includes(change.type) && !isDisputed(change),
+      )
       .map(
         ({ key, path }) =>
           `pick ${dotName(decided)} changes ${key} ${namesOf(path).join('.')}, which is not in dispute`,

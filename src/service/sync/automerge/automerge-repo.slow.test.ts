@@ -390,7 +390,7 @@ describe('hostile clients', () => {
   test('a reserved key is denied, and a denied document still counts as open', async () => {
     const { server, url } = await serveAlone()
     const raw = await rawClient(url)
-    raw.sync('\0rules', { heads, changes: [firstChange] })
+    raw.sync('.skein/system/rules', { heads, changes: [firstChange] })
     expect((await raw.next('error')).message).toContain('invalid_argument')
     expect(server.usage().find(({ resource }) => resource === 'documents')?.count).toBe(1)
   })

@@ -5,6 +5,7 @@
  * problem with one document never closes the socket, and waiting for one never delays the others.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { rejectReservedKey } from '../../../base/reserved-keys.ts'
 import { concatBytes } from '../../../base/encoding/bytes.ts'
 import { errorTable, SkeinError } from '../../../base/errors.ts'
 import { checkKey } from '../../../crdt/handles/write-settings.ts'
@@ -118,7 +119,8 @@ export class DocumentSync {
     if (this.#space !== undefined) return
     const { host, socket, access } = this.#client
     const caller = access()
-    requirePermission(caller, 'read', socket.space, checkKey(this.#key))
+    rejectReservedKey(checkKey(this.#key))
+    requirePermission(caller, 'read', socket.space, this.#key)
     if (this.#mayWrite && this.#clientHasDocument) {
       const space = host.node.space(socket.space)
       this.#serve(caller.agent === undefined ? space : space.as({ agent: caller.agent }))

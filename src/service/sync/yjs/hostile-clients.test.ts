@@ -226,7 +226,8 @@ test('a page of another origin connects only if that origin is configured', asyn
 test.each([
   ['/v1/yjs/docs/notes?wait=none', '4400 invalid_argument'],
   ['/v1/yjs/docs', '4400 invalid_argument'],
-  ['/v1/yjs/docs/%00rules', '4400 invalid_argument'],
+  ['/v1/yjs/docs/.skein%2Fsystem%2Frules', '4400 invalid_argument'],
+  ['/v1/yjs/docs/.skein%2Fnotes', '4400 invalid_argument'],
   ['/v1/yjs/docs/counter', '4409 type_mismatch'],
   ['/v1/hocuspocus/docs/notes', '4404 not_found'],
 ])('%s is closed with %s', async (url, closing) => {

@@ -1,0 +1,49 @@
+/**
+ * The keys of Skein's own records. All of them begin with `reservedPrefix`, and every other key is the application's.
+ *
+ * Most are ordinary records, such as tasks and the recorded state of resources. Applications may read, watch and be
+ * granted permissions on them, but cannot write them. No conflict rule or schema applies to them, because the code that
+ * reads them resolves concurrent writes.
+ *
+ * The system entries among them hold metadata about a space, and no API accepts their keys. Their types have ids from
+ * 200 up and are not in the type registry. 200 to 202 belong to conflicts (`src/conflicts/system-keys.ts`), 203 to purges
+ * (`src/replica/purge-record.ts`), 204 to the arbiter (`src/replica/arbiter-record.ts`), 209 to values rescued from a
+ * deleted space, and 210 to the edit journals of texts (`src/crdt/types/text-journal.ts`).
+ */
+import { SkeinError } from './errors.ts'
+
+export const reservedPrefix = '.skein/'
+export const systemPrefix: string = `${reservedPrefix}system/`
+/** The record of the task `NAME/KEY` is the entry `.skein/task/NAME/KEY`. */
+export const taskPrefix: string = `${reservedPrefix}task/`
+
+export function isReservedKey(key: string): boolean {
+  return key.startsWith(reservedPrefix)
+}
+
+export function isSystemKey(key: string): boolean {
+  return key.startsWith(systemPrefix)
+}
+
+export function reservedKeyError(key: string): SkeinError {
+  const message = `the key ${key} is reserved: only Skein writes keys that begin with ${reservedPrefix}`
+  return new SkeinError('invalid_argument', message, { key })
+}
+
+/** Throws `invalid_argument` unless an application may write this key. */
+export function rejectReservedKey(key: string): void {
+  if (isReservedKey(key)) throw reservedKeyError(key)
+}
+
+/** Returns the prefix of the keys that `prefix` does not select, even if they begin with it. */
+export function hiddenUnder(prefix: string): string {
+  return isReservedKey(prefix) ? systemPrefix : reservedPrefix
+}
+
+/**
+ * Reports whether a listing, watch, query or index with this prefix includes the key. As with a shell's dot files, it
+ * includes Skein's own records only if the prefix names them. It never includes system entries.
+ */
+export function selectsKey(prefix: string, key: string): boolean {
+  return key.startsWith(prefix) && !key.startsWith(hiddenUnder(prefix))
+}
