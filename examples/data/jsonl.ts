@@ -11,11 +11,12 @@ for await (const line of exportLines(from)) lines.push(line)
 console.log(lines.filter((line) => !line.includes('claim')).join('\n'))
 
 await using to = await openNode({ memory: true, agent: 'importer' })
-console.log(await importLines(to, lines)) // claims are not copied
+const { entries, leftOut } = await importLines(to, lines)
+console.log(entries, leftOut) // claims are not copied
 console.log(to.space('tasks').counter('seen').get().value)
 
 // prints:
 // {"space":"tasks","key":"seen","type":"counter","value":3}
 // {"space":"tasks","key":"t-1","type":"record","value":{"status":"todo"}}
-// { lines: 3, entries: 2, skipped: 0, leftOut: { claim: 1 } }
+// 2 { claim: 1 }
 // 3

@@ -3,7 +3,7 @@
  * value only. It omits the history, authors, concurrent writes, expiry times and the amounts spent from budgets. Use
  * `skein backup` to preserve everything.
  */
-import { countText, SkeinError } from '@skein/core/common'
+import { countText, oneLine, SkeinError } from '@skein/core/common'
 import { createReadStream, createWriteStream } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
 import { once } from 'node:events'
@@ -29,7 +29,7 @@ export const exportImportCommands: readonly Command[] = [
     name: 'export',
     summary: 'export entries as JSON Lines',
     description:
-      'Writes to FILE or to standard output. The export contains values without history or expiry times: use `backup` for everything, and `memory export` for memories. Bytes are written as {"base64": …}, and are imported as that object.',
+      'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"base64": …}, and are imported as that object.',
     args: [{ name: 'FILE', optional: true }],
     options: {
       space: { placeholder: 'SPACE', repeatable: true, help: 'Only this space. Default: all spaces.' },
@@ -81,7 +81,7 @@ export const exportImportCommands: readonly Command[] = [
     name: 'import',
     summary: 'import entries from JSON Lines, in the format of `export`',
     description:
-      'Reads FILE or standard input. Each line is {"space", "key", "type", "value"}. Existing entries are left unchanged, and make the command exit with 1 unless you pass --skip or --replace. Claims and budgets are not imported, and also make it exit with 1.',
+      'Reads FILE or standard input. Each line is {"space", "key", "type", "value"}. Existing entries are left unchanged, and make the command exit with 1 unless you pass --skip or --replace. Claims, budgets and keys under .skein/ are not imported. They are reported, as is any other loss that the lines show, and also make it exit with 1.',
     args: [{ name: 'FILE', optional: true }],
     options: {
       space: { placeholder: 'SPACE', help: 'Import everything into this space.' },
@@ -148,10 +148,14 @@ async function importLines(call: Call): Promise<CommandResult> {
       rest,
     )
   }
-  const { entries, skipped, leftOut } = count
+  const { entries, skipped, leftOut, warnings } = count
   const left = Object.entries(leftOut).map(([type, total]) => `${countText(total, 'entry', 'entries')} of type ${type}`)
   const notes = [
     ...(left.length > 0 ? [`not imported: ${left.join(', ')}`] : []),
+    ...warnings.map(
+      ({ message, entries: total, first }) =>
+        `${message} (${countText(total, 'entry', 'entries')}, first ${oneLine(first.key)} on line ${first.line})`,
+    ),
     ...(skipped > 0 && !skip
       ? [
           `already present, and left unchanged: ${countText(skipped, 'entry', 'entries')}. Use --replace to replace them.`,

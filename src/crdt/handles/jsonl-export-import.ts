@@ -1,7 +1,8 @@
 /**
  * Exports and imports entries as JSON Lines, for inspection, migration or seeding. Lines hold values without history:
- * they omit authors, concurrent writes and spent amounts. `backup` preserves everything.
+ * they omit authors, concurrent writes, spent amounts and Skein's own records. `backup` preserves everything.
  */
+import { isReservedKey, reservedPrefix } from '../../base/reserved-keys.ts'
 import { binaryString, utf8Length } from '../../base/encoding/bytes.ts'
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -268,11 +269,43 @@ interface ImportCount {
   skipped: number
   /** Skipped entries of types that cannot be imported, by type. */
   readonly leftOut: Record<string, number>
+  /** The other ways in which the result may differ from the exported data. Each is listed once. */
+  readonly warnings: ImportWarning[]
+}
+
+interface ImportWarning {
+  /** What was not carried over, and what became of the entries. */
+  readonly message: string
+  entries: number
+  /** The first entry that the warning concerns. */
+  readonly first: { readonly line: number; readonly key: string }
 }
 
 export function importCount(): ImportCount {
   // `leftOut` has no prototype, because its keys are type names from the input, and could be `constructor`.
-  return { lines: 0, entries: 0, skipped: 0, leftOut: Object.create(null) as Record<string, number> }
+  return { lines: 0, entries: 0, skipped: 0, leftOut: Object.create(null) as Record<string, number>, warnings: [] }
+}
+
+function warn({ lines, warnings }: ImportCount, key: string, message: string): void {
+  const known = warnings.find((warning) => warning.message === message)
+  if (known === undefined) warnings.push({ message, entries: 1, first: { line: lines, key } })
+  else known.entries++
+}
+
+/** Says what the import of a line may lose. A line cannot show this for certain, so it is imported as it stands. */
+function possibleLoss({ key, type, value }: Line): string | undefined {
+  if (type === 'record' && /^task\/[^/]+\/./s.test(key) && Array.isArray(asFields(value)['input']))
+    return 'tasks were imported as ordinary records: they will not run, and their receipts will not stop an effect from running again'
+  if (type === 'text' && value === '')
+    return 'empty texts were not created: an export lacks what an editor stores outside the plain text'
+  return hasExportedBytes(value) ? 'bytes were imported as {"base64": …} objects' : undefined
+}
+
+function hasExportedBytes(value: unknown, depth: number = 0): boolean {
+  if (typeof value !== 'object' || value === null || depth > limits.valueDepth) return false
+  const parts: readonly unknown[] = Object.values(value)
+  if (parts.length === 1 && typeof asFields(value)['base64'] === 'string') return true
+  return parts.some((part) => hasExportedBytes(part, depth + 1))
 }
 
 const deletion: WeightedOperation = { operation: { op: 'delete' }, weight: cellWeight }
@@ -360,6 +393,12 @@ async function* allSteps(
       count.leftOut[type] = (count.leftOut[type] ?? 0) + 1
       continue
     }
+    if (isReservedKey(key)) {
+      warn(count, key, `keys that begin with ${reservedPrefix} are reserved, and were not imported`)
+      continue
+    }
+    const loss = possibleLoss(line)
+    if (loss !== undefined) warn(count, key, loss)
     count.entries++
     // If the current group already writes this entry, end the group first, so that this line sees the earlier line's
     // writes.
