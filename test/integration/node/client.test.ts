@@ -194,8 +194,6 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     'src/node/package-version.ts',
     'src/node/storage/data-dir-files.ts',
     'src/node/storage/own-nodes.ts',
-    // The check of a directory's format version, which imports only src/base.
-    'src/store',
   ])
 })
 
