@@ -45,7 +45,9 @@ export async function playSession(
     }
     const [http, listen] = [takeOption('--http'), takeOption('--listen')]
     const dir = words.includes('--dir') ? (words[words.indexOf('--dir') + 1] ?? '') : ''
-    const node = await daemon([...words.map(withRealAddresses), '--http-auth', 'token'], { bin, cwd: folder })
+    // A node with a controller and no fleet key must not listen for peers.
+    const peers = bin === agentsBinPath ? ['--listen', 'none'] : []
+    const node = await daemon([...words.map(withRealAddresses), ...peers, '--http-auth', 'token'], { bin, cwd: folder })
     nodes.set(dir, node)
     if (http === defaultAddresses['--http']) defaultNode = `unix:${node.ready.socket}`
     addresses.set(`http://${http}`, node.ready.http).set(`ws://${listen}`, node.ready.listen[0] ?? '')

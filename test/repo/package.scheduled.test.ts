@@ -258,16 +258,21 @@ test.each([
 })
 
 describe('the bundle', () => {
-  /** Returns the JavaScript files that the script loads, relative to node_modules. */
-  async function filesLoadedBy(script: string): Promise<string[]> {
+  /** Returns the URLs of the JavaScript files that the script loads. */
+  async function urlsLoadedBy(script: string): Promise<string[]> {
     const traced = `
       import { registerHooks } from 'node:module'
       const urls = []
       registerHooks({ load: (url, context, next) => (urls.push(url), next(url, context)) })
       process.on('exit', () => console.log(urls.join('\\n')))
       ${script}`
-    const urls = (await node(project, traced)).match(/^file:.*\.js$/gm) ?? []
-    // Chunks have a hash in their name.
+    return (await node(project, traced)).match(/^file:.*\.js$/gm) ?? []
+  }
+
+  const filesLoadedBy = async (script: string): Promise<string[]> => namesOf(await urlsLoadedBy(script))
+
+  /** Returns the paths relative to node_modules, without the hash that chunks have in their name. */
+  function namesOf(urls: readonly string[]): string[] {
     return urls.flatMap((url) => url.split('/node_modules/')[1]?.replace(/-[\w-]{8}\.js$/, '') ?? []).sort()
   }
 
@@ -304,19 +309,15 @@ describe('the bundle', () => {
       const write = process.stdout.write.bind(process.stdout)
       process.stdout.write = (text) => (text.includes('readyMs') ? process.exit() : write(text))`
     const up = commandScript('up', '--json', '--dir', 'light', '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0')
-    const loaded = await filesLoadedBy(`${stopWhenReady}; ${up}`)
+    const urls = await urlsLoadedBy(`${stopWhenReady}; ${up}`)
+    const loaded = namesOf(urls)
     expect(loaded).toContain('skein/dist/daemon')
     const onFirstUse = /yjs|y-protocols|lib0|automerge|mcp|dist\/server|prometheus|jose|yaml|ajv|libp2p/
     expect(loaded.filter((file) => onFirstUse.test(file))).toEqual([])
-    // The bundler marks each module with its path. Chunk names in `loaded` lack their hash.
-    const dist = join(project, 'node_modules', 'skein', 'dist')
-    const files = (await readdir(dist)).filter((name) =>
-      loaded.includes(`skein/dist/${name.replace(/-[\w-]{8}\.js$/, '')}`),
-    )
-    const code = (await Promise.all(files.map((name) => readFile(join(dist, name), 'utf8')))).join('')
-    const workspaces = new Set(code.match(/(?<=^\/\/#region packages\/)\w+/gm))
-    expect(workspaces).toContain('health')
-    expect(workspaces).not.toContain('agents')
+    // Nor does a shared chunk bring managed agents with it.
+    const code = (await Promise.all(urls.map((url) => readFile(new URL(url), 'utf8')))).join('')
+    expect(code).toContain('GET /v1/health')
+    expect(/skein-agents|\/v1\/customers|api\.stripe\.com/.exec(code)?.[0]).toBeUndefined()
   })
 
   test.each([
