@@ -186,6 +186,8 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     'node_modules/ws',
     'packages/client',
     'src/base',
+    // Reads and builds the versions of a client's own writes, and imports only types.
+    'src/crdt/entry-version.ts',
     'src/crdt/handles',
     // Runs the function of `doc.change`, and imports only src/base.
     'src/crdt/types/automerge-change.ts',
