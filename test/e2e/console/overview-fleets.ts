@@ -52,7 +52,7 @@ async function startTasks(node: SkeinNode): Promise<void> {
   await shop.tasks.add('refund/4712', { input: { order: '4712', amount: 9 }, effect: {}, leaseMs: hourMs })
   await shop.as({ agent: 'shop-1' }).tasks.next(['refund'])
   for (const order of ['4713', '4714']) await shop.tasks.add(`refund/${order}`, { input: { order, amount: 5 } })
-  const issues = node.space('web')
+  const issues = node.space('issues')
   for (const [at, title] of ['Slow search', 'Refund fails', 'Dark colours', 'A typing error'].entries())
     await issues.tasks.add(`issue/${at}`, { input: { title }, leaseMs: hourMs })
   for (const agent of ['codex-92bd', 'claude-8a9a']) {
