@@ -6,10 +6,9 @@
  * whole-nodes.ts.
  */
 import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
-import { limits } from '../../src/base/limits.ts'
 import { prng } from '../../src/base/prng.ts'
 import { Fleet, nodeId, originOf, Overlays, space } from '../../test/support/gossip/fleet.test-kit.ts'
-import { PeerQueue } from '../../src/gossip/delta-send-queue.ts'
+import { maxPeerQueueBytes, PeerQueue } from '../../src/gossip/delta-send-queue.ts'
 import type { NodeId } from '../../src/wire/frame-types.ts'
 import { exactly, percentile } from '../harness/measure.ts'
 import type { Figure, Scenario, Series, Spread, Suite } from '../harness/scenario.ts'
@@ -352,7 +351,7 @@ const slowPeer: Scenario = {
           name: 'held for the slow one, at most',
           unit: 'bytes',
           value: exactly(with_.maxHeld),
-          goal: { atMost: limits.peerQueueBytes },
+          goal: { atMost: maxPeerQueueBytes },
         },
         {
           name: '99 of 100 deltas at the others, beside no slow one',

@@ -5,11 +5,11 @@
  */
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { limits } from '../../src/base/limits.ts'
 import type { Host } from '../../packages/testing/sim/node-driver.ts'
 import { Fleet, machineOf, type Track } from './fleet.ts'
 import { exactly, percentile, spread } from '../harness/measure.ts'
 import type { Figure, Scenario, Series } from '../harness/scenario.ts'
+import { maxPeerQueueBytes } from '../../src/gossip/delta-send-queue.ts'
 
 /** A round of anti-entropy, see its bounds. */
 const roundMs = 1000
@@ -436,7 +436,7 @@ export const slowNode: Scenario = {
           name: 'held for the slow one, queue and socket, at most',
           unit: 'bytes',
           value: exactly(Math.ceil(with_.maxHeld)),
-          goal: { atMost: limits.peerQueueBytes },
+          goal: { atMost: maxPeerQueueBytes },
         },
         {
           name: '99 of 100 deltas at the others, beside no slow one',

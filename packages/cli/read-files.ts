@@ -2,10 +2,12 @@
 import { readFileSync, statSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
-import { limits } from '@skein/core/common'
 import { UsageError } from './command.ts'
 
-export function readTextFile(path: string, maxBytes: number = limits.configBytes): string {
+/** Bytes of a configuration file or a key file. Ample for a hand-written file. Untuned. */
+const maxConfigBytes = 262_144
+
+export function readTextFile(path: string, maxBytes: number = maxConfigBytes): string {
   try {
     const { size } = statSync(path)
     if (size > maxBytes) throw new UsageError(`${path} exceeds ${maxBytes} bytes`)

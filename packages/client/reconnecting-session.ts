@@ -65,7 +65,7 @@ const cancelTimeoutMs = 2_000
  */
 const eagerFlushRequests = 32
 /** Maximum size of one request. It leaves room in the frame for the control message that identifies the session. */
-const maxRequestBytes = limits.streamMessageBytes - 512
+const maxRequestBytes = limits.requestBytes - 512
 
 export class Session implements WatchHost {
   /** Set if the client has other nodes, to which requests can follow a `not_held` error. */

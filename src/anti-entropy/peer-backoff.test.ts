@@ -1,10 +1,9 @@
 import { describe, expect, test } from 'vitest'
 import { toHex } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import { register } from '../crdt/types/register.ts'
 import type { Frame, NodeId, SpaceId } from '../wire/frame-types.ts'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
-import { PeerBackoff } from './peer-backoff.ts'
+import { maxPeerBackoffs, PeerBackoff } from './peer-backoff.ts'
 
 const [node, space] = ['aaaaaaaaaaaaaaaa' as NodeId, 'bbbbbbbbbbbbbbbb' as SpaceId]
 
@@ -196,10 +195,10 @@ describe('peer backoff', () => {
 
   test('[AE16] remembers no more peers than its limit', () => {
     const backoff = new PeerBackoff(100_000)
-    for (let i = 0; i <= limits.peerBackoffs; i++) {
+    for (let i = 0; i <= maxPeerBackoffs; i++) {
       backoff.failed(i.toString(16).padStart(16, '0') as NodeId, space, 1000, 0)
     }
     const remembered = (i: number): number => backoff.failures(i.toString(16).padStart(16, '0') as NodeId, space)
-    expect([0, 1, limits.peerBackoffs].map(remembered)).toEqual([0, 1, 1])
+    expect([0, 1, maxPeerBackoffs].map(remembered)).toEqual([0, 1, 1])
   })
 })

@@ -6,8 +6,10 @@
  * Both periods grow with each consecutive failure. The avoidance period grows faster, so a stalling peer blocks a space
  * for an ever smaller share of the time.
  */
-import { limits } from '../base/limits.ts'
 import type { NodeId, SpaceId } from '../wire/frame-types.ts'
+
+/** Pairs of peer and space for which a timeout is remembered. The oldest is evicted first. Untuned. */
+export const maxPeerBackoffs = 1024
 
 interface Failure {
   readonly failures: number
@@ -32,7 +34,7 @@ export class PeerBackoff {
     this.#failures.set(key, { failures, untilMs: nowMs + backoffMs })
     // A peer can invent node ids at no cost, so bound the map by evicting the oldest entry.
     const [oldest] = this.#failures.keys()
-    if (this.#failures.size > limits.peerBackoffs && oldest !== undefined) this.#failures.delete(oldest)
+    if (this.#failures.size > maxPeerBackoffs && oldest !== undefined) this.#failures.delete(oldest)
   }
 
   /** Records a response from the peer. This ends the backoff, but reduces the failure count only by one. */

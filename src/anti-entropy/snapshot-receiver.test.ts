@@ -16,6 +16,7 @@ import type { Frame, Head, SnapshotChunk, SnapshotBegin } from '../wire/frame-ty
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import type { SyncLimits } from './outputs-and-limits.ts'
 import { seeds, sized } from '../../test/support/random-runs.ts'
+import { wireLimits } from '../wire/limits.ts'
 
 function pair(limits: Partial<SyncLimits> = {}, seed = 1): [Fleet, Member, Member] {
   const fleet = new Fleet({ members: 2, limits, seed })
@@ -149,7 +150,8 @@ describe('snapshot transfer', () => {
     expect(maxSnapshotSenders.flatMap((offer) => (offer.kind === 'snapshot-begin' ? offer.heads : []))).toHaveLength(
       heads.length + 1,
     )
-    for (const offer of maxSnapshotSenders) expect(encodePacket([offer]).length).toBeLessThanOrEqual(limits.packetBytes)
+    for (const offer of maxSnapshotSenders)
+      expect(encodePacket([offer]).length).toBeLessThanOrEqual(wireLimits.packetBytes)
   })
 
   test('[AE6] a member that fell behind the log keeps its unsent deltas, and only differing leaf ranges are sent', () => {

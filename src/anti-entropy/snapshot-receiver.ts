@@ -40,12 +40,13 @@ import type { Forks } from './fork-resolution.ts'
 import type { StoredStates } from './await-stored-state.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { MerkleSums, leafRangeCount, type Scans } from './row-scan.ts'
+import { wireLimits } from '../wire/limits.ts'
 
 /**
  * Maximum number of dots in the causal contexts of a snapshot, across all its `snapshot-begin` frames. Enough for two
  * thousand origins that have all seen each other.
  */
-const maxDots = 16 * limits.frameDots
+const maxDots = 16 * wireLimits.frameDots
 
 type State = 'sum' | 'request' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
 
@@ -283,7 +284,7 @@ export class SnapshotReceiver {
     this.#heads.push(...heads)
     this.#headsByFrame.push(heads)
     if (this.#contextDots > maxDots) malformed('snapshot has too many context dots')
-    if (this.#chainHashCount > limits.snapshotChainHashes) malformed('snapshot has too many chain hashes')
+    if (this.#chainHashCount > wireLimits.snapshotChainHashes) malformed('snapshot has too many chain hashes')
     if (this.#heads.length > limits.frameOrigins) malformed('snapshot has too many origins')
     if (!isFirst) return
     this.#root = decodeSum(offer.root, offer.count)

@@ -7,14 +7,13 @@
  * the transfer.
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import { chainHashBytes } from '../crdt/delta.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type ReadonlyVector } from '../crdt/version-vector.ts'
 import { LeafRanges, type SpaceState } from '../replica/snapshot-merge.ts'
 import { addDigest, digestEncoded } from '../replica/merkle-tree.ts'
-import { chainHashesOf } from '../replica/fork-detection.ts'
+import { maxForkChainHashes, chainHashesOf } from '../replica/fork-detection.ts'
 import type { Position } from '../replica/origin-delta-log.ts'
 import type { Space } from '../replica/space.ts'
 import { headOf } from '../replica/origin-position-codec.ts'
@@ -23,12 +22,13 @@ import type { NodeId, SnapshotAck, SnapshotRequest, SnapshotBegin } from '../wir
 import { rootBytes, sameSum } from './merkle-digest-arithmetic.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { CellPacker, MerkleSums, differingRanges, type Scans } from './row-scan.ts'
+import { wireLimits } from '../wire/limits.ts'
 
 function fitsInPacket(frame: SnapshotBegin): boolean {
-  if (frame.heads.reduce((sum, { context }) => sum + context.length, 0) > limits.frameDots) return false
+  if (frame.heads.reduce((sum, { context }) => sum + context.length, 0) > wireLimits.frameDots) return false
   const writer = new Writer()
   encodeFrame(writer, frame)
-  return writer.finish().length <= limits.packetBytes
+  return writer.finish().length <= wireLimits.packetBytes
 }
 
 interface SentChunk {
@@ -151,7 +151,7 @@ export class SnapshotSender {
   }
 
   #sendBegin({ positions, root }: SpaceState): void {
-    const maxHashes = Math.min(limits.forkChainHashes, Math.floor(limits.snapshotChainHashes / positions.length))
+    const maxHashes = Math.min(maxForkChainHashes, Math.floor(wireLimits.snapshotChainHashes / positions.length))
     const begin = positions.map((position): Position => {
       const links = this.#chainHashesBefore(position, maxHashes)
       return { ...position, ...(links && { links }) }

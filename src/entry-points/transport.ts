@@ -13,3 +13,4 @@ export {
   type Identity,
   type Opened,
 } from '../transport/transport-interface.ts'
+export { wireLimits } from '../wire/limits.ts'

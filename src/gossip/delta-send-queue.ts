@@ -5,8 +5,13 @@
  * batch. If the queue exceeds its limit, it is emptied and accepts nothing more, and the peer catches up through
  * anti-entropy instead. A slow peer thus costs a bounded amount of memory, and does not affect other peers.
  */
-import { limits } from '../base/limits.ts'
 import type { Dot, OriginId, SpaceId } from '../wire/frame-types.ts'
+
+/**
+ * Bytes of deltas queued for one peer. A longer queue is dropped, and the peer catches up from the log. The value is
+ * from the design.
+ */
+export const maxPeerQueueBytes = 1_048_576
 
 /** Memory of one queue item; the space id is a shared reference. A conservative estimate. */
 const itemBytes = 64
@@ -42,7 +47,7 @@ export class PeerQueue {
   #behind = false
   #busy = false
 
-  constructor(limitBytes: number = limits.peerQueueBytes) {
+  constructor(limitBytes: number = maxPeerQueueBytes) {
     this.#limitBytes = limitBytes
   }
 

@@ -3,9 +3,11 @@
  * broadcast tree per writer, and the announced deltas that this node still lacks (gaps). The protocol that uses this
  * state is in plumtree.ts.
  */
-import { limits } from '../base/limits.ts'
 import type { NodeId, OriginId, SpaceId } from '../wire/frame-types.ts'
 import { slots, BroadcastTree } from './broadcast-tree.ts'
+
+/** Writers in a space that each get their own Plumtree broadcast tree. All further writers share one tree. Untuned. */
+export const maxBroadcastTrees = 256
 
 /**
  * The key of the shared broadcast tree. Each writing node normally has its own tree, but once the number of trees
@@ -71,7 +73,7 @@ export class OverlayView {
   tree(writer: NodeId): BroadcastTree {
     const existing = this.trees.get(writer)
     if (existing !== undefined) return existing
-    if (this.trees.size >= limits.broadcastTrees && writer !== shared) return this.tree(shared)
+    if (this.trees.size >= maxBroadcastTrees && writer !== shared) return this.tree(shared)
     const tree = new BroadcastTree(writer === shared ? 'shared' : writer === this.#self ? 'own' : 'other')
     this.trees.set(writer, tree)
     return tree
@@ -84,7 +86,7 @@ export class OverlayView {
 
   /** If the number of trees has reached its limit, deletes the trees of departed writers. */
   deleteDepartedWriters(isDeparted: (writer: NodeId) => boolean): void {
-    if (this.trees.size < limits.broadcastTrees) return
+    if (this.trees.size < maxBroadcastTrees) return
     for (const writer of this.trees.keys()) if (writer !== shared && isDeparted(writer)) this.trees.delete(writer)
   }
 

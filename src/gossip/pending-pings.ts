@@ -1,7 +1,9 @@
 /** Pings awaiting an ack: this period's probe, and pings relayed for other nodes. */
-import { limits } from '../base/limits.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import type { KnownMember } from './member-table.ts'
+
+/** Pings in flight that a node relays for others. Untuned. */
+export const maxRelayedPings = 256
 
 export interface Probe {
   readonly seq: number
@@ -38,7 +40,7 @@ export class PendingPings {
   }
 
   get canRelay(): boolean {
-    return this.#relayed.size < limits.probes
+    return this.#relayed.size < maxRelayedPings
   }
 
   relay(seq: number, ping: RelayedPing): void {

@@ -5,8 +5,10 @@
  * There is one update per member, except that suspicions from different reporters are all retained, because Lifeguard
  * counts them as confirmations.
  */
-import { limits } from '../base/limits.ts'
 import type { MemberUpdate, NodeId } from '../wire/frame-types.ts'
+
+/** Membership updates piggybacked on one ping or ack: about 2 KB. Untuned. */
+export const maxMemberUpdates = 24
 
 /** An update is sent at most this many times the logarithm of the fleet size. memberlist's LAN default. */
 const retransmitFactor = 4
@@ -55,7 +57,7 @@ export class PiggybackQueue {
   }
 
   /** Returns updates for one frame to `to`, and counts them as sent. An update is not sent back to its reporter. */
-  take(fleetSize: number, to: NodeId, maxCount: number = limits.memberUpdates): MemberUpdate[] {
+  take(fleetSize: number, to: NodeId, maxCount: number = maxMemberUpdates): MemberUpdate[] {
     if (this.#items.size === 0) return []
     const selected = this.#leastSent(to, maxCount)
     const bound = retransmitFactor * Math.ceil(Math.log10(fleetSize + 1))

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
-import { limits } from '../base/limits.ts'
 import type { Dot, NodeId, SpaceId } from '../wire/frame-types.ts'
 import { Broadcast, lanBroadcast, type BroadcastInput, type BroadcastOutput } from './plumtree.ts'
 import { nodeId, originOf, type Overlay, Overlays, space } from '../../test/support/gossip/fleet.test-kit.ts'
 import { NeighbourRings, rings } from './neighbour-rings.ts'
 import { fc } from '../../test/support/fast-check.ts'
+import { maxBroadcastTrees } from './overlay.ts'
 
 const other = '00000000000000bb' as SpaceId
 
@@ -171,7 +171,7 @@ describe('trees', () => {
   test('[G12] writers beyond the limit share a tree, and their deltas still go to all neighbours', () => {
     const { machine, apply } = alone(60)
     const from = machine.neighbours(space)[0] as NodeId
-    for (let writer = 0; writer < 5 * limits.broadcastTrees; writer++) {
+    for (let writer = 0; writer < 5 * maxBroadcastTrees; writer++) {
       apply({ origin: originOf(nodeId(1000 + writer)), seq: 1 })
       const outputs = machine.handle(pushed(nodeId(1000 + writer), 1, from), 1)
       expect(pushes(outputs)).toHaveLength(machine.neighbours(space).length - 1)
@@ -196,7 +196,7 @@ describe('trees', () => {
   test('[G12] the trees of departed writers are freed for new ones', () => {
     const { machine, roster, apply } = alone(60)
     const [from, second] = machine.neighbours(space) as [NodeId, NodeId]
-    const writers = Array.from({ length: limits.broadcastTrees + 10 }, (_, at) => nodeId(1000 + at))
+    const writers = Array.from({ length: maxBroadcastTrees + 10 }, (_, at) => nodeId(1000 + at))
     for (const writer of writers) machine.handle(pushed(writer, 1, from), 1)
     roster.set({ node: nodeId(70), zone: '', spaces: new Set(), dialable: true })
     machine.handle({ kind: 'roster' }, 2)

@@ -17,11 +17,17 @@
  * catch up through anti-entropy. Send queues are in delta-send-queue.ts.
  */
 import { assert } from '../base/assert.ts'
-import { limits } from '../base/limits.ts'
 import type { Dot, NodeId, IHave, OriginId, Prune, Pull, SpaceId } from '../wire/frame-types.ts'
 import { rings, type NeighbourRings, type RingMember } from './neighbour-rings.ts'
 import { maxDuplicates, slots } from './broadcast-tree.ts'
 import { OverlayView, type Gap } from './overlay.ts'
+import { wireLimits } from '../wire/limits.ts'
+
+/**
+ * Origins per space whose missing deltas the broadcast protocol tracks. Missing deltas of further origins are left to
+ * anti-entropy. Untuned.
+ */
+const maxMissingOrigins = 1024
 
 export const lanBroadcast = {
   /**
@@ -440,7 +446,7 @@ export class Broadcast {
       this.#busy.add(view)
       const { ihaveMs, meshIhaveMs } = this.#timing
       view.ihaveMs = Math.min(view.ihaveMs, this.#now + (view.mesh ? meshIhaveMs : ihaveMs))
-      if (view.pending.size >= limits.ihaveDots) view.ihaveMs = this.#now
+      if (view.pending.size >= wireLimits.ihaveDots) view.ihaveMs = this.#now
       this.wakeAt = Math.min(this.wakeAt, view.ihaveMs)
     } else if (dot.seq > pending.seq) {
       pending.seq = dot.seq
@@ -494,7 +500,7 @@ export class Broadcast {
 
   #receiveIHave(view: OverlayView, dots: readonly Dot[], from: NodeId): void {
     const slot = dots.length === 0 ? this.#acceptGuest(view, from) : view.slotOf.get(from)
-    const count = Math.min(dots.length, limits.ihaveDots)
+    const count = Math.min(dots.length, wireLimits.ihaveDots)
     for (let at = 0; at < count; at++) {
       const dot = dots[at] as Dot
       if (slot !== undefined) this.#markInformed(view, dot, slot)
@@ -505,7 +511,7 @@ export class Broadcast {
   #graft(view: OverlayView, after: readonly Dot[], from: NodeId): void {
     const slot = this.#acceptGuest(view, from)
     if (slot === undefined) return
-    const count = Math.min(after.length, limits.ihaveDots)
+    const count = Math.min(after.length, wireLimits.ihaveDots)
     for (let at = 0; at < count; at++) {
       const { origin } = after[at] as Dot
       // Ignore origins from which this node has no deltas. There is nothing to push for them, and the number of
@@ -524,7 +530,7 @@ export class Broadcast {
       else if (!view.mesh) view.lazyOnly |= 1 << slot
       return
     }
-    const count = Math.min(writers.length, limits.ihaveDots)
+    const count = Math.min(writers.length, wireLimits.ihaveDots)
     for (let at = 0; at < count; at++) {
       view.existingTree(writers[at] as NodeId)?.prune(slot)
     }
@@ -540,7 +546,7 @@ export class Broadcast {
       if (!gap.sources.includes(from) && gap.sources.length < maxGapSources) gap.sources.push(from)
       return
     }
-    if (view.gaps.size >= limits.broadcastMissing) return
+    if (view.gaps.size >= maxMissingOrigins) return
     const { graftHops, minGraftMs, maxGraftMs } = this.#timing
     const waitMs = Math.min(maxGraftMs, Math.max(minGraftMs, Math.ceil(graftHops * this.hopMs)))
     view.gaps.set(origin, {

@@ -25,6 +25,13 @@ import type { Member } from './member-table.ts'
 import type { Membership } from './swim.ts'
 import type { NeighbourRings } from './neighbour-rings.ts'
 import type { NodeId, PresenceFrame, PresenceUpdate, SpaceId } from '../wire/frame-types.ts'
+import { wireLimits } from '../wire/limits.ts'
+
+/**
+ * Total bytes of the values that editors share through presence, such as cursors. They are limited to `presences` in
+ * number too, and count separately from the presence of agents. Untuned.
+ */
+export const maxTopicPresencesBytes = 2_097_152
 
 interface PresenceConfig {
   readonly self: NodeId
@@ -142,7 +149,7 @@ export class Presence {
   readonly #unlinkedPairs = new Map<string, number>()
   #out: PresenceOutput[] = []
   readonly #agentUsage: Usage = { maxBytes: limits.presencesBytes, count: 0, withdrawn: 0, bytes: 0 }
-  readonly #topicUsage: Usage = { maxBytes: limits.topicPresencesBytes, count: 0, withdrawn: 0, bytes: 0 }
+  readonly #topicUsage: Usage = { maxBytes: maxTopicPresencesBytes, count: 0, withdrawn: 0, bytes: 0 }
   /** No update expires before this time. */
   #expiresAt = Infinity
   #sweptMs = -Infinity
@@ -423,7 +430,7 @@ export class Presence {
       if (leftMs <= 0 || (!isRepeat && (node === to || from === to))) continue
       updates.push({ node, agent, version, leftMs, value })
       sizeBytes += value.length + updateOverheadBytes
-      if (sizeBytes >= frameBytes || updates.length >= limits.framePresences) flush()
+      if (sizeBytes >= frameBytes || updates.length >= wireLimits.framePresences) flush()
     }
     flush()
   }

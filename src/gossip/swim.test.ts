@@ -4,11 +4,12 @@ import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
 import type { MemberState, MemberUpdate, NodeId } from '../wire/frame-types.ts'
 import { Fleet, nodeId } from '../../test/support/gossip/fleet.test-kit.ts'
-import { Membership, type MembershipFrame, type MembershipOutput } from './swim.ts'
+import { maxUpdatesPerFrame, Membership, type MembershipFrame, type MembershipOutput } from './swim.ts'
 import { PiggybackQueue } from './piggyback-queue.ts'
 import { lanTiming } from './swim-timing.ts'
 import { fc } from '../../test/support/fast-check.ts'
 import { sized } from '../../test/support/random-runs.ts'
+import { maxRelayedPings } from './pending-pings.ts'
 
 const a = nodeId(1)
 const b = nodeId(2)
@@ -556,7 +557,7 @@ describe('hostile input', () => {
     expect(frames(ask(nodeId(77), 1))).toEqual([{ kind: 'nack', seq: 1 }])
     let pings = 0
     for (let seq = 2; seq < 2000; seq++) pings += frames(ask(c, seq)).filter(({ kind }) => kind === 'ping').length
-    expect(pings).toBe(limits.probes)
+    expect(pings).toBe(maxRelayedPings)
     expect(frames(pass(machine, 3000), c).length).toBeLessThan(10)
   })
 
@@ -575,8 +576,8 @@ describe('hostile input', () => {
   test('[G8] the member table has a limit, and departed members make room', () => {
     const machine = alone([b, c])
     const flood = (from: number, count: number): void => {
-      for (let at = 0; at < count; at += limits.updatesPerFrame) {
-        const many = Array.from({ length: limits.updatesPerFrame }, (_, more) =>
+      for (let at = 0; at < count; at += maxUpdatesPerFrame) {
+        const many = Array.from({ length: maxUpdatesPerFrame }, (_, more) =>
           update(nodeId(from + at + more), 'alive', 0),
         )
         deliverUpdates(machine, b, many, 10)

@@ -48,10 +48,16 @@ import {
   type KnownMember,
   type Member,
 } from './member-table.ts'
-import { PiggybackQueue } from './piggyback-queue.ts'
+import { maxMemberUpdates, PiggybackQueue } from './piggyback-queue.ts'
 import { PendingPings, type Probe } from './pending-pings.ts'
 import { Suspicion } from './suspicion.ts'
 import { lanTiming, type MembershipTiming } from './swim-timing.ts'
+
+/**
+ * Membership updates in one frame. A longer list is split, so that the largest updates still fit into a packet.
+ * Untuned.
+ */
+export const maxUpdatesPerFrame = 512
 
 /** The local node's own member record. */
 interface Self extends MemberInfo {
@@ -379,7 +385,7 @@ export class Membership {
         // A node that has just started does not gossip the full member lists that it receives, because the other
         // members already know their content.
         const isStartingUp = this.#now - (this.#startedMs ?? 0) < startupMs
-        this.#apply(frame.members, from, isStartingUp && frame.members.length > limits.memberUpdates)
+        this.#apply(frame.members, from, isStartingUp && frame.members.length > maxMemberUpdates)
         if (frame.wantsReply) this.#sendList(from, false)
         break
       }
@@ -472,7 +478,7 @@ export class Membership {
    * learned members are not gossiped.
    */
   #apply(updates: readonly MemberUpdate[], from: NodeId, isOld = false): void {
-    const count = Math.min(updates.length, limits.updatesPerFrame)
+    const count = Math.min(updates.length, maxUpdatesPerFrame)
     for (let at = 0; at < count; at++) {
       const update = updates[at] as MemberUpdate
       if (!isValid(update)) continue
@@ -728,8 +734,8 @@ export class Membership {
         list.push(this.#memberUpdate(member, member.state, member.suspicion?.reporters[0] ?? this.#self.node))
       }
     }
-    for (let at = 0; at < list.length; at += limits.updatesPerFrame) {
-      const members = list.slice(at, at + limits.updatesPerFrame)
+    for (let at = 0; at < list.length; at += maxUpdatesPerFrame) {
+      const members = list.slice(at, at + maxUpdatesPerFrame)
       const isLast = at + members.length === list.length
       this.#send(to, { kind: 'members', members, wantsReply: wantsReply && isLast })
     }

@@ -15,6 +15,7 @@ import { defineSpace } from './api/define-space.ts'
 import { SkeinNode } from './node.ts'
 import type { NodeConfig } from './config.ts'
 import type { WatchEvent } from './watch/watch.ts'
+import { maxRecentBytes } from './watch/change-buffer.ts'
 
 let epochs = 0
 
@@ -385,7 +386,7 @@ describe('watching', () => {
     const events = space.watch()
     const first = events.next()
     // Enough changes to overflow both the shared change buffer and the watch's own queue.
-    const count = limits.watchBuffer + Math.ceil(limits.recentBytes / 500)
+    const count = limits.watchBuffer + Math.ceil(maxRecentBytes / 500)
     space.counter('n0').incr()
     await first
     for (let i = 1; i < count; i++) space.counter(`n${i}`).incr()

@@ -6,11 +6,19 @@
  * The buffer is bounded. A buffered delta counts as received. A delta that does not fit is dropped, and anti-entropy
  * delivers it again later.
  */
-import { limits } from '../base/limits.ts'
 import { none } from '../base/collections/short-lists.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../crdt/version-vector.ts'
 import type { DeltaSource } from './replica.ts'
+
+/** Bytes of deltas in the causal buffer. Untuned. */
+const maxCausalBufferBytes = 4_194_304
+
+/**
+ * Deltas in the causal buffer, waiting for their dependencies, across all spaces of a node: a few seconds of out-of-
+ * order traffic in a busy fleet. Untuned.
+ */
+export const maxCausalBufferDeltas = 10_000
 
 export interface BufferedDelta {
   readonly delta: Delta
@@ -65,7 +73,7 @@ export class CausalBuffer {
   hold(buffered: BufferedDelta, vector: Seen): boolean {
     const { delta, body } = buffered
     const usage = this.#usage
-    if (usage.deltas >= limits.causalBufferDeltas || usage.bytes + body.length > limits.causalBufferBytes) return false
+    if (usage.deltas >= maxCausalBufferDeltas || usage.bytes + body.length > maxCausalBufferBytes) return false
     const { origin, seq } = delta
     let deltas = this.#byOrigin.get(origin)
     if (deltas === undefined) this.#byOrigin.set(origin, (deltas = new Map<number, BufferedDelta>()))

@@ -1,11 +1,10 @@
 /**
- * Stores the cells of a large entry. Beyond `limits.chunkBytes`, the entry's row becomes a directory, and the cells are
+ * Stores the cells of a large entry. Beyond `chunkBytes`, the entry's row becomes a directory, and the cells are
  * split, in name order, into chunks of about that size. A write to a large set therefore rewrites one chunk and the
  * directory, which grows with the entry (about 100 KB at 400,000 elements). Chunks are loaded on demand.
  */
 import { assert } from '../base/assert.ts'
 import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import { Reader, type Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
@@ -16,6 +15,9 @@ import { assertIntact } from './assert-intact.ts'
 import type { EntryOwner } from './entry.ts'
 import { CellPage, type StoredSibling } from './cell-page.ts'
 import { KeyWriter, table } from './row-keys.ts'
+
+/** Encoded size at which the cells of an entry are split into chunks. From the design: about a page. */
+export const chunkBytes = 4096
 
 class Chunk extends CellPage {
   /** Identifies the chunk's row on disk. 0 if the chunk has not been written yet. */
@@ -224,7 +226,7 @@ export class Chunks {
       chunk.count += by
       this.#countType(name.charCodeAt(0), by)
     }
-    if (chunk.sizeBytes > limits.chunkBytes) this.#split(at, name)
+    if (chunk.sizeBytes > chunkBytes) this.#split(at, name)
   }
 
   #countType(type: TypeId, by: number): void {
@@ -303,12 +305,12 @@ export class Chunks {
       const chunk = list[at] as Chunk
       if (!chunk.hasShrunk) continue
       chunk.hasShrunk = false
-      if (chunk.sizeBytes >= limits.chunkBytes / 4) continue
+      if (chunk.sizeBytes >= chunkBytes / 4) continue
       // Move the later chunk's cells into the earlier.
       const later = Math.max(at, 1)
       const into = this.#load(list[later - 1] as Chunk)
       const from = this.#load(list[later] as Chunk)
-      if (chunk.sizeBytes > 0 && into.sizeBytes + from.sizeBytes > limits.chunkBytes) continue
+      if (chunk.sizeBytes > 0 && into.sizeBytes + from.sizeBytes > chunkBytes) continue
       into.join(from)
       into.count += from.count
       into.isDirty = true

@@ -2,7 +2,6 @@
  * An entry in memory. A small entry holds its live cells in one buffer, encoded as in its row on disk. A large entry
  * holds them in several chunks.
  */
-import { limits } from '../base/limits.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
@@ -12,7 +11,7 @@ import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import type { Cells } from '../crdt/crdt-type-interface.ts'
 import type { Ring } from './entry-cache.ts'
-import { Chunks } from './entry-chunks.ts'
+import { chunkBytes, Chunks } from './entry-chunks.ts'
 import { Memos } from './entry-memos.ts'
 import { CellPage, type StoredSibling } from './cell-page.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
@@ -198,7 +197,7 @@ export class StoredEntry extends CellPage implements Entry {
     if (this.#chunks !== undefined) return this.#chunks.set(name, siblings)
     if (siblings.length === 0 || this.#types?.includes(name.charCodeAt(0)) !== true) this.#types = undefined
     this.setCell(name, siblings, this.#owner)
-    if (this.sizeBytes <= limits.chunkBytes || this.middle(name) === undefined) return
+    if (this.sizeBytes <= chunkBytes || this.middle(name) === undefined) return
     this.#chunks = Chunks.of(this.#owner, this.key, () => this.#owner.weigh(this), this, name)
     this.hold(emptyBytes)
   }

@@ -4,13 +4,18 @@
  * effects. The rules are 10 to 15 in docs/internals/decisions/sync.md, and test/model-check verifies them.
  */
 import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import { chainHashBytes } from '../crdt/delta.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import type { ChainHead, Fork, Head, ChainHashRun } from '../wire/frame-types.ts'
 import type { OriginLog } from './origin-delta-log.ts'
 import { bytesOfChain } from './space-causal-state.ts'
 import type { Space } from './space.ts'
+
+/**
+ * Chain hashes of one origin that are sent to locate a fork. Few are needed, because peers detect a fork within
+ * seconds, when the two histories differ in only a few deltas. Untuned.
+ */
+export const maxForkChainHashes = 256
 
 /**
  * What to do after comparing a peer's last sequence number and chain hash for an origin with the local ones. A fork is
@@ -115,7 +120,7 @@ export function chainHashesOf(
   space: Space,
   origin: OriginId,
   upTo: number,
-  maxHashes: number = limits.forkChainHashes,
+  maxHashes: number = maxForkChainHashes,
 ): ChainHashRun {
   const log = space.history.log(origin)
   const last = Math.min(upTo, log.seq)

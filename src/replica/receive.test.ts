@@ -1,5 +1,4 @@
 import { describe, expect, test, vi } from 'vitest'
-import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
 import { State } from '../../test/support/crdt/state.test-model.ts'
 import { decodeDelta, encodeDelta, chainHashWords, type CellWrite, type Delta } from '../crdt/delta.ts'
@@ -10,6 +9,7 @@ import { missingDeltas } from './missing-deltas.ts'
 import type { ReceiveOutcome, Replica } from './replica.ts'
 import type { Space } from './space.ts'
 import { MapRows, bodyOf, commit, faults, openReplica } from '../../test/support/replica/rows.test-kit.ts'
+import { maxCausalBufferDeltas } from './causal-buffer.ts'
 
 const nowMs = 1_800_000_000_000
 
@@ -97,7 +97,7 @@ describe('the causal buffer', () => {
 
   test('[R13] the causal buffer is bounded over all spaces, and a delta that did not fit can be received again', () => {
     const [one, x, two, y] = pair()
-    const dots = Array.from({ length: limits.causalBufferDeltas + 2 }, (_, i) => put(one, x, 'k', i))
+    const dots = Array.from({ length: maxCausalBufferDeltas + 2 }, (_, i) => put(one, x, 'k', i))
     for (const dot of dots.slice(1, -1)) expect(give(x, two, y, dot)).toBe('held')
     const last = dots.at(-1) as Dot
     expect(give(x, two, y, last)).toBe('full')
@@ -133,13 +133,13 @@ test('[C4.7] a later delta was applied over a gap, or twice by two routes (Autom
 test('[C4.19] one lost message let a cloud of dots grow without end, and peers were told about it: it is bounded and local', () => {
   const [one, x, two, y] = pair()
   const digest = y.history.contextDigest()
-  const dots = Array.from({ length: limits.causalBufferDeltas + 50 }, (_, i) => put(one, x, 'k', i))
+  const dots = Array.from({ length: maxCausalBufferDeltas + 50 }, (_, i) => put(one, x, 'k', i))
   for (const dot of dots.slice(1)) give(x, two, y, dot)
-  expect(y.causalBuffer.size).toBe(limits.causalBufferDeltas)
+  expect(y.causalBuffer.size).toBe(maxCausalBufferDeltas)
   expect([y.vector.size, y.history.contextDigest()]).toEqual([0, digest])
   expect(missingDeltas(y, new Map(), 1e9).runs).toEqual([])
   give(x, two, y, dots[0] as Dot)
-  expect([...y.vector]).toEqual([[one.origin, limits.causalBufferDeltas + 1]])
+  expect([...y.vector]).toEqual([[one.origin, maxCausalBufferDeltas + 1]])
 })
 
 describe('void deltas', () => {

@@ -4,7 +4,6 @@
  * docs/internals/decisions/catch-up.md.
  */
 import { Writer } from '../base/encoding/msgpack.ts'
-import { limits } from '../base/limits.ts'
 import { readSnapshot } from '../crdt/canonical-snapshot.ts'
 import { noSiblings, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import { compareCells, type EncodedSibling } from '../crdt/encoded-sibling.ts'
@@ -13,6 +12,7 @@ import { CellPage, writeLoneSibling, type NameTables, type StoredSibling } from 
 import type { StoredEntry } from './entry.ts'
 import type { EntryCells, JoinVectors } from './snapshot-merge.ts'
 import type { MergedCell, MergedEntry } from './space-observer-interface.ts'
+import { chunkBytes } from './entry-chunks.ts'
 
 /** The siblings that one chunk has of one entry. */
 export interface SnapshotRow {
@@ -35,7 +35,7 @@ export function rowsOfChunk(chunk: Uint8Array, numbers: NameTables, seen: Readon
   const endRow = (key: string): void => {
     const page = new CellPage()
     page.hold(writer.finish())
-    rows.set(key, { page, isCopyable: isCopyable && page.sizeBytes <= limits.chunkBytes })
+    rows.set(key, { page, isCopyable: isCopyable && page.sizeBytes <= chunkBytes })
     isCopyable = true
   }
   readSnapshot(chunk, new Map(), (sibling) => {

@@ -3,7 +3,6 @@
  * next local delta.
  */
 import { bigEndianBytes } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { none } from '../base/collections/short-lists.ts'
 import { startChain, type Chain, type Delta } from '../crdt/delta.ts'
@@ -15,6 +14,12 @@ import { OriginLog, type LogEntry, type Position } from './origin-delta-log.ts'
 import type { InternTable } from './intern-table.ts'
 import { Ranks } from './origin-order.ts'
 import type { SpaceBase } from './space-base.ts'
+
+/**
+ * Origins whose chain hash (the running hash over an origin's deltas) is sent in one frame. This many hashes fit into a
+ * packet together with the leaf hashes of a Merkle tree. Untuned.
+ */
+const maxChainHeads = 8192
 
 /**
  * If a space has more origins than this, `unseenBy` compares only the origins that changed. Untuned: with fewer
@@ -197,7 +202,7 @@ export class History implements Omit<SpaceBase, 'agents'> {
   chainHeads(): ChainHead[] {
     const heads: ChainHead[] = []
     for (const { origin, seq, chain, fork } of this.logs.values()) {
-      if (heads.length >= limits.chainHeads) break
+      if (heads.length >= maxChainHeads) break
       if (seq > 0) heads.push({ origin, seq, chain: bytesOfChain(chain), ...(fork && { fork }) })
     }
     return heads

@@ -1,7 +1,6 @@
 /** One space of a replica. `apply`, `mergeEntry` and `copyEntry` change it in memory; `flush` writes the rows. */
 import { assert } from '../base/assert.ts'
 import { toHex } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { appended, sortShortList, none } from '../base/collections/short-lists.ts'
@@ -39,6 +38,9 @@ import type { MergedCell, SpaceObserver } from './space-observer-interface.ts'
 import { isSystemKey } from '../base/reserved-keys.ts'
 import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
+
+/** Nodes that a space records as its replicas. Each takes 8 bytes in every batch of the space. Untuned. */
+const maxSpaceReplicas = 64
 
 /** State shared by all spaces of a replica. */
 export interface SpaceDeps {
@@ -274,7 +276,7 @@ export class Space implements SpaceBase {
   addReplica(node: string, isFirst: boolean): void {
     const { replicaSet } = this
     if (replicaSet.has(node)) return
-    if (replicaSet.size >= limits.spaceReplicas) {
+    if (replicaSet.size >= maxSpaceReplicas) {
       if (!isFirst) return
       for (const oldest of replicaSet) {
         replicaSet.delete(oldest)

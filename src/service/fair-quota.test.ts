@@ -10,6 +10,7 @@ import { serveNode, temporaryDir, type ServedNode } from '../../test/support/ser
 import { FairQuota } from './fair-quota.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
+import { maxHttpPendingConnections } from './http/connection-tracker.ts'
 
 // With the real limits, the tests would take a minute.
 Object.assign(limits, { httpConnections: 256, httpStreams: 128, httpWatches: 2048 })
@@ -147,7 +148,7 @@ test('connections with half-sent requests are closed first, and never those of a
   expect(await opened(port, '/v1/spaces', it.tokens.modest).status).toBe('200')
   expect((await send()).socket).toBe(own)
   const left = () => halves.filter(({ destroyed }) => !destroyed).length
-  await expect.poll(left).toBeLessThanOrEqual(limits.httpPendingConnections)
+  await expect.poll(left).toBeLessThanOrEqual(maxHttpPendingConnections)
   expect(halves[0]?.destroyed).toBe(true)
   for (const socket of halves) socket.destroy()
 })

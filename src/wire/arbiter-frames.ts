@@ -1,11 +1,11 @@
 /** The frames with which nodes read and write the objects of a node-hosted arbiter. */
-import { limits } from '../base/limits.ts'
+import { wireLimits } from './limits.ts'
 import { bool, frameOf, textPart, uint, type FrameCodecs } from './frame-fields.ts'
 
-const method = textPart(limits.arbiterKeyBytes, 'bytes of a method')
-const key = textPart(limits.arbiterKeyBytes, 'bytes of a key')
-const value = textPart(limits.arbiterValueBytes, 'bytes of a value')
-const version = textPart(limits.arbiterKeyBytes, 'bytes of a version')
+const method = textPart(wireLimits.arbiterKeyBytes, 'bytes of a method')
+const key = textPart(wireLimits.arbiterKeyBytes, 'bytes of a key')
+const value = textPart(wireLimits.arbiterValueBytes, 'bytes of a value')
+const version = textPart(wireLimits.arbiterKeyBytes, 'bytes of a version')
 
 export const arbiterFrames: FrameCodecs<'arbiter-request' | 'arbiter-response'> = {
   'arbiter-request': frameOf('arbiter-request', 0x2b, { seq: uint, method, key, value, version }),
@@ -14,6 +14,6 @@ export const arbiterFrames: FrameCodecs<'arbiter-request' | 'arbiter-response'> 
     ok: bool,
     value,
     version,
-    rejection: textPart(limits.rejectReasonBytes, 'bytes of a reason'),
+    rejection: textPart(wireLimits.rejectReasonBytes, 'bytes of a reason'),
   }),
 }

@@ -1,6 +1,5 @@
 /** Codecs for the broadcast (Plumtree) frames: `deltas`, `ihave`, `pull` and `prune`. */
 import { assert } from '../base/assert.ts'
-import { limits } from '../base/limits.ts'
 import type { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import {
@@ -17,6 +16,7 @@ import {
 } from './frame-fields.ts'
 import type { FrameCodecs } from './frame-fields.ts'
 import type { Run } from './frame-types.ts'
+import { wireLimits } from './limits.ts'
 
 /**
  * Writes runs of consecutive deltas from one origin, each as [index, step, count, body, …].
@@ -56,7 +56,7 @@ function readRuns(reader: Reader, origins: readonly OriginId[]): Run[] {
     if (count === 0) reader.fail('a run without deltas')
     left -= 3 + count
     if (left < 0) reader.fail('an incomplete run')
-    deltas = bounded(deltas + count, limits.frameDeltas, 'deltas of a frame')
+    deltas = bounded(deltas + count, wireLimits.frameDeltas, 'deltas of a frame')
     const bodies: Uint8Array[] = []
     for (let i = 0; i < count; i++) bodies.push(reader.bin())
     runs.push({ origin, seq, bodies })
@@ -88,7 +88,7 @@ export const deltaFrames: FrameCodecs<'deltas' | 'ihave' | 'pull' | 'prune'> = {
         deltas += bodies.length
         if (!indexes.has(origin)) indexes.set(origin, indexes.size)
       }
-      assert(deltas <= limits.frameDeltas, 'a frame holds no more deltas than the limit')
+      assert(deltas <= wireLimits.frameDeltas, 'a frame holds no more deltas than the limit')
       writeTable(writer, space, [...indexes.keys()])
       assert(hops >= 0 && hops <= hopsMask && (hops === 0 || cause === 'push'), 'only a push has hops, at most 31')
       writer.number((hops << hopsShift) | (more ? 2 : 0) | (cause === 'catch-up' ? 1 : 0))

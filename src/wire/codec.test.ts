@@ -12,6 +12,8 @@ import type { Frame, MemberUpdate, NodeId } from './frame-types.ts'
 import { anyFrame, framesOfKind } from '../../test/support/wire/frames.test-kit.ts'
 import { originHashHex, originHash, spaceIdOf } from './short-ids.ts'
 import { fc } from '../../test/support/fast-check.ts'
+import { maxUpdatesPerFrame } from '../gossip/swim.ts'
+import { wireLimits } from './limits.ts'
 
 const space = spaceIdOf('tasks', 1)
 const kinds = Object.keys(frameCodecs) as Frame['kind'][]
@@ -161,25 +163,28 @@ describe('a packet', () => {
       incarnation: 2 ** 48,
       state: 'alive',
       isDiskless: true,
-      address: 'a'.repeat(limits.addressBytes),
+      address: 'a'.repeat(wireLimits.addressBytes),
       zone: 'z'.repeat(limits.zoneBytes),
       name: 'n'.repeat(limits.nodeNameBytes),
       problem: 'p'.repeat(64),
       release: 'r'.repeat(64),
     }
-    const members = Array.from({ length: limits.updatesPerFrame }, () => update)
+    const members = Array.from({ length: maxUpdatesPerFrame }, () => update)
     const frame: Frame = { kind: 'members', members, wantsReply: true }
     expect(decodePacket(encodePacket([frame])).frames).toEqual([frame])
   })
 
   test('is rejected if it is too long or has too many frames', () => {
-    expect(faultOf(new Uint8Array(limits.packetBytes + 1))).toBe('too_large')
+    expect(faultOf(new Uint8Array(wireLimits.packetBytes + 1))).toBe('too_large')
     const nack: Frame = { kind: 'nack', seq: 1 }
-    const many = Array.from({ length: limits.packetFrames + 1 }, () => nack)
-    expect(encodePackets(many).map((packet) => decodePacket(packet).frames.length)).toEqual([limits.packetFrames, 1])
+    const many = Array.from({ length: wireLimits.packetFrames + 1 }, () => nack)
+    expect(encodePackets(many).map((packet) => decodePacket(packet).frames.length)).toEqual([
+      wireLimits.packetFrames,
+      1,
+    ])
     const long = written((writer) => many.forEach(() => writer.raw(encodeValue([0x0b, 1]))))
     expect(decodePacket(long)).toMatchObject({ fault: { code: 'too_large' } })
-    expect(decodePacket(long).frames).toHaveLength(limits.packetFrames)
+    expect(decodePacket(long).frames).toHaveLength(wireLimits.packetFrames)
   })
 
   test('is closed when the next frame does not fit', () => {
@@ -277,12 +282,12 @@ describe('frames that are not in canonical form are rejected', () => {
   })
 
   test.each<[title: string, frame: unknown[]]>([
-    ['an address', [0x0a, 1, new Uint8Array(8), 'x'.repeat(limits.addressBytes + 1), []]],
-    ['a reason', [0x01, '', 'x'.repeat(limits.rejectReasonBytes + 1)]],
+    ['an address', [0x0a, 1, new Uint8Array(8), 'x'.repeat(wireLimits.addressBytes + 1), []]],
+    ['a reason', [0x01, '', 'x'.repeat(wireLimits.rejectReasonBytes + 1)]],
     ['a space name', [0x02, 0, [['x'.repeat(limits.spaceNameBytes + 1), 1]]]],
     ['a node name', [0x08, 1, [[id, id, 0, 0, 0, '', '', 'x'.repeat(limits.nodeNameBytes + 1), '', '']]]],
     ['a table', [0x11, new Uint8Array(8 + 16 * (limits.frameOrigins + 1)), []]],
-    ['leaf sums', [0x20, table(), [], new Uint8Array(0), 1, new Uint8Array(limits.leafSumBytes + 8), '']],
+    ['leaf sums', [0x20, table(), [], new Uint8Array(0), 1, new Uint8Array(wireLimits.leafSumBytes + 8), '']],
     ['deltas', [0x10, table(a), 0, [0, 1, 20_000, ...Array.from({ length: 20_000 }, () => body)]]],
   ])('%s over its limit', (_, frame) => {
     expect(faultOf(written((writer) => writer.raw(encodeValue(frame))))).toBe('too_large')
@@ -398,7 +403,7 @@ describe('compression', () => {
   })
 
   test('[P5] a decompression bomb is rejected before it is decompressed', () => {
-    expect(faultOf(envelope(new Uint8Array(limits.packetBytes + 1)))).toBe('too_large')
+    expect(faultOf(envelope(new Uint8Array(wireLimits.packetBytes + 1)))).toBe('too_large')
     expect(faultOf(envelope(new Uint8Array(1_000_000)))).toBe('too_large')
     // This one states a smaller size than it has.
     expect(faultOf(envelope(new Uint8Array(1_000_000), 1000))).toBe('malformed')

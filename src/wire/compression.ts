@@ -8,9 +8,9 @@
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { SkeinError } from '../base/errors.ts'
-import { limits } from '../base/limits.ts'
 import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
 import { bounded } from './frame-fields.ts'
+import { wireLimits } from './limits.ts'
 
 export const compressedCode = 0x3f
 
@@ -29,7 +29,7 @@ export function compressPacket(plain: Uint8Array): Uint8Array {
   if (plain.length < minCompressBytes) return plain
   const bytes = deflateRawSync(plain, { level })
   if (bytes.length > plain.length - plain.length / 8) return plain
-  if (plain.length > limits.compressionRatio * bytes.length) return plain
+  if (plain.length > wireLimits.compressionRatio * bytes.length) return plain
   writer.begin()
   writer.array(3)
   writer.number(compressedCode)
@@ -58,8 +58,8 @@ export function decompressPacket(packet: Uint8Array): Uint8Array {
   const size = reader.uint()
   const bytes = reader.bin()
   if (end !== packet.length) reader.fail('trailing bytes after a compressed packet')
-  bounded(size, limits.packetBytes, 'bytes of a packet')
-  bounded(size, limits.compressionRatio * bytes.length, 'decompressed bytes of a packet, for its compressed size')
+  bounded(size, wireLimits.packetBytes, 'bytes of a packet')
+  bounded(size, wireLimits.compressionRatio * bytes.length, 'decompressed bytes of a packet, for its compressed size')
   let plain: Uint8Array
   try {
     plain = plainBytes(inflateRawSync(bytes, { maxOutputLength: Math.max(size, 1) }))

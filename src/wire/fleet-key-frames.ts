@@ -3,6 +3,7 @@ import { limits } from '../base/limits.ts'
 import { bool, frameOf, listPart, nodeId, readBytes, recordPart, textPart, uint, writeBytes } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import type { PreviousKey, Rotation, RotationMember } from './frame-types.ts'
+import { wireLimits } from './limits.ts'
 
 /** Generations stop growing here, so that a faulty peer cannot push one out of the encodable range. */
 export const maxKeyGeneration: number = 2 ** 32 - 1
@@ -24,14 +25,14 @@ const rotation = recordPart<Rotation>({
   generation,
   node: nodeId,
   agent: textPart(limits.agentBytes, 'bytes of an agent name'),
-  members: listPart(member, limits.frameMembers, 'members'),
-  evicted: listPart(nodeId, limits.retiredMembers, 'evicted members'),
+  members: listPart(member, wireLimits.frameMembers, 'members'),
+  evicted: listPart(nodeId, wireLimits.retiredMembers, 'evicted members'),
 })
 
 export const fleetKeyFrames: FrameCodecs<'fleet-keys'> = {
   'fleet-keys': frameOf('fleet-keys', 0x0d, {
-    rotations: listPart(rotation, limits.concurrentRotations, 'rotations'),
+    rotations: listPart(rotation, wireLimits.concurrentRotations, 'rotations'),
     previous: listPart(recordPart<PreviousKey>({ key, generation }), limits.fleetKeys, 'previous keys'),
-    confirmed: listPart(nodeId, limits.frameMembers, 'confirmations'),
+    confirmed: listPart(nodeId, wireLimits.frameMembers, 'confirmations'),
   }),
 }

@@ -13,6 +13,7 @@ import { limits } from '../base/limits.ts'
 import { skipValue, Writer, type Reader } from '../base/encoding/msgpack.ts'
 import { originBytes, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Frame, NodeId, SpaceId } from './frame-types.ts'
+import { wireLimits } from './limits.ts'
 
 /** Writes and reads the fields of one kind of frame, after its code. */
 export interface FrameCodec<F extends Frame> {
@@ -248,7 +249,7 @@ export const nodeId: Part<NodeId> = { write: writeId, read: (reader) => readId(r
 /** The codec for a list of node ids, which are concatenated in one byte string. */
 export const nodeIds: Part<readonly NodeId[]> = {
   write(writer, ids) {
-    assert(ids.length <= limits.ihaveDots, 'a frame holds no more ids than the limit')
+    assert(ids.length <= wireLimits.ihaveDots, 'a frame holds no more ids than the limit')
     writer.binHeader(idBytes * ids.length)
     for (const id of ids) {
       assert(id.length === 2 * idBytes, 'an id has 16 hexadecimal digits')
@@ -258,7 +259,7 @@ export const nodeIds: Part<readonly NodeId[]> = {
   read(reader) {
     const bytes = reader.bin()
     if (bytes.length % idBytes !== 0) reader.fail('an incomplete id')
-    bounded(bytes.length / idBytes, limits.ihaveDots, 'ids of a frame')
+    bounded(bytes.length / idBytes, wireLimits.ihaveDots, 'ids of a frame')
     const ids: NodeId[] = []
     for (let at = 0; at < bytes.length; at += idBytes) ids.push(idText(bytes, at, at + idBytes) as NodeId)
     return ids

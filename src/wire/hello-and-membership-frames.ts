@@ -30,6 +30,7 @@ import type {
   ReplicatedSpace,
 } from './frame-types.ts'
 import { spaceIdOf } from './short-ids.ts'
+import { wireLimits } from './limits.ts'
 
 /**
  * The version of the protocol. Nodes of different versions reject each other. It changes only if a node could not
@@ -43,7 +44,7 @@ export const memberStates: readonly MemberState[] = ['alive', 'suspect', 'dead',
 /** UTF-8 bytes of a rejection code, a health problem or a release. */
 const codeBytes = 64
 
-const address = textPart(limits.addressBytes, 'bytes of an address')
+const address = textPart(wireLimits.addressBytes, 'bytes of an address')
 
 const nodeName = textPart(limits.nodeNameBytes, 'bytes of a node name')
 
@@ -65,11 +66,11 @@ const update = recordPart<MemberUpdate>({
   release: textPart(codeBytes, 'bytes of a release'),
 })
 
-const updateList = listPart(update, limits.frameMembers, 'updates')
+const updateList = listPart(update, wireLimits.frameMembers, 'updates')
 
 const generations = listPart<Generation>(
   recordPart({ name: textPart(limits.spaceNameBytes, 'bytes of a space name'), generation: uint }),
-  limits.frameSpaces,
+  wireLimits.frameSpaces,
   'spaces',
 )
 
@@ -87,7 +88,7 @@ const replicatedSpaces: Part<readonly ReplicatedSpace[]> = {
 
 const standings = listPart<MemberStanding>(
   recordPart({ node: nodeId, version: uint, isRetired: bool, name: nodeName }),
-  limits.retiredMembers,
+  wireLimits.retiredMembers,
   'retired members',
 )
 
@@ -141,7 +142,7 @@ export const memberFrames: FrameCodecs<
   },
   reject: frameOf('reject', 0x01, {
     code: textPart(codeBytes, 'bytes of a code'),
-    reason: textPart(limits.rejectReasonBytes, 'bytes of a reason'),
+    reason: textPart(wireLimits.rejectReasonBytes, 'bytes of a reason'),
   }),
   spaces: frameOf('spaces', 0x02, { more: bool, spaces: replicatedSpaces }),
   tombstones: frameOf('tombstones', 0x03, { spaces: generations }),

@@ -36,6 +36,7 @@ import {
 } from './frame-fields.ts'
 import type { FrameCodecs } from './frame-fields.ts'
 import type { ChainHead, Fork, Head, ChainHashRun, SpaceId, VectorEntry } from './frame-types.ts'
+import { wireLimits } from './limits.ts'
 
 /**
  * The size of the fixed part of a `digest` frame: the fields `space`, `context` and `root`, and the flags. `count`
@@ -236,7 +237,7 @@ function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): voi
     seqs.set(origin, seq)
     dots += context.length
   }
-  assert(dots <= limits.frameDots, 'a frame holds no more dots than the limit')
+  assert(dots <= wireLimits.frameDots, 'a frame holds no more dots than the limit')
   for (const { context } of sorted) for (const { origin } of context) if (!seqs.has(origin)) seqs.set(origin, 0)
   const origins = [...seqs.keys()].sort()
   const indexes = new Map(origins.map((origin, index) => [origin, index]))
@@ -283,7 +284,7 @@ function readHeads(reader: Reader): { space: SpaceId; sorted: Head[]; order: num
   for (let position = 0; position < headIndexes.length; position++) {
     const items = reader.array() - 1
     if (items < 0 || items % 2 !== 0) reader.fail('an incomplete dot')
-    dots = bounded(dots + items / 2, limits.frameDots, 'dots of a frame')
+    dots = bounded(dots + items / 2, wireLimits.frameDots, 'dots of a frame')
     const at = reader.uint(headIndexes.length - 1)
     if (sorted[at] !== undefined) reader.fail('two contexts for one head')
     const context: Dot[] = []
@@ -425,7 +426,7 @@ export const syncFrames: FrameCodecs<
     code: 0x20,
     fields: 6,
     write(writer, { space, session, vector, sums, after }) {
-      assert(sums.length % 8 === 0 && sums.length <= limits.leafSumBytes, 'leaf sums have 8 bytes each')
+      assert(sums.length % 8 === 0 && sums.length <= wireLimits.leafSumBytes, 'leaf sums have 8 bytes each')
       const sorted = byOrigin(vector)
       writeDots(writer, space, sorted)
       writeChains(writer, sorted)
@@ -438,7 +439,7 @@ export const syncFrames: FrameCodecs<
       const vector = readChains(reader, dots)
       const session = reader.uint()
       const sums = reader.bin()
-      bounded(sums.length, limits.leafSumBytes, 'bytes of leaf sums')
+      bounded(sums.length, wireLimits.leafSumBytes, 'bytes of leaf sums')
       if (sums.length % 8 !== 0) reader.fail('an incomplete leaf sum')
       return { kind: 'snapshot-request', space, session, vector, sums, after: reader.string() }
     },
@@ -451,7 +452,7 @@ export const syncFrames: FrameCodecs<
       writeForks(writer, byOrigin(heads))
       writeTrails(writer, byOrigin(heads))
       writer.number(session)
-      assert(8 * ranges.length <= limits.leafSumBytes / 8, 'a bit for each leaf at most')
+      assert(8 * ranges.length <= wireLimits.leafSumBytes / 8, 'a bit for each leaf at most')
       writer.bin(ranges)
       writer.number(count)
       writeBytes(writer, root, chainBytes)
@@ -462,7 +463,7 @@ export const syncFrames: FrameCodecs<
       const heads = order.map((at) => complete[at] as Head)
       const session = reader.uint()
       const ranges = reader.bin()
-      bounded(8 * ranges.length, limits.leafSumBytes / 8, 'leaf ranges')
+      bounded(8 * ranges.length, wireLimits.leafSumBytes / 8, 'leaf ranges')
       return {
         kind: 'snapshot-begin',
         space,

@@ -1,8 +1,8 @@
 /** The frame with which hosts lend writer names to diskless nodes. */
-import { limits } from '../base/limits.ts'
 import { frameOf, listPart, nodeId, nodeIds, recordPart, spaceId, uint } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import { nameSteps, type NameFrame, type NameHead, type NameRights, type NameStep } from './frame-types.ts'
+import { wireLimits } from './limits.ts'
 
 const step: Part<NameStep> = {
   write: (writer, value) => uint.write(writer, nameSteps.indexOf(value)),
@@ -21,10 +21,10 @@ export const writerNameFrames: FrameCodecs<'name'> = {
     lease: uint,
     holder: nodeId,
     witnesses: nodeIds,
-    heads: listPart(recordPart<NameHead>({ space: spaceId, seq: uint }), limits.nameSpaces, 'heads'),
+    heads: listPart(recordPart<NameHead>({ space: spaceId, seq: uint }), wireLimits.nameSpaces, 'heads'),
     rights: listPart(
       recordPart<NameRights>({ space: spaceId, key, received: uint, pooled: uint }),
-      limits.nameBudgets,
+      wireLimits.nameBudgets,
       'rights',
     ),
   }),

@@ -21,6 +21,8 @@ import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { Broken, hold, taken, type Target } from './target.ts'
 import { fc } from '../support/fast-check.ts'
+import { maxPeerQueueBytes } from '../../src/gossip/delta-send-queue.ts'
+import { maxCausalBufferDeltas } from '../../src/replica/causal-buffer.ts'
 
 const fleet = '00000000000000aa'
 const epochMs = 1_800_000_000_000
@@ -388,9 +390,9 @@ function within({ machine, scans }: Node): void {
   hold(machine.membership.size <= limits.members, 'members have a bound')
   let waiting = 0
   for (const space of replica.spaces) waiting += space.causalBuffer.size
-  hold(waiting <= limits.causalBufferDeltas, 'deltas that wait have a bound')
+  hold(waiting <= maxCausalBufferDeltas, 'deltas that wait have a bound')
   hold(scans.size <= mostScans, 'scans have a bound')
-  for (const { queue } of machine.links.peers) hold(queue.heldBytes <= limits.peerQueueBytes, 'a queue has a bound')
+  for (const { queue } of machine.links.peers) hold(queue.heldBytes <= maxPeerQueueBytes, 'a queue has a bound')
 }
 
 /** Memory, rows and logs must agree. */

@@ -113,7 +113,8 @@ describe('generated tables', () => {
   const tables: readonly [path: string, name: string, make: () => Promise<string> | string][] = [
     ['docs/README.md', 'pages', pageLines],
     ['docs/reference/errors.md', 'errors', errorRows],
-    ['docs/reference/limits.md', 'limits', limitRows],
+    ['docs/reference/limits.md', 'limits', () => limitRows('src/base/limits.ts')],
+    ['docs/internals/protocol.md', 'wire-limits', () => limitRows('src/wire/limits.ts')],
     ['docs/reference/types.md', 'types', typeRows],
     ['docs/internals/architecture.md', 'layer-diagram', layerDiagram],
     ['docs/internals/architecture.md', 'layers', layerRows],
@@ -234,9 +235,9 @@ describe('generated tables', () => {
   }
 
   /** Parses the name, value and comment of each limit from the source. */
-  async function limitRows(): Promise<string> {
-    const source = await read('src/base/limits.ts')
-    const table = source.slice(source.indexOf('export const limits'))
+  async function limitRows(path: string): Promise<string> {
+    const source = await read(path)
+    const table = source.slice(source.indexOf('export const '))
     const rows = [...table.matchAll(/\/\*\*(?:\n +\*)? ([\s\S]*?)\s+\*\/\s+(\w+): ([\d_]+),/g)].map(
       ([, comment = '', name = '', value = '']) =>
         `| \`${name}\` | ${Number(value.replaceAll('_', '')).toLocaleString('en')} | ${comment.replaceAll(/\s*\n\s*\*\s*/g, ' ')} |\n`,

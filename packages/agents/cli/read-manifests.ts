@@ -25,7 +25,7 @@ export async function readManifests(paths: readonly string[]): Promise<readonly 
   const problems: string[] = []
   const read = (path: string): ManifestDocument[] => {
     const lines = new LineCounter()
-    const documents = parseAllDocuments(readTextFile(path, limits.httpBodyBytes), {
+    const documents = parseAllDocuments(readTextFile(path, limits.requestBytes), {
       lineCounter: lines,
       prettyErrors: false,
       logLevel: 'error',

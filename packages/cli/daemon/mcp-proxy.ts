@@ -79,8 +79,8 @@ export async function serve(call: Call, plugins: readonly Plugin[] = []): Promis
       // Do not reject malformed input here. It is forwarded like any other message, and the server responds with the
       // error.
       const { id, method, params } = Object(tryParseJson(text)) as Message
-      if (method === 'tools/call' && id !== undefined && Buffer.byteLength(line) > limits.streamMessageBytes) {
-        fail(id, 'too_large', `a call must be at most ${limits.streamMessageBytes} bytes`)
+      if (method === 'tools/call' && id !== undefined && Buffer.byteLength(line) > limits.requestBytes) {
+        fail(id, 'too_large', `a call must be at most ${limits.requestBytes} bytes`)
         continue
       }
       if (method !== undefined && sessionMethods.has(method)) sessionMessages.set(`${method} ${params?.uri}`, line)
@@ -159,7 +159,7 @@ async function startFallbackServer(call: Call, plugins: readonly Plugin[], cause
     throw new SkeinError(Object.hasOwn(errorTable, code) ? (code as ErrorCode) : 'peer_unreachable', cause.message)
   }
   const sets = await loadToolSets([...defaultPlugins(), ...plugins], call.text('tools'))
-  const options = { input: far, output: far, maxBufferSize: limits.streamMessageBytes * 2, sets, space: undefined }
+  const options = { input: far, output: far, maxBufferSize: limits.requestBytes * 2, sets, space: undefined }
   const reads = { versions: new ReadVersions(), caller: '' }
   void serveJsonLines({ ...options, reads, agentOf: () => undefined, call: async () => reject(), watch: reject }).then(
     () => far.end(),

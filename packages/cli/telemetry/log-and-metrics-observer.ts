@@ -16,6 +16,10 @@ import type { Loggers } from './log.ts'
 import type { GaugeName, Metrics } from './metrics.ts'
 import type { TracedDot, Tracing } from './trace.ts'
 import { ownVersion } from '@skein/core/data-dir'
+import { maxMetricLabelValues } from './metrics.ts'
+
+/** Deltas per batch that get a trace span for their write to disk. No trace viewer shows more spans. Untuned. */
+const maxTracedDeltas = 10_000
 
 interface ObserverDeps {
   readonly log: Loggers
@@ -226,7 +230,7 @@ class CommitTracer {
   }
 
   add(batch: number, dot: TracedDot): void {
-    if (this.#waiting.length < limits.tracedDeltas) this.#waiting.push({ batch, dot })
+    if (this.#waiting.length < maxTracedDeltas) this.#waiting.push({ batch, dot })
   }
 
   committed({ batch, durability, fromMs, tookMs }: Commit): void {
@@ -386,7 +390,7 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   // meaningless.
   metrics.gauge('clock_skew_seconds', () =>
     [...node.machine.links.peers]
-      .slice(0, limits.metricLabelValues)
+      .slice(0, maxMetricLabelValues)
       .map((peer) => [{ peer: peer.node }, peer.skewMs / 1000] as const),
   )
   metrics.gauge('conflicts_open', () => [
@@ -407,7 +411,7 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   })
   metrics.gauge('budget_available', () =>
     [...node.journal.all('budget')]
-      .slice(0, limits.metricLabelValues)
+      .slice(0, maxMetricLabelValues)
       .map(([[, space = '', budget = ''], left]) => [{ space, budget }, Math.max(0, Number(left))] as const),
   )
   metrics.gauge('tasks', () =>
@@ -431,7 +435,7 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   ): void =>
     metrics.gauge(name, () => {
       const byKind = [...Map.groupBy(node.drift.sweeps(), ([kind]) => kind)]
-      return byKind.slice(0, limits.metricLabelValues).map(([kind, sweeps]) => {
+      return byKind.slice(0, maxMetricLabelValues).map(([kind, sweeps]) => {
         return [{ kind }, Math.max(0, worst(...sweeps.map(([, sweep]) => measure(sweep))))] as const
       })
     })

@@ -1,7 +1,6 @@
 import perfHooks from 'node:perf_hooks'
 import { expect, test, vi } from 'vitest'
-import { limits } from '../../../src/base/limits.ts'
-import { metricPrefix, metricTable, openMetrics } from './metrics.ts'
+import { maxMetricLabelValues, metricPrefix, metricTable, openMetrics } from './metrics.ts'
 import type { CounterName, GaugeName, HistogramName } from './metrics.ts'
 
 test('a metric is absent until it is used', async () => {
@@ -50,26 +49,26 @@ test('values of a gauge with the same labels add up', async () => {
 
 test('label values beyond the limit count as other', async () => {
   const metrics = openMetrics()
-  for (let at = 0; at < 3 * limits.metricLabelValues; at++) {
+  for (let at = 0; at < 3 * maxMetricLabelValues; at++) {
     metrics.counter('peer_faults_total', { code: `c${at}` })()
   }
   metrics.gauge('conflicts_open', () => Array.from({ length: 1000 }, (_, at) => [{ rule: `r${at}` }, 1] as const))
   const lines = (await metrics.text()).split('\n').filter((line) => !line.startsWith('#') && line !== '')
-  expect(lines.filter((line) => line.startsWith('skein_peer_faults_total')).length).toBe(limits.metricLabelValues + 1)
-  expect(lines).toContain(`skein_peer_faults_total{code="other"} ${2 * limits.metricLabelValues}`)
-  expect(lines.filter((line) => line.startsWith('skein_conflicts_open')).length).toBe(limits.metricLabelValues + 1)
-  expect(lines).toContain(`skein_conflicts_open{rule="other"} ${1000 - limits.metricLabelValues}`)
+  expect(lines.filter((line) => line.startsWith('skein_peer_faults_total')).length).toBe(maxMetricLabelValues + 1)
+  expect(lines).toContain(`skein_peer_faults_total{code="other"} ${2 * maxMetricLabelValues}`)
+  expect(lines.filter((line) => line.startsWith('skein_conflicts_open')).length).toBe(maxMetricLabelValues + 1)
+  expect(lines).toContain(`skein_conflicts_open{rule="other"} ${1000 - maxMetricLabelValues}`)
 })
 
 test('an admitted label value is kept when another label exceeds the limit', async () => {
   const metrics = openMetrics()
   const count = (route: string, status: string): void =>
     metrics.counter('http_requests_total', { method: 'GET', route, status })()
-  for (let at = 0; at < 4 * limits.metricLabelValues; at++) count(`/v1/${at}`, '200')
+  for (let at = 0; at < 4 * maxMetricLabelValues; at++) count(`/v1/${at}`, '200')
   count('/v1/0', '500')
   const text = await metrics.text()
   expect(text).toContain('skein_http_requests_total{method="GET",route="/v1/0",status="500"} 1\n')
-  const others = 3 * limits.metricLabelValues
+  const others = 3 * maxMetricLabelValues
   expect(text).toContain(`skein_http_requests_total{method="GET",route="other",status="200"} ${others}\n`)
 })
 

@@ -7,7 +7,9 @@
  * every update. The client only writes the text format.
  */
 import type { Metric, Registry } from '@prometheus-io/client'
-import { limits } from '@skein/core/common'
+
+/** Distinct values of a metric label. Further values are counted as `other`. More than fit on a screen. Untuned. */
+export const maxMetricLabelValues = 64
 
 export interface MetricDefinition {
   readonly kind: 'counter' | 'gauge' | 'histogram'
@@ -246,7 +248,7 @@ export interface Metrics {
  * values seen are added to `admitted`. Any later value is reported as `other`.
  */
 function boundLabelValue(admitted: Set<string | undefined>, value: string | undefined): string | undefined {
-  if (admitted.size < limits.metricLabelValues) admitted.add(value)
+  if (admitted.size < maxMetricLabelValues) admitted.add(value)
   return admitted.has(value) ? value : 'other'
 }
 

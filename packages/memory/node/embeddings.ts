@@ -5,6 +5,9 @@ import { quantize } from '../embedding-search.ts'
 import { defaultCallLimits, EndpointCaller, type Endpoint } from '@skein/core/plugin'
 import { LocalModel } from './local-model.ts'
 
+/** Bytes of the response from an embedding endpoint: twice the size of 64 embeddings of 4,096 dimensions. Untuned. */
+const maxEmbeddingsBytes = 16_777_216
+
 export interface EmbeddingsOptions {
   /** The name of the embedding model. All nodes that compute embeddings for a space must use the same model. */
   readonly model: string
@@ -106,7 +109,7 @@ function httpEndpoint(url: string, key: string | undefined): Endpoint {
     // Allow private and loopback addresses. Only the operator configures this URL, and models usually run on the same
     // host.
     allowPrivate: true,
-    maxResponseBytes: limits.embeddingsBytes,
+    maxResponseBytes: maxEmbeddingsBytes,
     ...(key !== undefined && { headers: { authorization: `Bearer ${key}` } }),
   }
 }

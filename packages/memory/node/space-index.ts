@@ -7,7 +7,7 @@
  * does not arrive.
  */
 import type { Authors } from '../trusted-authors.ts'
-import { limits, SkeinError, type Fields } from '@skein/core/common'
+import { SkeinError, type Fields } from '@skein/core/common'
 import { monotonicMs, pathOf, record, stampOf, text, type Sibling, type StoredEntry } from '@skein/core/plugin'
 import { filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
 import { MemoryIndex, type FoundMemory, type MemoryChange, type IndexQuota } from '../memory-index.ts'
@@ -15,6 +15,9 @@ import { parseSpaceModel, encodeEmbedding, vectorField, decodeEmbedding, type Sp
 import { meanDirection } from '../embedding-search.ts'
 import type { Receipt, SpaceHandle } from '@skein/core'
 import type { Embeddings } from './embeddings.ts'
+
+/** Agent memories in one request to an embedding model. Small servers reject larger batches. Untuned. */
+const maxEmbeddingBatch = 64
 
 interface SpaceMemoryHost {
   /** A handle to the space. Writes through it are made by the node itself, not by an agent. */
@@ -102,7 +105,7 @@ export class SpaceMemory {
   #timer: NodeJS.Timeout | undefined
   #wakeMs = Infinity
   #isEmbedding = false
-  #batchSize: number = limits.embeddingBatch
+  #batchSize: number = maxEmbeddingBatch
   #model: SpaceModel | undefined
   /** Why the last request to the model failed. */
   #failure: string | undefined
@@ -312,7 +315,7 @@ export class SpaceMemory {
       try {
         await this.#embed(keys)
         this.#failure = undefined
-        this.#batchSize = Math.min(2 * this.#batchSize, limits.embeddingBatch)
+        this.#batchSize = Math.min(2 * this.#batchSize, maxEmbeddingBatch)
       } catch (error) {
         this.#failure = reasonOf(error)
         // The request may have failed because of one particular text. Halve the batch size until that text is alone in

@@ -19,6 +19,12 @@ import { Edits } from '../rules/delta-edits.ts'
 import type { ConflictRule, TouchClass, Touch } from '../rules/rule-interface.ts'
 import type { SpaceView, Unseen } from '../rules/space-view.ts'
 
+/**
+ * Bytes of memory in which a space with conflict rules keeps recent changes, so that it can compare them with
+ * concurrent writes that arrive later. Half of this memory is enough for a quarter of a million small writes. Untuned.
+ */
+const maxWindowBytes = 134_217_728
+
 /** Minimum bytes read from each origin's log, even if the window is full: a few seconds of a busy writer. */
 const minReadBytes = 2 ** 18
 /**
@@ -91,7 +97,7 @@ export class DeltaWindow {
     // Load at most half of the window's byte limit, so that later deltas have room before the window must be cleared.
     // The origins share that allowance equally.
     let left = unseen.length
-    for (const range of unseen) this.#read(range, (limits.windowBytes / 2 - this.#sizeBytes) / left--)
+    for (const range of unseen) this.#read(range, (maxWindowBytes / 2 - this.#sizeBytes) / left--)
   }
 
   #has([origin, from]: Unseen): boolean {
@@ -145,7 +151,7 @@ export class DeltaWindow {
   }
 
   get #isTooLarge(): boolean {
-    return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > limits.windowBytes
+    return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > maxWindowBytes
   }
 
   /**

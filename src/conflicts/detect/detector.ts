@@ -26,6 +26,12 @@ import { detectMissedEdits } from './missed-text-edits.ts'
 import { DeltaWindow } from './delta-window.ts'
 
 /**
+ * Comparisons that conflict detection makes for one delta, across everything that the delta writes. They take a few
+ * tens of milliseconds. Untuned.
+ */
+const maxDeltaPairs = 20_000
+
+/**
  * Maximum number of an entry's cells that are searched for values whose deltas have been pruned from the log. Most
  * records have fewer cells. Untuned.
  */
@@ -130,7 +136,7 @@ export class ConflictDetector {
     const seen = (dot: Dot): boolean => hadSeen(delta, context, dot)
     const live = this.#isPruned(unseen) ? new Map<string, readonly DeltaTouches[]>() : undefined
     let builder: FindingBuilder | undefined
-    let left: number = limits.deltaPairs
+    let left: number = maxDeltaPairs
     for (const [at, rule] of this.#rules.entries()) {
       for (const touch of touches[at] as readonly Touch[]) {
         if (this.#hasFullCase(rule, touch.key)) continue
@@ -144,7 +150,7 @@ export class ConflictDetector {
         const fullId = rule.kind.isPerEntry === true ? builder.takeFull() : undefined
         if (fullId !== undefined) this.#noteFullCase(rule, touch.key, fullId)
         // Count a missed comparison if a conflict may have gone undetected. There are two such situations:
-        // - The delta used up `limits.deltaPairs`, so some candidates were not compared.
+        // - The delta used up `maxDeltaPairs`, so some candidates were not compared.
         // - The candidate list was cut off at `limits.casePairs`, and none of the listed candidates conflicted.
         if (others.length < all.length || (!isFound && all.length >= limits.casePairs)) this.#window.missed++
       }
@@ -225,7 +231,7 @@ export class ConflictDetector {
     // values.
     if (this.#readingRules.length === 0 || isDecision(delta)) return none
     const builder = new FindingBuilder(this.#space, this.#recorded, edits)
-    let left: number = limits.deltaPairs
+    let left: number = maxDeltaPairs
     const compare = (rule: ConflictRule, touch: Touch, dots: readonly Dot[]): void => {
       const own = candidateOf(touch, builder.own)
       for (const dot of dots) {
@@ -287,7 +293,7 @@ export class ConflictDetector {
    */
   basedOn(delta: Delta, bases: Bases): readonly Finding[] {
     const builder = new FindingBuilder(this.#space, this.#recorded, new Edits(delta))
-    const budget = { pairs: limits.deltaPairs }
+    const budget = { pairs: maxDeltaPairs }
     for (const basis of bases.used) {
       const { key, heads } = basis
       const changes = unseenChanges(this.#space.entry(key), basis, this.removals)

@@ -2,7 +2,6 @@
  * Collects the old values that a delta deletes or replaces while it is applied. The delta itself does not contain those
  * values.
  */
-import { limits } from '../../base/limits.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { hasDot, type Sibling, type Siblings } from '../../crdt/cell-model-and-merge.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
@@ -15,6 +14,12 @@ import type { Finding } from '../record/finding.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
 import { deletion } from '../rules/deletion.ts'
 import { textOverlap } from '../rules/text.ts'
+
+/**
+ * Bytes of an entry that a conflict keeps if the entry was deleted concurrently with a write. Enough for most records.
+ * Untuned.
+ */
+const maxCaseClearedBytes = 65_536
 
 export interface DeletedValue {
   readonly key: string
@@ -86,7 +91,7 @@ export function withDeletedValues(finding: Finding, deleted: readonly DeletedVal
   const siblings = deleted.filter((candidate) => candidate.key === key).map(({ sibling }) => sibling)
   const ofType = siblings.filter(({ name }) => name.charCodeAt(0) === type)
   const sizeBytes = ofType.reduce((sum, { name, value }) => sum + name.length + value.length + writerBytes, 0)
-  if (ofType.length === 0 || sizeBytes > limits.caseClearedBytes) return undefined
+  if (ofType.length === 0 || sizeBytes > maxCaseClearedBytes) return undefined
   const ancestors = new Map<string, Ancestor>(finding.ancestors)
   for (const { origin, seq, agent, time, name, value } of ofType) {
     const dot = dotName({ origin, seq })

@@ -5,7 +5,6 @@
  * Yjs keeps the position of a deleted character but not the character itself, which is recovered from the edit journal,
  * the log and the entry's cells. If none of them has it, an ellipsis replaces the deleted text.
  */
-import { limits } from '../../base/limits.ts'
 import { listOf, object, string, type Serializable, type ValueOf } from '../../base/schema.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
@@ -30,6 +29,9 @@ import { plainDot } from '../dot-codec.ts'
 import { dot } from '../record/choice.ts'
 import { byTime } from '../rules/rule-interface.ts'
 import { editOfDelta, type TextEdit } from './load-text-edits.ts'
+
+/** Characters of the changed part of a passage, in a request to a resolver or detector. Untuned. */
+const maxPassageLength = 65_536
 
 const passageSide = object({
   agent: string,
@@ -174,7 +176,7 @@ export class EditedParagraph {
     const before = textOf(runs.slice(0, first).filter(isLive)).slice(-contextLength)
     const after = textOf(runs.slice(last + 1).filter(isLive)).slice(0, contextLength)
     const read = (isShown: (run: Run) => boolean): string =>
-      textOf(runs.slice(first, last + 1).filter(isShown)).slice(0, limits.passageLength)
+      textOf(runs.slice(first, last + 1).filter(isShown)).slice(0, maxPassageLength)
     const version = (isShown: (run: Run) => boolean): string => (before + read(isShown) + after).toWellFormed()
     const sides = Array.from(
       Map.groupBy(this.edits, ({ writer }) => writer),

@@ -1,5 +1,4 @@
 /** Reads writes back from an entry or the log, with their full values. Cases record only values up to 4 KiB. */
-import { limits } from '../../base/limits.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
@@ -11,6 +10,12 @@ import { isEdit } from '../rules/document.ts'
 import { rebuildDeltas, type LiveCell, type Put } from '../rules/delta-edits.ts'
 import { byTime } from '../rules/rule-interface.ts'
 import type { SpaceView } from '../rules/space-view.ts'
+
+/**
+ * Total bytes of long values that one request to a conflict resolver includes in full. The conflict's own record holds
+ * such values only in truncated form. Untuned.
+ */
+const maxRestoredBytes = 4_194_304
 
 export type WriteSource = Pick<SpaceView, 'entry' | 'delta'>
 
@@ -52,10 +57,10 @@ export function writeAt(source: WriteSource, dot: Dot, keys: readonly string[]):
 /**
  * Returns a copy of a case with its long values filled in. A case omits values that are too long to record, so they are
  * read from the entries or the log if still available. The newest branches are filled in first, up to
- * `limits.restoredBytes` in total.
+ * `maxRestoredBytes` in total.
  */
 export function withFullValues(source: WriteSource, stored: Case): Case {
-  let leftBytes: number = limits.restoredBytes
+  let leftBytes: number = maxRestoredBytes
   const restore = (dot: Dot, part: BranchPart): BranchPart => {
     if (part.omittedBytes === 0 || part.omittedBytes > leftBytes) return part
     const { key, type, path } = part

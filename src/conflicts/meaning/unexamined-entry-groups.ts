@@ -6,7 +6,6 @@
  * write, so no group is lost in a crash.
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { limits } from '../../base/limits.ts'
 import { Writer, type Reader } from '../../base/encoding/msgpack.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
@@ -17,6 +16,12 @@ import type { Space } from '../../replica/space.ts'
 import { meaning, meaningSettings } from '../rules/meaning.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
 import { comparedTypes, groupOfKey } from './candidate-pairs.ts'
+
+/**
+ * Entries or subjects of a space that are queued for a conflict detector on one node. Further ones are not examined,
+ * and are counted as missed. Untuned.
+ */
+const maxPendingGroups = 100_000
 
 const rowsName = 'detect/'
 export const pendingGroupPrefix: Uint8Array = localKey(rowsName)
@@ -49,7 +54,7 @@ export class PendingGroups {
   /** The names of the rules whose contradiction detector is not configured on this node. */
   notEvaluated: readonly string[] = []
   /**
-   * The number of groups dropped because `limits.pendingGroups` was reached, plus the number of pairs of writes on
+   * The number of groups dropped because `maxPendingGroups` was reached, plus the number of pairs of writes on
    * which a detector failed.
    */
   missed: number = 0
@@ -94,7 +99,7 @@ export class PendingGroups {
       if (!watches(rule, key)) continue
       const id = digestOf([rule.name, groupOfKey(rule, key).key])
       const group = this.#groups.get(id)
-      if (group === undefined && this.#groups.size >= limits.pendingGroups) this.missed++
+      if (group === undefined && this.#groups.size >= maxPendingGroups) this.missed++
       else if (group === undefined) this.#persist(this.#add({ id, rule: rule.name, key, since: time, version: 0 }))
       else {
         group.version++

@@ -11,6 +11,12 @@ import type { Finding } from './finding.ts'
 import { systemTypes } from '../system-keys.ts'
 import { latestDecisions, readDecisionHistory } from './decision-history.ts'
 
+/**
+ * Bytes of evidence added to a conflict at once: half a delta. Beyond this, the record only notes that more branches
+ * exist. Untuned.
+ */
+const maxCaseBytes = 491_520
+
 export type DecisionInput = Omit<CaseDecision, 'origin' | 'seq' | 'time' | 'agent'>
 
 export const caseType: CrdtType<null> = {
@@ -59,7 +65,7 @@ function open(cells: Cells, change: Change, { head, branches, ancestors }: Findi
   if (cells.get(headPath).length === 0) change.putBytes(headPath, encodeHead(head))
   // Only unresolved branches count against `limits.caseBranches`, so a decision always makes room for new branches.
   let count = readCase('', cells)?.unresolved.length ?? 0
-  let leftBytes = limits.caseBytes
+  let leftBytes = maxCaseBytes
   for (const branch of branches.values()) {
     const path = dotPath('branch', branch)
     if (cells.get(path).length > 0) continue

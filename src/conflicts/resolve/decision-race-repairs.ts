@@ -30,6 +30,13 @@ import { CellSet, isObjectMarker, type CellAddress } from './cell-set.ts'
 import { followsAll, siblingsAt } from './disputed-cells.ts'
 import type { SpaceCases } from './space-cases.ts'
 
+/**
+ * Entries that are repaired after one snapshot merge. An entry needs this repair if two concurrent decisions on a
+ * conflict picked different sides. Each decision then removed the value that the other kept, so one value must be
+ * restored. Untuned.
+ */
+const maxCrossedEntries = 10_000
+
 interface CellValue extends CellAddress {
   readonly sibling: Sibling
 }
@@ -112,7 +119,7 @@ export class DecisionRepairs {
       merged.some((sibling) => !hasDot(theirs, sibling)) && merged.some((sibling) => !hasDot(mine, sibling))
     if (fields.some(isConcurrent)) this.#contested.add(key)
     const emptied = fields.filter(({ mine, theirs, merged }) => merged.length === 0 && mine.length * theirs.length > 0)
-    if (emptied.length === 0 || this.#emptied.size >= limits.crossedEntries) return
+    if (emptied.length === 0 || this.#emptied.size >= maxCrossedEntries) return
     const values = emptied.flatMap(({ type, path, mine }) => valuesOf({ key, type, path, siblings: mine }))
     this.#emptied.set(key, values)
   }

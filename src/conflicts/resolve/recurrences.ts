@@ -5,6 +5,12 @@
  */
 import { limits } from '../../base/limits.ts'
 
+/**
+ * Pairs of rule and key prefix per space whose conflicts are counted for `similarConflicts`. The oldest are evicted
+ * first. A space is unlikely to have more kinds of keys. Untuned.
+ */
+const maxSimilarGroups = 1_000
+
 export class Recurrences {
   /**
    * The times at which conflicts were resolved, for each group of similar conflicts. The map is ordered so that the
@@ -19,7 +25,7 @@ export class Recurrences {
     this.#resolvedMs.delete(group)
     this.#resolvedMs.set(group, [...times.slice(1 - 10 * limits.similarConflicts), atMs])
     for (const oldest of this.#resolvedMs.keys()) {
-      if (this.#resolvedMs.size <= limits.similarGroups) return
+      if (this.#resolvedMs.size <= maxSimilarGroups) return
       this.#resolvedMs.delete(oldest)
     }
   }

@@ -57,6 +57,12 @@ import { isTextCase, passagesOfCase } from './text-versions.ts'
 import { Recurrences } from './recurrences.ts'
 import { decisionHistoryId, readDecisionHistory, type HistoryDecision } from '../record/decision-history.ts'
 
+/**
+ * Origins in the version vector that is recorded with a decision on a conflict. The most recent writers are kept. Each
+ * origin takes 20 bytes in every decision. Untuned.
+ */
+const maxDecisionOrigins = 64
+
 interface Resolution extends Pick<CaseDecision, 'choice' | 'revision' | 'agent' | 'reason'> {
   /** The decision comes from a policy, which may decide what requires a human if it names the rule. */
   readonly automatic?: true
@@ -512,7 +518,7 @@ function closedError(id: string): SkeinError {
  * decision most likely comes from one of them.
  */
 function latestSeen({ logs }: Space): ReadonlyVector {
-  const latest = [...logs.values()].sort((a, b) => b.time - a.time).slice(0, limits.decisionOrigins)
+  const latest = [...logs.values()].sort((a, b) => b.time - a.time).slice(0, maxDecisionOrigins)
   return new Map(latest.flatMap(({ origin, seq }) => (seq > 0 ? [[origin, seq]] : [])))
 }
 

@@ -6,7 +6,6 @@
  * - With `keys`, the sum of those entries. The index maintains the sum.
  * - With `together`, the sum of all entries under the prefix. The index maintains the sum.
  */
-import { limits } from '../../base/limits.ts'
 import { number, boolean } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
@@ -27,6 +26,12 @@ import {
 } from './invariant-interface.ts'
 import { defineInvariant, type ConflictRule } from './rule-interface.ts'
 import { fieldName, invalidSetting, nonEmptyStringList } from './common-setting-schemas.ts'
+
+/**
+ * Entries named by one conflict of a `bound` rule, which limits the sum of the values under a key prefix. The conflict
+ * names the most recently changed entries, and blocks writes to those entries. Untuned.
+ */
+const maxBoundWitnesses = 16
 
 interface Settings {
   readonly keys?: readonly string[]
@@ -71,7 +76,7 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
     if (!together) return (keys ?? [key]).filter(isUserKey)
     return state
       .members(null)
-      .slice(0, limits.boundWitnesses)
+      .slice(0, maxBoundWitnesses)
       .map((member) => member.key)
   }
   const sumOf = (subject: Subject, state: IndexedState): bigint | undefined => {

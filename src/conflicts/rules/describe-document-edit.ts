@@ -11,11 +11,16 @@
  *   instead of the key, so that id is the location.
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { operationsOf, type ChangeChunk } from '../../crdt/types/automerge-check.ts'
 import { contentOf, structKind, type Struct, type Update } from '../../crdt/types/yjs-check.ts'
 import { editedRanges, unitName } from '../../crdt/types/yjs-id-ranges.ts'
+
+/**
+ * Locations in a document, changed by one edit, that conflict detection compares with other edits. Locations where a
+ * value was set have priority. Untuned.
+ */
+const maxDocumentLocations = 1024
 
 type DocumentLocation = readonly string[]
 
@@ -141,14 +146,14 @@ class LocationChanges {
   }
 
   /**
-   * Returns up to `limits.documentLocations` changes. Changes that set a value come first, so that they are the last to
+   * Returns up to `maxDocumentLocations` changes. Changes that set a value come first, so that they are the last to
    * be cut off.
    */
   all(): readonly LocationChange[] {
     const all = [...this.#byLocation.values()]
     const order = (['set', 'inside', 'remove'] as const).flatMap((kind) => all.filter((change) => change.kind === kind))
     return order
-      .slice(0, limits.documentLocations)
+      .slice(0, maxDocumentLocations)
       .map(({ content, ...change }) => ({ ...change, value: valueOf(content, 0) }))
   }
 }
@@ -211,9 +216,9 @@ export function yjsEdit(updates: readonly Update[]): readonly LocationChange[] {
   const edit = new LocationChanges()
   const { removed, deleted } = editedRanges(updates)
   const shorten = nameShortener()
-  // Record the shortest deleted ranges first, because only `limits.documentLocations` removals are kept. The `document`
+  // Record the shortest deleted ranges first, because only `maxDocumentLocations` removals are kept. The `document`
   // rule needs the removals of map values, which have length 1. A long range is deleted text, which the rule ignores.
-  let left = limits.documentLocations
+  let left = maxDocumentLocations
   for (const [client, from, to] of removed.toSorted((a, b) => a[2] - a[1] - (b[2] - b[1]))) {
     for (let clock = from; clock < to && left > 0; clock++, left--) edit.remove([unitName({ client, clock })])
   }

@@ -21,6 +21,12 @@ import { defineInvariant } from './rule-interface.ts'
 import { fieldName } from './common-setting-schemas.ts'
 
 /**
+ * Overwritten or deleted receipts of one entry that the `effect` rule remembers. Few are needed, since two receipts
+ * already make a conflict. Untuned.
+ */
+const maxRetainedReceipts = 8
+
+/**
  * What the rule's index stores for one receipt of an external effect: its idempotency key, its digest, and the write
  * that recorded it.
  */
@@ -66,7 +72,7 @@ export const doubleEffect = defineInvariant({
         })
         const isRetained = (receipt: Receipt): boolean =>
           receipt.expires === 0 && !live.some((other) => isSameReceipt(receipt, other))
-        const retained = part === '' ? earlier.filter(isRetained).slice(-limits.retainedReceipts) : none
+        const retained = part === '' ? earlier.filter(isRetained).slice(-maxRetainedReceipts) : none
         return [...retained, ...live].map((data) => ({ value: digestOf([data.idempotencyKey]), data }))
       },
       subjects: (_, { after }, index) =>

@@ -10,6 +10,7 @@ import { editing } from '../../../test/support/crdt/types/automerge-edits.test-m
 import { automergeDoc, doc } from './doc.ts'
 import { Replica } from '../../../test/support/crdt/types/documents.test-model.ts'
 import { sized } from '../../../test/support/random-runs.ts'
+import { maxDocumentActorBytes } from './automerge-columns.ts'
 
 type Bytes = readonly number[]
 
@@ -252,8 +253,8 @@ describe('validation', () => {
       })
       return A.getLastLocalChange(document) as Uint8Array
     }
-    expect(rejectionOf(changeOf(limits.documentActorBytes))).toBe('accepted')
-    expect(rejectionOf(changeOf(limits.documentActorBytes + 1))).toBe('actor id exceeds 64 bytes')
+    expect(rejectionOf(changeOf(maxDocumentActorBytes))).toBe('accepted')
+    expect(rejectionOf(changeOf(maxDocumentActorBytes + 1))).toBe('actor id exceeds 64 bytes')
   })
 })
 

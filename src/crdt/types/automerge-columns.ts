@@ -4,8 +4,13 @@
  */
 import { inflateRawSync } from 'node:zlib'
 import { toHex } from '../../base/encoding/bytes.ts'
-import { limits } from '../../base/limits.ts'
 import { BoundedReader, rejectBytes } from '../../base/encoding/bounded-reader.ts'
+
+/**
+ * Bytes of an actor id in an Automerge change. Each operation names an actor. Automerge itself creates ids of 16 bytes.
+ * Untuned.
+ */
+export const maxDocumentActorBytes = 64
 
 /**
  * Maximum total size of the compressed parts of one cell after inflation. Untuned: about sixty times the largest value
@@ -66,7 +71,7 @@ export class ChunkReader extends BoundedReader {
 
   actor(): string {
     const length = this.uint()
-    if (length > limits.documentActorBytes) rejectBytes(`actor id exceeds ${limits.documentActorBytes} bytes`)
+    if (length > maxDocumentActorBytes) rejectBytes(`actor id exceeds ${maxDocumentActorBytes} bytes`)
     return this.hex(length)
   }
 }

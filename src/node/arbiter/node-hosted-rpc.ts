@@ -6,10 +6,10 @@ import { nodeHostedArbiter, type ArbiterRows } from './node-hosted.ts'
 import type { Arbiter } from './arbiter-interface.ts'
 import { IssuedTickets } from '../fleet/origin-resumption.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import type { ArbiterResponseFrame, ArbiterRequestFrame, NodeId } from '../../wire/frame-types.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /**
  * Maximum number of outstanding requests. At the limit, the oldest request is forgotten, since its caller times out and
@@ -125,7 +125,7 @@ export class ArbiterRpc {
     const response = { kind: 'arbiter-response', seq, ok: false, value: '', version: '', rejection: '' } as const
     if (method === 'exchange') {
       const late = (await this.#exchange()).join(' ')
-      return late.length > limits.arbiterValueBytes ? response : { ...response, ok: true, value: late }
+      return late.length > wireLimits.arbiterValueBytes ? response : { ...response, ok: true, value: late }
     }
     if (method === 'keep') return { ...response, ok: true, value: this.#node.held.respond(value) }
     if (method === 'ticket') {

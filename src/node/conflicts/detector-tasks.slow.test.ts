@@ -9,10 +9,10 @@ import {
   soloNode,
 } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
-import { limits } from '../../base/limits.ts'
 import { defineSpace } from '../api/define-space.ts'
 import type { SkeinNode } from '../node.ts'
 import type { DetectorResponse, DetectorBody, ResolverResponse, ResolverBody } from './notifier.ts'
+import { maxGroupTasks } from './detector-tasks.ts'
 
 const deploy = 'Deploy on Friday.'
 const freeze = 'Freeze all deploys this week.'
@@ -207,7 +207,7 @@ test('[M42] a detector that hangs delays no write, and a hot key leaves a bounde
   const before = await detectorTasks(node)
   contradict(node, 'cold')
   await expect.poll(() => detectorTasks(node), eventually).toBe(before + 1)
-  expect(before).toBeLessThanOrEqual(limits.groupTasks)
+  expect(before).toBeLessThanOrEqual(maxGroupTasks)
 })
 
 test('[M42] a detector that flags everything holds no entry, and triggers no policy that does not name its rule', async () => {

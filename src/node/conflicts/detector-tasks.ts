@@ -4,7 +4,7 @@
  * task for each pair of writes to be scored, and raises a conflict if the score reaches the rule's threshold.
  *
  * Work is tracked per group of entries that are compared with each other. A write marks its group as pending until all
- * pairs in the group have been scored. A group has at most `limits.groupTasks` unfinished tasks at a time. If the
+ * pairs in the group have been scored. A group has at most `maxGroupTasks` unfinished tasks at a time. If the
  * detector is slow, the backlog therefore stays at one row per group, and values that are overwritten in the meantime
  * are never scored.
  *
@@ -34,6 +34,9 @@ import type { NodeCore } from '../node-core-interface.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import { NonRetryableError } from '../egress/call-endpoint.ts'
 import { truncateText, type DetectorBody } from './notifier.ts'
+
+/** Unfinished detector tasks that one node adds for an entry or subject. Untuned. */
+export const maxGroupTasks = 4
 
 /**
  * How often pending groups are examined. Writes within one interval are examined together. This constant and the two
@@ -167,7 +170,7 @@ export class Detection {
       .filter((pair) => pair.time >= group.since && !this.#isReported(space, rule, pair))
       .map((pair) => ({ pair, task: { kind: 'detector', name, conflict: pair.id, key: '' } satisfies ExternalTask }))
       .filter(({ task }) => readExternalTask(space, task) === undefined || isUnfinished(space, task))
-      .slice(0, limits.groupTasks)
+      .slice(0, maxGroupTasks)
     node.checkWritable()
     node.replica.transact(space, { nowMs: node.now(), agent: 'skein', reason: 'detect' }, (change) => {
       for (const { pair, task } of next) {

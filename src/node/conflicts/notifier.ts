@@ -6,7 +6,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { caseType } from '../../conflicts/record/case-crdt-type.ts'
 import { isCaseFinished, keysOf } from '../../conflicts/record/case.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
@@ -29,6 +28,9 @@ import { EndpointCaller, defaultCallLimits, type CallLimits } from '../egress/re
 import type { Endpoint } from '../egress/call-endpoint.ts'
 import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
 import type { OpenConflictIndex } from './open-conflict-index.ts'
+
+/** Conflicts in one notification. More are split over several. Untuned. */
+const maxNotificationConflicts = 1000
 
 export interface NotificationTarget {
   readonly name: string
@@ -277,8 +279,8 @@ export class ConflictNotifier {
       later.push(...out.later.map(({ job }) => job))
       wakeAt = Math.min(wakeAt, out.wakeAt)
       for (const items of out.batches) {
-        for (let at = 0; at < items.length; at += limits.notificationConflicts) {
-          const batch = items.slice(at, at + limits.notificationConflicts).map(({ job }) => job)
+        for (let at = 0; at < items.length; at += maxNotificationConflicts) {
+          const batch = items.slice(at, at + maxNotificationConflicts).map(({ job }) => job)
           void this.#concurrency.run(() => (this.#stop.signal.aborted ? undefined : this.#notify(level, batch)))
         }
       }

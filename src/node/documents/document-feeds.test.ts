@@ -2,9 +2,9 @@
 import { cluster } from '@skein/testing/cluster'
 import { expect, test, vi } from 'vitest'
 import * as Y from 'yjs'
-import { limits } from '../../base/limits.ts'
 import type { TextHandle } from '../api/embedded-handles.ts'
 import { openNode } from '../open/open.ts'
+import { maxTopicPresencesBytes } from '../../gossip/presence.ts'
 
 function follow(text: TextHandle) {
   const doc = new Y.Doc()
@@ -55,7 +55,7 @@ test("[PR7] the values that editors share do not use up the agents' presence", a
   const value = 'x'.repeat(4000)
   let shared = 0
   while (shared < 2000 && node.presence.share(space, 'cursors', `${shared}`, value, 3_600_000)) shared++
-  expect(shared).toBe(Math.floor(limits.topicPresencesBytes / 4003))
+  expect(shared).toBe(Math.floor(maxTopicPresencesBytes / 4003))
   for (let agent = 0; agent < 1000; agent++) handle.as({ agent: `${agent}` }).presence.set(value, { ttlMs: 3_600_000 })
   expect(handle.presence.list()).toHaveLength(1000)
   expect(() => handle.as({ agent: '\u0001cursors/0' }).presence.set(value)).toThrow('U+0001')

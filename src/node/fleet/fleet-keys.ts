@@ -33,6 +33,7 @@ import {
 import type { Keyring } from '../security/keyring.ts'
 import { secretBytes } from '../security/secret-encoding.ts'
 import type { Peers } from './peer-status.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 const namedNodes = listOf(object({ node: string, name: string }))
 
@@ -215,8 +216,8 @@ export class FleetKeys {
       .filter(({ node, linked }) => linked || !machine.retired.has(node as NodeId))
       .map(({ node }) => node as NodeId)
     const nodes = [...new Set([this.#self, ...known, ...this.#pending])].filter((node) => !evicted.includes(node))
-    if (nodes.length > limits.frameMembers || evicted.length > limits.retiredMembers) {
-      const message = `a rotation covers at most ${limits.frameMembers} members and ${limits.retiredMembers} evictions`
+    if (nodes.length > wireLimits.frameMembers || evicted.length > wireLimits.retiredMembers) {
+      const message = `a rotation covers at most ${wireLimits.frameMembers} members and ${wireLimits.retiredMembers} evictions`
       throw new SkeinError('too_large', message)
     }
     return nodes.map((node) => ({ node, isDiskless: machine.isDiskless(node) }))
@@ -301,7 +302,7 @@ export class FleetKeys {
     const keyring = this.#config.keyring as Keyring
     const state = keyring.state as RotationState
     try {
-      const confirmed = [...new Set([this.#self, ...state.confirmed])].slice(0, limits.frameMembers)
+      const confirmed = [...new Set([this.#self, ...state.confirmed])].slice(0, wireLimits.frameMembers)
       keyring.save({ ...state, confirmed })
       keyring.adopt({ ...state, confirmed })
     } catch (error) {

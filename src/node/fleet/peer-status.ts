@@ -18,6 +18,7 @@ import type { NodeCore } from '../node-core-interface.ts'
 import type { FleetKeys, KeyStatus, RotateOptions } from './fleet-keys.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 import type { SpaceHolders } from './space-holders.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /** The peer fields shared by the node's API and its status. */
 export const peerFields = {
@@ -515,7 +516,7 @@ export class Peers {
     const address =
       machine.links.peer(node as NodeId)?.address ?? machine.membership.member(node as NodeId)?.address ?? ''
     const before = this.#records.get(node)
-    if (before === undefined && this.#records.size >= limits.frameMembers) return
+    if (before === undefined && this.#records.size >= wireLimits.frameMembers) return
     const lastMs = this.#node.now()
     const name = this.#advertisedName(node)
     const isDiskless = machine.isDiskless(node as NodeId)

@@ -10,7 +10,6 @@
  */
 import { createHash } from 'node:crypto'
 import type { Comparison, SessionReport } from '../../anti-entropy/outputs-and-limits.ts'
-import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { Row, RowRange } from '../../base/row-interfaces.ts'
@@ -18,6 +17,9 @@ import { asList, type Value } from '../../base/encoding/value.ts'
 import { localKey, prefixRange } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import { IntervalSeries, windowMs } from '../metrics/time-series.ts'
+
+/** Nodes, agents, budgets and numbers in the journal. It also keeps at most this many past incidents. Untuned. */
+const maxJournalValues = 10_000
 
 /**
  * The name of a journal value: a kind, followed by up to two identifiers. Where a value can be either a count or a
@@ -136,7 +138,7 @@ export class Journal {
     const text = JSON.stringify(name)
     const before = this.#values.get(text) ?? null
     if (JSON.stringify(before) === JSON.stringify(value)) return
-    if (before === null && this.#values.size >= limits.journalValues) return
+    if (before === null && this.#values.size >= maxJournalValues) return
     if (value === null) this.#values.delete(text)
     else this.#values.set(text, value)
     if (outlastsRestart(name, value)) this.#unsaved.set(text, ['value', name, value])
@@ -188,7 +190,7 @@ export class Journal {
   #prune(): void {
     const oldestMs = this.#host.now() - journalRetentionMs
     for (const [id, { untilMs = 0 }] of this.#ended) {
-      if (untilMs >= oldestMs && this.#ended.size <= limits.journalValues) return
+      if (untilMs >= oldestMs && this.#ended.size <= maxJournalValues) return
       this.#ended.delete(id)
       this.#unsaved.set(id, undefined)
     }

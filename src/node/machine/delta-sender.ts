@@ -2,7 +2,6 @@
  * Sends deltas to peers. A new delta is sent immediately if the link is idle, and is otherwise queued until the link
  * drains. Older deltas are sent when a peer pulls them.
  */
-import { limits } from '../../base/limits.ts'
 import type { Broadcast, BroadcastOutput } from '../../gossip/plumtree.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -10,6 +9,8 @@ import type { Dot, Frame, NodeId, Pull, Run, SpaceId } from '../../wire/frame-ty
 import type { MetricsHooks } from './input-output.ts'
 import { toPushFrames, type FreshDelta } from './push-frames.ts'
 import type { Links, Peer } from './links.ts'
+import { maxPeerQueueBytes } from '../../gossip/delta-send-queue.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /** Maximum delta bytes in one response to a pull. The peer pulls the rest or gets it through anti-entropy. */
 const pullBytes = 65_536
@@ -17,7 +18,7 @@ const pullBytes = 65_536
  * Once this many bytes have been sent to a peer in response to pulls, its further pulls are ignored until its link has
  * drained.
  */
-const maxUndrainedPullBytes = limits.linkQueueBytes / 8
+const maxUndrainedPullBytes = wireLimits.linkQueueBytes / 8
 /**
  * After a peer has pulled a delta, this many further deltas are sent to it in the full encoding. The compact encoding
  * can be decoded only by a peer that knows all the origins in a delta, and a pull suggests that the peer does not know
@@ -44,7 +45,7 @@ export class DeltaSender {
 
   /** Whether any peer has a large backlog. */
   get isBusy(): boolean {
-    for (const { queue } of this.#unsent) if (queue.heldBytes > limits.peerQueueBytes / 4) return true
+    for (const { queue } of this.#unsent) if (queue.heldBytes > maxPeerQueueBytes / 4) return true
     return false
   }
 

@@ -16,6 +16,7 @@ import { spaceIdOf } from '../../wire/short-ids.ts'
 import type { Machine } from './machine.ts'
 import { TestCluster, set, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 test('a new node gets what was written before it joined', () => {
   const cluster = new TestCluster()
@@ -207,7 +208,7 @@ test('a node that missed more deletions than are announced still learns of those
   expect(valueAt(cluster, 1, 'k')).toBe(1)
   cluster.partition(1)
   first.replica.deleteSpace('s')
-  for (let i = 0; i <= limits.frameSpaces; i++) {
+  for (let i = 0; i <= wireLimits.frameSpaces; i++) {
     first.replica.open(`job ${i}`)
     first.replica.deleteSpace(`job ${i}`)
   }

@@ -7,7 +7,6 @@ import { AntiEntropy } from '../../anti-entropy/anti-entropy.ts'
 import { showsFork } from '../../anti-entropy/delta-exchange.ts'
 import type { AntiEntropyReport, SyncOutput } from '../../anti-entropy/outputs-and-limits.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { nodeOf, originId, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
@@ -58,6 +57,7 @@ import { SpaceAnnouncements } from './space-announcements.ts'
 import { Successors } from './successors.ts'
 import { changeFrames, SpaceLists } from './space-lists.ts'
 import { WriterNames } from './writer-names.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /** Interval of the periodic checks in `#checkRound`. */
 const checkEveryMs = 5_000
@@ -814,7 +814,7 @@ export class Machine {
     if (frame.kind === 'spaces' && frame.more && spaces === undefined) {
       this.announcements.createMissing(peer, frame.spaces)
       // Only a full part counts as progress, so a peer cannot postpone the end of its list forever.
-      if (frame.spaces.length === limits.frameSpaces) this.#links.extendListTimeout(peer, nowMs)
+      if (frame.spaces.length === wireLimits.frameSpaces) this.#links.extendListTimeout(peer, nowMs)
     }
     if (update === undefined || spaces === undefined) return
     const { added, removed, isFirst } = update

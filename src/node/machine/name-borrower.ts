@@ -9,7 +9,6 @@
  * the lender has confirmed on that link. If the lender does not confirm a write, the node asks the lease's witnesses to
  * let it keep the name, which ends these restrictions.
  */
-import { limits } from '../../base/limits.ts'
 import { nameTaken, originOfWriterName } from '../../crdt/writer-names.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
@@ -21,6 +20,7 @@ import type { NameFrame, NameRights, NodeId, SpaceId, StoredRequest } from '../.
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 import type { OutputGate } from './output-gate.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /** The interval for retrying a request without a response: a few round trips. */
 const retryMs = 300
@@ -244,7 +244,7 @@ export class NameBorrower {
   }
 
   #sendRelease(lease: Lease): void {
-    if (lease.heads.size > limits.nameSpaces) return
+    if (lease.heads.size > wireLimits.nameSpaces) return
     const heads = Array.from(lease.heads, ([space, seq]) => ({ space, seq }))
     this.#config.send(lease.lender, nameFrame('release', lease, { heads }))
   }
@@ -321,7 +321,7 @@ export class NameBorrower {
   }
 
   #requestRightsConfirmation(lease: Lease): void {
-    const rights = [...this.#unconfirmedRights.values()].slice(0, limits.nameBudgets)
+    const rights = [...this.#unconfirmedRights.values()].slice(0, wireLimits.nameBudgets)
     this.#unconfirmedRights.clear()
     this.#config.send(lease.lender, nameFrame('confirm', lease, { rights }))
   }

@@ -8,7 +8,6 @@
  *
  * Leases are kept in memory only, since a host restored from a backup would otherwise lend a name twice.
  */
-import { limits } from '../../base/limits.ts'
 import { isExpired, LeaseTable, nameSilenceMs, originOfWriterName, type Lease } from '../../crdt/writer-names.ts'
 import { nodeOf, type OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
@@ -27,6 +26,7 @@ import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 export interface LendingRules {
   /** Leases become revocable once this many holders have vanished without releasing their names. */
@@ -159,7 +159,7 @@ export class NameLender {
       const isComplete = (space.vector.get(origin) ?? 0) === (heads.get(space.id) ?? 0)
       if (isOpen || !isComplete || space.logs.get(origin)?.fork !== undefined) return false
     }
-    if (heads.size > limits.nameSpaces) return false
+    if (heads.size > wireLimits.nameSpaces) return false
     for (const [id, seq] of reportedHeads) if (seq > (heads.get(id) ?? 0)) return false
     const spaces = [...heads.keys(), ...Array.from(budgets.values(), ({ space }) => space.id)]
     if ([...budgets.values()].some(({ space }) => space.deleted)) return false
@@ -234,7 +234,7 @@ export class NameLender {
   #track(lent: LentName, { space, key }: BudgetKey): NameBudget | undefined {
     const id = `${space.id} ${key}`
     const before = lent.budgets.get(id)
-    if (before === undefined && lent.budgets.size >= limits.nameBudgets) this.#loseTrack(lent)
+    if (before === undefined && lent.budgets.size >= wireLimits.nameBudgets) this.#loseTrack(lent)
     // The space is another object than before if this host has dropped it and holds it again.
     else lent.budgets.set(id, { confirmed: 0, pooled: 0, ...before, space, key })
     return lent.budgets.get(id)

@@ -3,13 +3,13 @@
  * preceded it are settled, so no peer learns of a write whose dot may still be given to another node. This is the
  * *output commit* of rollback-recovery protocols, with the lender as the stable storage.
  */
-import { limits } from '../../base/limits.ts'
 import type { Frame } from '../../wire/frame-types.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import type { Peer } from './links.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /** Maximum bytes that wait for one peer. Beyond it, the link is dropped, and the peer catches up on the next one. */
-const maxHeldBytes = limits.linkQueueBytes / 2
+const maxHeldBytes = wireLimits.linkQueueBytes / 2
 
 interface HeldPacket {
   readonly bytes: Uint8Array

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { set, TestCluster, valueAt } from '../../../test/support/machine/machine.test-kit.ts'
-import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { decodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import type { Machine } from './machine.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /** The id of the machine with this index. */
 const idOf = (index: number): NodeId => (index + 1).toString(16).padStart(16, '0') as NodeId
@@ -87,14 +87,14 @@ test('[FL19] more retirements than the limit end with the newest ones on every n
   const machines = [cluster.add(), cluster.add(), cluster.add()]
   cluster.advanceMs(2_000)
   cluster.partition(2)
-  const count = limits.retiredMembers + 20
+  const count = wireLimits.retiredMembers + 20
   for (let at = 0; at < count; at++) {
     cluster.nowMs++
     forget(cluster, at % 3, idOf(100 + at))
   }
   cluster.heal(2)
   cluster.advanceMs(20_000)
-  const newest = Array.from({ length: limits.retiredMembers }, (_, at) => idOf(120 + at))
+  const newest = Array.from({ length: wireLimits.retiredMembers }, (_, at) => idOf(120 + at))
   for (const { retired } of machines) expect(retired.all.map(({ node }) => node).toSorted()).toEqual(newest)
 })
 
@@ -123,13 +123,13 @@ test('[FL22] a leaving node is no successor even if the table is full of newer r
   set(cluster, 0, 'k', 1)
   cluster.advanceMs(2_000)
   const retireAhead = (at: number): void => retired.retire(idOf(100 + at), '', cluster.nowMs + 30_000)
-  for (let at = 0; at < limits.retiredMembers; at++) retireAhead(at)
+  for (let at = 0; at < wireLimits.retiredMembers; at++) retireAhead(at)
   cluster.feed(0, { kind: 'local' })
 
   cluster.feed(1, { kind: 'departure', stage: 'announced' })
   expect([retired.has(idOf(1)), successors(cluster)]).toEqual([true, []])
   // The next record evicts that of the leaving node, which is the oldest.
-  retireAhead(limits.retiredMembers)
+  retireAhead(wireLimits.retiredMembers)
   expect([retired.has(idOf(1)), successors(cluster)]).toEqual([false, []])
 })
 

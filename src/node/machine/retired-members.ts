@@ -7,11 +7,11 @@
  * itself retired overrides the record, as it would refute a suspicion. See docs/internals/decisions/leaving.md.
  */
 import type { RowReader } from '../../base/row-interfaces.ts'
-import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 export const retiredKey: Uint8Array = localKey('retired')
 
@@ -88,7 +88,7 @@ export class RetiredMembers {
 
   /** Returns the changes since the last call, which the caller must send to all peers. */
   takeUnsent(): readonly MemberStanding[] {
-    const standings = [...this.#unsent.values()].slice(-limits.retiredMembers)
+    const standings = [...this.#unsent.values()].slice(-wireLimits.retiredMembers)
     this.#unsent.clear()
     return standings
   }
@@ -111,7 +111,7 @@ export class RetiredMembers {
 
   /** Returns the oldest record about another node if the table is full. */
   #nextEviction(): MemberStanding | undefined {
-    if (this.#standings.size < limits.retiredMembers) return undefined
+    if (this.#standings.size < wireLimits.retiredMembers) return undefined
     const others = this.all.filter(({ node }) => node !== this.#config.self)
     return others.reduce((oldest, standing) => (standing.version < oldest.version ? standing : oldest))
   }

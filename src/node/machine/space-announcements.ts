@@ -36,6 +36,13 @@ import type {
 } from '../../wire/frame-types.ts'
 import type { AnnouncementObserver } from './input-output.ts'
 import { splitForFrames, type ListUpdate } from './space-lists.ts'
+import { wireLimits } from '../../wire/limits.ts'
+
+/**
+ * The highest generation of a space name that a node accepts from a peer. Far below the largest safe integer, because
+ * the next generation must fit too. Untuned.
+ */
+const maxGeneration = 4_000_000_000
 
 /**
  * How system entries are treated when a space's content moves to its next generation. The rules and indexes move with it,
@@ -118,7 +125,7 @@ export class SpaceAnnouncements {
 
   /** The latest tombstones. A new peer gets them, so that it does not create a space in a deleted generation. */
   get recentTombstones(): readonly Frame[] {
-    return this.#endedOf([...this.#config.replica.tombstones.keys()].slice(-limits.frameSpaces))
+    return this.#endedOf([...this.#config.replica.tombstones.keys()].slice(-wireLimits.frameSpaces))
   }
 
   /**
@@ -343,7 +350,7 @@ export class SpaceAnnouncements {
       if (!this.#config.holds(space.name) && replica.find(space.name) === undefined) continue
       // No fleet deletes and recreates a space often enough to reach this generation, so the report is a bug or an
       // attack.
-      if (space.generation > limits.generation) continue
+      if (space.generation > maxGeneration) continue
       try {
         const before = replica.find(space.name)
         follow(space)

@@ -1,5 +1,4 @@
 import { expect, test, vi } from 'vitest'
-import { limits } from '../../base/limits.ts'
 import { register } from '../../crdt/types/register.ts'
 import { decodePacket } from '../../wire/codec.ts'
 import type { Frame, NodeId, ReplicatedSpace } from '../../wire/frame-types.ts'
@@ -7,6 +6,7 @@ import { spaceIdOf } from '../../wire/short-ids.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import type { Machine } from './machine.ts'
 import { TestCluster, set, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 const nodeAt = (at: number): NodeId => (at + 1).toString(16).padStart(16, '0') as NodeId
 
@@ -74,21 +74,21 @@ test('[S9] a peer learns that a space was dropped, and keeps its own copy', () =
 test('[S9] a list that exceeds a frame takes effect at once, as the first list of the link', () => {
   const cluster = new TestCluster()
   cluster.add()
-  create(cluster, 0, limits.frameSpaces + 1)
+  create(cluster, 0, wireLimits.frameSpaces + 1)
   const sizes: (number | undefined)[] = []
   const announced = (): void => void sizes.push(cluster.machines[1]?.links.peer(nodeAt(0))?.spaces?.size)
   cluster.add({
     holds: () => false,
     announcements: { listed: () => undefined, holds: () => undefined, deleted: () => undefined, announced },
   })
-  expect(sizes).toEqual([limits.frameSpaces + 1])
+  expect(sizes).toEqual([wireLimits.frameSpaces + 1])
   expect(cluster.faults()).toEqual([])
 })
 
 test('[S9] a joining node creates the spaces of a long list over several steps, and treats all as fetched for the first time', () => {
   const cluster = new TestCluster()
   cluster.add()
-  const count = 2 * limits.frameSpaces + 1
+  const count = 2 * wireLimits.frameSpaces + 1
   create(cluster, 0, count)
   let unfetched = 0
   const listed = (_: unknown, isNew: boolean, isFirst: boolean): void => void (unfetched += Number(isNew && isFirst))
@@ -97,7 +97,7 @@ test('[S9] a joining node creates the spaces of a long list over several steps, 
   })
   // Each step announces the spaces that it has created.
   const steps = sent(cluster, 1).flatMap((frame) => (frame.kind === 'space-changes' ? [frame.added.length] : []))
-  expect(steps).toEqual([limits.frameSpaces, limits.frameSpaces, 1])
+  expect(steps).toEqual([wireLimits.frameSpaces, wireLimits.frameSpaces, 1])
   expect(unfetched).toBe(count)
 })
 
@@ -106,7 +106,7 @@ test.each(['spaces', 'space-changes'] as const)('a peer that lists ever more spa
   cluster.add({ holds: () => false })
   cluster.add()
   const part = (number: number): ReplicatedSpace[] =>
-    Array.from({ length: limits.frameSpaces }, (_, at) => {
+    Array.from({ length: wireLimits.frameSpaces }, (_, at) => {
       const name = `${number}-${at}`
       return { id: spaceIdOf(name, 1), name, generation: 1 }
     })

@@ -6,6 +6,7 @@ import { limits } from '../../base/limits.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Frame, ReplicatedSpace, SpaceChanges, SpaceId, Spaces } from '../../wire/frame-types.ts'
 import type { Peer } from './links.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /**
  * Maximum number of spaces that a peer may list. It exceeds `limits.spaces`, because changes that waited in the output
@@ -116,6 +117,7 @@ function addAll(held: Set<SpaceId>, spaces: readonly ReplicatedSpace[]): Set<Spa
 /** Splits a list of spaces into parts that each fit into a frame. */
 export function splitForFrames<T>(spaces: readonly T[]): T[][] {
   const parts: T[][] = []
-  for (let at = 0; at < spaces.length; at += limits.frameSpaces) parts.push(spaces.slice(at, at + limits.frameSpaces))
+  for (let at = 0; at < spaces.length; at += wireLimits.frameSpaces)
+    parts.push(spaces.slice(at, at + wireLimits.frameSpaces))
   return parts
 }

@@ -26,6 +26,7 @@ import { IndexBuilder } from '../conflicts/secondary-index-builder.ts'
 import type { SkeinNode } from '../node.ts'
 import { openNode } from '../open/open.ts'
 import { isRowTooLarge, readRow } from './queries.ts'
+import { chunkBytes } from '../../replica/entry-chunks.ts'
 
 const patient = { timeout: 60_000 }
 const byStatus = { prefix: 'order/', fields: ['status', 'at'] }
@@ -271,6 +272,6 @@ test('a filter and a selection load only the chunks of a large record that they 
   const where = { items: { exists: true }, 'items.item-3-7': 7 }
   expect(await rows({ where, orderBy: 'items', select: ['items.item-9-5'] })).toEqual([{ items: { 'item-9-5': 5 } }])
   expect(await rows({ where })).toEqual(['too large'])
-  expect(Math.max(...loaded)).toBeLessThan(10 * limits.chunkBytes)
+  expect(Math.max(...loaded)).toBeLessThan(10 * chunkBytes)
   expect(await rows({ where, select: ['items'] })).toEqual(['too large'])
 })

@@ -32,6 +32,7 @@ import type { NodeCore } from '../node-core-interface.ts'
 import { MissingFields } from './missing-fields.ts'
 import { planIndex, type IndexPlan } from './query-plan.ts'
 import { RecordFilter } from './record-filter.ts'
+import { chunkBytes } from '../../replica/entry-chunks.ts'
 
 interface QueriesHost extends Pick<
   NodeCore,
@@ -180,7 +181,7 @@ export function readRow(entry: StoredEntry, select: CheckedQuery['select']): Que
  * no more than those limits allow.
  */
 export function isRowTooLarge(entry: StoredEntry, select: CheckedQuery['select']): boolean {
-  if (!entry.isChunked && entry.sizeBytes <= limits.chunkBytes) return false
+  if (!entry.isChunked && entry.sizeBytes <= chunkBytes) return false
   const cells = entry.cells(record.id)
   if (select === undefined && (cells.count ?? 0) > limits.readCells) return true
   let count = 0

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { toHex } from '../../base/encoding/bytes.ts'
-import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import { maxKeyGeneration } from '../../wire/fleet-key-frames.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
@@ -17,6 +16,7 @@ import {
   type RotationState,
   type RotationRequest,
 } from './key-rotation.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
 
@@ -100,7 +100,7 @@ test('[K18] concurrent evictions end with one key, of which the evicted nodes to
       const merged = mergeStates(before, sent)
       adopt(to, merged)
       if (!(before && hasSameRotations(before, merged)) && needsFreshKey(merged, to)) rotate(to, '')
-      expect(states.get(to)?.rotations.length).toBeLessThanOrEqual(limits.concurrentRotations)
+      expect(states.get(to)?.rotations.length).toBeLessThanOrEqual(wireLimits.concurrentRotations)
     }
     for (const without of ['x', '', 'y', '', '']) {
       rotate(nodes[random.below(6)] as NodeId, without)

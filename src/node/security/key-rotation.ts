@@ -11,6 +11,7 @@ import { compareBytes, concatBytes, equalBytes, toHex } from '../../base/encodin
 import { limits } from '../../base/limits.ts'
 import { maxKeyGeneration } from '../../wire/fleet-key-frames.ts'
 import type { FleetKeysFrame, NodeId, PreviousKey, Rotation, RotationMember } from '../../wire/frame-types.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 /** It always has at least one rotation. */
 export type RotationState = Omit<FleetKeysFrame, 'kind'>
@@ -56,7 +57,7 @@ export function membersOf({ rotations: [first, ...others] }: RotationState): Map
 }
 
 export function evictedBy({ rotations }: RotationState): NodeId[] {
-  return [...new Set(rotations.flatMap(({ evicted }) => evicted))].slice(0, limits.retiredMembers)
+  return [...new Set(rotations.flatMap(({ evicted }) => evicted))].slice(0, wireLimits.retiredMembers)
 }
 
 /** Returns the first state of a fleet. `configured` are the keys that its nodes have accepted so far. */
@@ -122,7 +123,7 @@ export function mergeStates(ours: RotationState | undefined, theirs: RotationSta
  */
 export function needsFreshKey(state: RotationState, self: NodeId): boolean {
   const { rotations } = state
-  if (rotations.length > limits.concurrentRotations) return true
+  if (rotations.length > wireLimits.concurrentRotations) return true
   const { size } = membersOf(state)
   const isExposed = rotations.length > 1 && rotations.some(({ members }) => members.length > size)
   return isExposed && rotations.some(({ node }) => node === self)

@@ -3,8 +3,10 @@
  * change from here when it is ready. As a result, no events are built for idle readers, one memory limit covers all
  * watchers, and a reader that lags slightly need not read the log.
  */
-import { limits } from '../../base/limits.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
+
+/** Bytes of recent changes that are kept for slow watchers. Untuned. */
+export const maxRecentBytes = 8_388_608
 
 /** Estimated memory overhead per delta, in addition to its bytes. Untuned. */
 const deltaWeight = 500
@@ -28,7 +30,7 @@ export class ChangeBuffer {
   }
 
   get isFull(): boolean {
-    return this.#sizeBytes > limits.recentBytes
+    return this.#sizeBytes > maxRecentBytes
   }
 
   at(number: number): BufferedChange {

@@ -4,8 +4,13 @@
  */
 import { binaryString, utf8 } from '../../base/encoding/bytes.ts'
 import type { OriginLog, Segment } from '../../replica/origin-delta-log.ts'
-import { limits } from '../../base/limits.ts'
 import { decodeDelta } from '../../crdt/delta.ts'
+
+/**
+ * Total characters in the cache of entry keys per log segment, which lets a search for an entry's changes skip
+ * segments. Enough for about half a million deltas. Untuned.
+ */
+const maxLogKeyCharacters = 8_388_608
 
 /** The number of log bytes to read before yielding to other work: a few milliseconds' worth. Untuned. */
 const sliceBytes = 262_144
@@ -216,7 +221,7 @@ export class LogKeys {
     this.#cache.set(segment, current)
     this.#characters += current.text.length - (cached?.text.length ?? 0)
     for (const [oldest, { text }] of this.#cache) {
-      if (this.#characters <= limits.logKeyCharacters) break
+      if (this.#characters <= maxLogKeyCharacters) break
       this.#cache.delete(oldest)
       this.#characters -= text.length
     }

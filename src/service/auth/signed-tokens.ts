@@ -18,6 +18,9 @@ import { parseGrant } from './permissions.ts'
 import { isRevoked, type RevocationHost } from './revocations.ts'
 import { validateGrants } from './tokens.ts'
 
+/** Signed tokens from one address that wait for their first verification. Untuned. */
+const maxUnverifiedTokensPerAddress = 256
+
 /** A token whose signature and claims are valid. It may have expired or been revoked since. */
 export interface VerifiedToken {
   readonly caller: Caller & { readonly agent: string }
@@ -80,7 +83,7 @@ export class SignedTokens {
     const cached = this.#verified.get(token)
     if (cached !== undefined) return cached
     const waiting = this.#waiting.get(address) ?? 0
-    if (waiting >= limits.unverifiedTokensPerAddress) {
+    if (waiting >= maxUnverifiedTokensPerAddress) {
       throw new SkeinError('rate_limited', 'too many new tokens from this address', { retryAfterMs: 100 })
     }
     this.#waiting.set(address, waiting + 1)

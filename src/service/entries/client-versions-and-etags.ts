@@ -9,6 +9,9 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import { dotsOf } from '../../crdt/entry-version.ts'
 import { limits } from '../../base/limits.ts'
 
+/** Characters of a version in an ETag. A longer version is replaced by its digest. Untuned. */
+const maxEtagLength = 512
+
 interface Version {
   readonly dots: readonly Dot[]
   /** The digest of the entry's live siblings. */
@@ -54,7 +57,7 @@ export function versionAfter(entry: string, receipt: string): string {
  * holds only the digest part.
  */
 export function etagOf(version: string): string {
-  return `"${version.length <= limits.etagLength ? version : version.slice(version.indexOf('~'))}"`
+  return `"${version.length <= maxEtagLength ? version : version.slice(version.indexOf('~'))}"`
 }
 
 /** Whether an entry at this version satisfies an If-Match header, which lists versions or is `*` for any. */

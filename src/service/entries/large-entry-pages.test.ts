@@ -8,6 +8,7 @@ import { TokenStore } from '../auth/tokens.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { maxHttpUnreadBytes } from '../http/request-pipeline.ts'
 
 const count = limits.readCells + 1
 const items = Array.from({ length: count }, (_, at) => at)
@@ -129,7 +130,7 @@ test('if unread responses use too much memory, the caller with the most loses it
     return socket.pause()
   }
   const other = opened(modest)
-  const maxBuffered = Math.ceil(limits.httpUnreadBytes / (wide * value.length))
+  const maxBuffered = Math.ceil(maxHttpUnreadBytes / (wide * value.length))
   const sockets = Array.from({ length: maxBuffered + 5 }, () => opened(greedy))
   const held = () =>
     it.server.usage().find(({ resource, caller }) => resource === 'connections' && caller === `token:${greedy.id}`)

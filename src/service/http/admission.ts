@@ -20,6 +20,9 @@ import type { TokenStore } from '../auth/tokens.ts'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
 import { TokenBuckets } from '../token-buckets.ts'
 
+/** Addresses tracked for sending invalid tokens. The oldest is evicted first. Untuned. */
+const maxInvalidTokenAddresses = 1024
+
 interface AdmissionOptions extends Required<Pick<HttpOptions, 'auth' | 'names' | 'origins' | 'requestsPerSecond'>> {
   readonly tokens: TokenStore | undefined
   readonly signedTokens?: SignedTokens | undefined
@@ -53,7 +56,7 @@ export class RequestAdmission {
     this.#authFailures = new TokenBuckets(
       'invalid tokens',
       limits.invalidTokensPerSecond,
-      limits.invalidTokenAddresses,
+      maxInvalidTokenAddresses,
       now,
     )
   }

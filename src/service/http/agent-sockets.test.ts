@@ -5,12 +5,12 @@ import { request, type IncomingMessage } from 'node:http'
 import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { limits } from '../../base/limits.ts'
 import type { Grant } from '../auth/authorize.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { AgentSockets } from './agent-sockets.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { maxHttpPendingConnections } from './connection-tracker.ts'
 
 const own: Grant = { space: 'cloud', prefix: 'agent/ada/', permissions: ['read', 'write'] }
 const docs: Grant = { space: 'docs', prefix: '', permissions: ['read'] }
@@ -85,7 +85,7 @@ test('an agent that opens many connections does not evict those of others', asyn
   const other = connect(it.server.port, '127.0.0.1')
   await once(other, 'connect')
   const sockets: Socket[] = []
-  for (let count = 0; count < limits.httpPendingConnections + 1; count++) {
+  for (let count = 0; count < maxHttpPendingConnections + 1; count++) {
     const socket = connect(it.socketPath).on('error', () => undefined)
     sockets.push(socket)
     await once(socket, 'connect')

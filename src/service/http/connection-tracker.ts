@@ -4,9 +4,14 @@
  * half-sent requests cannot lock out other clients.
  */
 import type { Socket } from 'node:net'
-import { limits } from '../../base/limits.ts'
 import type { Caller } from '../auth/authorize.ts'
 import { ServerSlots, type Slots } from '../fair-quota.ts'
+
+/**
+ * HTTP connections that have not yet sent a complete request, in addition to `httpConnections`. Beyond this, the oldest
+ * such connection is closed. The value equals `unauthenticated`. Untuned.
+ */
+export const maxHttpPendingConnections = 512
 
 interface Connection {
   readonly socket: Socket
@@ -53,7 +58,7 @@ export class Connections {
     })
     if (caller !== undefined) this.assign(socket, caller)
     const [oldest] = this.#unauthenticated
-    if (oldest === undefined || this.#unauthenticated.size <= limits.httpPendingConnections) return false
+    if (oldest === undefined || this.#unauthenticated.size <= maxHttpPendingConnections) return false
     this.#unauthenticated.delete(oldest)
     oldest.socket.destroy()
     return true

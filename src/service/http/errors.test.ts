@@ -89,7 +89,7 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['too_large', 'POST', op('k'), { body: deep }],
   ['too_large', 'POST', op('k'), { body: deep, headers: { 'idempotency-key': 'deep' } }],
   ['too_large', 'POST', op('k'), set('x'.repeat(limits.valueBytes + 1))],
-  ['too_large', 'POST', op('k'), set('x'.repeat(limits.httpBodyBytes))],
+  ['too_large', 'POST', op('k'), set('x'.repeat(limits.requestBytes))],
   ['response_too_large', 'GET', '/v1/spaces/s/entries/large?siblings=true'],
   ['invalid_token', 'GET', '/v1/spaces/s/entries/large?cursor=W10'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/there?limit=10'],
@@ -509,5 +509,5 @@ test('a gzip body is accepted, and one that is too large when decompressed is re
   }
   expect((await send(JSON.stringify(set(7).body))).status).toBe(200)
   expect(it.node.space('s').register('zipped').get().value).toBe(7)
-  check(await send(JSON.stringify(' '.repeat(limits.httpBodyBytes))), 'too_large')
+  check(await send(JSON.stringify(' '.repeat(limits.requestBytes))), 'too_large')
 })

@@ -29,7 +29,7 @@ const relayParameters = object({ 'tools?': string, 'space?': string, 'suffix?': 
  * Buffer limit for a relayed client: one message of the maximum size, plus room for further data that arrives in the
  * same chunk as the end of that message.
  */
-const maxBufferSize = limits.streamMessageBytes + 1_048_576
+const maxBufferSize = limits.requestBytes + 1_048_576
 
 export class McpRoute {
   readonly #service: Service

@@ -29,6 +29,12 @@ import type { Service } from '../service.ts'
 import { FairQuota, type ServerSlots } from '../fair-quota.ts'
 import { rejectUpgrade, type Streams } from './websocket-streams.ts'
 
+/**
+ * Characters of large responses that clients have not yet read. Beyond this, the caller with the most unread characters
+ * loses its oldest connection. Untuned.
+ */
+export const maxHttpUnreadBytes = 67_108_864
+
 interface AppDeps {
   readonly service: Service
   readonly admission: RequestAdmission
@@ -124,7 +130,7 @@ export async function createApp(
     ...(logger !== undefined && { loggerInstance: logger }),
     logController: new LogController({ disableRequestLogging: true }),
     exposeHeadRoutes: false,
-    bodyLimit: limits.httpBodyBytes,
+    bodyLimit: limits.requestBytes,
     return503OnClosing: false,
     routerOptions: { maxParamLength: maxParameterLength },
     schemaController: { compilersFactory: { buildValidator: noSchemas, buildSerializer: noSchemas } },
@@ -177,7 +183,7 @@ export async function createApp(
    */
   const trackBuffer = (caller: Caller, size: number, evict: () => void): (() => void) => {
     const lease = buffered.hold(caller.id, evict, size)
-    while (buffered.size > limits.httpUnreadBytes) {
+    while (buffered.size > maxHttpUnreadBytes) {
       const oldest = buffered.oldestOfLargest()
       if (oldest === undefined) break
       buffered.release(oldest)
@@ -372,12 +378,12 @@ function decompress(bytes: Buffer, encoding: string = 'identity'): Buffer {
     throw new SkeinError('unsupported_media', `unsupported content encoding ${encoding}: use gzip or no compression`)
   }
   try {
-    return gunzipSync(bytes, { maxOutputLength: limits.httpBodyBytes })
+    return gunzipSync(bytes, { maxOutputLength: limits.requestBytes })
   } catch (error) {
     const isTooLarge = (error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE'
     if (!isTooLarge)
       throw new SkeinError('invalid_argument', 'the body is not valid gzip, although Content-Encoding says so')
-    throw new SkeinError('too_large', `the decompressed body exceeds ${limits.httpBodyBytes} bytes`)
+    throw new SkeinError('too_large', `the decompressed body exceeds ${limits.requestBytes} bytes`)
   }
 }
 

@@ -239,7 +239,7 @@ test('a frame that is not a list of messages closes the connection with a reason
     expect(await stream.closed).toMatchObject({ code: 1007 })
   }
   await using stream = await StreamClient.open(it.server.url)
-  stream.socket.send(JSON.stringify([{ id: 1, do: 'x'.repeat(limits.streamMessageBytes) }]))
+  stream.socket.send(JSON.stringify([{ id: 1, do: 'x'.repeat(limits.requestBytes) }]))
   expect(await stream.closed).toMatchObject({ code: 1009 })
 })
 

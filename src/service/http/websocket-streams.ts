@@ -16,7 +16,7 @@ export class Streams {
     noServer: true,
     clientTracking: false,
     perMessageDeflate: false,
-    maxPayload: limits.streamMessageBytes,
+    maxPayload: limits.requestBytes,
     handleProtocols: (offered) => (offered.has(streamProtocol) ? streamProtocol : false),
   })
   readonly #open = new Set<StreamConnection>()

@@ -1,11 +1,11 @@
 /** Key rotation and eviction. */
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { listOf, object, string } from '../../base/schema.ts'
 import { keyStatus, type RotateOptions } from '../../node/fleet/fleet-keys.ts'
 import type { Caller } from '../auth/authorize.ts'
 import { force, timeoutMs } from '../common-parameters.ts'
 import { operation } from '../operation.ts'
+import { wireLimits } from '../../wire/limits.ts'
 
 const rotateParameters = {
   'key?': { ...string, description: "The new key. By default the node creates one. Only on the node's socket." },
@@ -56,7 +56,7 @@ export const fleetKeyOperations = [
     summary: 'Replaces the fleet key on all members but these, closes their links, and retires them.',
     permission: 'admin',
     parameters: object({
-      nodes: { ...listOf(string), maxItems: limits.retiredMembers, description: 'Node ids or names.' },
+      nodes: { ...listOf(string), maxItems: wireLimits.retiredMembers, description: 'Node ids or names.' },
       'force?': force,
       ...rotateParameters,
     }),

@@ -9,12 +9,20 @@ import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { WebSocket } from 'ws'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import type { FairScheduler } from '../../node/driver/fair-scheduler.ts'
 import { whileAuthorized } from '../auth/authorization-timer.ts'
 import type { Caller } from '../auth/authorize.ts'
 import type { Slots } from '../fair-quota.ts'
 import { problemOf } from '../http/problem-details.ts'
+
+/**
+ * Unsent bytes for one document client. Beyond this, its socket is closed, and it syncs again when it reconnects.
+ * Untuned.
+ */
+const maxSyncBufferBytes = 16_777_216
+
+/** Bytes that a document client may send before it has authenticated: a token and a state vector. Untuned. */
+export const maxSyncUnauthenticatedBytes = 262_144
 
 /**
  * Returns the caller of an accepted token, and counts `requests` against its rate limit. Throws once the token has
@@ -180,7 +188,7 @@ export class ClientSocket implements SocketAddress {
   send(message: Uint8Array): void {
     const socket = this.#socket
     if (socket.readyState !== socket.OPEN) return
-    if (this.#unsentBytes > limits.syncBufferBytes) {
+    if (this.#unsentBytes > maxSyncBufferBytes) {
       return this.close(new SkeinError('rate_limited', 'the client reads too slowly'))
     }
     if (socket.bufferedAmount === 0 && message.length <= minTrackedBytes) return socket.send(message)
@@ -276,7 +284,7 @@ export class ClientSocket implements SocketAddress {
     this.#isAlive = true
     this.#partialBytes += bytes
     if (this.#principal === undefined) this.#unauthenticatedBytes += bytes
-    if (this.#unauthenticatedBytes > limits.syncUnauthenticatedBytes) {
+    if (this.#unauthenticatedBytes > maxSyncUnauthenticatedBytes) {
       this.#requireAuthentication()
       this.#socket.terminate()
     } else if (this.#partialBytes > minTrackedBytes) this.#trackBuffers()

@@ -11,6 +11,12 @@ import { allEndpoints } from './all-endpoints.ts'
 import { ClientSocket, type Authenticate, type SocketAddress } from './client-socket.ts'
 import type { StartSession } from './endpoint-interface.ts'
 
+/**
+ * Bytes of messages and sync state that are held for all document clients. Beyond this, the caller with the most loses
+ * a socket. Untuned.
+ */
+export const maxSyncTotalBufferBytes = 134_217_728
+
 /** Receives the events of the document endpoints, for metrics and logs. */
 export interface SyncObserver {
   /** Something countable happened, such as `connection`, `update` or `acknowledgement`. */
@@ -30,7 +36,7 @@ interface SyncSocketOptions {
 
 export class SyncSockets {
   readonly documents: Slots = new Slots('documents', limits.syncDocuments)
-  readonly #buffers = new Slots('bytes of socket buffers', limits.syncTotalBufferBytes)
+  readonly #buffers = new Slots('bytes of socket buffers', maxSyncTotalBufferBytes)
   readonly #options: SyncSocketOptions
   readonly #server = new WebSocketServer({
     noServer: true,

@@ -37,8 +37,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: a window that is full of unseen deltas is cleared repeatedly',
     file: 'src/conflicts/detect/delta-window.ts',
-    find: 'return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > limits.windowBytes',
-    replace: 'return this.#size > slackDeltas + 0 || this.#sizeBytes > limits.windowBytes',
+    find: 'return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > maxWindowBytes',
+    replace: 'return this.#size > slackDeltas + 0 || this.#sizeBytes > maxWindowBytes',
     tests: ['src/conflicts/detect/delta-window'],
   },
   {

@@ -23,7 +23,7 @@ export const meaningFaults: readonly Fault[] = [
   {
     name: 'meaning: a hot key gets a task for every pair',
     file: 'src/node/conflicts/detector-tasks.ts',
-    find: '.slice(0, limits.groupTasks)',
+    find: '.slice(0, maxGroupTasks)',
     replace: '',
     tests: detection,
   },

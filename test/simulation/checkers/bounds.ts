@@ -1,6 +1,7 @@
 /** Buffered deltas and rows stay below their limits, and no delta waits forever. */
 import { limits } from '../../../src/base/limits.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
+import { maxCausalBufferDeltas } from '../../../src/replica/causal-buffer.ts'
 
 export function bounds(context: CheckerContext): Checker {
   return {
@@ -9,7 +10,7 @@ export function bounds(context: CheckerContext): Checker {
       let waiting = 0
       for (const space of replica.spaces) waiting += space.causalBuffer.size
       if (waiting > 0) context.count('waiting room: used')
-      if (waiting > limits.causalBufferDeltas) {
+      if (waiting > maxCausalBufferDeltas) {
         context.violate('bounds', `node ${host.index} holds ${waiting} deltas that wait for others`)
       }
       if (replica.waitingBytes > 2 * limits.uncommittedBytes) {

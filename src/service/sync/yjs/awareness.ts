@@ -17,6 +17,12 @@ import { Slots } from '../../fair-quota.ts'
 import { TokenBuckets } from '../../token-buckets.ts'
 import { awarenessMessage, type AwarenessEntry } from './messages.ts'
 
+/**
+ * Yjs client ids for which one client may set awareness states in one document. A browser also relays its other tabs.
+ * Untuned.
+ */
+export const maxSyncAwarenessClients = 8
+
 /** An editor on this node. */
 export interface Participant {
   /** The caller whose share of the limits the editor uses. */
@@ -174,7 +180,7 @@ class AwarenessRoom {
 
   #mayClaim({ participant, claimed }: Member, entry: AwarenessEntry, isGreeting: boolean): boolean {
     const { client, clock, json } = entry
-    if (json === absent || (!claimed.has(client) && claimed.size >= limits.syncAwarenessClients)) return false
+    if (json === absent || (!claimed.has(client) && claimed.size >= maxSyncAwarenessClients)) return false
     const known = this.#stateOf(client)
     if (known === undefined) return true
     if (known.agent !== participant.agent) return false

@@ -4,7 +4,6 @@
  */
 import { SkeinError } from '../../../base/errors.ts'
 import { editorReason } from '../../../crdt/crdt-type-interface.ts'
-import { limits } from '../../../base/limits.ts'
 import type { Update } from '../../../crdt/types/yjs-check.ts'
 import type { TextHandle } from '../../../node/api/embedded-handles.ts'
 import type { Receipt } from '../../../node/api/receipt.ts'
@@ -17,6 +16,9 @@ import { acknowledgementOf, mayWrite, openDocument, type AwaitSaved } from '../d
 import type { SyncHost } from '../endpoint-interface.ts'
 import { joinAwareness, type RoomMembership } from './awareness.ts'
 import { awarenessMessage, syncStep1, syncStep2, updateMessage, type YjsMessage } from './messages.ts'
+
+/** Approximate bytes of acknowledgements that wait for a disk or a peer, for one client in one document. Untuned. */
+const maxSyncUnacknowledgedBytes = 1_048_576
 
 /** What differs between the protocols. */
 export interface Framing {
@@ -238,7 +240,7 @@ export class Editor {
   }
 
   #enqueue(message: Uint8Array): void {
-    if (this.#unacknowledgedBytes > limits.syncUnacknowledgedBytes) {
+    if (this.#unacknowledgedBytes > maxSyncUnacknowledgedBytes) {
       throw new SkeinError('rate_limited', 'too many edits are waiting to be saved')
     }
     this.#unacknowledged.push(message)

@@ -13,6 +13,9 @@ import { limits } from '../../../base/limits.ts'
 import { maxTypeDepth } from '../../../crdt/types/yjs-apply-updates.ts'
 import { openNode } from '../../../node/open/open.ts'
 import type { HttpOptions } from '../../http/create-http-api.ts'
+import { maxSyncUnauthenticatedBytes } from '../client-socket.ts'
+import { maxSyncTotalBufferBytes } from '../sync-sockets.ts'
+import { maxSyncAwarenessClients } from './awareness.ts'
 
 const path = '/v1/yjs/docs/notes'
 const emptyVector = Uint8Array.of(0)
@@ -116,7 +119,7 @@ test("a client cannot move or remove another's cursor, and has a bounded number 
   for (let client = 1; client <= 100; client++) eve.socket.send(awareness(client, 1, '{"name":"eve"}'))
   eve.socket.send(message(0, 2, first))
   await until(() => expect(bob.text.toString()).toContain('one'))
-  expect(bob.others()).toEqual(['ada', ...Array<string>(limits.syncAwarenessClients).fill('eve')])
+  expect(bob.others()).toEqual(['ada', ...Array<string>(maxSyncAwarenessClients).fill('eve')])
 })
 
 test('a flood of awareness states does not reach the other editors', async () => {
@@ -159,7 +162,7 @@ test('the state vectors that the node keeps count against the limit on memory', 
   eve.socket.send(message('notes', 2, 0, ''))
   await served(eve, ['notes'])
   const padded = new Uint8Array(limits.syncMessageBytes - 100)
-  for (let at = 0; at <= limits.syncTotalBufferBytes / padded.length; at++) {
+  for (let at = 0; at <= maxSyncTotalBufferBytes / padded.length; at++) {
     eve.socket.send(message(`notes\0${at}`, 2, 0, ''))
     eve.socket.send(message(`notes\0${at}`, 0, 0, padded))
   }
@@ -210,7 +213,7 @@ test('a socket has a bounded number of documents', async () => {
 test('a client without a token cannot make the node buffer a large message', async () => {
   await using it = await serveNode(await openNode({ memory: true }), { auth: 'token' })
   using eve = await connectBare(it.server.url, '/v1/hocuspocus/docs')
-  eve.socket.send(message('notes', 0, 2, new Uint8Array(4 * limits.syncUnauthenticatedBytes)))
+  eve.socket.send(message('notes', 0, 2, new Uint8Array(4 * maxSyncUnauthenticatedBytes)))
   eve.socket.send(message('notes', 2, 0, 'token'))
   await eve.closed
   expect(eve.received).toEqual([])

@@ -1,0 +1,68 @@
+/**
+ * The limits on links and frames, which every implementation of the protocol must observe. The table in
+ * docs/internals/protocol.md is generated from this one. Values are untuned unless a measurement or source is given.
+ */
+export const wireLimits = {
+  /** UTF-8 bytes of an arbiter object's name, and of its version. */
+  arbiterKeyBytes: 512,
+  /** UTF-8 bytes of an object stored in the arbiter. The lock of an exclusive task takes a few hundred bytes. */
+  arbiterValueBytes: 16_384,
+  /** Spaces that were written under one writer name. A name that is in more spaces is not lent again. */
+  nameSpaces: 1024,
+  /** Budgets in which one writer name holds rights. A name with more is not taken from a killed holder. */
+  nameBudgets: 64,
+  /** Spaces that one frame lists. */
+  frameSpaces: 1000,
+  /**
+   * Members whose retirement the fleet remembers, for nodes that were down at the time. Beyond this, the oldest
+   * retirement is dropped.
+   */
+  retiredMembers: 256,
+  /** Dots in one Plumtree lazy-push announcement or pull request, and writers in one Plumtree prune message. */
+  ihaveDots: 1024,
+  /**
+   * Chain hashes sent with one snapshot, across all its origins. They take 64 KiB. Each hash needs one read of the log,
+   * and all reads happen in one synchronous step.
+   */
+  snapshotChainHashes: 8192,
+  /** Bytes of one packet (a message on a link), before and after decompression. It also limits a frame. */
+  packetBytes: 1_048_576,
+  /** Frames in one packet. A sender typically batches a few dozen. */
+  packetFrames: 4096,
+  /** Maximum compression ratio of a packet, so that a few bytes cannot expand into a large allocation. */
+  compressionRatio: 64,
+  /** Deltas in one frame: a full packet at 64 bytes each. */
+  frameDeltas: 16_384,
+  /** Dots in all causal contexts of one frame. */
+  frameDots: 262_144,
+  /** Membership updates in one frame: a full packet at 100 bytes each. */
+  frameMembers: 10_000,
+  /** UTF-8 bytes of a node's address: 256 characters of any script. */
+  addressBytes: 768,
+  /** UTF-8 bytes of the reason for a rejection. */
+  rejectReasonBytes: 1024,
+  /** Bytes of Merkle tree leaf hashes in one frame: 8 for each of 65,536 leaves. */
+  leafSumBytes: 524_288,
+  /**
+   * Bytes queued on one link before it is closed because the peer is not reading: a few seconds of traffic in a busy
+   * fleet.
+   */
+  linkQueueBytes: 8_388_608,
+  /**
+   * Accepted connections that have not yet authenticated as fleet members. They do not count against the limit on
+   * established links.
+   */
+  unauthenticated: 512,
+  /** Unauthenticated connections from one remote address. */
+  unauthenticatedPerAddress: 256,
+  /** The time in milliseconds to set up a connection, from dialling or accepting to the end of the handshake. */
+  handshakeMs: 5000,
+  /** Bytes of the request that opens a connection, and bytes that an unauthenticated peer may send after it. */
+  unauthenticatedBytes: 4096,
+  /** Fragments of one message on a link. Skein itself sends one. */
+  linkMessageParts: 64,
+  /** Concurrent key rotations that are merged. With more, a node replaces them with one of its own. */
+  concurrentRotations: 4,
+  /** Presence updates in one frame. */
+  framePresences: 1024,
+} as const
