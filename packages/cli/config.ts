@@ -83,11 +83,6 @@ export const settings = {
     fallback: 'token',
     help: 'Whether requests to the HTTP address need a token. With `none`, every user of this host has all permissions, and the address must be loopback.',
   },
-  ui: {
-    reader: choice(['console', 'none']),
-    fallback: 'console',
-    help: 'Whether the HTTP address serves the web console.',
-  },
   httpCert: {
     reader: plainText('FILE'),
     help: 'Certificate chain (PEM). Enables HTTPS on the HTTP port.',

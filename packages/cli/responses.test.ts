@@ -269,7 +269,7 @@ test('the error for an unreadable file gives the reason', async () => {
   const reason = 'cannot be read: illegal operation on a directory'
   for (const [words, expected] of [
     [['import', dir], { code: 'file_failed', message: `${dir} ${reason}` }],
-    [['restore', dir, '--dir', folder.path('made')], { code: 'malformed', message: `the backup ${reason}` }],
+    [['restore', dir, '--dir', folder.path('made')], { code: 'file_failed', message: `the backup ${reason}` }],
   ] as const) {
     expect(await runCommand(words, { client }).catch(toErrorReport)).toMatchObject(expected)
   }

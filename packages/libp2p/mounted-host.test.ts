@@ -132,7 +132,7 @@ test('[K41] a stock peer without the fleet key can dial a member, and gets no da
   const reasons: unknown[] = []
   const member = await open({
     libp2p: { node },
-    onTransportEvent: (event) => event.kind === 'rejected' && reasons.push(event.reason),
+    observer: { transportEvent: (event) => event.kind === 'rejected' && reasons.push(event.reason) },
   })
   member.space('s').register('secret').set('x')
   const connection = await (await overWebSocket()).dial(node.getMultiaddrs())

@@ -441,12 +441,14 @@ describe('the documents', () => {
     expect(invalid).toEqual([])
   })
 
-  test('every option of openNode is in the table of docs/reference/library.md', async () => {
+  test('every public option of openNode is in the table of docs/reference/library.md', async () => {
     const optionNames = Object.keys(openOptionsSchema['properties'] as object)
     const table = /^\| Option \|[\s\S]*?\n\n/m.exec(await read('docs/reference/library.md'))?.[0] ?? ''
     const named = [...table.matchAll(/^\| (.*?) \|/gm)].flatMap(([, cell = '']) => cell.match(/\w+/g) ?? [])
     expect(optionNames).toContain('memory')
-    expect(optionNames.filter((option) => !named.includes(option))).toEqual([])
+    const source = await read('src/node/open/open.ts')
+    const internal = [...source.matchAll(/@internal .*\n +readonly (\w+)/g)].map(([, name]) => name)
+    expect(optionNames.filter((option) => !named.includes(option))).toEqual(internal)
   })
 
   test('the curl commands in docs/reference/http.md succeed', async ({ skip }) => {

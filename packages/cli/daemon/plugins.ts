@@ -11,20 +11,8 @@ import { memoryPlugin, type MemoryOptions } from '@skein/memory/plugin'
 import { driftPlugin } from '@skein/worker/plugin'
 import { benchPlugin } from '../bench/plugin.ts'
 
-export interface DefaultPluginOptions extends MemoryOptions {
-  /** Set to false to disable the web console. */
-  readonly hasConsole?: boolean
-}
-
-export function defaultPlugins({ hasConsole = true, embeddings }: DefaultPluginOptions = {}): readonly Plugin[] {
-  return [
-    memoryPlugin(embeddings && { embeddings }),
-    driftPlugin,
-    healthPlugin,
-    benchPlugin,
-    lazyLibp2pPlugin,
-    ...(hasConsole ? [consolePlugin] : []),
-  ]
+export function defaultPlugins(memory?: MemoryOptions): readonly Plugin[] {
+  return [memoryPlugin(memory), driftPlugin, healthPlugin, benchPlugin, lazyLibp2pPlugin, consolePlugin]
 }
 
 /**

@@ -206,17 +206,14 @@ export async function start(
     // A node that accepts signed tokens must know which of them were revoked.
     spaces: config.jwtKeys === undefined ? config.spaces : [...config.spaces, revocationSpace],
     conflicts: conflictOptionsOf(config, log),
-    plugins: [
-      ...defaultPlugins({ hasConsole: config.ui === 'console', ...(embeddings && { embeddings }) }),
-      ...plugins,
-    ],
+    plugins: [...defaultPlugins(embeddings && { embeddings }), ...plugins],
     ...(config.arbiter !== undefined && { arbiter: config.arbiter }),
     ...(config.arbiterKeyFile !== undefined && { arbiterKeyFile: config.arbiterKeyFile }),
     observer(id) {
       bindNodeId(log, id)
-      return createObserver({ log, metrics, tracing: tracer?.openTracing(id) })
+      const observer = createObserver({ log, metrics, tracing: tracer?.openTracing(id) })
+      return { ...observer, transportEvent: transportEventReporter(metrics, log) }
     },
-    onTransportEvent: transportEventReporter(metrics, log),
     ...overrides,
   }).catch((error: unknown) => {
     throw explainPeerListenError(explainLockError(error, dir), config)
@@ -494,7 +491,7 @@ function readyText(
   config: ConfigValues,
   readyMs: number,
 ): string {
-  const { dir, ui } = config
+  const { dir } = config
   const { spaces } = node.status()
   const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
   const [first] = advertise
@@ -511,9 +508,7 @@ function readyText(
           '',
           'Next, in another terminal:',
           `  ${programName} set tasks t-1 status=todo${nodeFlag(http, dir)}  # a first write`,
-          ...(ui === 'none' || http.port === 0
-            ? []
-            : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),
+          ...(http.port === 0 ? [] : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),
           ...(first === undefined || node.hasSeeds
             ? []
             : [`  ${program} up ${secondNodeFlags} --join ${first}  # a second node`]),
@@ -524,11 +519,11 @@ function readyText(
 }
 
 /** Describes how to authenticate on the node's port. */
-function accessLines({ url, service }: HttpServer, { dir, ui, httpAuth }: ConfigValues): string[] {
+function accessLines({ url, service }: HttpServer, { dir, httpAuth }: ConfigValues): string[] {
   if (httpAuth === 'none') return ['  token  not required: every user of this host has all permissions']
   const tokenLine = `  token  ${operatorTokenPath(dir)} (your own commands and clients need none)`
   // The link logs its reader in, so it is printed only to a terminal, never to a log.
-  if (ui === 'none' || !process.stdout.isTTY) return [tokenLine]
+  if (!process.stdout.isTTY) return [tokenLine]
   try {
     const token = new TokenStore(tokensPath(dir)).createSession('operator')
     const { code } = service.codes.create('operator', token, printedCodeValidMs)

@@ -14,7 +14,7 @@ import { optionHashes, startNode, type NodeToStart } from './start-node.ts'
  * The options of `openOrConnect`. All processes that share a data directory should pass the same options, because any
  * of them may have to start the node.
  */
-export type OpenOrConnectOptions = Omit<NodeToStart, 'observer' | 'onTransportEvent'> &
+export type OpenOrConnectOptions = Omit<NodeToStart, 'observer'> &
   Pick<ConnectOptions, 'timeoutMs' | 'signal' | 'onEvent'>
 
 /**

@@ -199,22 +199,6 @@ test('[FL18] on a diskless node, a write is not replicated once the only other h
   )
 })
 
-test('[FL16] with a manual roster, a past retirement does not make a host the last member', async () => {
-  await using fleet = await cluster(2, { node: { roster: 'manual' } })
-  await fleet.nodes[1]
-    .space('s')
-    .counter('n')
-    .incr(1)
-    .reached({ peers: 1, ...patient })
-  await fleet.nodes[1].peers.forget('00000000000000aa')
-  await Promise.all([fleet.stop(0), fleet.stop(1)])
-  const alone = await fleet.restart(1)
-  await expect(alone.space('s').counter('n').incr(1).reached(brief)).rejects.toThrow('could not connect')
-
-  await alone.peers.forget('node-0')
-  await alone.space('s').counter('n').incr(1).reached(brief)
-})
-
 test('a host that is down is listed by name, even by a node that has restarted since', async () => {
   await using fleet = await cluster(2)
   await fleet.nodes[0].space('s').counter('n').incr(1).reached()

@@ -135,11 +135,6 @@ interface PeersHost extends Pick<
 
 export class Peers {
   readonly #node: PeersHost
-  /**
-   * Whether every linked host is added to the roster automatically. If so, a member cannot be removed from the roster
-   * while it is linked.
-   */
-  readonly #isEnrolling: boolean
   readonly #records = new Map<string, PeerRecord>()
   /** When each member that is now suspect or dead stopped responding. */
   readonly #suspectedMs = new Map<NodeId, number>()
@@ -150,9 +145,8 @@ export class Peers {
   /** Whether a last-seen time has changed since the last save. */
   #isDirty = false
 
-  constructor(node: PeersHost, isEnrolling: boolean) {
+  constructor(node: PeersHost) {
     this.#node = node
-    this.#isEnrolling = isEnrolling
     this.#startedMs = node.now()
   }
 
@@ -309,7 +303,7 @@ export class Peers {
    * with their ids. Forgetting a member twice is not an error.
    *
    * If the member is still running and has the fleet key, it rejoins within seconds, and loses nothing. For that reason
-   * this method throws for a member that is connected, unless the roster is manual. It throws `last_copy` if the member
+   * this method throws for a member that is connected. It throws `last_copy` if the member
    * holds a space that no other live host holds, unless `force` is set.
    */
   async forget(member: string, options: RemoveOptions = {}): Promise<readonly string[]> {
@@ -331,7 +325,7 @@ export class Peers {
     const isConnected = (node: string): boolean =>
       machine.links.peer(node as NodeId) !== undefined && !machine.retired.has(node as NodeId)
     const nodes = matches.filter((node) => !isConnected(node))
-    if (nodes.length === 0 && this.#isEnrolling) {
+    if (nodes.length === 0) {
       const message = `member ${member} is still connected: make it leave, or stop it, or evict it. If it has already stopped, retry in a few seconds`
       throw new SkeinError('invalid_argument', message, { node: member })
     }
@@ -464,8 +458,7 @@ export class Peers {
     const { machine } = this.#node
     // A retired member that has returned is enrolled once it has overridden its retirement.
     if (machine.retired.has(node as NodeId)) return
-    const isWanted = this.#isEnrolling || this.#records.get(node)?.onRoster === true
-    this.#enrol(node, isWanted && !machine.isDiskless(node as NodeId))
+    this.#enrol(node, !machine.isDiskless(node as NodeId))
   }
 
   /**
@@ -475,9 +468,9 @@ export class Peers {
   #evictAbsent(): void {
     const { membership } = this.#node.machine
     if (this.#records.size <= limits.unreachableMembers || this.#node.now() - this.#startedMs < discoveryMs) return
-    const absent = [...this.#records.values()].filter(({ node, onRoster }) => {
+    const absent = [...this.#records.values()].filter(({ node }) => {
       const state = membership.member(node as NodeId)?.state
-      return state !== 'alive' && state !== 'suspect' && (this.#isEnrolling || !onRoster)
+      return state !== 'alive' && state !== 'suspect'
     })
     absent.sort((a, b) => b.lastMs - a.lastMs)
     this.#remove(absent.slice(limits.unreachableMembers).map(({ node }) => node))

@@ -41,7 +41,6 @@ async function open(
       join,
       zone: '',
       fleet: 'f1ee7f1ee7f1ee70',
-      roster: 'auto',
       holds: () => true,
       ...network,
     },

@@ -2,6 +2,7 @@
 import type { SkeinError } from '../../base/errors.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { ScrubReport } from '../../store/store-interface.ts'
+import type { TransportEvent } from '../../transport/transport-interface.ts'
 import type { DriftObserver } from './reconciler-drift.ts'
 import type { Commit } from '../driver/group-commit.ts'
 import type { ArbiterObserver } from '../arbiter/exclusive-tasks.ts'
@@ -26,6 +27,8 @@ export interface Observer extends MetricsHooks, DriverObserver, ArbiterObserver,
   /** Events for a watcher were dropped, because it read too slowly. */
   watcherFellBehind?(): void
   event?(event: MachineEvent): void
+  /** A connection between nodes was rejected, or ended with an error. */
+  transportEvent?(event: TransportEvent): void
   /** A conflict job (a notification, resolver call or action) completed or failed. */
   conflictJobEnded?(report: JobReport): void
   /** A worker reported the end of a task attempt through this node, or an attempt was lost. */

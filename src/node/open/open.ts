@@ -90,7 +90,7 @@ export interface OpenOptions {
    * joining, whose requests fail with `catching_up` until it has joined.
    */
   readonly joinTimeoutMs?: number
-  /** The name of the fleet, which must be the same on all its nodes. Nodes of other fleets are rejected. */
+  /** @internal The name of the fleet. Tests use it to make a peer reject a node. */
   readonly fleet?: string
   /**
    * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. After
@@ -136,11 +136,6 @@ export interface OpenOptions {
    */
   readonly spaces?: 'all' | readonly string[]
   /**
-   * The members for which logs are retained until they have caught up: `auto` for every member with a disk that has
-   * connected, `manual` for those that an operator adds.
-   */
-  readonly roster?: 'auto' | 'manual'
-  /**
    * Optional features, such as `libp2pPlugin` of `skein-libp2p` or `memoryPlugin()` of `skein/memory`. The default is
    * none.
    */
@@ -159,12 +154,10 @@ export interface OpenOptions {
   readonly arbiter?: string | Arbiter
   /** A file with the arbiter's password, in a line `PGPASSWORD=…`. By default it comes from the environment. */
   readonly arbiterKeyFile?: string
-  /** How long an unreachable node keeps its exclusive tasks: 60,000 by default. Must be the same on all nodes. */
+  /** @internal How long an unreachable node keeps its exclusive tasks. Tests shorten it, on all nodes alike. */
   readonly arbiterSessionMs?: number
   /** Callbacks for logs and metrics, or a function that returns them for the id of the node. */
   readonly observer?: Observer | ((node: string) => Observer)
-  /** Called when a connection between nodes is rejected or ends with an error. */
-  readonly onTransportEvent?: (event: TransportEvent) => void
 }
 
 /**
@@ -201,7 +194,6 @@ export const openOptionsSchema = object({
   'uniqueName?': boolean,
   'zone?': string,
   'spaces?': anything,
-  'roster?': oneOf(['auto', 'manual']),
   'plugins?': arrayOf(anything),
   'transports?': arrayOf(anything),
   'conflicts?': anything,
@@ -209,7 +201,6 @@ export const openOptionsSchema = object({
   'arbiterKeyFile?': string,
   'arbiterSessionMs?': { ...number, minimum: minSessionMs },
   'observer?': anything,
-  'onTransportEvent?': anything,
 } satisfies Record<`${keyof OpenOptions}?`, Schema>)
 
 const dayMs = 24 * 60 * 60 * 1000
@@ -276,7 +267,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   const keyring = options.fleetKey === undefined ? undefined : new Keyring(parseFleetKey(options.fleetKey))
   const networking = networkingOf(options, keyring)
   const conflictEndpoints = options.conflicts && endpointsOf(options.conflicts)
-  const { observer, arbiterSessionMs: sessionMs } = options
+  const { arbiterSessionMs: sessionMs } = options
   const arbiter = arbiterOf(options)
   const plugins = checkPlugins(options.plugins ?? [])
   const hooks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHooks?.() ?? []))
@@ -297,8 +288,15 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
         ),
       isAlive: (node) => opened?.machine.membership.member(node as NodeId)?.state === 'alive',
     }
-    const network = await networking?.(identity, isDetached ? undefined : discovery)
     const id = identity.node
+    const observer =
+      options.observer &&
+      isolateObserver(typeof options.observer === 'function' ? options.observer(id) : options.observer)
+    const network = await networking?.({
+      identity,
+      discovery: isDetached ? undefined : discovery,
+      onEvent: observer?.transportEvent,
+    })
     opened = await SkeinNode.open({
       store,
       node: id,
@@ -322,7 +320,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       hooks,
       ...(arbiter && { arbiter }),
       ...(sessionMs !== undefined && { sessionMs }),
-      ...(observer && { observer: isolateObserver(typeof observer === 'function' ? observer(id) : observer) }),
+      ...(observer && { observer }),
     })
     whenOpened.resolve(opened)
     if (joinTimeoutMs > 0) await opened.firstCatchUp.whenJoined(joinTimeoutMs)
@@ -430,7 +428,7 @@ type DiscoveryHooks = Omit<NonNullable<Libp2pTransportOptions['discover']>, 'nam
 function networkingOf(
   options: OpenOptions,
   keyring: Keyring | undefined,
-): ((identity: Identity, discovery: DiscoveryHooks | undefined) => Promise<NetworkConfig>) | undefined {
+): ((owner: TransportOwner) => Promise<NetworkConfig>) | undefined {
   const fleetKeys = keyring?.linkKeys ?? []
   // Custom transports define their own address syntax.
   const join = listOf('join', options.join).map((at) =>
@@ -443,7 +441,7 @@ function networkingOf(
       isPlain(at) ? plainAddress(at, options.transport, options.tls?.cert !== undefined) : at,
     )
   const advertise = addresses('advertise')
-  const { fleet = 'default', zone = '', spaces = 'all', roster = 'auto', transports, transport = 'ws' } = options
+  const { fleet = 'default', zone = '', spaces = 'all', transports, transport = 'ws' } = options
   const isMounted = options.libp2p?.node !== undefined
   // Validate the addresses now. An invalid address would otherwise be retried forever without an error, by this node or
   // by the members that learn the address from it.
@@ -474,7 +472,6 @@ function networkingOf(
   const base = {
     zone,
     fleet: fleetIdOf(fleet),
-    roster,
     holds,
     spaces: names,
     countNodesAt,
@@ -483,11 +480,10 @@ function networkingOf(
     // Custom transports do not use the node's keys.
     keyring: transports === undefined ? keyring : undefined,
   }
-  return async (identity, discovery) => ({
+  return async (owner) => ({
     ...base,
     join,
-    transports:
-      transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, discovery }, options)),
+    transports: transports ?? (await openTransports({ listen, join, advertise, fleetKeys, ...owner }, options)),
   })
 }
 
@@ -526,14 +522,19 @@ function plainAddress(address: string, transport: TransportKind | undefined, use
   return `${usesTls ? 'wss' : 'ws'}://${address}`
 }
 
-interface TransportSetup {
+/** What a transport needs of the node that it serves. */
+interface TransportOwner {
+  readonly identity: Identity
+  /** Undefined if the node must not look for members. */
+  readonly discovery: DiscoveryHooks | undefined
+  readonly onEvent: ((event: TransportEvent) => void) | undefined
+}
+
+interface TransportSetup extends TransportOwner {
   readonly listen: readonly string[]
   readonly join: readonly string[]
   readonly advertise: readonly string[]
   readonly fleetKeys: readonly Uint8Array[]
-  readonly identity: Identity
-  /** Undefined if the node must not look for members. */
-  readonly discovery: DiscoveryHooks | undefined
 }
 
 type TransportKind = NonNullable<OpenOptions['transport']>
@@ -575,8 +576,8 @@ async function openTransports(
 }
 
 async function openWs(
-  { listen, advertise, fleetKeys, identity }: TransportSetup,
-  { tls, onTransportEvent: onEvent }: OpenOptions,
+  { listen, advertise, fleetKeys, identity, onEvent }: TransportSetup,
+  { tls }: OpenOptions,
 ): Promise<Transport> {
   const { openWsTransport } = await import('../../transport/ws.ts')
   return openWsTransport({
@@ -589,8 +590,8 @@ async function openWs(
 }
 
 async function openLibp2p(
-  { listen, join, advertise, fleetKeys, identity, discovery }: TransportSetup,
-  { plugins = [], libp2p = {}, fleet = 'default', onTransportEvent: onEvent }: OpenOptions,
+  { listen, join, advertise, fleetKeys, identity, discovery, onEvent }: TransportSetup,
+  { plugins = [], libp2p = {}, fleet = 'default' }: OpenOptions,
 ): Promise<Transport> {
   const plugin = plugins.find((candidate) => candidate.openLibp2p !== undefined)
   if (plugin?.openLibp2p === undefined) {

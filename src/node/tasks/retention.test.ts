@@ -34,7 +34,6 @@ async function open(network: MemoryNetwork, address: string, join: readonly stri
       join,
       zone: '',
       fleet: 'f1ee7f1ee7f1ee70',
-      roster: 'auto',
       holds: () => true,
     },
   })

@@ -35,7 +35,6 @@ async function member(
       join,
       zone: '',
       fleet: 'f1ee7f1ee7f1ee70',
-      roster: 'auto',
       holds: () => true,
     },
   })

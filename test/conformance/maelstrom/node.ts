@@ -113,7 +113,6 @@ async function main(): Promise<void> {
         join: others.map((other) => `maelstrom:${other}`),
         zone: '',
         fleet: '6d61656c7374726f',
-        roster: 'auto',
         holds: () => true,
       },
     })

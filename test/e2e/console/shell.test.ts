@@ -82,11 +82,6 @@ describeInBrowser('the shell', (stage) => {
     await tab.page.locator('.sidebar-footer').getByText('Live from').waitFor()
     expect(tab.errors).toEqual([])
   })
-
-  test('with `--ui none`, the node serves no page', async () => {
-    await using node = await daemon(['--dir', join(dir, 'none'), '--ui', 'none'])
-    expect((await fetch(`${node.ready.http}/`)).status).toBe(404)
-  })
 })
 
 /** A reverse proxy that strips the prefix `path`. */

@@ -362,7 +362,6 @@ describe('[A3] bad input', () => {
     ['an unknown one', 'invalid_argument', { memory: true, durabillity: 'disk' }],
     ['a join address that is not a string', 'invalid_argument', { memory: true, join: [7] }],
     ['a malformed fleet key', 'invalid_argument', { memory: true, fleetKey: 'secret' }],
-    ['an invalid roster mode', 'invalid_argument', { memory: true, roster: 'none' }],
     ['a dir that is not a string', 'invalid_argument', { dir: 7 }],
     ['an empty dir', 'invalid_argument', { dir: '' }],
     ['an invalid durability', 'invalid_argument', { memory: true, durability: 'tape' }],

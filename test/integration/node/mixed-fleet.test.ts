@@ -62,7 +62,7 @@ test('[FL9] over libp2p, a node with another fleet key is rejected', async () =>
   const one = await open({
     listen: '/ip4/127.0.0.1/tcp/0',
     fleetKey,
-    onTransportEvent: (event) => rejections.push(event.kind === 'rejected' ? event.reason : event.code),
+    observer: { transportEvent: (event) => rejections.push(event.kind === 'rejected' ? event.reason : event.code) },
   })
   const join = one.status().addresses
   const member = await open({ transport: 'libp2p', join, fleetKey })

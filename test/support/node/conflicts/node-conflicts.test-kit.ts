@@ -57,7 +57,6 @@ export function conflictFleet({ store, transport }: Adapters): ConflictFleet {
         join,
         zone: '',
         fleet: 'f1ee7f1ee7f1ee70',
-        roster: 'auto',
         holds: () => true,
       },
     })

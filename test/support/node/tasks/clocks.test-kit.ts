@@ -46,7 +46,6 @@ export class Fleet {
         join: this.#addresses,
         zone: '',
         fleet: 'f1ee7f1ee7f1ee70',
-        roster: 'auto',
         holds: () => true,
       },
     })
