@@ -16,7 +16,6 @@ import type { Frame, Head, SnapshotChunk, SnapshotBegin } from '../wire/frame-ty
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import type { SyncLimits } from './outputs-and-limits.ts'
 import { seeds, sized } from '../../test/support/random-runs.ts'
-import { wireLimits } from '../wire/limits.ts'
 
 function pair(limits: Partial<SyncLimits> = {}, seed = 1): [Fleet, Member, Member] {
   const fleet = new Fleet({ members: 2, limits, seed })
@@ -150,8 +149,7 @@ describe('snapshot transfer', () => {
     expect(maxSnapshotSenders.flatMap((offer) => (offer.kind === 'snapshot-begin' ? offer.heads : []))).toHaveLength(
       heads.length + 1,
     )
-    for (const offer of maxSnapshotSenders)
-      expect(encodePacket([offer]).length).toBeLessThanOrEqual(wireLimits.packetBytes)
+    for (const offer of maxSnapshotSenders) expect(encodePacket([offer]).length).toBeLessThanOrEqual(limits.packetBytes)
   })
 
   test('[AE6] a member that fell behind the log keeps its unsent deltas, and only differing leaf ranges are sent', () => {

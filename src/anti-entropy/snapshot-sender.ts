@@ -22,13 +22,14 @@ import type { NodeId, SnapshotAck, SnapshotRequest, SnapshotBegin } from '../wir
 import { rootBytes, sameSum } from './merkle-digest-arithmetic.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { CellPacker, MerkleSums, differingRanges, type Scans } from './row-scan.ts'
+import { limits } from '../base/limits.ts'
 import { wireLimits } from '../wire/limits.ts'
 
 function fitsInPacket(frame: SnapshotBegin): boolean {
   if (frame.heads.reduce((sum, { context }) => sum + context.length, 0) > wireLimits.frameDots) return false
   const writer = new Writer()
   encodeFrame(writer, frame)
-  return writer.finish().length <= wireLimits.packetBytes
+  return writer.finish().length <= limits.packetBytes
 }
 
 interface SentChunk {

@@ -13,4 +13,3 @@ export {
   type Identity,
   type Opened,
 } from '../transport/transport-interface.ts'
-export { wireLimits } from '../wire/limits.ts'

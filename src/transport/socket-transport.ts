@@ -10,7 +10,6 @@ import { LiveConnections, type LiveConnectionOptions } from './connection-set.ts
 import type { KeepaliveSettings } from './keepalive.ts'
 import type { SocketConnection, SocketParts } from './socket-connection.ts'
 import type { Connection, Opened, ConnectionRejectionReason, TransportEvent } from './transport-interface.ts'
-import { wireLimits } from '../wire/limits.ts'
 
 export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, KeepaliveSettings {
   readonly messageBytes: number
@@ -23,13 +22,13 @@ export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, Kee
 }
 
 const defaultLimits: SocketLimits = {
-  messageBytes: wireLimits.packetBytes,
-  waitingBytes: wireLimits.linkQueueBytes,
+  messageBytes: limits.packetBytes,
+  waitingBytes: limits.linkQueueBytes,
   inboundLinks: limits.inboundLinks,
   inboundLinksPerAddress: limits.inboundLinksPerAddress,
-  unauthenticated: wireLimits.unauthenticated,
-  unauthenticatedPerAddress: wireLimits.unauthenticatedPerAddress,
-  handshakeMs: wireLimits.handshakeMs,
+  unauthenticated: limits.unauthenticated,
+  unauthenticatedPerAddress: limits.unauthenticatedPerAddress,
+  handshakeMs: limits.handshakeMs,
   // The keepalive intervals. Untuned. Three checks fit into `silentMs`, so that one lost TCP segment does not end a
   // link.
   checkEveryMs: 5_000,

@@ -2,10 +2,10 @@
 import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import type { WebSocket } from 'ws'
+import { limits } from '../base/limits.ts'
 import { Handshake } from './handshake.ts'
 import { freshKeyPair, sealsOf, type Seals } from './crypto.ts'
 import type { Identity } from './transport-interface.ts'
-import { wireLimits } from '../wire/limits.ts'
 
 export interface Established {
   readonly node: string | undefined
@@ -76,7 +76,7 @@ export function proveOverWs(
    * maximum message size.
    */
   const count = (): void => {
-    if (isOver || socket.bytesRead - readBefore <= wireLimits.unauthenticatedBytes) return
+    if (isOver || socket.bytesRead - readBefore <= limits.unauthenticatedBytes) return
     finish()
     onRejected('the peer sent too many bytes before authenticating')
   }

@@ -14,6 +14,7 @@ import type { Duplex } from 'node:stream'
 import { connect as connectSecurely, type SecureContextOptions, type TLSSocket } from 'node:tls'
 import { WebSocket, WebSocketServer } from 'ws'
 import { SkeinError, type ErrorCode } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
 import { parseWsAddress, wsAddressText, type WsAddress } from './ws-address.ts'
 import { lookupAtRandom } from './dns.ts'
 import { sealBytes } from './crypto.ts'
@@ -22,7 +23,6 @@ import { SocketTransport, type SocketOptions } from './socket-transport.ts'
 import type { Identity, Opened, ConnectionRejectionReason, Transport } from './transport-interface.ts'
 import { WsConnection } from './ws-connection.ts'
 import { proveOverWs, type Established } from './ws-handshake.ts'
-import { wireLimits } from '../wire/limits.ts'
 
 export interface WsTransportOptions extends SocketOptions {
   /**
@@ -99,7 +99,7 @@ class WsTransport extends SocketTransport implements Transport {
     return {
       perMessageDeflate: false,
       maxPayload: this.limits.messageBytes + sealBytes,
-      maxFragments: wireLimits.linkMessageParts,
+      maxFragments: limits.linkMessageParts,
       closeTimeout: this.limits.closeMs,
       skipUTF8Validation: true,
     } as const
@@ -175,7 +175,7 @@ class WsTransport extends SocketTransport implements Transport {
   #server({ text, secure }: WsAddress): Server {
     const { tls = {} } = this.#options
     const { cert, key, clientCertificates = false } = tls
-    const maxHeaderSize = wireLimits.unauthenticatedBytes
+    const maxHeaderSize = limits.unauthenticatedBytes
     // Load node:http on demand. A static import would also evaluate Node's WebSocket client, which takes 14 MB and 30
     // ms.
     if (!secure) return process.getBuiltinModule('node:http').createServer({ maxHeaderSize })

@@ -175,7 +175,7 @@ describe('a packet', () => {
   })
 
   test('is rejected if it is too long or has too many frames', () => {
-    expect(faultOf(new Uint8Array(wireLimits.packetBytes + 1))).toBe('too_large')
+    expect(faultOf(new Uint8Array(limits.packetBytes + 1))).toBe('too_large')
     const nack: Frame = { kind: 'nack', seq: 1 }
     const many = Array.from({ length: wireLimits.packetFrames + 1 }, () => nack)
     expect(encodePackets(many).map((packet) => decodePacket(packet).frames.length)).toEqual([
@@ -403,7 +403,7 @@ describe('compression', () => {
   })
 
   test('[P5] a decompression bomb is rejected before it is decompressed', () => {
-    expect(faultOf(envelope(new Uint8Array(wireLimits.packetBytes + 1)))).toBe('too_large')
+    expect(faultOf(envelope(new Uint8Array(limits.packetBytes + 1)))).toBe('too_large')
     expect(faultOf(envelope(new Uint8Array(1_000_000)))).toBe('too_large')
     // This one states a smaller size than it has.
     expect(faultOf(envelope(new Uint8Array(1_000_000), 1000))).toBe('malformed')

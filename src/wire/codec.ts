@@ -19,6 +19,7 @@ import { fleetKeyFrames } from './fleet-key-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 import { writerNameFrames } from './writer-name-frames.ts'
+import { limits } from '../base/limits.ts'
 import { wireLimits } from './limits.ts'
 
 /** Describes why the rest of a packet could not be decoded. The error counts as the sending peer's fault. */
@@ -101,7 +102,7 @@ export function encodePackets(frames: readonly Frame[], options: PacketOptions =
   }
   for (const frame of frames) {
     const piece = frameToBytes(frame)
-    if (size + piece.length > wireLimits.packetBytes || pieces.length === wireLimits.packetFrames) close()
+    if (size + piece.length > limits.packetBytes || pieces.length === wireLimits.packetFrames) close()
     pieces.push(piece)
     size += piece.length
   }
@@ -113,7 +114,7 @@ function frameToBytes(frame: Frame): Uint8Array {
   writer.begin()
   encodeFrame(writer, frame)
   const piece = writer.finish()
-  assert(piece.length <= wireLimits.packetBytes, 'a frame fits a packet')
+  assert(piece.length <= limits.packetBytes, 'a frame fits a packet')
   return piece
 }
 
@@ -126,7 +127,7 @@ export function decodePacket(packet: Uint8Array): DecodedPacket {
   const frames: Frame[] = []
   let at = 0
   try {
-    bounded(packet.length, wireLimits.packetBytes, 'bytes of a packet')
+    bounded(packet.length, limits.packetBytes, 'bytes of a packet')
     const bytes = decompressPacket(packet)
     while (at < bytes.length) {
       bounded(frames.length + 1, wireLimits.packetFrames, 'frames of a packet')

@@ -20,7 +20,7 @@ import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { originBytes, readOrigin, type OriginId, type Seen } from '../crdt/version-vector.ts'
 import { readVarint, writeVarint } from './frame-fields.ts'
-import { wireLimits } from './limits.ts'
+import { limits } from '../base/limits.ts'
 
 /**
  * Maps the origins of a space to their positions in sorted order (ranks), and back. Nodes that know the same origins
@@ -118,7 +118,7 @@ export function expandCompactDelta(
   const count = readVarint(reader)
   const dots = readVarint(reader)
   if (dots > count || count > compact.length) reader.fail('more dots than origins, or more origins than bytes')
-  if (compact.length + count * encodedOriginBytes + dots * dotBytes > wireLimits.packetBytes) return undefined
+  if (compact.length + count * encodedOriginBytes + dots * dotBytes > limits.packetBytes) return undefined
   writer.array(count)
   for (let at = 0; at < count; at++) {
     const wireRank = readVarint(reader)

@@ -10,6 +10,7 @@ import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { SkeinError } from '../base/errors.ts'
 import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
 import { bounded } from './frame-fields.ts'
+import { limits } from '../base/limits.ts'
 import { wireLimits } from './limits.ts'
 
 export const compressedCode = 0x3f
@@ -58,7 +59,7 @@ export function decompressPacket(packet: Uint8Array): Uint8Array {
   const size = reader.uint()
   const bytes = reader.bin()
   if (end !== packet.length) reader.fail('trailing bytes after a compressed packet')
-  bounded(size, wireLimits.packetBytes, 'bytes of a packet')
+  bounded(size, limits.packetBytes, 'bytes of a packet')
   bounded(size, wireLimits.compressionRatio * bytes.length, 'decompressed bytes of a packet, for its compressed size')
   let plain: Uint8Array
   try {

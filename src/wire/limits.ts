@@ -1,5 +1,5 @@
 /**
- * The limits on links and frames, which every implementation of the protocol must observe. The table in
+ * The limits on frames, which every implementation of the protocol must observe. The table in
  * docs/internals/protocol.md is generated from this one. Values are untuned unless a measurement or source is given.
  */
 export const wireLimits = {
@@ -25,8 +25,6 @@ export const wireLimits = {
    * and all reads happen in one synchronous step.
    */
   snapshotChainHashes: 8192,
-  /** Bytes of one packet (a message on a link), before and after decompression. It also limits a frame. */
-  packetBytes: 1_048_576,
   /** Frames in one packet. A sender typically batches a few dozen. */
   packetFrames: 4096,
   /** Maximum compression ratio of a packet, so that a few bytes cannot expand into a large allocation. */
@@ -43,24 +41,6 @@ export const wireLimits = {
   rejectReasonBytes: 1024,
   /** Bytes of Merkle tree leaf hashes in one frame: 8 for each of 65,536 leaves. */
   leafSumBytes: 524_288,
-  /**
-   * Bytes queued on one link before it is closed because the peer is not reading: a few seconds of traffic in a busy
-   * fleet.
-   */
-  linkQueueBytes: 8_388_608,
-  /**
-   * Accepted connections that have not yet authenticated as fleet members. They do not count against the limit on
-   * established links.
-   */
-  unauthenticated: 512,
-  /** Unauthenticated connections from one remote address. */
-  unauthenticatedPerAddress: 256,
-  /** The time in milliseconds to set up a connection, from dialling or accepting to the end of the handshake. */
-  handshakeMs: 5000,
-  /** Bytes of the request that opens a connection, and bytes that an unauthenticated peer may send after it. */
-  unauthenticatedBytes: 4096,
-  /** Fragments of one message on a link. Skein itself sends one. */
-  linkMessageParts: 64,
   /** Concurrent key rotations that are merged. With more, a node replaces them with one of its own. */
   concurrentRotations: 4,
   /** Presence updates in one frame. */

@@ -2,11 +2,10 @@
  * A network between the nodes of one process, without sockets. As with a socket, a message arrives in a later turn of
  * the event loop. The transport has no keepalive, because both ends of a connection are in the same process.
  */
-import { SkeinError, type ErrorCode } from '@skein/core/common'
+import { limits, SkeinError, type ErrorCode } from '@skein/core/common'
 import type { Connection, ConnectionHandlers, Transport, TransportEvent } from '@skein/core'
 import type { Opened } from '@skein/core/transport'
 import { Network, type LinkRule } from './network.ts'
-import { wireLimits } from '@skein/core/transport'
 
 interface MemoryTransportOptions {
   /** `memory:` and a name. Without an address, the transport only dials. */
@@ -153,7 +152,7 @@ class MemoryEnd implements Connection {
   send(bytes: Uint8Array): boolean {
     if (this.#state !== 'open') return false
     this.#enqueue(bytes.slice())
-    if (this.waitingBytes > (this.owner.options.waitingBytes ?? wireLimits.linkQueueBytes)) {
+    if (this.waitingBytes > (this.owner.options.waitingBytes ?? limits.linkQueueBytes)) {
       this.#endSoon('peer_slow', `${this.waitingBytes} bytes are queued for the peer`)
       return false
     }
@@ -246,7 +245,7 @@ class MemoryEnd implements Connection {
         }
         return
       }
-      const maxBytes = this.other.owner.options.messageBytes ?? wireLimits.packetBytes
+      const maxBytes = this.other.owner.options.messageBytes ?? limits.packetBytes
       if (this.other.#state === 'open' && bytes.length > maxBytes) {
         this.other.#endSoon('peer_protocol', `it sent a message of ${bytes.length} bytes; the limit is ${maxBytes}`)
       } else if (this.other.#state === 'open') handlers?.message(bytes)

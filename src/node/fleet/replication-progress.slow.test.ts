@@ -20,7 +20,6 @@ import { SkeinNode } from '../node.ts'
 import type { NodeConfig, NetworkConfig } from '../config.ts'
 import { Peers, type PeerStatus } from './peer-status.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
-import { wireLimits } from '../../wire/limits.ts'
 
 async function open(
   transport: Transport,
@@ -215,7 +214,7 @@ test('a peer that pulls many large deltas at once does not lose its link', async
     a.driver.feed({ kind: 'message', link, bytes: encodePacket(pulls) })
     return a.driver.traffic.sentBytes - before
   }
-  expect(pull()).toBeLessThan(wireLimits.linkQueueBytes / 4)
+  expect(pull()).toBeLessThan(limits.linkQueueBytes / 4)
   // Pulls are served again once the link has drained.
   await until(() => pull() > 200_000)
   expect(failed).toEqual([])

@@ -10,7 +10,7 @@ import type { MetricsHooks } from './input-output.ts'
 import { toPushFrames, type FreshDelta } from './push-frames.ts'
 import type { Links, Peer } from './links.ts'
 import { maxPeerQueueBytes } from '../../gossip/delta-send-queue.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { limits } from '../../base/limits.ts'
 
 /** Maximum delta bytes in one response to a pull. The peer pulls the rest or gets it through anti-entropy. */
 const pullBytes = 65_536
@@ -18,7 +18,7 @@ const pullBytes = 65_536
  * Once this many bytes have been sent to a peer in response to pulls, its further pulls are ignored until its link has
  * drained.
  */
-const maxUndrainedPullBytes = wireLimits.linkQueueBytes / 8
+const maxUndrainedPullBytes = limits.linkQueueBytes / 8
 /**
  * After a peer has pulled a delta, this many further deltas are sent to it in the full encoding. The compact encoding
  * can be decoded only by a peer that knows all the origins in a delta, and a pull suggests that the peer does not know

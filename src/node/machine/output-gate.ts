@@ -6,10 +6,10 @@
 import type { Frame } from '../../wire/frame-types.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import type { Peer } from './links.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { limits } from '../../base/limits.ts'
 
 /** Maximum bytes that wait for one peer. Beyond it, the link is dropped, and the peer catches up on the next one. */
-const maxHeldBytes = wireLimits.linkQueueBytes / 2
+const maxHeldBytes = limits.linkQueueBytes / 2
 
 interface HeldPacket {
   readonly bytes: Uint8Array
