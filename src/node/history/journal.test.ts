@@ -1,9 +1,8 @@
 /** The incidents of the journal, and what outlasts a restart. */
 import { expect, test } from 'vitest'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
-import { limits } from '../../base/limits.ts'
 import { openNode } from '../open/open.ts'
-import { Journal, journalRetentionMs, type JournalHost } from './journal.ts'
+import { Journal, journalRetentionMs, type JournalHost, maxJournalValues } from './journal.ts'
 
 const minuteMs = 60_000
 
@@ -57,12 +56,12 @@ test('an incident lasts while its value denotes a problem, and is deleted a week
 test('a flapping peer cannot grow the journal beyond its limit', () => {
   const host = new Host()
   const journal = new Journal(host)
-  for (let at = 0; at < limits.journalValues + 10; at++) {
+  for (let at = 0; at < maxJournalValues + 10; at++) {
     journal.set(['node', 'n1'], -++host.nowMs)
     journal.set(['node', 'n1'], 0)
   }
   journal.save()
-  expect([journal.incidents(0).length, host.rows.size]).toEqual([limits.journalValues, limits.journalValues])
+  expect([journal.incidents(0).length, host.rows.size]).toEqual([maxJournalValues, maxJournalValues])
 })
 
 test('ongoing problems outlast a restart, unless the new run has seen them end', async () => {

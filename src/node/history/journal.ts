@@ -19,7 +19,7 @@ import type { Space } from '../../replica/space.ts'
 import { IntervalSeries, windowMs } from '../metrics/time-series.ts'
 
 /** Nodes, agents, budgets and numbers in the journal. It also keeps at most this many past incidents. Untuned. */
-const maxJournalValues = 10_000
+export const maxJournalValues = 10_000
 
 /**
  * The name of a journal value: a kind, followed by up to two identifiers. Where a value can be either a count or a
