@@ -350,7 +350,6 @@ test.each([
   'spaces rules s --version 2',
   'arbiter check --key-file keys',
   'arbiter check postgres://db/locks --node http://127.0.0.1:1',
-  'agents move ada --from host-a --to host-b',
   'mcp --dir data',
   'ui --dir data',
   'key agent new ada',
