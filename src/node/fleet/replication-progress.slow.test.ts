@@ -671,7 +671,8 @@ test("link churn writes no rows, and a forgotten member's stored version vectors
   const { frontier } = a.replica
   const { id } = a.replica.open('s')
   expect([...(frontier.vectorOf(id, node as NodeId) ?? [])]).toHaveLength(1)
-  await a.peers.forget(node as string)
+  // `a` keeps its copy of the space only in memory.
+  await a.peers.forget(node as string, { force: true })
   expect(frontier.vectorOf(id, node as NodeId)).toBeUndefined()
 })
 
