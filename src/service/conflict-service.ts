@@ -261,6 +261,8 @@ export class ConflictService {
 
   async stats(options: StatsOptions): Promise<readonly ConflictStats[]> {
     this.#checkSpace(options.space)
+    if (options.space === undefined) this.#node.firstCatchUp.checkDiscovered()
+    else this.#node.firstCatchUp.check(options.space)
     return this.#node.conflicts.stats(options)
   }
 

@@ -284,6 +284,11 @@ export class FirstCatchUp {
     if (this.#isDiscovering) throw this.#catchingUp('cannot tell which spaces exist', {})
   }
 
+  /** Throws `catching_up`, with `failure` as the start of its message, until the node has the data of its fleet. */
+  checkJoined(failure: string): void {
+    if (!this.hasJoined) throw this.#catchingUp(failure, {})
+  }
+
   #unknown(space: string, key: string | undefined): SkeinError {
     if (key === undefined) return this.#catchingUp(`cannot tell which entries space ${space} has`, { space })
     return this.#catchingUp(`cannot tell whether ${key} exists in space ${space}`, { space, key })

@@ -37,3 +37,24 @@ test('a node that reaches no seed is not ready, and says why', async () => {
   expect(await lost.request('GET', '/readyz')).toMatchObject({ status: 503, body: { failed: ['joining'] } })
   expect((await lost.request('GET', '/v1/status')).body['joining']).toContain('ECONNREFUSED')
 })
+
+test('[S12] a node that has not joined does not answer that there is nothing', async () => {
+  await using lost = await serveNode(
+    await openNodeWithPlugins({ memory: true, join: 'ws://127.0.0.1:9', observer: {}, joinTimeoutMs: 0 }),
+  )
+  const requests = [
+    ['GET', '/v1/backup'],
+    ['GET', '/v1/conflicts'],
+    ['GET', '/v1/conflicts/stats'],
+    ['GET', '/v1/find?text=x'],
+    ['GET', '/v1/spaces'],
+    ['GET', '/v1/spaces/shop'],
+    ['GET', '/v1/spaces/shop/indexes'],
+    ['GET', '/v1/tasks'],
+    ['POST', '/v1/tasks/shop/next', { names: ['ship'] }],
+  ] as const
+  for (const [method, path, body] of requests) {
+    const response = await lost.request(method, path, body && { body })
+    expect.soft(response, path).toMatchObject({ status: 503, body: { code: 'catching_up' } })
+  }
+})

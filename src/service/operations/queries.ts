@@ -154,7 +154,7 @@ export const queryOperations = [
     }),
     codes: ['invalid_key', 'not_found'],
     run: (service, _caller, { space }) => ({
-      indexes: service.node.queries.indexes(service.queriedSpace(space, { local: true })),
+      indexes: service.node.queries.indexes(service.queriedSpace(space, {})),
     }),
   }),
   operation({

@@ -14,11 +14,12 @@ export const backupRoutes: readonly Route[] = [
     parameters: object({}),
     response: { ...string, description: 'The backup. It ends with a checksum, so truncation is detectable.' },
     media,
-    codes: [],
+    codes: ['catching_up'],
     async respond({ service, reply }) {
+      const rows = await service.node.rows()
       reply.header('content-type', media)
       reply.raw.once('finish', () => service.onBackup())
-      return Readable.from(backupBytes(await service.node.rows()), { objectMode: false })
+      return Readable.from(backupBytes(rows), { objectMode: false })
     },
   }),
 ]
