@@ -235,7 +235,7 @@ test('a node that is catching up is left for another, or else fails the call in 
   await using host = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   await host.space('s').counter('n').incr()
   vi.spyOn(Replica.prototype, 'receive').mockReturnValue('full')
-  await using late = await openNode({ memory: true, join: host.status().addresses })
+  await using late = await openNode({ memory: true, join: host.status().addresses, joinTimeoutMs: 0 })
   await using served = await serveAll([late, host])
   await using client = await connect({ node: served.urls })
   const space = client.space('s')
