@@ -2,7 +2,7 @@
 import { toHex } from '@skein/core/bytes'
 import { limits, SkeinError, type Value } from '@skein/core/common'
 import { decodeValue } from '@skein/core/msgpack'
-import { checkOptions, maxTimerMs } from '@skein/core/util'
+import { checkOptions, keepAlive, maxTimerMs } from '@skein/core/util'
 import type { ReachOptions, RuleSet, SpaceDefinition, SpaceSchemas, SpaceStatus } from '@skein/core'
 import type { Caller, CallInput, CallName, NodeView, ResponseOf, VerifiedSpace } from '@skein/core/plugin'
 import type { Grant } from '@skein/core/permissions'
@@ -54,6 +54,8 @@ const defaultTimeoutMs = 10_000
 const defaultSyncTimeoutMs = 10_000
 const defaultCloseTimeoutMs = 5_000
 const redeclareIntervalMs = 1_000
+/** The pause before a node that is still catching up is asked again, during which `flush` can end. Untuned. */
+const declarationRetryMs = 1_000
 
 /** The parts of a space's definition that are stored with the space. */
 type Declarations = Pick<SpaceDefinition, 'rules' | 'indexes'>
@@ -131,7 +133,8 @@ export class SkeinClient implements AsyncDisposable {
     }
   }
 
-  #onDeclarationFailed(name: string, { rules }: Declarations, error: SkeinError): void {
+  #onDeclarationFailed(name: string, definition: Declarations, error: SkeinError): void {
+    const { rules } = definition
     // Newer rules stay in force, as on an embedded node, so that old and new agents can run side by side.
     if (error.code === 'rules_superseded' && Number(error.details['version']) > (rules?.version ?? 0)) return
     if (this.state === 'disconnected') {
@@ -139,7 +142,22 @@ export class SkeinClient implements AsyncDisposable {
       return
     }
     this.#declared.delete(name)
+    if (error.code === 'catching_up') return this.#declareLater(name, definition)
     if (!this.#session.unawaited.add(error, error)) void Promise.reject(error)
+  }
+
+  #declareLater(name: string, definition: Declarations): void {
+    const retry = (): void => {
+      if (this.state === 'closed' || this.#declared.has(name)) return
+      try {
+        this.#declare(name, definition)
+      } catch {
+        // The client is busy or closing.
+        this.#declared.delete(name)
+        this.#declareLater(name, definition)
+      }
+    }
+    keepAlive(setTimeout(retry, declarationRetryMs), false)
   }
 
   /**

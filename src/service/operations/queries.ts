@@ -67,8 +67,10 @@ async function declare(
   const existing = node.replica.find(name)
   // Declaring an index that exists needs no `admin` permission, so that all applications of a space can share one
   // definition.
-  if (action === 'drop' || existing === undefined || !isDeclared(existing, index))
+  if (action === 'drop' || existing === undefined || !isDeclared(existing, index)) {
+    node.firstCatchUp.check(name)
     requirePermission(caller, 'admin', name)
+  }
   const by = agentOf(caller, agent)
   if (by !== undefined) checkName(by, 'agent name', limits.agentBytes)
   if (action === 'create') node.space(name)

@@ -4,6 +4,7 @@ import { afterEach, describe, expect, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
 import { kindOf } from '../../../packages/client/typed-requests.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { defineRules } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode } from '../../../src/node/open/open.ts'
 import { Replica } from '../../../src/replica/replica.ts'
@@ -245,6 +246,23 @@ test('a node that is catching up is left for another, or else fails the call in 
   ])
   await using alone = await connect({ node: served.urls.slice(0, 1), timeoutMs: 3_000 })
   expect(await errorCode(alone.space('s').counter('n').get())).toBe('catching_up')
+})
+
+test('rules and indexes are declared once the node has joined its fleet, and not before', async () => {
+  const listen = `ws://127.0.0.1:${await freePort()}`
+  await using late = await serveNode(await openNode({ memory: true, join: listen, joinTimeoutMs: 0, observer: {} }))
+  await using client = await connect({ node: late.server.url, timeoutMs: 1_000 })
+  const rules = defineRules({ version: 1, rules: [{ rule: 'unique', field: 'mail' }] })
+  client.space('s', { rules, indexes: [{ fields: ['mail'] }] })
+  await client.flush()
+  expect(late.node.replica.spaces).toEqual([])
+  await using host = await openNode({ memory: true, listen })
+  const declared = async (): Promise<unknown> => [
+    (await client.call('space', { space: 's' })).rules.version,
+    (await client.call('indexes', { space: 's' })).indexes.length,
+  ]
+  await expect.poll(declared).toEqual([1, 1])
+  await expect.poll(() => host.spaceNames()).toEqual(['s'])
 })
 
 test('a node that rejects the token is skipped, and connecting fails only if all do', async () => {
