@@ -360,7 +360,16 @@ export class Session implements WatchHost {
       readonly once?: number
     }
     const isLocalRead = kind === 'read' && local === true
-    const request = this.#requests.add({ id, text, kind, settle, space: isLocalRead ? undefined : space, write: once })
+    const isDeletion = message['do'] === 'delete' && once !== undefined
+    const request = this.#requests.add({
+      id,
+      text,
+      kind,
+      settle,
+      space: isLocalRead ? undefined : space,
+      write: once,
+      isDeletion,
+    })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
     return request
   }
@@ -414,10 +423,10 @@ export class Session implements WatchHost {
     }
   }
 
-  /** Returns the text of a request. A read names the client's writes that the connected node may lack. */
+  /** Returns the text of a request. A read or a deletion names the client's writes that the connected node may lack. */
   readonly #withOwnWrites = (request: Request): string => {
-    const { kind, space, text } = request
-    if (kind !== 'read' || space === undefined) return text
+    const { kind, space, text, isDeletion = false } = request
+    if ((kind !== 'read' && !isDeletion) || space === undefined) return text
     request.ownWrites = this.ownWrites.missingAt(space, this.#node as string)
     return request.ownWrites === '' ? text : `{"ownWrites":"${request.ownWrites}",${text.slice(1)}`
   }

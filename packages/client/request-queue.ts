@@ -25,6 +25,8 @@ export interface NewRequest {
   /** The sequence number of a write, or of the first write of a group. */
   readonly write?: number | undefined
   readonly group?: WriteGroup
+  /** Set for the deletion of an entry, which like a read must see the client's earlier writes. */
+  readonly isDeletion?: boolean
   /** Set if another node has rejected the request with `not_held`. It is not forwarded a second time. */
   readonly isForwarded?: boolean
   /**

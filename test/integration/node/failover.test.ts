@@ -171,7 +171,9 @@ test('after a switch, an agent reads its own acknowledged writes or gets an erro
   expect(await Promise.all(reads.map(errorCode))).toEqual(reads.map(() => 'replica_behind'))
   expect((await other.counter('n').get()).value).toBe(1)
   expect((await orders.as({ local: true }).record('o-1').get()).exists).toBe(false)
-  // Writes are not held up, and do not make the client forget what the node lacks.
+  // A deletion would find nothing to delete, and the record would return.
+  expect(await errorCode(orders.record('o-1').delete())).toBe('replica_behind')
+  // Other writes are not held up, and do not make the client forget what the node lacks.
   await orders.record('o-2').set({ status: 'new' })
   expect(await errorCode(orders.record('o-1').get())).toBe('replica_behind')
 
