@@ -25,7 +25,7 @@ import { mayFound } from './founding.ts'
 import type { Peers } from './peer-status.ts'
 import type { Fleet } from './replication-progress.ts'
 
-const rowKey = localKey('first-catch-up')
+export const firstCatchUpKey: Uint8Array = localKey('first-catch-up')
 /**
  * How long a node waits for the members that do not answer a roll call, once another has. Untuned: several
  * intercontinental round trips.
@@ -90,7 +90,7 @@ export class FirstCatchUp {
   /** Restores the state of the previous run. Call it after the replica has loaded, and before any link opens. */
   load(): void {
     const { store, replica, hasSeeds, peers } = this.#node
-    const row = asFields(tryParseJson(new TextDecoder().decode(store.get(rowKey))))
+    const row = asFields(tryParseJson(new TextDecoder().decode(store.get(firstCatchUpKey))))
     const ids = new Set(asList(row['incomplete']))
     for (const space of replica.spaces) if (ids.has(space.id)) this.#incomplete.add(space)
     const joinedWith = Array.isArray(row['joinedWith']) ? asList(row['joinedWith']).map(String) : undefined
@@ -387,7 +387,7 @@ export class FirstCatchUp {
 
   /** Stores the state in the same batch as the changes that it describes. */
   #save(): void {
-    this.#node.replica.putLocal(rowKey, () => {
+    this.#node.replica.putLocal(firstCatchUpKey, () => {
       const incomplete = [...this.#incomplete].map(({ id }) => id)
       return new TextEncoder().encode(JSON.stringify({ joinedWith: this.#joinedWith, incomplete }))
     })

@@ -5,6 +5,7 @@
  */
 import { nodeKey } from '../storage/node-id-row.ts'
 import { restoredKey } from '../storage/restored-row.ts'
+import { firstCatchUpKey } from '../fleet/first-catch-up.ts'
 import { peersKey } from '../fleet/peer-status.ts'
 import { retiredKey } from '../machine/retired-members.ts'
 import { randomBytes } from 'node:crypto'
@@ -121,6 +122,8 @@ export async function restore(file: string, to: string, options: RestoreOptions 
       }
       const last = store.batch()
       last.put(restoredKey, new Uint8Array(0))
+      // The fleet has moved on since the backup, so the node must join before it can say that an entry is absent.
+      last.del(firstCatchUpKey)
       // Without the identity key, which backups do not contain, this is a new node, and has met no member yet.
       if (key === undefined) for (const name of [nodeKey, peersKey, retiredKey]) last.del(name)
       // A final synced write makes all earlier ones durable too.
