@@ -4,7 +4,7 @@ import { afterEach, describe, expect, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
 import { kindOf } from '../../../packages/client/typed-requests.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
-import { defineRules } from '../../../src/index.ts'
+import { defineSpace } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode } from '../../../src/node/open/open.ts'
 import { Replica } from '../../../src/replica/replica.ts'
@@ -254,8 +254,10 @@ test('rules and indexes are declared once the node has joined its fleet, and not
   const listen = `ws://127.0.0.1:${await freePort()}`
   await using late = await serveNode(await openNode({ memory: true, join: listen, joinTimeoutMs: 0, observer: {} }))
   await using client = await connect({ node: late.server.url, timeoutMs: 1_000 })
-  const rules = defineRules({ version: 1, rules: [{ rule: 'unique', field: 'mail' }] })
-  client.space('s', { rules, indexes: [{ fields: ['mail'] }] })
+  client.space(
+    's',
+    defineSpace({ rules: [{ rule: 'unique', field: 'mail' }], indexes: [{ prefix: 'user/', fields: ['mail'] }] }),
+  )
   await client.flush()
   expect(late.node.replica.spaces).toEqual([])
   await using host = await openNode({ memory: true, listen })
