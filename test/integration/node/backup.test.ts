@@ -107,10 +107,11 @@ test.for(['a new identity', 'its old identity'])(
       expect(node.peers.roster).toEqual(isSameNode ? [peer.id] : [])
       expect(peer.peers.list().map(({ node }) => node)).toEqual([original.id])
     }
-    // It has not joined the fleet as it is now.
-    await expect(
-      openNode({ dir: restored, join: 'ws://127.0.0.1:9', joinTimeoutMs: 200, observer: {} }),
-    ).rejects.toThrow('could not join')
+    if (!isSameNode) {
+      // It has not joined the fleet as it is now, and knows no member that it could dial instead of its seed.
+      const options = { dir: restored, join: 'ws://127.0.0.1:9', joinTimeoutMs: 200, observer: {} }
+      await expect(openNode(options)).rejects.toThrow('could not join')
+    }
     // Its own address tells it to join, and one start with it is enough.
     await (await openNode({ dir: restored, listen, join: listen })).close()
     await using node = await openNode({ dir: restored, listen })
