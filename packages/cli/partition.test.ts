@@ -35,8 +35,10 @@ test('a partition is reported as a possible partition, with what each side lacks
   const outage = /2 of 4 nodes unreachable since \d\d:\d\d \(down, or a partition\)/
   await vi.waitFor(async () => expect(await textOf('status')).toMatch(outage), patience)
   expect(await textOf('status')).toMatch(/^synced +unknown: .*node-2 \(3 changes unacknowledged\) and node-3/m)
-  const { problems } = await client.call('health')
-  expect(problems).toMatchObject([{ kind: 'node', summary: '2 of 4 nodes unreachable (down, or a partition)' }])
+  // A report that was slow to build is cached.
+  await expect
+    .poll(async () => (await client.call('health')).problems, patience)
+    .toMatchObject([{ kind: 'node', summary: '2 of 4 nodes unreachable (down, or a partition)' }])
   expect(await metrics.text()).toContain('skein_vector_divergence 3\n')
   const clocks = await skein('peers --clocks --space s')
   expect(clocks?.note).toMatch(outage)

@@ -108,11 +108,13 @@ function createProblem(
 
 /**
  * Limits the CPU time spent on health reports. A report that took at least `slowMs` to build is cached for
- * `cacheFactor` times its build time, so building takes at most a fifth of one CPU. Untuned: meant for a fleet with a
+ * `cacheFactor` times its build time, so building takes about a fifth of one CPU. Untuned: meant for a fleet with a
  * thousand open escalations.
  */
 const slowMs = 250
 const cacheFactor = 4
+/** A report may also be slow because the host stalled, which must not hide new problems for minutes. */
+const maxCacheMs = 5_000
 const reportCache = new WeakMap<Service, Map<string, Promise<Health>>>()
 
 /** Returns the health report. Callers with the same permissions share a report that is in progress or cached. */
@@ -127,7 +129,7 @@ export function getHealthReport(service: Service, caller: Caller): Promise<Healt
   const report = buildReport(service, caller).finally(() => {
     const tookMs = performance.now() - startMs
     if (tookMs < slowMs) evict()
-    else setTimeout(evict, cacheFactor * tookMs).unref()
+    else setTimeout(evict, Math.min(cacheFactor * tookMs, maxCacheMs)).unref()
   })
   reports.set(permissions, report)
   return report
