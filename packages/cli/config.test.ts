@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { variableOf, flagOf, parseKeyFile, resolveConfig, settingNames, settings, showSetting } from './config.ts'
-import { matchesSpacePattern } from '../../src/node/config.ts'
+import { matchesSpacePattern } from '../../src/node/fleet/space-patterns.ts'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
 
 const key = newFleetKey()

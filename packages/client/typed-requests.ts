@@ -27,7 +27,7 @@ const idempotentChanges: ReadonlySet<string> = new Set(
 const entryWrites: ReadonlySet<string> = new Set(['op', 'delete', 'transact'])
 
 /** Says where a request may be resent. An operation that is not listed above is never resent to another node. */
-export function kindOf(name: string, args: object): RequestKind {
+export function requestKindOf(name: string, args: object): RequestKind {
   if (reads.has(name)) return 'read'
   // `finishTask` may carry the writes of a transaction.
   return idempotentChanges.has(name) && !('operations' in args) ? 'idempotent' : 'write'
@@ -42,7 +42,7 @@ export function call<Name extends CallName>(
   isCancelled?: boolean,
 ): Promise<ResponseOf<Name>> {
   const message = { do: name, ...(entryWrites.has(name) && { idempotencyKey: randomId() }), ...(args as object) }
-  return session.request(message, kindOf(name, message), signal, isCancelled) as Promise<ResponseOf<Name>>
+  return session.request(message, requestKindOf(name, message), signal, isCancelled) as Promise<ResponseOf<Name>>
 }
 
 /** Yields successive pages until a response has no cursor. */

@@ -8,7 +8,7 @@ import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
 import { hasDot, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
-import { checkOperation, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
+import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { keysOf, type Case } from '../record/case.ts'
 import { areOperations, decisionKinds, type Choice, type EntryOperation } from '../record/choice.ts'
 import { checkRescueChoice, isDeletedSpace } from '../record/deleted-space-writes.ts'
@@ -89,7 +89,7 @@ function checkOperations(conflict: Case, operations: readonly EntryOperation[]):
     if (ifMatch !== undefined)
       throw invalidChoice('operations must not use ifMatch, because the decision already names a revision')
     if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)
-    checkOperation(type, op, args)
+    rejectUnknownArguments(type, op, args)
   }
   encodeValue(operations)
 }

@@ -77,7 +77,7 @@ export function requireOperation({ name, operations }: CrdtType, operationName: 
  * knows, so a misspelt or misplaced one, such as a precondition, would have no effect. Without a type, the only
  * operation is the deletion of the entry.
  */
-export function checkOperation(typeName: string | undefined, operationName: string, args: object): void {
+export function rejectUnknownArguments(typeName: string | undefined, operationName: string, args: object): void {
   const isDeletion = typeName === undefined && operationName === 'delete'
   const { parameters = [], options = [] } = isDeletion ? {} : requireOperation(requireType(typeName), operationName)
   const unknown = Object.keys(args).find((name) => !parameters.includes(name) && !options.includes(name))

@@ -18,12 +18,12 @@ import { countText } from '../../base/text/format.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Joining, NodeId } from '../../wire/frame-types.ts'
-import { matchesSpacePattern, type NetworkConfig } from '../config.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import { mayFound } from './founding.ts'
 import type { Peers } from './peer-status.ts'
 import type { Fleet } from './replication-progress.ts'
+import { matchesSpacePattern } from './space-patterns.ts'
 
 export const firstCatchUpKey: Uint8Array = localKey('first-catch-up')
 /**
@@ -49,6 +49,13 @@ export interface JoinObstacle {
   readonly isFetching: boolean
 }
 
+/** The part of a node's network configuration that joining depends on. */
+interface JoinConfig {
+  readonly transports: readonly unknown[]
+  readonly spaces?: readonly string[]
+  countNodesAt?(address: string): Promise<number>
+}
+
 interface CatchUpHost extends Pick<
   NodeCore,
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'hasSeeds' | 'now' | 'checkReadable'
@@ -62,7 +69,7 @@ interface CatchUpHost extends Pick<
 
 export class FirstCatchUp {
   readonly #node: CatchUpHost
-  readonly #network: NetworkConfig
+  readonly #network: JoinConfig
   /** The node's `spaces` setting. Undefined without a network, where the setting has no effect. */
   readonly #setting: readonly string[] | undefined
   /** The `spaces` setting with which this node last joined a fleet. Undefined if it never has. */
@@ -81,7 +88,7 @@ export class FirstCatchUp {
   /** The incomplete spaces for which a call of `Fleet.fetch` is running. */
   readonly #fetching = new Set<Space>()
 
-  constructor(node: CatchUpHost, network: NetworkConfig) {
+  constructor(node: CatchUpHost, network: JoinConfig) {
     this.#node = node
     this.#network = network
     this.#setting = network.transports.length === 0 ? undefined : (network.spaces ?? ['*'])

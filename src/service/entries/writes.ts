@@ -15,7 +15,7 @@ import type { FleetView } from '../fleet-view.ts'
 import type { DeferredWrites } from '../dedup/deferred-writes.ts'
 import { fingerprintOf, type Idempotency, type ReplayedResponse } from '../dedup/idempotency.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
-import { checkOperation } from '../../crdt/types/all-types.ts'
+import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
 import { newTask } from '../../tasks/task-spec.ts'
 import { check, object } from '../../base/schema.ts'
 import { matchesVersion, versionAfter } from './client-versions-and-etags.ts'
@@ -114,7 +114,7 @@ export class Writes {
     return this.write(caller, space, [key], ['op', operation], request, (handle) => {
       checkConditions(handle, key, request)
       const { type, op, ...args } = operation
-      checkOperation(type, op, args)
+      rejectUnknownArguments(type, op, args)
       return appliedTo(handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
     })
   }
@@ -148,7 +148,7 @@ export class Writes {
     const handle = this.#node.space(space).as(settings)
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
-      checkOperation(type, op, args)
+      rejectUnknownArguments(type, op, args)
       return on.run(checkKey(key), type, op, decodeBinaryArguments(type, op, args))
     }
     const areNew = rows.every((_, at) => once?.session.retained(once.number + at) === undefined)
@@ -392,7 +392,7 @@ export function runInTransaction(tx: Transaction, operation: KeyedOperation): un
     throw new SkeinError('invalid_argument', `${key}: type is missing`, { argument: 'type', key })
   try {
     if (type === 'task') check(newTaskSchema, args)
-    else checkOperation(type, op, args)
+    else rejectUnknownArguments(type, op, args)
     if (type === undefined) return tx.delete(key).result
     return tx.run(key, type, op, decodeBinaryArguments(type, op, args)).result
   } catch (error) {

@@ -188,6 +188,8 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     'src/base',
     // Decodes the stored form of escalation policies, and imports only src/base.
     'src/conflicts/resolve/escalation-policy-codec.ts',
+    // Combines the versions of the client's own writes.
+    'src/crdt/entry-version.ts',
     'src/crdt/handles',
     // Runs the function of `doc.change`, and imports only src/base.
     'src/crdt/types/automerge-change.ts',

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
-import { kindOf } from '../../../packages/client/typed-requests.ts'
+import { requestKindOf } from '../../../packages/client/typed-requests.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
@@ -212,7 +212,7 @@ test('every operation that HTTP serves with GET is resent to another node, and n
   for (const [key, { http }] of it.server.service.operations) {
     const name = String(key)
     if (http === undefined) continue
-    expect.soft(kindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
+    expect.soft(requestKindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
   }
 })
 
