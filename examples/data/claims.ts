@@ -8,7 +8,7 @@ const eight = node.space('tasks').as({ agent: 'agent-8' }).claim('t-1')
 const held = seven.acquire(60_000).result
 console.log('agent-7 holds it under fence', held.fence)
 
-function attempt(action: () => void): string {
+function attempt(action: () => unknown): string {
   try {
     action()
     return 'done'

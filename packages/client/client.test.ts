@@ -530,7 +530,7 @@ test('a spend waits for escrow rights, and is rejected at once if the whole flee
   await using client = await connect({ node: it.server.url })
   const tokens = client.space('s').budget('tokens')
   const reserved = tokens.reserve(7, { waitMs: 30_000 })
-  setTimeout(() => it.node.space('s').budget('tokens').grant(10), 20)
+  setTimeout(() => void it.node.space('s').budget('tokens').grant(10), 20)
   await tokens.settle((await reserved).id, 4).durable
   await expect(tokens.spend(7, { waitMs: 60_000 })).rejects.toThrow(/7 requested, .* 6 in the whole fleet; grant more/)
 })

@@ -89,7 +89,7 @@ export class LongTexts {
    * Writes the pieces, and in the last transaction the entries that refer to them, so that a reader finds either the
    * whole string or nothing. `check` is added to every transaction, and can make it fail.
    */
-  async write(entries: (tx: ClientTransaction) => void, check: TransactionGuard = () => undefined): Promise<void> {
+  async write(entries: (tx: ClientTransaction) => unknown, check: TransactionGuard = () => undefined): Promise<void> {
     const batches: (readonly [digest: string, piece: string])[][] = [[]]
     let characters = 0
     for (const [digest, piece] of this.#pieces) {

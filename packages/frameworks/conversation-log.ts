@@ -51,7 +51,7 @@ interface Change<Item> {
   /** Called with the items to be removed. If it returns false, nothing is changed. */
   readonly decide?: (removed: readonly Item[]) => Promise<boolean>
   /** Additional writes for the same transaction. */
-  readonly also?: (tx: ClientTransaction) => void
+  readonly also?: (tx: ClientTransaction) => unknown
 }
 
 export class Log<Item = unknown> {

@@ -181,7 +181,7 @@ test('two entries have the same version only if all their live values are equal'
   await using node = await openNodeWithPlugins({ memory: true })
   const versions = new Set<string>()
   // Each space counts its own dots, so these states differ only in what each line changes.
-  const state = (name: string, make: (space: SpaceHandle) => void): void => {
+  const state = (name: string, make: (space: SpaceHandle) => unknown): void => {
     make(node.space(name))
     versions.add(node.space(name).version('k').replace(/^.*~/, ''))
   }

@@ -25,7 +25,7 @@ test('a subscriber gets each edit of others once, without compactions or its own
   await using node = await openNode({ memory: true })
   const text = node.space('docs').text('notes')
   const [ada, bob] = [follow(text), follow(text)]
-  ada.doc.on('update', (update: Uint8Array) => ada.subscription.write(update))
+  ada.doc.on('update', (update: Uint8Array) => void ada.subscription.write(update))
   for (let key = 0; key < 300; key++) ada.text.insert(key, 'x')
   await node.flush()
   expect([ada.updates.length, bob.updates.length, bob.text.length]).toEqual([0, 300, 300])

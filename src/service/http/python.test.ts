@@ -69,7 +69,7 @@ test.each(['reference/python', 'reference/llm-guide', 'guide/frameworks'])(
     const page = await readFile(join(root, 'docs', `${name}.md`), 'utf8')
     const program = [...page.matchAll(/^```python\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
     const promised = [...program.matchAll(/^ *print\(.*\) {2}# (.*)$/gm)].map(([, line]) => `${line}\n`)
-    const writing = setInterval(() => it.node.space('fleet').counter('order/10').incr(1), 100)
+    const writing = setInterval(() => void it.node.space('fleet').counter('order/10').incr(1), 100)
     try {
       expect(await run(['-c', program], it.server.url)).toEqual({ code: 0, out: promised.join(''), err: '' })
     } finally {
