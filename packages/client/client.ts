@@ -13,6 +13,7 @@ import { targetOf, type Dial } from './stream-connection.ts'
 import type { ResolveAddress } from './node-rotation.ts'
 import { Session, type ClientEvent, type SessionOptions } from './reconnecting-session.ts'
 import { ClientConflicts } from './client-conflicts.ts'
+import { OwnWrites } from './own-writes.ts'
 import { HolderRouter } from './holder-router.ts'
 import type { CallOptions } from './remote-handles.ts'
 import { ClientSpace } from './space.ts'
@@ -206,7 +207,7 @@ export class SkeinClient implements AsyncDisposable {
       throw error
     }
     this.#declared.delete(name)
-    this.#session.ownWrites.forget(name)
+    this.#session.ownWrites?.forget(name)
     return true
   }
 
@@ -371,12 +372,14 @@ export async function begin(
 ): Promise<SkeinClient> {
   if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
   const failure = Promise.withResolvers<never>()
+  const ownWrites = new OwnWrites()
   const createSession = (options: Pick<SessionOptions, 'nodes' | 'main' | 'onEvent'>): Session =>
     new Session({
       dial,
       session: toHex(crypto.getRandomValues(new Uint8Array(12))),
       timeoutMs: timeoutMs === 0 ? defaultTimeoutMs : timeoutMs,
       random: Math.random,
+      ownWrites,
       ...options,
     })
   const session: Session = createSession({

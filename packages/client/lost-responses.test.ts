@@ -11,6 +11,7 @@ import { connect, dialFromNode } from './connect-from-node.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
 import { startProxy } from '../../test/support/client/proxy.test-kit.ts'
 import { targetOf } from './stream-connection.ts'
+import { WriteGroup } from './pending-writes.ts'
 import { Requests } from './request-queue.ts'
 import { Session } from './reconnecting-session.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
@@ -177,8 +178,13 @@ test('while a write is not yet durable, any number of groups can be rejected', a
   const operation = { type: 'counter', op: 'incr', by: 1 }
   const first = { do: 'op', space: 's', key: 'n', operation, once: session.nextWrite(), wait: 'none' }
   expect(await session.request(first, 'write')).toMatchObject({ durable: false })
+  const head = '"space":"s"'
+  const createGroup = (id: number, write: number): WriteGroup => new WriteGroup(session, head, id, write)
   for (let round = 0; round < 5; round++) {
-    const rejected = Array.from({ length: 1000 }, () => session.batch('"space":"s"', '["n","counter","no",{}]').durable)
+    const rejected = Array.from(
+      { length: 1000 },
+      () => session.batch(head, '["n","counter","no",{}]', createGroup).durable,
+    )
     expect(new Set(await Promise.all(rejected.map(errorCode)))).toEqual(new Set(['unknown_type']))
   }
   await session.close(0)

@@ -4,6 +4,9 @@
  * it has those writes.
  */
 import { dotsOf, versionOf } from '@skein/core/handles'
+import type { GroupResponse } from '@skein/core/plugin'
+import type { WriteResponse } from './pending-writes.ts'
+import type { Request } from './request-queue.ts'
 
 /** The client forgets the spaces to which it wrote least recently, whose writes have had the most time to replicate. */
 const maxSpaces = 10_000
@@ -19,7 +22,7 @@ interface SpaceWrites {
 }
 
 /** A write that a node has acknowledged. */
-export interface AcknowledgedWrite {
+interface AcknowledgedWrite {
   readonly version: string
   /** False if the write added no delta. Its version then covers only the entry that it found. */
   readonly changed: boolean
@@ -30,8 +33,33 @@ export interface AcknowledgedWrite {
 export class OwnWrites {
   readonly #spaces = new Map<string, SpaceWrites>()
 
-  /** Records an acknowledgement. `lastId` is the id of the session's newest request. */
-  add(space: string, node: string, { version, changed, id }: AcknowledgedWrite, lastId: number): void {
+  /** Returns the text of a request for a node. A read or a deletion names the writes that the node may lack. */
+  textOf(request: Request, node: string): string {
+    const { kind, space, text, isDeletion = false } = request
+    if ((kind !== 'read' && !isDeletion) || space === undefined) return text
+    request.ownWrites = this.#at(space, node)?.elsewhere ?? ''
+    return request.ownWrites === '' ? text : `{"ownWrites":"${request.ownWrites}",${text.slice(1)}`
+  }
+
+  /** Records a node's final response to a request. `lastId` is the id of the session's newest request. */
+  note(
+    { kind, space: requested, position, ownWrites = '' }: Request,
+    response: unknown,
+    node: string,
+    lastId: number,
+  ): void {
+    if (kind === 'connection') return
+    if (kind === 'read') {
+      if (requested !== undefined && ownWrites !== '') this.#arrived(requested, node, ownWrites)
+      return
+    }
+    // An action on a conflict need not name its space, but the response does.
+    const space = requested ?? (response as { readonly space?: string } | undefined)?.space
+    if (space === undefined) return
+    for (const write of acknowledgedWritesOf(response, position)) this.#add(space, node, write, lastId)
+  }
+
+  #add(space: string, node: string, { version, changed, id }: AcknowledgedWrite, lastId: number): void {
     const writes = this.#at(space, node) ?? { node, here: '', elsewhere: '', lastId: 0 }
     // A delta depends on everything that its node had, so it stands for all writes that were acknowledged before it was
     // requested. Dropping those also drops the versions of a space that has been deleted and created again.
@@ -42,13 +70,8 @@ export class OwnWrites {
     if (this.#spaces.size > maxSpaces) this.#spaces.delete(this.#spaces.keys().next().value as string)
   }
 
-  /** Returns the version that a read of the space must wait for on this node. Empty if there is none. */
-  missingAt(space: string, node: string): string {
-    return this.#at(space, node)?.elsewhere ?? ''
-  }
-
-  /** Records that the node has answered a read that waited for this result of `missingAt`. */
-  arrived(space: string, node: string, version: string): void {
+  /** Records that the node has answered a read that waited for this version. */
+  #arrived(space: string, node: string, version: string): void {
     const writes = this.#spaces.get(space)
     if (writes?.node !== node || writes.elsewhere !== version) return
     writes.here = join(writes.here, version)
@@ -64,6 +87,25 @@ export class OwnWrites {
     if (writes === undefined || writes.node === node) return writes
     return Object.assign(writes, { node, here: '', elsewhere: join(writes.elsewhere, writes.here) })
   }
+}
+
+/**
+ * Returns the writes that a response acknowledges. Of a group, these are the last write that changed anything, which
+ * depends on all earlier ones, and the writes after it.
+ */
+function acknowledgedWritesOf(response: unknown, id: number): readonly AcknowledgedWrite[] {
+  const { others } = (response ?? {}) as Partial<GroupResponse>
+  const outcomes = (
+    others === undefined ? [response ?? {}] : Object.values(others)
+  ) as readonly Partial<WriteResponse>[]
+  return outcomes
+    .slice(
+      Math.max(
+        0,
+        outcomes.findLastIndex(({ changed }) => changed === true),
+      ),
+    )
+    .flatMap(({ version, changed = false }) => (typeof version === 'string' ? [{ version, changed, id }] : []))
 }
 
 /** Returns the least version that covers both. */

@@ -7,7 +7,6 @@ import type { GroupResponse, GroupRow, TransactResult, WriteOutcome } from '@ske
 import { errorOf } from './stream-connection.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { NewRequest, RequestOutcome } from './request-queue.ts'
-import type { AcknowledgedWrite } from './own-writes.ts'
 import type { Session } from './reconnecting-session.ts'
 
 export interface WriteResponse extends WriteOutcome, Partial<Pick<TransactResult, 'results' | 'entries'>> {
@@ -214,25 +213,6 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
   protected override responseAt({ others, durable }: GroupResponse, index: number): WriteResponse {
     return { ...(others[index] as WriteResponse), durable }
   }
-}
-
-/**
- * Returns the writes that a response acknowledges. Of a group, these are the last write that changed anything, which
- * depends on all earlier ones, and the writes after it.
- */
-export function acknowledgedWritesOf(response: unknown, id: number): readonly AcknowledgedWrite[] {
-  const { others } = (response ?? {}) as Partial<GroupResponse>
-  const outcomes = (
-    others === undefined ? [response ?? {}] : Object.values(others)
-  ) as readonly Partial<WriteResponse>[]
-  return outcomes
-    .slice(
-      Math.max(
-        0,
-        outcomes.findLastIndex(({ changed }) => changed === true),
-      ),
-    )
-    .flatMap(({ version, changed = false }) => (typeof version === 'string' ? [{ version, changed, id }] : []))
 }
 
 /** Returns the errors of the writes that a group response rejects, by index. */

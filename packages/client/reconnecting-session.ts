@@ -16,9 +16,9 @@ import { afterPromises, afterTick, keepAlive, maxTimerMs, withEntryContext, type
 import { Link, errorOf, type Dial, type ServerMessage } from './stream-connection.ts'
 import { Requests, type NewRequest, type RequestOutcome, type Request, type RequestKind } from './request-queue.ts'
 import { NodeRotation, type ResolveAddress, type StreamAddress } from './node-rotation.ts'
-import { OwnWrites } from './own-writes.ts'
+import type { OwnWrites } from './own-writes.ts'
 import { UnawaitedFailures } from './unawaited-failures.ts'
-import { WriteGroup, acknowledgedWritesOf, rejectedWritesOf } from './pending-writes.ts'
+import { rejectedWritesOf, type WriteGroup } from './pending-writes.ts'
 import type { ClientReceipt } from './receipt.ts'
 import { eventOf } from './decode-event-rows.ts'
 import type { HolderRouter } from './holder-router.ts'
@@ -39,6 +39,8 @@ export interface SessionOptions {
   readonly timeoutMs: number
   /** Set on a session with a holder of spaces that the client's main session cannot serve. */
   readonly main?: Session
+  /** Keeps read-your-writes across a change of node. A client's sessions share it, and the console needs none. */
+  readonly ownWrites?: OwnWrites
   onEvent(event: ClientEvent): void
   /** Returns a number from 0 to 1. */
   random(): number
@@ -70,10 +72,10 @@ const maxRequestBytes = limits.streamMessageBytes - 512
 export class Session implements WatchHost {
   /** Set if the client has other nodes, to which requests can follow a `not_held` error. */
   router: HolderRouter | undefined = undefined
-  /** The client's main session. The failures and own writes below are shared with it. */
+  /** The client's main session. The failures below are shared with it. */
   readonly main: Session
   readonly unawaited: UnawaitedFailures
-  readonly ownWrites: OwnWrites
+  readonly ownWrites: OwnWrites | undefined
   /** Whether the first attempt to connect has succeeded or failed. */
   hasDialled = false
   readonly #firstDial: PromiseWithResolvers<void> = Promise.withResolvers<void>()
@@ -111,7 +113,7 @@ export class Session implements WatchHost {
     this.#nodes = new NodeRotation(options.nodes)
     this.main = options.main ?? this
     this.unawaited = options.main?.unawaited ?? new UnawaitedFailures()
-    this.ownWrites = options.main?.ownWrites ?? new OwnWrites()
+    this.ownWrites = options.ownWrites
   }
 
   get state(): 'connected' | 'disconnected' | 'closed' {
@@ -376,11 +378,12 @@ export class Session implements WatchHost {
 
   /**
    * Queues a single-entry write, given as the JSON text `row`. It shares one request with adjacent writes that have the
-   * same `head` (the JSON of their space and settings).
+   * same `head` (the JSON of their space and settings). The caller creates a new group, so that a bundle
+   * without such writes, like the console, has no code for them.
    */
-  batch(head: string, row: string): ClientReceipt<unknown> {
+  batch(head: string, row: string, createGroup: (id: number, write: number) => WriteGroup): ClientReceipt<unknown> {
     this.#checkOpen()
-    const receipt = this.#requests.batch(head, row, (id, write) => new WriteGroup(this, head, id, write))
+    const receipt = this.#requests.batch(head, row, createGroup)
     this.#sendSoon(!this.#requests.isBatching)
     return receipt
   }
@@ -416,19 +419,13 @@ export class Session implements WatchHost {
     const link = this.#link
     if (link === undefined || this.#state !== 'connected') return
     while (!link.isFull) {
-      const frame = this.#requests.frame(this.#withOwnWrites)
+      const frame = this.#requests.frame(
+        (request) => this.ownWrites?.textOf(request, this.#node as string) ?? request.text,
+      )
       if (frame === '') return
       const control = this.#controlMessage()
       link.send(control === '' ? frame : `[${control},${frame.slice(1)}`)
     }
-  }
-
-  /** Returns the text of a request. A read or a deletion names the client's writes that the connected node may lack. */
-  readonly #withOwnWrites = (request: Request): string => {
-    const { kind, space, text, isDeletion = false } = request
-    if ((kind !== 'read' && !isDeletion) || space === undefined) return text
-    request.ownWrites = this.ownWrites.missingAt(space, this.#node as string)
-    return request.ownWrites === '' ? text : `{"ownWrites":"${request.ownWrites}",${text.slice(1)}`
   }
 
   /**
@@ -490,23 +487,10 @@ export class Session implements WatchHost {
     const status = problem !== undefined ? 'rejected' : isDurable ? 'durable' : 'not durable yet'
     const request = this.#requests.onResponse(id, status, rejectedWritesOf(ok).size)
     if (request === undefined) return
-    if (status === 'durable' || problem?.code === 'not_found') this.#noteOwnWrites(request, ok)
+    if (status === 'durable' || problem?.code === 'not_found')
+      this.ownWrites?.note(request, ok, this.#node as string, this.#requests.lastId)
     if (problem === undefined) request.settle({ kind: 'ok', ok })
     else this.#onRejected(request, errorOf(problem))
-  }
-
-  #noteOwnWrites({ kind, space: requested, position, ownWrites = '' }: Request, response: unknown): void {
-    if (kind === 'connection') return
-    const node = this.#node as string
-    if (kind === 'read') {
-      if (requested !== undefined && ownWrites !== '') this.ownWrites.arrived(requested, node, ownWrites)
-      return
-    }
-    // An action on a conflict need not name its space, but the response does.
-    const space = requested ?? (response as { readonly space?: string } | undefined)?.space
-    if (space === undefined) return
-    for (const write of acknowledgedWritesOf(response, position))
-      this.ownWrites.add(space, node, write, this.#requests.lastId)
   }
 
   #onRejected(request: Request, error: SkeinError): void {

@@ -23,7 +23,7 @@ import type {
 } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson } from './check-json.ts'
-import { PendingWrite } from './pending-writes.ts'
+import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
 import type { Session } from './reconnecting-session.ts'
@@ -186,7 +186,9 @@ export class RemoteSpaceAccess implements Access<Remote> {
     const isConditional = condition !== undefined || type === 'claim'
     if (!isConditional && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
-      if (row.length <= maxRowCharacters) return this.session.batch(this.#head, row)
+      const { session } = this
+      if (row.length <= maxRowCharacters)
+        return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.#head, id, write))
     }
     return this.#write({ do: 'op', operation: { ...args, type, op }, ...condition }, key)
   }

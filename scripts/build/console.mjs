@@ -23,7 +23,7 @@ const unreceivedCodes = [
   'store_(?:locked|permission|newer|foreign)|address_\\w+|backup_invalid|target_exists|identity_corrupt',
   'listen_failed|transport_missing|fleet_key_invalid|name_taken',
   // From calls that only applications make
-  'update_\\w+|undo_unavailable|nested_transaction|checkpoint_incomplete',
+  'update_\\w+|undo_unavailable|nested_transaction|writes_lost|checkpoint_incomplete',
 ]
 const unreceivedErrors = new RegExp(String.raw`^ {2}(?:${unreceivedCodes.join('|')}): \{$.*?^ {2}\},$`, 'gms')
 
