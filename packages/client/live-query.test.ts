@@ -127,8 +127,9 @@ test('a record that is too large for a client is reported without its value', as
   await using changes = jobs.watch({ where })
   expect(await take(changes, 1)).toMatchObject([{ kind: 'ready' }])
   it.node.space('jobs').record('small').set(failed)
+  expect(await take(changes, 1)).toMatchObject([{ key: 'small' }])
   record.set({ more: 1 })
-  expect(await take(changes, 2)).toMatchObject([{ key: 'small' }, { kind: 'update', key: 'large', isLarge: true }])
+  expect(await take(changes, 1)).toMatchObject([{ kind: 'update', key: 'large', isLarge: true }])
 })
 
 test('`ready` names the fields that no examined record has, and the query still follows them', async () => {

@@ -10,6 +10,7 @@ import { serveNode, temporaryDir } from '../../../test/support/service/http/serv
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { openOrConnect } from '../../client/local/open-or-connect.ts'
 import { daemon, skein, type Daemon } from '../../../test/support/cli/cli.test-kit.ts'
+import { startProxy } from '../../../test/support/client/proxy.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const binPath = join(import.meta.dirname, '../../../bin/skein.js')
@@ -170,7 +171,12 @@ test('a fresh configuration starts a node, but not beside a daemon that is down'
 
 test.each(['SIGKILL', 'SIGSTOP'] as const)('after %s, a session moves to the next node', async (signal) => {
   await using first = await daemon(['--dir', folder.path(signal)])
-  await using worker = await agent('codex', [], {}, { SKEIN_NODE: `${first.ready.http},${node.ready.http}` })
+  // The session must begin at the first node, even if that is slow to answer.
+  await using second = await startProxy(Number(new URL(node.ready.http).port))
+  second.deaf = true
+  await using worker = await agent('codex', [], {}, { SKEIN_NODE: `${first.ready.http},${second.url}` })
+  await worker.call('list_tasks', {})
+  second.cut()
   const interrupted = worker.call('next_task', { names: ['none'], waitMs: 20_000 })
   await worker.call('list_tasks', {})
   first.child.kill(signal)
