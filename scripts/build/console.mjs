@@ -22,7 +22,7 @@ const unreceivedCodes = [
   // While a node starts or is restored
   'store_(?:locked|permission|newer|foreign)|listen_failed|name_taken',
   // From calls that only applications make
-  'update_\\w+|checkpoint_incomplete',
+  'update_\\w+|writes_lost|checkpoint_incomplete',
 ]
 const unreceivedErrors = new RegExp(String.raw`^ {2}(?:${unreceivedCodes.join('|')}): \{$.*?^ {2}\},$`, 'gms')
 

@@ -18,14 +18,14 @@ import { countText } from '../../base/text/format.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Joining, NodeId } from '../../wire/frame-types.ts'
-import { matchesSpacePattern, type NetworkConfig } from '../config.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import { mayFound } from './founding.ts'
 import type { Peers } from './peer-status.ts'
 import type { Fleet } from './replication-progress.ts'
+import { matchesSpacePattern } from './space-patterns.ts'
 
-const rowKey = localKey('first-catch-up')
+export const firstCatchUpKey: Uint8Array = localKey('first-catch-up')
 /**
  * How long a node waits for the members that do not answer a roll call, once another has. Untuned: several
  * intercontinental round trips.
@@ -49,6 +49,13 @@ export interface JoinObstacle {
   readonly isFetching: boolean
 }
 
+/** The part of a node's network configuration that joining depends on. */
+interface JoinConfig {
+  readonly transports: readonly unknown[]
+  readonly spaces?: readonly string[]
+  countNodesAt?(address: string): Promise<number>
+}
+
 interface CatchUpHost extends Pick<
   NodeCore,
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'hasSeeds' | 'now' | 'checkReadable'
@@ -62,7 +69,7 @@ interface CatchUpHost extends Pick<
 
 export class FirstCatchUp {
   readonly #node: CatchUpHost
-  readonly #network: NetworkConfig
+  readonly #network: JoinConfig
   /** The node's `spaces` setting. Undefined without a network, where the setting has no effect. */
   readonly #setting: readonly string[] | undefined
   /** The `spaces` setting with which this node last joined a fleet. Undefined if it never has. */
@@ -81,7 +88,7 @@ export class FirstCatchUp {
   /** The incomplete spaces for which a call of `Fleet.fetch` is running. */
   readonly #fetching = new Set<Space>()
 
-  constructor(node: CatchUpHost, network: NetworkConfig) {
+  constructor(node: CatchUpHost, network: JoinConfig) {
     this.#node = node
     this.#network = network
     this.#setting = network.transports.length === 0 ? undefined : (network.spaces ?? ['*'])
@@ -90,7 +97,7 @@ export class FirstCatchUp {
   /** Restores the state of the previous run. Call it after the replica has loaded, and before any link opens. */
   load(): void {
     const { store, replica, hasSeeds, peers } = this.#node
-    const row = asFields(tryParseJson(new TextDecoder().decode(store.get(rowKey))))
+    const row = asFields(tryParseJson(new TextDecoder().decode(store.get(firstCatchUpKey))))
     const ids = new Set(asList(row['incomplete']))
     for (const space of replica.spaces) if (ids.has(space.id)) this.#incomplete.add(space)
     const joinedWith = Array.isArray(row['joinedWith']) ? asList(row['joinedWith']).map(String) : undefined
@@ -284,6 +291,11 @@ export class FirstCatchUp {
     if (this.#isDiscovering) throw this.#catchingUp('cannot tell which spaces exist', {})
   }
 
+  /** Throws `catching_up`, with `failure` as the start of its message, until the node has the data of its fleet. */
+  checkJoined(failure: string): void {
+    if (!this.hasJoined) throw this.#catchingUp(failure, {})
+  }
+
   #unknown(space: string, key: string | undefined): SkeinError {
     if (key === undefined) return this.#catchingUp(`cannot tell which entries space ${space} has`, { space })
     return this.#catchingUp(`cannot tell whether ${key} exists in space ${space}`, { space, key })
@@ -382,7 +394,7 @@ export class FirstCatchUp {
 
   /** Stores the state in the same batch as the changes that it describes. */
   #save(): void {
-    this.#node.replica.putLocal(rowKey, () => {
+    this.#node.replica.putLocal(firstCatchUpKey, () => {
       const incomplete = [...this.#incomplete].map(({ id }) => id)
       return new TextEncoder().encode(JSON.stringify({ joinedWith: this.#joinedWith, incomplete }))
     })

@@ -73,8 +73,10 @@ async function declare(
   const existing = node.replica.find(name)
   // Declaring an index that exists needs no `admin` permission, so that all applications of a space can share one
   // definition.
-  if (action === 'drop' || existing === undefined || !isDeclared(existing, index))
+  if (action === 'drop' || existing === undefined || !isDeclared(existing, index)) {
+    node.firstCatchUp.check(name)
     requirePermission(caller, 'admin', name)
+  }
   const by = agentOf(caller, agent)
   if (by !== undefined) checkName(by, 'agent name', limits.agentBytes)
   if (action === 'create') node.space(name)
@@ -158,7 +160,7 @@ export const queryOperations = [
     }),
     codes: ['invalid_argument', 'not_found'],
     run: (service, _caller, { space }) => ({
-      indexes: service.node.queries.indexes(service.queriedSpace(space, { local: true })),
+      indexes: service.node.queries.indexes(service.queriedSpace(space, {})),
     }),
   }),
   operation({

@@ -2,8 +2,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
-import { kindOf } from '../../../packages/client/typed-requests.ts'
+import { requestKindOf } from '../../../packages/client/typed-requests.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { defineSpace } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode } from '../../../src/node/open/open.ts'
 import { Replica } from '../../../src/replica/replica.ts'
@@ -170,7 +171,9 @@ test('after a switch, an agent reads its own acknowledged writes or gets an erro
   expect(await Promise.all(reads.map(errorCode))).toEqual(reads.map(() => 'replica_behind'))
   expect((await other.counter('n').get()).value).toBe(1)
   expect((await orders.as({ local: true }).record('o-1').get()).exists).toBe(false)
-  // Writes are not held up, and do not make the client forget what the node lacks.
+  // A deletion would find nothing to delete, and the record would return.
+  expect(await errorCode(orders.record('o-1').delete())).toBe('replica_behind')
+  // Other writes are not held up, and do not make the client forget what the node lacks.
   await orders.record('o-2').set({ status: 'new' })
   expect(await errorCode(orders.record('o-1').get())).toBe('replica_behind')
 
@@ -209,7 +212,7 @@ test('every operation that HTTP serves with GET is resent to another node, and n
   for (const [key, { http }] of it.server.service.operations) {
     const name = String(key)
     if (http === undefined) continue
-    expect.soft(kindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
+    expect.soft(requestKindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
   }
 })
 
@@ -235,7 +238,7 @@ test('a node that is catching up is left for another, or else fails the call in 
   await using host = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   await host.space('s').counter('n').incr()
   vi.spyOn(Replica.prototype, 'receive').mockReturnValue('full')
-  await using late = await openNode({ memory: true, join: host.status().addresses })
+  await using late = await openNode({ memory: true, join: host.status().addresses, joinTimeoutMs: 0 })
   await using served = await serveAll([late, host])
   await using client = await connect({ node: served.urls })
   const space = client.space('s')
@@ -245,6 +248,25 @@ test('a node that is catching up is left for another, or else fails the call in 
   ])
   await using alone = await connect({ node: served.urls.slice(0, 1), timeoutMs: 3_000 })
   expect(await errorCode(alone.space('s').counter('n').get())).toBe('catching_up')
+})
+
+test('rules and indexes are declared once the node has joined its fleet, and not before', async () => {
+  const listen = `ws://127.0.0.1:${await freePort()}`
+  await using late = await serveNode(await openNode({ memory: true, join: listen, joinTimeoutMs: 0, observer: {} }))
+  await using client = await connect({ node: late.server.url, timeoutMs: 1_000 })
+  client.space(
+    's',
+    defineSpace({ rules: [{ rule: 'unique', field: 'mail' }], indexes: [{ prefix: 'user/', fields: ['mail'] }] }),
+  )
+  await client.flush()
+  expect(late.node.replica.spaces).toEqual([])
+  await using host = await openNode({ memory: true, listen })
+  const declared = async (): Promise<unknown> => [
+    (await client.call('space', { space: 's' })).rules.version,
+    (await client.call('indexes', { space: 's' })).indexes.length,
+  ]
+  await expect.poll(declared).toEqual([1, 1])
+  await expect.poll(() => host.spaceNames()).toEqual(['s'])
 })
 
 test('a node that rejects the token is skipped, and connecting fails only if all do', async () => {
