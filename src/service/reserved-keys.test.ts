@@ -79,7 +79,7 @@ test('a decision cannot create a reserved entry', async () => {
   node.space('s', defineSpace({ rules }))
   const open = () => Array.fromAsync(node.conflicts.list())
   await expect.poll(open).toHaveLength(1)
-  const [{ id = '', revision = '' } = {}] = await open()
+  const { id, revision } = (await open())[0]!
   const choice = { kind: 'write', operations: [{ key: '.skein/task/mail/2', ...set }] } as const
   expect(() => node.conflicts.resolve(id, { revision, choice })).toThrow('is reserved')
 })

@@ -12,7 +12,7 @@ import {
   taskOf,
   taskSections,
 } from '../../tasks/dispatcher/task-listing-index.ts'
-import { type Task } from '../../tasks/task-record.ts'
+import type { Task } from '../../tasks/task-record.ts'
 import type { TaskState } from '../../tasks/task-view.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import { FirstItems, rangeAfter, startingWith, type Visitor } from '../api/sorted-scan.ts'

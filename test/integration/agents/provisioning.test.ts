@@ -367,7 +367,7 @@ test.concurrent('the link in the farewell email restores the same agent, even wi
   await expect.poll(() => shop.agents.running.size, soon).toBe(0)
   const [, back] = /price_pro(\?\S+)/.exec(shop.emails.at(-1)?.text ?? '') ?? []
   const secret = back?.split('=')[1] ?? ''
-  const { body: stored } = await shop.fleet.ask('GET', '/v1/spaces/cloud/entries?limit=1000')
+  const stored = await Promise.all(['', '.skein/'].map((prefix) => Array.fromAsync(shop.space.entries(prefix))))
   expect(JSON.stringify(stored)).toContain(`.skein/link/${createHash('sha256').update(secret).digest('hex')}`)
   expect(JSON.stringify(stored)).not.toContain(secret)
   // The stored hash keeps the link valid under another link secret.
@@ -543,7 +543,7 @@ test.concurrent('duplicate, reordered and forged events have no further effect',
   // Finished tasks are deleted after 30 days, but a subscription may not end for a year.
   const { tasks } = await shop.space.tasks.list({ name: 'skein:letter' })
   const until = tasks.find(({ id }) => id.includes('/until'))?.id ?? ''
-  await shop.space.transact((tx) => tx.delete(keyOfTask(until))).durable
+  await shop.space.transact((tx) => tx.delete(keyOfTask(until)), { allowReserved: true }).durable
   await shop.deliverEvents('again')
   expect(await shop.space.tasks.get(until)).toBe(undefined)
   // A 503 makes the provider retry later.
