@@ -1,4 +1,4 @@
-# An agent's machine, firewall and DNS record on AWS. See docs/guide/agent-manifests.md.
+# An agent's machine, firewall and DNS record on AWS. See docs/agents/manifests.md.
 terraform {
   required_providers {
     aws = { source = "hashicorp/aws" }
