@@ -18,7 +18,7 @@ import {
 import { listAgents } from './list-agents.ts'
 import { listCustomers } from './list-customers.ts'
 import { authorship, operation, versionConditions as versions } from '@skein/core/plugin'
-import { activityFields, agentPageSchema, agentQuerySchema } from '@skein/health/activity'
+import { activityFields, agentPageFields, agentQuerySchema } from '@skein/health/activity'
 import {
   anything,
   boolean,
@@ -139,7 +139,7 @@ export const agentOperations = [
       'Lists the agents of all spaces and their activity, stuck agents first. The sources are presence, tasks, manifests, and reconcilers whose kind starts with `agent`.',
     permission: 'checked-inside',
     parameters: agentQuerySchema,
-    response: agentPageSchema(agent),
+    response: object({ agents: listOf(agent), ...agentPageFields }),
     codes: ['not_found', 'invalid_argument', 'invalid_token'],
     isLarge: true,
     run: (service, caller, query) => listAgents(service, caller, query),

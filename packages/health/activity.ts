@@ -19,7 +19,7 @@ import {
 } from '@skein/core/plugin'
 import { tryDecodeValue } from '@skein/core/msgpack'
 import { asFields, asString, decodeCursor, encodeCursor } from '@skein/core/common'
-import { integer, listOf, object, oneOf, string, type Schema, type ValueOf } from '@skein/core/schema'
+import { integer, listOf, object, oneOf, string, type ValueOf } from '@skein/core/schema'
 import { agentKindsPrefix, parseResourceKey, readRecordedState } from '@skein/worker/reports'
 
 /** The states of an agent, in the order in which listings sort them. */
@@ -54,15 +54,13 @@ export interface AgentPage<View> {
   readonly cursor: string | undefined
 }
 
-export function agentPageSchema<View>(view: Schema<View>) {
-  return object({
-    agents: listOf(view),
-    counts: object(
-      Object.fromEntries(agentStates.map((state) => [state, integer])),
-      'The number of agents in each state, regardless of the `state` filter.',
-    ),
-    'cursor?': string,
-  })
+/** The fields of a listing besides its `agents`. */
+export const agentPageFields = {
+  counts: object(
+    Object.fromEntries(agentStates.map((state) => [state, integer])),
+    'The number of agents in each state, regardless of the `state` filter.',
+  ),
+  'cursor?': string,
 }
 
 export const agentQuerySchema = object({
@@ -83,7 +81,7 @@ export const activityOperations = [
       'Lists the agents of all spaces and their activity, stuck agents first. The sources are presence, tasks, and reconcilers whose kind starts with `agent`.',
     permission: 'checked-inside',
     parameters: agentQuerySchema,
-    response: agentPageSchema(activity),
+    response: object({ agents: listOf(activity), ...agentPageFields }),
     codes: ['not_found', 'invalid_argument', 'invalid_token'],
     isLarge: true,
     run: (service, caller, query) => listActivity(service, caller, query),

@@ -1,7 +1,9 @@
 /** The command that lists what the fleet's agents are doing. */
 import { countText } from '@skein/core/common'
+import type { ArgumentsOf } from '@skein/core/plugin'
 import type { AgentState } from '@skein/health/activity'
 import { integerOption, type Call, type Command, type Options, type Tone } from '../command.ts'
+import type { AsTyped } from '../http-client.ts'
 import { agoText } from '../terminal.ts'
 
 const tones: Readonly<Partial<Record<AgentState, Tone>>> = { stuck: 'bad', offline: 'warning', unknown: 'dim' }
@@ -11,7 +13,7 @@ export const activityOptions: Options = {
   limit: { placeholder: 'COUNT', help: 'Maximum number of agents (100).' },
 }
 
-export function activityQuery(call: Call) {
+export function activityQuery(call: Call): AsTyped<ArgumentsOf<'activity'>> {
   return { space: call.args[0], state: call.text('state'), limit: integerOption(call, 'limit') }
 }
 
