@@ -40,7 +40,7 @@ import type { Forks } from './fork-resolution.ts'
 import type { StoredStates } from './await-stored-state.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { MerkleSums, leafRangeCount, type Scans } from './row-scan.ts'
-import { wireLimits } from '../wire/limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * Maximum number of dots in the causal contexts of a snapshot, across all its `snapshot-begin` frames. Enough for two

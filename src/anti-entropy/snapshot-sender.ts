@@ -23,7 +23,7 @@ import { rootBytes, sameSum } from './merkle-digest-arithmetic.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { CellPacker, MerkleSums, differingRanges, type Scans } from './row-scan.ts'
 import { limits } from '../base/limits.ts'
-import { wireLimits } from '../wire/limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 function fitsInPacket(frame: SnapshotBegin): boolean {
   if (frame.heads.reduce((sum, { context }) => sum + context.length, 0) > wireLimits.frameDots) return false

@@ -21,7 +21,7 @@ import type { Dot, NodeId, IHave, OriginId, Prune, Pull, SpaceId } from '../wire
 import { rings, type NeighbourRings, type RingMember } from './neighbour-rings.ts'
 import { maxDuplicates, slots } from './broadcast-tree.ts'
 import { OverlayView, type Gap } from './overlay.ts'
-import { wireLimits } from '../wire/limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * Origins per space whose missing deltas the broadcast protocol tracks. Missing deltas of further origins are left to

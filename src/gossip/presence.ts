@@ -25,7 +25,7 @@ import type { Member } from './member-table.ts'
 import type { Membership } from './swim.ts'
 import type { NeighbourRings } from './neighbour-rings.ts'
 import type { NodeId, PresenceFrame, PresenceUpdate, SpaceId } from '../wire/frame-types.ts'
-import { wireLimits } from '../wire/limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * Total bytes of the values that editors share through presence, such as cursors. They are limited to `presences` in

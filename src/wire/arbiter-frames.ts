@@ -1,5 +1,5 @@
 /** The frames with which nodes read and write the objects of a node-hosted arbiter. */
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 import { bool, frameOf, textPart, uint, type FrameCodecs } from './frame-fields.ts'
 
 const method = textPart(wireLimits.arbiterKeyBytes, 'bytes of a method')

@@ -16,7 +16,7 @@ import {
 } from './frame-fields.ts'
 import type { FrameCodecs } from './frame-fields.ts'
 import type { Run } from './frame-types.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * Writes runs of consecutive deltas from one origin, each as [index, step, count, body, …].

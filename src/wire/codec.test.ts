@@ -13,7 +13,7 @@ import { anyFrame, framesOfKind } from '../../test/support/wire/frames.test-kit.
 import { originHashHex, originHash, spaceIdOf } from './short-ids.ts'
 import { fc } from '../../test/support/fast-check.ts'
 import { maxUpdatesPerFrame } from '../gossip/swim.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 const space = spaceIdOf('tasks', 1)
 const kinds = Object.keys(frameCodecs) as Frame['kind'][]

@@ -20,7 +20,7 @@ import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 import { writerNameFrames } from './writer-name-frames.ts'
 import { limits } from '../base/limits.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /** Describes why the rest of a packet could not be decoded. The error counts as the sending peer's fault. */
 interface WireFault {

@@ -11,7 +11,7 @@ import { SkeinError } from '../base/errors.ts'
 import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
 import { bounded } from './frame-fields.ts'
 import { limits } from '../base/limits.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 export const compressedCode = 0x3f
 

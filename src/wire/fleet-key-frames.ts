@@ -3,7 +3,7 @@ import { limits } from '../base/limits.ts'
 import { bool, frameOf, listPart, nodeId, readBytes, recordPart, textPart, uint, writeBytes } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import type { PreviousKey, Rotation, RotationMember } from './frame-types.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /** Generations stop growing here, so that a faulty peer cannot push one out of the encodable range. */
 export const maxKeyGeneration: number = 2 ** 32 - 1

@@ -13,7 +13,7 @@ import { limits } from '../base/limits.ts'
 import { skipValue, Writer, type Reader } from '../base/encoding/msgpack.ts'
 import { originBytes, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Frame, NodeId, SpaceId } from './frame-types.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /** Writes and reads the fields of one kind of frame, after its code. */
 export interface FrameCodec<F extends Frame> {

@@ -30,7 +30,7 @@ import type {
   ReplicatedSpace,
 } from './frame-types.ts'
 import { spaceIdOf } from './short-ids.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * The version of the protocol. Nodes of different versions reject each other. It changes only if a node could not

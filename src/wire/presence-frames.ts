@@ -5,7 +5,7 @@ import { decodeValue } from '../base/encoding/msgpack.ts'
 import { bounded, frameOf, listPart, nodeId, recordPart, spaceId, textPart, uint } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import type { PresenceUpdate } from './frame-types.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 const leftMs: Part<number> = { ...uint, read: (reader) => reader.uint(limits.presenceMs) }
 

@@ -36,7 +36,7 @@ import {
 } from './frame-fields.ts'
 import type { FrameCodecs } from './frame-fields.ts'
 import type { ChainHead, Fork, Head, ChainHashRun, SpaceId, VectorEntry } from './frame-types.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /**
  * The size of the fixed part of a `digest` frame: the fields `space`, `context` and `root`, and the flags. `count`

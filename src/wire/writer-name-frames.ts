@@ -2,7 +2,7 @@
 import { frameOf, listPart, nodeId, nodeIds, recordPart, spaceId, uint } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import { nameSteps, type NameFrame, type NameHead, type NameRights, type NameStep } from './frame-types.ts'
-import { wireLimits } from './limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 const step: Part<NameStep> = {
   write: (writer, value) => uint.write(writer, nameSteps.indexOf(value)),

@@ -114,7 +114,7 @@ describe('generated tables', () => {
     ['docs/README.md', 'pages', pageLines],
     ['docs/reference/errors.md', 'errors', errorRows],
     ['docs/reference/limits.md', 'limits', () => limitRows('src/base/limits.ts')],
-    ['docs/internals/protocol.md', 'wire-limits', () => limitRows('src/wire/limits.ts')],
+    ['docs/internals/protocol.md', 'wire-limits', () => limitRows('src/base/wire-limits.ts')],
     ['docs/reference/types.md', 'types', typeRows],
     ['docs/internals/architecture.md', 'layer-diagram', layerDiagram],
     ['docs/internals/architecture.md', 'layers', layerRows],

@@ -12,7 +12,7 @@
 import { randomBytes } from 'node:crypto'
 import { setImmediate as nextTick, setTimeout as sleep } from 'node:timers/promises'
 import { countText, durationText, SkeinError } from '@skein/core/common'
-import { type Dot, type NodeId, type Service, type Space } from '@skein/core/plugin'
+import type { Dot, NodeId, Service, Space } from '@skein/core/plugin'
 import { LagRecorder } from './lag-recorder.ts'
 import { maxWrites, maxWrittenBytes, type BenchProgress, type BenchResult, type BenchSettings } from './result.ts'
 

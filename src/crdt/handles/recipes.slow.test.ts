@@ -228,7 +228,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
       entries: 9,
       skipped: 0,
       leftOut: { budget: 1, claim: 1 },
-      warnings: expect.any(Array),
+      warnings: expect.any(Array) as unknown,
     })
     const again = await Array.fromAsync(exportLines(other.api))
     expect(again).toEqual(lines.filter((line) => !/"type":"(budget|claim)"/.test(line)))

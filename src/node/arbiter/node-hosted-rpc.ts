@@ -9,7 +9,7 @@ import { SkeinError } from '../../base/errors.ts'
 import type { ArbiterResponseFrame, ArbiterRequestFrame, NodeId } from '../../wire/frame-types.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /**
  * Maximum number of outstanding requests. At the limit, the oldest request is forgotten, since its caller times out and

@@ -33,7 +33,7 @@ import {
 import type { Keyring } from '../security/keyring.ts'
 import { secretBytes } from '../security/secret-encoding.ts'
 import type { Peers } from './peer-status.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 const namedNodes = listOf(object({ node: string, name: string }))
 

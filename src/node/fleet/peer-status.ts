@@ -18,7 +18,7 @@ import type { NodeCore } from '../node-core-interface.ts'
 import type { FleetKeys, KeyStatus, RotateOptions } from './fleet-keys.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 import type { SpaceHolders } from './space-holders.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** The peer fields shared by the node's API and its status. */
 export const peerFields = {

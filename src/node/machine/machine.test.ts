@@ -16,7 +16,7 @@ import { spaceIdOf } from '../../wire/short-ids.ts'
 import type { Machine } from './machine.ts'
 import { TestCluster, set, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 test('a new node gets what was written before it joined', () => {
   const cluster = new TestCluster()

@@ -57,7 +57,7 @@ import { SpaceAnnouncements } from './space-announcements.ts'
 import { Successors } from './successors.ts'
 import { changeFrames, SpaceLists } from './space-lists.ts'
 import { WriterNames } from './writer-names.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** Interval of the periodic checks in `#checkRound`. */
 const checkEveryMs = 5_000

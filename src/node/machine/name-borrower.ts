@@ -20,7 +20,7 @@ import type { NameFrame, NameRights, NodeId, SpaceId, StoredRequest } from '../.
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 import type { OutputGate } from './output-gate.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** The interval for retrying a request without a response: a few round trips. */
 const retryMs = 300

@@ -26,7 +26,7 @@ import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 export interface LendingRules {
   /** Leases become revocable once this many holders have vanished without releasing their names. */

@@ -5,7 +5,7 @@ import { decodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import type { Machine } from './machine.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** The id of the machine with this index. */
 const idOf = (index: number): NodeId => (index + 1).toString(16).padStart(16, '0') as NodeId

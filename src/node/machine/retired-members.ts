@@ -11,7 +11,7 @@ import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 export const retiredKey: Uint8Array = localKey('retired')
 

@@ -36,7 +36,7 @@ import type {
 } from '../../wire/frame-types.ts'
 import type { AnnouncementObserver } from './input-output.ts'
 import { splitForFrames, type ListUpdate } from './space-lists.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /**
  * The highest generation of a space name that a node accepts from a peer. Far below the largest safe integer, because

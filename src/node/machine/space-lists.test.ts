@@ -6,7 +6,7 @@ import { spaceIdOf } from '../../wire/short-ids.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import type { Machine } from './machine.ts'
 import { TestCluster, set, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 const nodeAt = (at: number): NodeId => (at + 1).toString(16).padStart(16, '0') as NodeId
 

@@ -6,7 +6,7 @@ import { limits } from '../../base/limits.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Frame, ReplicatedSpace, SpaceChanges, SpaceId, Spaces } from '../../wire/frame-types.ts'
 import type { Peer } from './links.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /**
  * Maximum number of spaces that a peer may list. It exceeds `limits.spaces`, because changes that waited in the output

@@ -14,7 +14,13 @@ import { dirname, resolve } from 'node:path'
 import { binaryString } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { checkOptions } from '../../base/check-options.ts'
-import { advanceHashChain, backupBytes, chunkBytes, trailerBytes, backupHeader } from '../storage/backup-stream.ts'
+import {
+  advanceHashChain,
+  backupBytes,
+  backupChunkBytes,
+  trailerBytes,
+  backupHeader,
+} from '../storage/backup-stream.ts'
 import type { SkeinNode } from '../node.ts'
 import { restoreIdentity } from '../security/identity.ts'
 import { pathExists, syncDirectory } from '../../store/data-directory-layout.ts'
@@ -176,11 +182,11 @@ async function* readBackup(
     let count = 0
     for (let at = backupHeader.length; at < last;) {
       // Read up to twice the chunk size. A chunk ends on a record boundary, so it is usually somewhat larger than
-      // `chunkBytes`.
-      let bytes = await read(handle, at, Math.min(2 * chunkBytes, last - at))
+      // `backupChunkBytes`.
+      let bytes = await read(handle, at, Math.min(2 * backupChunkBytes, last - at))
       const rows: (readonly [Uint8Array, Uint8Array])[] = []
       let length = 0
-      while (length < chunkBytes && at + length < last) {
+      while (length < backupChunkBytes && at + length < last) {
         const key = length + 8
         const keyLength = key > bytes.length ? 0 : bytes.readUInt32BE(length)
         const valueLength = key > bytes.length ? 0 : bytes.readUInt32BE(length + 4)

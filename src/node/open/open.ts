@@ -296,7 +296,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     const network = await networking?.({
       identity,
       discovery: isDetached ? undefined : discovery,
-      onEvent: observer?.transportEvent,
+      onEvent: observer?.transportEvent?.bind(observer),
     })
     opened = await SkeinNode.open({
       store,

@@ -16,7 +16,7 @@ import {
   type RotationState,
   type RotationRequest,
 } from './key-rotation.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
 

@@ -11,7 +11,7 @@ import { compareBytes, concatBytes, equalBytes, toHex } from '../../base/encodin
 import { limits } from '../../base/limits.ts'
 import { maxKeyGeneration } from '../../wire/fleet-key-frames.ts'
 import type { FleetKeysFrame, NodeId, PreviousKey, Rotation, RotationMember } from '../../wire/frame-types.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** It always has at least one rotation. */
 export type RotationState = Omit<FleetKeysFrame, 'kind'>

@@ -11,7 +11,7 @@ import { formatVersion } from '../../store/format-version.ts'
 export const backupHeader: Uint8Array = new TextEncoder().encode(`skein-backup ${formatVersion}\n`)
 export const trailerBytes = 32
 /** Records are hashed and read back in chunks. A chunk ends with the record that brings it to at least this size. */
-export const chunkBytes = 1_048_576
+export const backupChunkBytes = 1_048_576
 
 export async function* backupBytes(rows: RowScanner): AsyncGenerator<Uint8Array, void, void> {
   const chain = new Uint32Array(4)
@@ -34,7 +34,7 @@ export async function* backupBytes(rows: RowScanner): AsyncGenerator<Uint8Array,
       pieces.push(new Uint8Array(lengths.buffer), key, value)
       pendingBytes += 8 + key.length + value.length
       count++
-      if (pendingBytes >= chunkBytes) yield takeChunk()
+      if (pendingBytes >= backupChunkBytes) yield takeChunk()
     }
   }
   if (pendingBytes > 0) yield takeChunk()

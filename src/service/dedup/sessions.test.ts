@@ -3,12 +3,12 @@ import { expect, test } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { openNode } from '../../node/open/open.ts'
-import { Sessions, type Session } from './sessions.ts'
+import { Sessions, type DedupSession } from './sessions.ts'
 
 const response = 'a'.repeat(524_288)
 
 /** Sends writes with increasing numbers until one is rejected. */
-function fill(session: Session, from: number = 1): number {
+function fill(session: DedupSession, from: number = 1): number {
   for (let number = from; ; number++) {
     try {
       session.replay(number)

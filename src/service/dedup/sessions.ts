@@ -50,7 +50,7 @@ export interface ReplayedResponse {
 
 interface RetainedResponse {
   readonly response: Value
-  readonly quotaItem: QuotaItem<Session>
+  readonly quotaItem: QuotaItem<DedupSession>
   /** The number of the commit batch that writes both the response and its write to disk. */
   readonly batch: number
 }
@@ -63,7 +63,7 @@ type StoredRow = readonly [
   ...responses: (readonly [number: number, response: Value])[],
 ]
 
-export class Session {
+export class DedupSession {
   readonly name: string
   /** Whose quota the responses count against. */
   readonly caller: string
@@ -231,16 +231,16 @@ export class Session {
 export class Sessions {
   /** @internal */
   readonly node: SkeinNode
-  readonly #byName = new Map<string, Session>()
+  readonly #byName = new Map<string, DedupSession>()
   /** The responses to keys, in units of `keyUnitBytes`. */
-  readonly #keyed = new FairQuota<Session>()
+  readonly #keyed = new FairQuota<DedupSession>()
   /** The responses of streams, in bytes. */
-  readonly #unconfirmed = new FairQuota<Session>()
+  readonly #unconfirmed = new FairQuota<DedupSession>()
   /** The sessions of disconnected streams: those that still have their responses, and those that do not. */
-  readonly #disconnected = new FairQuota<Session>()
-  readonly #evicted = new FairQuota<Session>()
+  readonly #disconnected = new FairQuota<DedupSession>()
+  readonly #evicted = new FairQuota<DedupSession>()
   /** Removes a session from whichever of those two holds it. */
-  readonly #dequeue = new Map<Session, () => void>()
+  readonly #dequeue = new Map<DedupSession, () => void>()
 
   private constructor(node: SkeinNode) {
     this.node = node
@@ -266,7 +266,7 @@ export class Sessions {
     for (const [path, row] of rows.sort(([, a], [, b]) => a[0] - b[0])) {
       const [atMs, caller, fingerprint] = row
       const name = path.slice(0, path.lastIndexOf('/'))
-      const session = table.#byName.get(name) ?? new Session(table, name, caller, fingerprint, atMs)
+      const session = table.#byName.get(name) ?? new DedupSession(table, name, caller, fingerprint, atMs)
       table.#byName.set(name, session)
       session.load(Number(path.slice(name.length + 1)), row)
       if (fingerprint === null) table.#enqueue(session)
@@ -275,10 +275,10 @@ export class Sessions {
   }
 
   /** Opens the session of a stream. All connections of the caller share it. */
-  open(caller: string, clientName: string): Session {
+  open(caller: string, clientName: string): DedupSession {
     if (!namePattern.test(clientName)) throw invalid('session', 'must consist of 8 to 64 letters, digits, - or _')
     const name = `${caller}/${clientName}`
-    const session = this.#byName.get(name) ?? new Session(this, name, caller, null, this.node.now())
+    const session = this.#byName.get(name) ?? new DedupSession(this, name, caller, null, this.node.now())
     this.#byName.set(name, session)
     this.#dequeue.get(session)?.()
     session.users++
@@ -287,7 +287,7 @@ export class Sessions {
   }
 
   /** Called when a connection ends. The session is deleted if its client has all responses. */
-  leave(session: Session): void {
+  leave(session: DedupSession): void {
     session.atMs = this.node.now()
     if (--session.users > 0) return
     if (session.isIdle) this.#delete(session)
@@ -298,7 +298,7 @@ export class Sessions {
    * Returns the session of a caller's Idempotency-Key. Throws if the key was used for another `request`, which is the
    * target and content of the write. The response counts against the quota of `holder`.
    */
-  forKey(caller: string, key: string, request: readonly unknown[], holder: string = caller): Session {
+  forKey(caller: string, key: string, request: readonly unknown[], holder: string = caller): DedupSession {
     const [name, fingerprint] = [hashOf([caller, key]), hashOf(request)]
     const session = this.#byName.get(name)
     if (session !== undefined && !this.#hasExpired(session.atMs)) {
@@ -306,7 +306,7 @@ export class Sessions {
       throw new SkeinError('idempotency_conflict', 'this Idempotency-Key was already used for a different request')
     }
     if (session !== undefined) this.#delete(session)
-    return new Session(this, name, holder, fingerprint, this.node.now())
+    return new DedupSession(this, name, holder, fingerprint, this.node.now())
   }
 
   /** Returns the number of responses to keys that each caller holds. A large response counts several times. */
@@ -319,7 +319,7 @@ export class Sessions {
    * A stream's caller may not once it holds as many bytes as are still free, so no caller can starve the others. Evicts
    * the responses of the caller's disconnected clients if that helps.
    */
-  makeRoomFor({ caller, fingerprint }: Session): boolean {
+  makeRoomFor({ caller, fingerprint }: DedupSession): boolean {
     if (fingerprint !== null) return true
     while (this.#unconfirmed.sizeOf(caller) + this.#unconfirmed.size >= limits.sessionBytes) {
       const oldest = this.#disconnected.oldestOf(caller)?.item
@@ -330,19 +330,19 @@ export class Sessions {
   }
 
   /** @internal Accounts for a new response. */
-  hold(session: Session, bytes: number): QuotaItem<Session> {
+  hold(session: DedupSession, bytes: number): QuotaItem<DedupSession> {
     if (session.fingerprint === null) return this.#unconfirmed.hold(session.caller, session, bytes)
     return this.#keyed.hold(session.caller, session, Math.ceil(bytes / keyUnitBytes))
   }
 
   /** @internal */
-  release(quotaItem: QuotaItem<Session>): void {
+  release(quotaItem: QuotaItem<DedupSession>): void {
     const quota = quotaItem.item.fingerprint === null ? this.#unconfirmed : this.#keyed
     quota.release(quotaItem)
   }
 
   /** @internal Adds the session of a key once it has its response. Deletes expired keys, and those beyond the limit. */
-  addKey(session: Session): void {
+  addKey(session: DedupSession): void {
     this.#byName.set(session.name, session)
     for (;;) {
       const own = this.#keyed.oldestOf(session.caller)?.item
@@ -358,7 +358,7 @@ export class Sessions {
   }
 
   /** Makes a disconnected session the newest of its queue. */
-  #enqueue(session: Session): void {
+  #enqueue(session: DedupSession): void {
     this.#dequeue.get(session)?.()
     const queue = session.size > 0 ? this.#disconnected : this.#evicted
     const item = queue.hold(session.caller, session)
@@ -368,12 +368,12 @@ export class Sessions {
     })
   }
 
-  #evict(session: Session): void {
+  #evict(session: DedupSession): void {
     session.evict()
     this.#enqueue(session)
   }
 
-  #delete(session: Session): void {
+  #delete(session: DedupSession): void {
     this.#dequeue.get(session)?.()
     session.drop(Infinity)
     this.#byName.delete(session.name)
@@ -385,8 +385,8 @@ export class Sessions {
 }
 
 /** The quota must not be empty. */
-function oldestOfLargest(quota: FairQuota<Session>): Session {
-  return (quota.oldestOfLargest() as QuotaItem<Session>).item
+function oldestOfLargest(quota: FairQuota<DedupSession>): DedupSession {
+  return (quota.oldestOfLargest() as QuotaItem<DedupSession>).item
 }
 
 function rowOf(number: number): number {

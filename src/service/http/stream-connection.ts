@@ -28,7 +28,7 @@ import { liveQueryParameters } from '../common-parameters.ts'
 import { EventCredit } from '../entries/event-credit.ts'
 import { anyFields, check, count, invalid, object, string, boolean, type Schema } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
-import type { Session, Sessions } from '../dedup/sessions.ts'
+import type { DedupSession, Sessions } from '../dedup/sessions.ts'
 import type { ServerSlots } from '../fair-quota.ts'
 import type { Watch, WatchQueue } from '../../node/watch/watch.ts'
 
@@ -111,7 +111,7 @@ export class StreamConnection {
   /** Resolves when an in-flight request completes. */
   #requestCompleted: PromiseWithResolvers<void> | undefined = undefined
   readonly #largeResponses = new ConcurrencyLimit(limits.streamPages)
-  #session: Session | undefined = undefined
+  #session: DedupSession | undefined = undefined
   /** The caller as of the last admitted frame. */
   #caller: Caller
   readonly #watches = new Map<number, AbortController>()

@@ -5,7 +5,7 @@ import { keyStatus, type RotateOptions } from '../../node/fleet/fleet-keys.ts'
 import type { Caller } from '../auth/authorize.ts'
 import { force, timeoutMs } from '../common-parameters.ts'
 import { operation } from '../operation.ts'
-import { wireLimits } from '../../wire/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 const rotateParameters = {
   'key?': { ...string, description: "The new key. By default the node creates one. Only on the node's socket." },
