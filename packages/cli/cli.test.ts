@@ -591,11 +591,15 @@ describe('files', () => {
       await using other = await daemon(['--dir', victim])
       const at = { environment: { SKEIN_NODE: other.ready.http } }
       await run(['set', 's', 'k', `a=${'x'.repeat(5000)}`], at)
+      await run(['tasks', 'add', 's', 'review/1'], at)
       await other.stop('SIGKILL')
     }
     // A killed process leaves its owner file, but nothing that opening the directory does not repair.
     const killed = (await json(['doctor', '--dir', 'victim'])) as { findings: { check: string; status: string }[] }
     expect(killed.findings).toContainEqual(expect.objectContaining({ check: 'owner file', status: 'repaired' }))
+    expect(killed.findings).toContainEqual(
+      expect.objectContaining({ check: 'space s', status: 'ok', message: '2 entries' }),
+    )
     await writeFile(join(victim, 'format'), 'skein?')
     const corrupt = await run(['doctor', '--dir', 'victim', '--json'])
     expect(corrupt.code).toBe(1)

@@ -40,7 +40,7 @@ async function examine(call: Call): Promise<CommandResult> {
   // Loaded on demand, since these import the whole node.
   const [
     { rmSync },
-    { SkeinError },
+    { reservedPrefix, SkeinError },
     { openNode },
     { inspectDirectory },
     { openLevelStore },
@@ -114,10 +114,12 @@ async function examine(call: Call): Promise<CommandResult> {
       try {
         for await (const _ of node.scans.entries(node.replica.open(name), systemPrefix, '', () => undefined))
           systemCount++
-        for await (const _ of node.space(name).entries()) {
-          if (++readCount % 1000 !== 0) continue
-          call.stop.throwIfAborted()
-          call.screen.progress(`${name}: ${readCount} …`)
+        for (const prefix of ['', reservedPrefix]) {
+          for await (const _ of node.space(name).entries(prefix)) {
+            if (++readCount % 1000 !== 0) continue
+            call.stop.throwIfAborted()
+            call.screen.progress(`${name}: ${readCount} …`)
+          }
         }
         const isComplete = readCount + systemCount === entries
         addFinding(
