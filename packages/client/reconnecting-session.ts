@@ -205,7 +205,10 @@ export class Session implements WatchHost {
       const node = this.#link.address
       this.#onLinkLost(new SkeinError('peer_lost', `${node} was silent for ${silenceMs} ms`, { node }), 'next node')
     }
-    if (this.#state === 'connected' || this.#nowMs - this.#servedMs <= timeoutMs) return
+    if (this.#state === 'connected') return
+    // The time of a group of writes counts from when it is queued.
+    this.#requests.endGroup()
+    if (this.#nowMs - this.#servedMs <= timeoutMs) return
     const error = this.timeoutError()
     for (const request of this.#requests.takeAll(({ queuedMs }) => this.#nowMs - queuedMs > timeoutMs))
       fail(request, error)

@@ -140,6 +140,17 @@ test('a call to a single node fails if that node is frozen', async () => {
   expect(codes).toEqual(['peer_unreachable', 'outcome_unknown'])
 })
 
+test('the first write after an outage waits no longer than any other call', async () => {
+  const it = await serveNode(await openNode({ memory: true }))
+  await using writer = await connect({ node: it.server.url, timeoutMs: 3_000 })
+  await using reader = await connect({ node: it.server.url, timeoutMs: 4_500 })
+  await it[Symbol.asyncDispose]()
+  await expect.poll(() => [writer.state, reader.state]).toEqual(['disconnected', 'disconnected'])
+  const write = errorCode(writer.space('s').counter('n').incr()).then((code) => `write: ${code}`)
+  const read = errorCode(reader.space('s').counter('n').get())
+  expect(await Promise.race([write, read])).toBe('write: peer_unreachable')
+})
+
 test('a long poll outlasts the timeout, because its node is alive', async () => {
   await using it = await serveNode(await openNode({ memory: true }))
   const events: string[] = []
