@@ -109,7 +109,7 @@ test('embeddings replicate, and a node with another model reports the mismatch u
   const first = await open(synonyms, { listen: 'ws://127.0.0.1:0' })
   const letters = add(first, 'customers/bob', 'prefers letters')
   const join = first.status().addresses
-  await expect.poll(async () => (await search(first, 'mail')).by).toContain('semantic')
+  await expect.poll(async () => (await search(first, 'mail')).keys).toEqual([letters])
   const calls: string[] = []
   const counting = (texts: readonly string[]): Promise<number[][]> => {
     calls.push(...texts)
