@@ -139,7 +139,7 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   const url = server?.port === 0 ? undefined : server?.url
   register(config.dir, url, log)
   const facts = { dir: config.dir, http: url, listen, advertise, readyMs }
-  log.node.info(facts, 'ready')
+  log.node.info(facts, node.status().joining === undefined ? 'ready' : 'started, but has not joined its fleet yet')
   screen.line(
     call.json
       ? JSON.stringify({ node: node.id, ...facts, socket: server?.socketPath })
@@ -509,11 +509,13 @@ const secondNodeFlags = '--dir second --listen 127.0.0.1:0 --http 127.0.0.1:0'
 
 function readyText({ node, http, listen, advertise }: RunningNode, config: ConfigValues, readyMs: number): string {
   const { dir, ui } = config
-  const { spaces } = node.status()
+  const { spaces, joining } = node.status()
   const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
   const [first] = advertise
   return [
-    `node ${node.id} is ready after ${readyMs} ms`,
+    joining === undefined
+      ? `node ${node.id} is ready after ${readyMs} ms`
+      : `node ${node.id} has started, and is not ready until it has joined its fleet: ${joining}`,
     `  data   ${dir}: ${countText(spaces.length, 'space')}, ${countText(entries, 'entry', 'entries')}`,
     `  http   ${http === undefined ? 'none' : http.url}`,
     ...(http === undefined || http.port === 0 ? [] : accessLines(http, config)),
@@ -524,7 +526,9 @@ function readyText({ node, http, listen, advertise }: RunningNode, config: Confi
       : [
           '',
           'Next, in another terminal:',
-          `  ${programName} set tasks t-1 status=todo${nodeFlag(http, dir)}  # a first write`,
+          joining === undefined
+            ? `  ${programName} set tasks t-1 status=todo${nodeFlag(http, dir)}  # a first write`
+            : `  ${programName} status${nodeFlag(http, dir)}  # whether it has joined`,
           ...(ui === 'none' || http.port === 0
             ? []
             : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),

@@ -97,6 +97,18 @@ describe('[S12] a node that has never joined', () => {
     }
   })
 
+  test('does not call itself ready when it starts', async () => {
+    await using folder = await temporaryDir()
+    const bin = new URL('../../../bin/skein.js', import.meta.url).pathname
+    const flags = ['--dir', folder.path('data'), '--listen', 'none', '--http', 'none', '--join', nowhere]
+    const env = { ...process.env, HOME: folder.path('.') }
+    const child = spawn(process.execPath, [bin, 'up', ...flags], { env, stdio: ['ignore', 'pipe', 'ignore'] })
+    const [text] = (await once(child.stdout, 'data')) as [Buffer]
+    child.kill()
+    await once(child, 'close')
+    expect(String(text)).toMatch(/is not ready until it has joined its fleet: .*127\.0\.0\.1:9/)
+  })
+
   test('keeps the data that it had alone, and serves again once it has joined, also in a partition', async () => {
     await using folder = await temporaryDir()
     const [dir, join] = [folder.path('data'), await freeAddress()]
