@@ -318,7 +318,9 @@ export class Fleet {
     using requests = new SpaceRequests<SpaceDots>(this.#node.machine.links)
     const ask = ({ space, dots }: SpaceDots): void => this.#requestStored(space, dots)
     const end = (): void => this.#rollCall.ping(this.#reachableMembers(), round)
-    await this.#wait(incrementalEvery(writes, isDone), timeoutMs, undefined, () => requests.send({ open, ask, end }))
+    const request = (): void => requests.send({ open, ask, end })
+    // Do not ask again after a success: a peer that has confirmed may have left since.
+    if (await this.#wait(incrementalEvery(writes, isDone), timeoutMs, undefined, request)) return []
     return open().map(({ space }) => space)
   }
 
