@@ -97,6 +97,18 @@ describe('[S12] a node that has never joined', () => {
     }
   })
 
+  test('does not call itself ready when it starts', async () => {
+    await using folder = await temporaryDir()
+    const bin = new URL('../../../bin/skein.js', import.meta.url).pathname
+    const flags = ['--dir', folder.path('data'), '--listen', 'none', '--http', 'none', '--join', nowhere]
+    const env = { ...process.env, HOME: folder.path('.') }
+    const child = spawn(process.execPath, [bin, 'up', ...flags], { env, stdio: ['ignore', 'pipe', 'ignore'] })
+    const [text] = (await once(child.stdout, 'data')) as [Buffer]
+    child.kill()
+    await once(child, 'close')
+    expect(String(text)).toMatch(/is not ready until it has joined its fleet: .*127\.0\.0\.1:9/)
+  })
+
   test('keeps the data that it had alone, and serves again once it has joined, also in a partition', async () => {
     await using folder = await temporaryDir()
     const [dir, join] = [folder.path('data'), await freeAddress()]
@@ -220,6 +232,16 @@ describe('[FL43] closing a diskless node', () => {
     await writer.space('orders').record('o-1').set({ status: 'paid' }).reached({ peers: 2 })
     await reader.close()
     await expect(writer.close()).rejects.toMatchObject({ code: 'writes_lost', details: { spaces: ['orders'] } })
+  })
+
+  test('succeeds when a fleet without hosts closes at once', async () => {
+    for (let round = 0; round < 10; round++) {
+      const first = await openNode({ memory: true, listen })
+      const join = first.status().addresses
+      const nodes = [first, await openNode({ memory: true, join }), await openNode({ memory: true, join })]
+      for (const node of nodes) node.space('orders').counter('n').incr()
+      await Promise.all(nodes.map((node) => node.close()))
+    }
   })
 
   test('succeeds for the last member of a fleet without hosts', async () => {
