@@ -16,7 +16,7 @@ export interface KnownWrite {
 }
 
 interface StoredDecision {
-  readonly settles: readonly (readonly [OriginId, number])[]
+  readonly resolves: readonly (readonly [OriginId, number])[]
   readonly branch?: readonly [OriginId, number]
   readonly operations?: unknown
 }
@@ -50,7 +50,7 @@ export function hiddenWrites(space: Space, history: readonly KnownWrite[]): stri
       ({ key, type }) => !key.startsWith('.skein/system/') && valueTypes.includes(type),
     )
     if (decision === undefined || changes.length === 0) return []
-    const branches = decision.settles.map(([origin, seq]): Dot => ({ origin, seq }))
+    const branches = decision.resolves.map(([origin, seq]): Dot => ({ origin, seq }))
     const later = ofAgents.filter(
       (write) => !hasDot(branches, write.delta) && branches.every((branch) => covers(write.seen, branch)),
     )
@@ -74,7 +74,7 @@ export function undisputedChanges(history: readonly KnownWrite[]): string[] {
   return history.flatMap(({ delta: decided }) => {
     const decision = parseCaseDecision(decided)
     if (decision?.branch === undefined) return []
-    const branches = decision.settles.map(([origin, seq]): Dot => ({ origin, seq }))
+    const branches = decision.resolves.map(([origin, seq]): Dot => ({ origin, seq }))
     const sides = history.flatMap(({ delta }) => (hasDot(branches, delta) ? [delta] : []))
     const isDisputed = (change: CellWrite): boolean =>
       sides.some(({ clears }) => clears.some(({ key }) => key === change.key)) ||
