@@ -75,7 +75,8 @@ describe('forks', () => {
       for (let i = 0; i < ofClone; i++) twin.write(`t${i}`, register, 'set', { value: 'clone' })
       fleet.pass(2000)
       joinTwin(fleet, twin, b)
-      fleet.pass(10_000)
+      // The hashes decide which history wins. If the clone's does, it must cross two links, which takes 6 s each.
+      fleet.pass(15_000)
       expect(a.replica.origin).not.toBe(origin)
       expect(twin.replica.origin).not.toBe(origin)
       expect(a.replica.origin).not.toBe(twin.replica.origin)
