@@ -1,15 +1,15 @@
 /**
- * Encoding of a memory's embedding, stored in the `vector` field of its record: an 8-byte tag, then one byte per
+ * Encoding of a memory's embedding, stored in the field `.skein/vector` of its record: an 8-byte tag, then one byte per
  * dimension. The tag is a hash of the model and the text, so an embedding from another model or of an earlier text is
  * detected.
  *
  * The embedding is a field of the record rather than a separate entry, so that a removal or a purge erases it together
- * with the text.
+ * with the text. Its name is reserved, so the embeddings that two nodes write for one memory are no conflict.
  */
 import { createHash } from 'node:crypto'
-import type { Fields, Value } from '@skein/core/common'
+import { reservedPrefix, type Fields, type Value } from '@skein/core/common'
 
-export const vectorField = 'vector'
+export const vectorField: string = `${reservedPrefix}vector`
 
 const tagBytes = 8
 

@@ -5,8 +5,11 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import { text as bodyOf } from 'node:stream/consumers'
 import { afterEach, expect, test, vi } from 'vitest'
+import { cluster } from '../../testing/cluster/index.ts'
+import { vectorField } from '../embedding-codec.ts'
 import type { EmbeddingsOptions } from './embeddings.ts'
 import { entryOf, keyOfText, memoryRecord } from '../storage-layout.ts'
+import type { Fields } from '../../../src/base/encoding/value.ts'
 import type { OpenOptions } from '../../../src/node/open/open.ts'
 import type { Transaction } from '../../../src/node/api/transaction.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
@@ -131,6 +134,20 @@ test('embeddings replicate, and a node with another model reports the mismatch u
   await expect
     .poll(async () => (await search(first, 'mail')).fallbackReason)
     .toContain('with longer, but this node has synonyms')
+})
+
+test('the embeddings that two nodes compute for one memory are no conflict', async () => {
+  await using fleet = await cluster(2)
+  const key = entryOf('customers/bob', 'k')
+  const [a, b] = fleet.nodes.map((node) => node.space('memory').record<Fields>(key))
+  await a?.replace(memoryRecord({ about: 'customers/bob', key: 'k', value: { language: 'en' } }))
+  await fleet.converged()
+  await fleet.partition([0], [1])
+  await a?.set({ value: { language: 'de' }, [vectorField]: Uint8Array.of(1) })
+  await b?.set({ value: { city: 'Bern' }, [vectorField]: Uint8Array.of(2) })
+  await fleet.heal()
+  await fleet.converged()
+  expect(await Array.fromAsync(fleet.nodes[0].conflicts.list())).toEqual([])
 })
 
 test('a search reports how many embeddings are pending', async () => {
@@ -272,7 +289,7 @@ test('the embedding of an expired memory is erased', async () => {
     const key = entryOf('customers/bob', 'k')
     const record = memoryRecord({ about: 'customers/bob', key: 'k', value: { text: 'prefers letters' } })
     node.space('memory').as({ ttlMs: 3_600_000 }).record(key).replace(record)
-    await expect.poll(() => node.space('memory').record(key).get().value).toHaveProperty('vector')
+    await expect.poll(() => node.space('memory').record(key).get().value).toHaveProperty([vectorField])
     aheadMs = 3_600_000
     await vi.advanceTimersByTimeAsync(61_000)
     await expect.poll(() => node.space('memory').has(key)).toBe(false)

@@ -3,6 +3,7 @@
  * from the rules:
  *
  * - changes to system entries, and the repairs of `decision-race-repairs.ts`,
+ * - changes to Skein's own fields in an application's record, such as the embedding of a memory,
  * - the removal of an expired value, because the expiry was set when the value was written,
  * - removals by a decision, because they only discard the losing side.
  */
@@ -18,7 +19,7 @@ import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
-import { isSystemKey } from '../../base/reserved-keys.ts'
+import { isReservedKey, isSystemKey, reservedPrefix } from '../../base/reserved-keys.ts'
 import { evidenceAgent, reopenedReason, restoreAgent } from '../system-keys.ts'
 import { isDecision } from '../record/case-paths.ts'
 import type { ConflictRule, Touch } from './rule-interface.ts'
@@ -56,7 +57,7 @@ export class Edits {
     const drops: CellWrite[] = []
     const isRepair = delta.agent === evidenceAgent || (delta.agent === restoreAgent && delta.reason === reopenedReason)
     for (const write of isRepair ? none : delta.writes) {
-      if (isSystemKey(write.key)) continue
+      if (isSystemKey(write.key) || isReservedField(write)) continue
       if (write.value !== undefined) puts.push(write as Put)
       else if (delta.reason !== 'expired') drops.push(write)
     }
@@ -79,6 +80,10 @@ export class Edits {
   get written(): readonly Touch[] {
     return (this.#written ??= this.puts.map((put) => touchOf(put, put.key)))
   }
+}
+
+function isReservedField({ type, path }: CellWrite): boolean {
+  return type === record.id && path.includes(reservedPrefix) && isReservedKey(fieldNamesOf(path)[0] ?? '')
 }
 
 /** Reconstructs partial deltas from the live siblings that they wrote. */
