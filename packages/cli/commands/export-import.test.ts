@@ -45,3 +45,10 @@ test('an export of release 0.4 is imported with the values that 0.4 returned, an
   expect((await it.request('GET', '/v1/memory/memory')).body).toMatchObject({ memories })
   expect((await shop.tasks.list()).tasks).toEqual([])
 })
+
+test('the import says that reconcilers do not read the state that release 0.4 recorded', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const line = { space: 'cloud', key: 'seen/machine/1', type: 'record', value: { links: {} } }
+  const { code, err } = await skein(['import', '--node', it.server.url], { input: `${JSON.stringify(line)}\n` })
+  expect({ code, err }).toEqual({ code: 1, err: expect.stringContaining('which they do not read') as string })
+})

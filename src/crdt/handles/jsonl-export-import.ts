@@ -296,6 +296,8 @@ function warn({ lines, warnings }: ImportCount, key: string, message: string): v
 function possibleLoss({ key, type, value }: Line): string | undefined {
   if (type === 'record' && /^task\/[^/]+\/./s.test(key) && Array.isArray(asFields(value)['input']))
     return 'tasks were imported as ordinary records: they will not run, and their receipts will not stop an effect from running again'
+  if (/^(?:seen\/|pays\/|history\/(?:agent|plan|ran)\/|skein:)/.test(key))
+    return 'what reconcilers and agent controllers had recorded was imported as ordinary entries, which they do not read: they observe their resources anew'
   if (type === 'text' && value === '')
     return 'empty texts were not created: an export lacks what an editor stores outside the plain text'
   return hasExportedBytes(value) ? 'bytes were imported as {"base64": …} objects' : undefined
