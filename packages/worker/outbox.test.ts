@@ -162,3 +162,27 @@ test('a worker whose token lacks a permission fails instead of waiting forever',
   worker.task('refund', { key: String, run: () => 1 })
   await expect(worker.work()).rejects.toMatchObject({ code: 'forbidden' })
 })
+
+test('a worker needs only the grants that the reference names', async () => {
+  await using folder = await temporaryDir()
+  const store = new TokenStore(folder.path('tokens.json'))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens: store })
+  const { token } = store.create({
+    agent: 'reviewer',
+    grants: ['review/', 'review:', 'skein:timer/'].map((name) => ({
+      space: 'shop',
+      prefix: `.skein/task/${name}`,
+      permissions: ['read', 'work'],
+    })),
+  })
+  await using client = await connect({ node: it.server.url, token })
+  const worker = createWorker(client.space('shop'))
+  worker.task('review', { key: String, run: () => 'approved' })
+  const { tasks } = it.node.space('shop')
+  await tasks.add('review/1', { input: 1 })
+  const stop = new AbortController()
+  const working = worker.work({ signal: stop.signal })
+  await Promise.race([working, expect.poll(() => tasks.get('review/1')).toMatchObject({ result: 'approved' })])
+  stop.abort()
+  await working
+})
