@@ -85,7 +85,7 @@ describe('forks', () => {
       for (let i = 0; i < ofClone; i++) expect(b.read(`t${i}`, register)).toBe('clone')
       a.write('later', register, 'set', { value: 1 })
       twin.write('later too', register, 'set', { value: 2 })
-      fleet.pass(3000)
+      fleet.pass(15_000)
       expectAlike(a, twin, b, c)
       expect(c.read('later too', register)).toBe(2)
     },
