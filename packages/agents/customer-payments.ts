@@ -2,7 +2,8 @@
  * Customer payments as a controller last observed them at the provider: `.skein/pays/<subscription>`. These records are
  * replicated to every node, so they identify a customer only by the provider's id.
  */
-import { asFields, valueText, reservedPrefix } from '@skein/core/common'
+import { asFields, valueText } from '@skein/core/common'
+import { reservedPrefix } from '@skein/core/reserved-keys'
 import { boolean, integer, mapOf, object, parseLenient, string, type ValueOf } from '@skein/core/schema'
 import { desiredStatePrefix, systemTaskPrefix } from '@skein/core/tasks'
 

@@ -1,7 +1,8 @@
 /** Titles and summaries of conflicts, and hooks that load the open ones. See docs/reference/conflicts.md. */
 import { repairApprovalPrompt, verdictText } from '@skein/core/views'
 import type { Conflict } from '@skein/core'
-import { sentence, taskPrefix } from '@skein/core/common'
+import { sentence } from '@skein/core/common'
+import { taskPrefix } from '@skein/core/reserved-keys'
 import type { ResponseOf } from '@skein/core/plugin'
 import { useQuery, type Loaded } from './use-query.ts'
 import { valueText, type Shape } from './components.ts'

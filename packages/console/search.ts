@@ -1,5 +1,5 @@
 /** The `/` search: finds a screen, decision, agent or node by name, and entries and tasks by their text. */
-import { taskPrefix } from '@skein/core/common'
+import { taskPrefix } from '@skein/core/reserved-keys'
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'

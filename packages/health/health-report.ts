@@ -2,7 +2,8 @@
  * Builds the health report: the fleet's current problems, most severe first. The console, the CLI, the metrics and the
  * alerts all use this list. Each root cause is reported once, at the severity of its worst effect.
  */
-import { asList, countText, durationText, listText, valueText, taskPrefix } from '@skein/core/common'
+import { asList, countText, durationText, listText, valueText } from '@skein/core/common'
+import { taskPrefix } from '@skein/core/reserved-keys'
 import { driftText } from './event-text.ts'
 import type { Conflict } from '@skein/core'
 import {

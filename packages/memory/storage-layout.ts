@@ -8,7 +8,8 @@
  */
 import { createHash } from 'node:crypto'
 import { utf8Length } from '@skein/core/bytes'
-import { isObject, reservedPrefix, type Fields } from '@skein/core/common'
+import { isObject, type Fields } from '@skein/core/common'
+import { reservedPrefix } from '@skein/core/reserved-keys'
 import { subjectLabels, subjectName, memoryText, type Memory } from './memory-type-and-subjects.ts'
 
 export const memoryPrefix = 'memory/'

@@ -16,7 +16,6 @@ export {
 } from '../base/encoding/value.ts'
 export { errorTable, SkeinError, type ErrorCode } from '../base/errors.ts'
 export { limits, streamProtocol } from '../base/limits.ts'
-export { isReservedKey, reservedPrefix, taskPrefix } from '../base/reserved-keys.ts'
 export {
   countText,
   durationText,

@@ -28,7 +28,8 @@ import {
 import type { ChildResource } from '../child-resources.ts'
 import { moneyText, parsePayment, isSubscriptionPaying, paymentsPrefix } from '../customer-payments.ts'
 import { parseRollout, advanceRollout } from '../plan-rollout.ts'
-import { asFields, durationText, reservedPrefix, type Fields, type Value } from '@skein/core/common'
+import { asFields, durationText, type Fields, type Value } from '@skein/core/common'
+import { reservedPrefix } from '@skein/core/reserved-keys'
 import { repairApprovalPrompt } from '@skein/core/views'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import {

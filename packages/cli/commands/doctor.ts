@@ -40,12 +40,12 @@ async function examine(call: Call): Promise<CommandResult> {
   // Loaded on demand, since these import the whole node.
   const [
     { rmSync },
-    { reservedPrefix, SkeinError },
+    { SkeinError },
     { openNode },
     { inspectDirectory },
     { openLevelStore },
     { readOwner, removeOwner },
-    { systemPrefix },
+    { reservedPrefix, systemPrefix },
   ] = await Promise.all([
     import('node:fs'),
     import('@skein/core/common'),
@@ -53,7 +53,7 @@ async function examine(call: Call): Promise<CommandResult> {
     import('@skein/core/store'),
     import('@skein/core/store'),
     import('@skein/core/data-dir'),
-    import('@skein/core/store'),
+    import('@skein/core/reserved-keys'),
   ])
   // Reject an empty directory, which may be the mount point of an unmounted volume: opening it would create a new node
   // there. Inspection errors can be ignored here, because opening the directory reports them.

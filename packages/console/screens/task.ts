@@ -1,5 +1,5 @@
 /** The screen of one task: why it is in its state, its attempts, and the available decisions. */
-import { taskPrefix } from '@skein/core/common'
+import { taskPrefix } from '@skein/core/reserved-keys'
 import type { VNode } from 'preact'
 import { taskPage, type TaskResponse } from '@skein/core/views'
 import { html } from '../html.ts'

@@ -1,5 +1,5 @@
 /** The tasks screen: the open tasks of all spaces, with escalated ones first. */
-import { taskPrefix } from '@skein/core/common'
+import { taskPrefix } from '@skein/core/reserved-keys'
 import type { VNode } from 'preact'
 import type { TaskKind, TaskState } from '@skein/core/tasks'
 import type { ResponseOf } from '@skein/core/plugin'
