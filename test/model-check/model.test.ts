@@ -413,8 +413,11 @@ test('a known limit: a repair that copies cells loses counts that belong to the 
   const steps = ['a writes incr c 1', 'the memory of a is cloned', 'a writes incr c 2', 'A writes incr c 4']
   for (const step of steps) world = taken(model, world, step)
   const read = [...model.settled(world).nodes.values()].map(({ live }) => valueOf(live, 'c'))
-  // All nodes read the same, but 7 would be correct.
-  expect(read).toEqual([5, 5, 5])
+  // All nodes read the count of the history that wins by its hash, 1 + 2 or 1 + 4, but 7 would be correct.
+  expect(read).toBeOneOf([
+    [3, 3, 3],
+    [5, 5, 5],
+  ])
 })
 
 test('without an end for closed origins, a delta that had seen the losing writes would give different states', () => {
