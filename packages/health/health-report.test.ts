@@ -199,18 +199,22 @@ test('an unhandled task is reported, unless a worker is waiting for tasks of its
   await node.space('cloud').tasks.add('nobody/1', { input: 1 })
   expect((await report()).problems).toEqual([])
   const [clock, stop] = [performance.now.bind(performance), new AbortController()]
-  const later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + 180_000)
+  let aheadMs = 0
+  const later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + aheadMs)
   onTestFinished(() => later.mockRestore())
+  // The first scan of all tasks, a minute after the start, restarts their waiting times. So time must pass again.
+  const reportLater = (): Promise<Health> => {
+    aheadMs += 180_000
+    return report()
+  }
   const worker = tasks.next(['paused'], { id: 'paused/2', waitMs: 60_000, signal: stop.signal })
-  await expect
-    .poll(() => report())
-    .toMatchObject({
-      summary: 'No worker handles nobody tasks',
-      problems: ['shop', 'cloud'].map((space) => ({ kind: 'tasks', detail: `1 task in ${space} is waiting.` })),
-    })
+  await expect.poll(reportLater).toMatchObject({
+    summary: 'No worker handles nobody tasks',
+    problems: ['shop', 'cloud'].map((space) => ({ kind: 'tasks', detail: `1 task in ${space} is waiting.` })),
+  })
   // The agent's problem already covers its task. The task in the other space does not belong to this agent.
   agent(node, 'nobody', { Working: broken('idle', 'it has left a task alone for more than 1m') })
-  expect(await report()).toMatchObject({
+  await expect.poll(reportLater).toMatchObject({
     summary: '1 customer has no working agent',
     problems: [{ kind: 'customer' }, { detail: '1 task in shop is waiting.' }],
   })
