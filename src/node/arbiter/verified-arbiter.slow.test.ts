@@ -22,7 +22,8 @@ const opened: SkeinNode[] = []
 let network = new MemoryNetwork()
 
 afterEach(async () => {
-  await Promise.all(opened.splice(0).map((node) => node.close()))
+  // A diskless node hands its last writes to the nodes that were opened before it.
+  for (const node of opened.splice(0).reverse()) await node.close()
   network = new MemoryNetwork()
 })
 
