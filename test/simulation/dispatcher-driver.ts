@@ -158,7 +158,9 @@ export class DispatcherDriver {
       const made = host.transact(({ machine: { replica } }): Applied<T> => {
         const { nowMs, at } = host
         const by = { nowMs, agent, reason: undefined }
-        const { result, dot, batch } = replica.transact(space, by, (change) => staged(space, change, write, short))
+        const { result, dot, batch } = replica.transact(space, by, (change) =>
+          staged(space, change, write, short, undefined, { allowReserved: true }),
+        )
         const chain = space.history.chainOf(replica.origin).slice()
         this.stage.context.ledger.wrote({
           host,
