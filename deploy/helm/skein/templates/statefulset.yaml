@@ -99,9 +99,6 @@ spec:
             - { name: tmp, mountPath: /tmp }
         - name: janitor
           {{- include "skein.container" . | nindent 10 }}
-          {{- if .Values.managedAgents }}
-          command: [skein-agents, up]
-          {{- end }}
           command: [node, /etc/skein/config/membership.mjs, janitor]
           env:
             - name: SKEIN_NAME
