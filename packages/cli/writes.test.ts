@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
-import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
+import { daemon, skein, skeinAgents } from '../../test/support/cli/cli.test-kit.ts'
 import type { RequestOptions, Client } from './http-client.ts'
 import type { Call } from './command.ts'
 import { entryCommands } from './commands/entries.ts'
@@ -92,13 +92,14 @@ test.each([
   ['set s k a=1', ''],
   ['budget grant s eur 5 --new', ''],
   ['drift pause s all', ''],
-  ['agents repair off', ''],
+  ['repair off', ''],
   [`conflicts ack ${'7'.repeat(32)}`, ''],
   ['memory add bob text', ''],
   ['import --replace', '{"space":"s","key":"k","type":"register","value":1}'],
 ])('`%s` exits with 1 if its write is not yet on disk', async (line, input) => {
   await using node = await scriptedNode(() => [202, { changed: true, durable: false, result: { memories: [] } }])
-  const { code, err } = await skein(line.split(' '), { environment: node.environment, input })
+  const run = line.startsWith('repair') ? skeinAgents : skein
+  const { code, err } = await run(line.split(' '), { environment: node.environment, input })
   expect([code, err]).toEqual([1, expect.stringContaining('not yet on disk')])
 })
 

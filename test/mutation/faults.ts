@@ -111,10 +111,10 @@ export const faults: readonly Fault[] = [
     tests: crdt,
   },
   {
-    name: 'crdt: a counter does not use the latest tally of each origin',
+    name: 'crdt: a counter does not use the latest totals of each origin',
     file: 'src/crdt/types/counter.ts',
-    find: 'if (tally.seq >= (this.#tallies.get(tally.origin)?.seq ?? 0))',
-    replace: 'if (tally.seq <= (this.#tallies.get(tally.origin)?.seq ?? Infinity))',
+    find: 'const totals = seq >= latestSeq ? decode(sibling.value) : undefined',
+    replace: 'const totals = latest === undefined || seq <= latestSeq ? decode(sibling.value) : undefined',
     tests: crdt,
   },
   {

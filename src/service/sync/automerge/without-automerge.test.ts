@@ -23,7 +23,7 @@ test('reads, writes and sockets fail with misconfigured', async () => {
   expect(() => plan.get()).toThrow('npm install @automerge/automerge')
 
   const [code, reason] = (await once(new WebSocket(`${it.server.url}/v1/automerge/docs`), 'close')) as [number, Buffer]
-  expect([code, String(reason)]).toEqual([1011, expect.stringContaining('misconfigured: this node')])
+  expect([code, String(reason)]).toEqual([4409, expect.stringContaining('misconfigured: this node')])
 
   await using client = await connect({ node: it.server.url })
   const changing = client
