@@ -279,12 +279,11 @@ function readSpace(number: number, value: Uint8Array): RawSpace {
   const name = reader.string()
   const generation = reader.uint()
   const deleted = reader.uint() === 1
-  const places = reader.uint()
-  // A tombstone ends with the vector of its deleter, if that is known, in place of the count and the root.
-  const hasDeletion = deleted && [0xc4, 0xc5, 0xc6].includes(value[reader.at] ?? 0)
-  if (hasDeletion) reader.bin()
-  const entryCount = hasDeletion ? 0 : reader.uint()
-  const root = hasDeletion ? new Uint32Array(5) : readSum(reader)
+  // A tombstone ends with the vector of its deleter, if that is known, and has none of the other fields.
+  if (deleted && !reader.done) reader.bin()
+  const places = deleted ? 0 : reader.uint()
+  const entryCount = deleted ? 0 : reader.uint()
+  const root = deleted ? new Uint32Array(5) : readSum(reader)
   reader.finish()
   return {
     number,
