@@ -52,7 +52,21 @@ interface Step {
 }
 
 const steps: readonly Step[] = [
-  { title: 'all nodes connect, and every write reaches every disk', run: (context) => checkPropagation(context) },
+  {
+    title: 'all nodes connect, and every write reaches every disk',
+    async run(context) {
+      // A new fleet accepts writes only once all its seeds have answered.
+      const untilMs = performance.now() + propagationTimeoutMs
+      for (const member of context.cluster.members) {
+        while (performance.now() < untilMs) {
+          const ready = await member.request('GET', '/readyz', { timeoutMs: healthyTimeoutMs })
+          if (ready.kind === 'response' && ready.status === 200) break
+          await sleep(100)
+        }
+      }
+      await checkPropagation(context)
+    },
+  },
   {
     title: 'nodes are killed at random moments, and restart',
     async run({ cluster, random, stats }) {
