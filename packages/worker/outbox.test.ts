@@ -182,7 +182,7 @@ test('a worker needs only the grants that the reference names', async () => {
   await tasks.add('review/1', { input: 1 })
   const stop = new AbortController()
   const working = worker.work({ signal: stop.signal })
-  await Promise.race([working, expect.poll(() => tasks.get('review/1')).toMatchObject({ result: 'approved' })])
+  await expect.poll(() => tasks.get('review/1')).toMatchObject({ result: 'approved' })
   stop.abort()
   await working
 })
