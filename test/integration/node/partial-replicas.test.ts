@@ -151,8 +151,13 @@ describe('a first catch-up', () => {
     const options = { dir: folder.path('data'), join: first.status().addresses, agent: 'late', joinTimeoutMs: 0 }
     const resume = stallReplication()
     // The catch-up is interrupted by a restart, and continues afterwards.
-    await (await openNode(options)).close()
-    await using node = await openNodeWithPlugins(options)
+    // With `joinTimeoutMs: 0`, a node may open before it has found its fleet, and it accepts no write until then.
+    const fetching = async (opened: SkeinNode): Promise<SkeinNode> => {
+      await expect.poll(() => opened.status().joining).toBe('it is still fetching 1 space')
+      return opened
+    }
+    await (await fetching(await openNode(options))).close()
+    await using node = await fetching(await openNodeWithPlugins(options))
 
     const orders = node.space('orders')
     expect(() => orders.record('o-1').get()).toThrow(withCode('catching_up'))
