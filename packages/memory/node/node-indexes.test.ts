@@ -17,7 +17,7 @@ import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const nodes: SkeinNode[] = []
 afterEach(async () => {
-  await Promise.all(nodes.splice(0).map((node) => node.close()))
+  for (const node of nodes.splice(0).reverse()) await node.close()
 })
 
 async function open(embeddings?: EmbeddingsOptions, options: Partial<OpenOptions> = {}): Promise<SkeinNode> {

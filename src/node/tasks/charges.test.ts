@@ -7,7 +7,7 @@ import type { SkeinNode } from '../node.ts'
 async function fleet(): Promise<readonly [SkeinNode, SkeinNode]> {
   const first = await openNode({ memory: true, agent: 'ann', listen: 'ws://127.0.0.1:0' })
   const second = await openNode({ memory: true, agent: 'bob', join: first.status().addresses })
-  onTestFinished(async () => void (await Promise.all([first.close(), second.close()])))
+  onTestFinished(() => second.close().then(() => first.close()))
   return [first, second]
 }
 

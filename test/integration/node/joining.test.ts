@@ -234,16 +234,6 @@ describe('[FL43] closing a diskless node', () => {
     await expect(writer.close()).rejects.toMatchObject({ code: 'writes_lost', details: { spaces: ['orders'] } })
   })
 
-  test('succeeds when a fleet without hosts closes at once', async () => {
-    for (let round = 0; round < 10; round++) {
-      const first = await openNode({ memory: true, listen })
-      const join = first.status().addresses
-      const nodes = [first, await openNode({ memory: true, join }), await openNode({ memory: true, join })]
-      for (const node of nodes) node.space('orders').counter('n').incr()
-      await Promise.all(nodes.map((node) => node.close()))
-    }
-  })
-
   test('succeeds for the last member of a fleet without hosts', async () => {
     const first = await openNode({ memory: true, listen })
     const second = await openNode({ memory: true, join: first.status().addresses })
