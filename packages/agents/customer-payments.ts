@@ -1,12 +1,13 @@
 /**
- * Customer payments as a controller last observed them at the provider: `pays/<subscription>`. These records are
+ * Customer payments as a controller last observed them at the provider: `.skein/pays/<subscription>`. These records are
  * replicated to every node, so they identify a customer only by the provider's id.
  */
 import { asFields, valueText } from '@skein/core/common'
+import { reservedPrefix } from '@skein/core/reserved-keys'
 import { boolean, integer, mapOf, object, parseLenient, string, type ValueOf } from '@skein/core/schema'
 import { desiredStatePrefix, systemTaskPrefix } from '@skein/core/tasks'
 
-export const paymentsPrefix = 'pays/'
+export const paymentsPrefix: string = `${reservedPrefix}pays/`
 
 /**
  * Name of the task that asks whether a customer who bought the same plan twice wants two agents. The id of the second
@@ -78,8 +79,7 @@ const ownerLookupCache = new WeakMap<AgentEntries, { readonly version: number; r
  * Returns a function that finds the agent that a subscription pays for. It tries, in order:
  *
  * 1. The agent that was provisioned for the subscription.
- * 2. The agent named in the subscription's metadata, which version 0.2 wrote, if its manifest names the subscription's
- *    customer.
+ * 2. The agent named in the subscription's metadata, if its manifest names the subscription's customer.
  * 3. Any agent whose manifest names the subscription's customer.
  */
 export function subscriptionOwnerLookup(entries: AgentEntries): OwnerLookup {

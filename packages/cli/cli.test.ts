@@ -10,16 +10,12 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { chatServer, eventually } from '../../test/support/node/conflicts/meaning.test-kit.ts'
 import { daemon, skein, type Daemon, type RunOptions, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
 import { connect } from '../client/index.ts'
-import { managedAgentCommands } from './commands/agents/commands.ts'
-import { customerCommands } from './commands/agents/customer-commands.ts'
 import { benchCommand } from './bench/command.ts'
 import { budgetCommands } from './commands/budgets.ts'
 import { commands } from './commands/all-commands.ts'
 import { driftCommands } from './commands/drift.ts'
-import { controllerCommands } from './commands/agents/controller-commands.ts'
 import { mcpCommand } from './daemon/mcp-command.ts'
 import { memoryCommands } from './commands/memory.ts'
-import { repositoryCommands } from './commands/coding-agents/commands.ts'
 import { runCommand } from './daemon/commands.ts'
 import { taskCommands } from './commands/tasks.ts'
 import { uiCommand } from './commands/open-console.ts'
@@ -224,7 +220,7 @@ describe('the node and its fleet', () => {
     const spaces = (await json(['spaces'])) as { name: string; entries: number }[]
     expect(spaces.find(({ name }) => name === 'alone')).toMatchObject({ entries: 1 })
     expect(await json(['peers'])).toEqual([])
-    expect(await json(['agents', '--state', 'stuck'])).toMatchObject({ agents: [], counts: { stuck: 0 } })
+    expect(await json(['activity', '--state', 'stuck'])).toMatchObject({ agents: [], counts: { stuck: 0 } })
     expect(await json(['peers', 'ls'])).toEqual([])
     expect(await json(['sync'])).toEqual([])
     expect(await json(['verify', 'alone'])).toMatchObject({ equal: true, spaces: [{ space: 'alone', peers: [] }] })
@@ -317,7 +313,10 @@ test('[PU1] a purged value is in no file of three nodes, nor of a fourth that wa
   for (const name of ['p1', 'p2', 'p3', 'p4']) expect(await inFiles(name), name).toEqual([...secrets, kept])
   await offline.stop()
 
-  const report = (await json(['purge', 'tasks', 't-1', '--reason', 'leaked'], atB)) as Record<string, string[]>
+  const purge = await run(['purge', 'tasks', 't-1', '--reason', 'leaked', '--json'], atB)
+  // The disk of the offline node still has the value.
+  expect(purge.code).toBe(1)
+  const report = JSON.parse(purge.out) as Record<string, string[]>
   expect(report['waiting']).toEqual([])
   expect(report['done']?.toSorted()).toEqual([a, b, c].map(({ ready }) => ready.node).toSorted())
   for (const name of ['p1', 'p2', 'p3']) expect(await inFiles(name), name).toEqual([kept])
@@ -354,7 +353,7 @@ test('[PU1] a purged value is in no file of three nodes, nor of a fourth that wa
 
 test('a node is evicted and the key is rotated, and only the socket hands out the key', async () => {
   await succeed(['key', 'new', 'old.key'])
-  expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^target_exists: /)
+  expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^invalid_argument: /)
   const own = ['--fleet-key-file', join(dir, 'old.key'), '--durability', 'os']
   await using a = await daemon(['--dir', join(dir, 'r1'), '--name', 'host-a', ...own])
   await using b = await daemon([
@@ -498,7 +497,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   expect((await resolve('--pick', '1')).err).toMatch(/^--revision is required/)
   expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(/^--pick must be a side from 1 to 2/)
   expect((await resolve('--pick', '1', '--dismiss', '--revision', revision)).code).toBe(2)
-  expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^conflict_changed: /)
+  expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^version_mismatch: /)
   expect((await resolve('--value', '5', '--revision', revision)).err).toMatch(/^invalid_argument: /)
   for (const output of ['decided: compensate the effect with take re_2 back\n', 'nothing to change\n']) {
     expect(await succeed(['conflicts', 'resolve', id, ...choice, '--reason', 'asked', '--wait', 'peers:1'], at)).toBe(
@@ -516,7 +515,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const facts = audit.map((line) => line.split('\t')).filter(([, , , , conflict]) => conflict === id.slice(0, 8))
   expect(facts.map(([, , what, , , , agent]) => [what, agent]).slice(-2)).toEqual([
     ['proposed', 'model'],
-    ['settled', 'operator'],
+    ['closed', 'operator'],
   ])
   expect(await succeed(['verify', '--audit'], at)).toMatch(/^\d+ lines since line 1; the hash chain is intact; /)
   expect(await json(['verify', '--audit'], at)).toMatchObject({ isIntact: true, lines: audit.length })
@@ -536,9 +535,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   expect((await run(['log', 'orders'], at)).err).toMatch(/^SPACE and KEY are required: `skein ls orders` lists/)
   expect((await run(['log', '--audit', 'orders', 'k'], at)).code).toBe(2)
   expect((await run(['verify', '--audit', 'orders'], at)).code).toBe(2)
-  expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(
-    /^unknown_conflict: no conflict id starts with ffff\n/,
-  )
+  expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(/^not_found: no conflict id starts with ffff\n/)
   expect((await run(['conflicts', 'show', 'xyz'], at)).code).toBe(2)
 })
 
@@ -547,7 +544,7 @@ describe('files', () => {
     await succeed(['set', 'kept', 'k', 'a=1'])
     expect(await json(['backup', 'one.skein'])).toMatchObject({ file: 'one.skein' })
     expect((await stat(join(dir, 'one.skein'))).mode & 0o077).toBe(0)
-    expect((await run(['backup', 'one.skein'])).err).toMatch(/^target_exists: /)
+    expect((await run(['backup', 'one.skein'])).err).toMatch(/^invalid_argument: /)
     expect(await json(['restore', 'one.skein', '--dir', 'restored'])).toMatchObject({ dir: join(dir, 'restored') })
     const examined = (await json(['doctor', '--dir', 'restored'])) as { ok: boolean; findings: { check: string }[] }
     expect(examined.ok).toBe(true)
@@ -594,11 +591,15 @@ describe('files', () => {
       await using other = await daemon(['--dir', victim])
       const at = { environment: { SKEIN_NODE: other.ready.http } }
       await run(['set', 's', 'k', `a=${'x'.repeat(5000)}`], at)
+      await run(['tasks', 'add', 's', 'review/1'], at)
       await other.stop('SIGKILL')
     }
     // A killed process leaves its owner file, but nothing that opening the directory does not repair.
     const killed = (await json(['doctor', '--dir', 'victim'])) as { findings: { check: string; status: string }[] }
     expect(killed.findings).toContainEqual(expect.objectContaining({ check: 'owner file', status: 'repaired' }))
+    expect(killed.findings).toContainEqual(
+      expect.objectContaining({ check: 'space s', status: 'ok', message: '2 entries' }),
+    )
     await writeFile(join(victim, 'format'), 'skein?')
     const corrupt = await run(['doctor', '--dir', 'victim', '--json'])
     expect(corrupt.code).toBe(1)
@@ -766,7 +767,7 @@ describe.runIf(isFullSize)('demo', () => {
       /^ {3}cyd at cairo +refund-9: status = closed +rejected: /m,
       /^ {3}cyd at cairo +keep both +rejected: /m,
       /^ {3}eve at lima +reverse re_77, since the bank shows both payments$/m,
-      /^ {3} +\d+ +settled +eve: the bank shows both payments +[0-9a-f]{12}$/m,
+      /^ {3} +\d+ +closed +eve: the bank shows both payments +[0-9a-f]{12}$/m,
       /^ {3}\d+ lines; none was changed, removed or inserted$/m,
       /^ {3}all three nodes have the same Merkle root, and therefore the same content$/m,
     ]) {
@@ -858,7 +859,7 @@ test('a command that checks storage starts no node', async () => {
   const checked = await skein(['arbiter', 'check', 'postgres://127.0.0.1:1/skein'], {
     environment: { SKEIN_DIR: nowhere },
   })
-  expect(checked).toMatchObject({ code: 1, err: expect.stringContaining('arbiter_unreachable') as string })
+  expect(checked).toMatchObject({ code: 1, err: expect.stringContaining('dependency_failed') as string })
   expect(await readdir(nowhere)).toEqual([])
 })
 
@@ -880,10 +881,6 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     memoryCommands,
     budgetCommands,
     driftCommands,
-    managedAgentCommands,
-    customerCommands,
-    controllerCommands,
-    repositoryCommands,
     runCommand,
     mcpCommand,
     uiCommand,

@@ -21,7 +21,7 @@ class Failure extends Error {
   }
 }
 
-/** The node cannot be reached, or the directory cannot be opened: exit code 3. */
+/** The node cannot be reached or is not ready, or the directory cannot be opened: exit code 3. */
 export class UnreachableError extends Failure {}
 
 /** The node responded with an error: exit code 1. */
@@ -79,6 +79,8 @@ export interface CommandResult {
 }
 
 export interface Call {
+  /** How the user invoked the program, for hints that name another of its commands. */
+  readonly program: string
   readonly args: readonly string[]
   readonly json: boolean
   readonly screen: Screen
@@ -86,11 +88,11 @@ export interface Call {
   /** Aborts on Ctrl-C and SIGTERM. For commands that run until they are stopped. */
   readonly stop: AbortSignal
   has(option: string): boolean
-  text(option: string): string | undefined
+  readonly text: (option: string) => string | undefined
   texts(option: string): readonly string[]
   /**
    * Returns an HTTP client for the node that the command calls: the node named by `--node` or SKEIN_NODE, or else the
-   * local node.
+   * default node.
    */
   client(): Client
 }
@@ -110,8 +112,27 @@ export interface Command {
    * function, which is called for each invocation.
    */
   readonly local?: true | ((call: Call) => boolean)
+  /**
+   * Set if the command acts on one particular node, so that another cannot stand in for it. The command then rejects a
+   * list of nodes. If that depends on the arguments, give a function.
+   */
+  readonly singleNode?: true | ((call: Call) => boolean)
   /** Runs the command. Returns undefined if it has already printed its output. */
   run(call: Call): Promise<CommandResult | undefined>
+}
+
+/** An executable with its commands, such as `skein`. */
+export interface Executable {
+  /** The name of the executable, with which the examples of its commands begin. */
+  readonly name: string
+  /** How the user invoked it, so that printed commands can be copied. */
+  readonly invocation: string
+  readonly summary: string
+  readonly commands: readonly Command[]
+  /** The sections of the introductory help. A section lists commands, or has a text. */
+  readonly introduction: readonly { readonly heading: string; readonly commands?: string[]; readonly text?: string }[]
+  /** The operations of the program's own plugins that are safe to repeat on another node. */
+  readonly readOperations?: readonly string[]
 }
 
 export const commonOptions: Options = {
@@ -121,7 +142,10 @@ export const commonOptions: Options = {
 
 /** Options of every command that calls a node. */
 export const nodeOptions: Options = {
-  node: { placeholder: 'URL', help: 'The node to call (SKEIN_NODE; by default the local node).' },
+  node: {
+    placeholder: 'URL',
+    help: 'The node to call, or a comma-separated list to try (SKEIN_NODE; your default node).',
+  },
   agent: {
     placeholder: 'NAME',
     help: "The agent to attribute writes to (SKEIN_AGENT; operator). With a token, it is the token's agent.",
@@ -130,6 +154,11 @@ export const nodeOptions: Options = {
 
 /** The option of every command that works on a data directory. */
 export const dirOption: Options = { dir: { placeholder: 'DIR', help: 'The data directory (SKEIN_DIR; ~/.skein).' } }
+
+/** The option of every command that works on the data directory of an existing node. */
+export const nodeDirOption: Options = {
+  dir: { placeholder: 'DIR', help: 'The data directory (SKEIN_DIR; that of your default node).' },
+}
 
 /** The option of every command that records a reason. */
 export const reasonOption: Options = { reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' } }
@@ -147,12 +176,23 @@ export function optionsOf(command: Command): Options {
   return { ...(command.local === true ? {} : nodeOptions), ...command.options, ...commonOptions }
 }
 
-export function usageOf(command: Command): string {
+export function usageOf(command: Command, program: string = 'skein'): string {
   const args = (command.args ?? []).map(({ name, optional, repeatable }) => {
     const label = repeatable === true ? `${name}...` : name
     return optional === true ? `[${label}]` : label
   })
-  return ['skein', command.name, ...args].join(' ')
+  return [program, command.name, ...args].join(' ')
+}
+
+/** Throws if `option` is set although the command would ignore it, because the argument or option `required` is missing. */
+export function rejectWithout(call: Call, option: string, required: string): void {
+  if (call.has(option)) throw new UsageError(`--${option} requires ${required}`)
+}
+
+/** Throws if the command would ignore `--dir`, because a node is named as well. */
+export function rejectDirWithNode(call: Call): void {
+  if (call.has('dir') && (call.has('node') || call.environment['SKEIN_NODE']))
+    throw new UsageError('--dir selects a node, so it excludes --node and SKEIN_NODE')
 }
 
 export function parseIntegerArgument(text: string, name: string): number {
@@ -218,8 +258,8 @@ export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
  * `ENOSPC: no space left on device, write` gives `: no space left on device`. Returns an empty string for other errors.
  */
 function osReasonOf({ code, cause }: SkeinError): string {
-  const isFileError = code === 'file_failed' || code === 'backup_invalid'
-  const reason = isFileError && cause instanceof Error ? /^E[A-Z]+: ([^,]+)/.exec(cause.message)?.[1] : undefined
+  const reason =
+    code === 'file_failed' && cause instanceof Error ? /^E[A-Z]+: ([^,]+)/.exec(cause.message)?.[1] : undefined
   return reason === undefined ? '' : `: ${reason}`
 }
 
@@ -232,7 +272,7 @@ export function toErrorReport(
 ): { code: string; message: string; hint: string; exit: 1 | 3 } | undefined {
   if (error instanceof SkeinError) {
     // An error that affects the whole data directory gets exit code 3, like an unreachable node.
-    const exit = error.code.startsWith('store_') || error.code === 'identity_corrupt' ? 3 : 1
+    const exit = error.code.startsWith('store_') ? 3 : 1
     return { code: error.code, message: error.message + osReasonOf(error), hint: error.hint, exit }
   }
   if (!(error instanceof Failure)) return undefined

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { variableOf, flagOf, parseKeyFile, resolveConfig, settingNames, settings, showSetting } from './config.ts'
-import { matchesSpacePattern } from '../../src/node/config.ts'
+import { matchesSpacePattern } from '../../src/node/fleet/space-patterns.ts'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
 
 const key = newFleetKey()
@@ -157,11 +157,6 @@ const wrongFiles: readonly [title: string, text: string, finding: RegExp][] = [
     /invalid JSON: colon expected, line 3, column 9/,
   ],
   ['a list', '[]', /must contain one object/],
-  [
-    'the removed metrics port',
-    '{ "metrics": "0.0.0.0:7403" }',
-    /Prometheus scrapes \/metrics at --http, with the token/,
-  ],
   ['an unknown key', '{ "retentionMS": 1 }', /unknown setting retentionMS\. Did you mean retentionMs\?/],
   ['a wrong type', '{ "retentionMs": true }', /must be a number, or a string such as 24h, not true/],
   ['an unknown unit', '{ "retentionMs": "3 fortnights" }', /unknown unit fortnights: must be one of ms, s, m, h, d/],
@@ -220,7 +215,6 @@ const unsafe: readonly [title: string, settings: Record<string, string>, finding
   ['a certificate without its key', { tlsCert: 'c' }, /also requires --tls-key/],
   ['a key without its certificate', { tlsKey: 'k' }, /also requires --tls-cert/],
   ['mutual TLS without a certificate', { tlsMutual: 'on' }, /requires --tls-cert and --tls-key/],
-  ['old keys alone', { oldFleetKeys: key }, /no active key/],
   ['public HTTP without tokens', { http: ':7401', httpAuth: 'none' }, /requires tokens/],
   ['one port for peers and HTTP', { listen: '127.0.0.1:7401' }, /choose another port/],
 ]
@@ -296,15 +290,14 @@ test('unknown SKEIN_ variables cause a warning, except those of Kubernetes and o
   ])
 })
 
-test('a key file contains the active key and the other accepted keys', () => {
+test('a key file contains one key', () => {
   const flags = { fleetKeyFile: ['fleet.key'] }
-  const other = newFleetKey()
-  const text = `# fleet\n${key}\n\n${other}\n`
+  const text = `# fleet\n${key}\n`
   const found = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: true }) })
-  expect(found.config).toMatchObject({ fleetKey: key, oldFleetKeys: [other] })
+  expect(found.config).toMatchObject({ fleetKey: key })
   expect(found.sources.fleetKey).toBe('fleet.key')
   expect([...found.errors, ...found.warnings]).toEqual([])
-  expect(parseKeyFile(text)).toEqual([key, other])
+  expect(() => parseKeyFile(text + newFleetKey())).toThrow('only one key')
   const open = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: false }) })
   expect(open.warnings.map(({ message }) => message)).toEqual(['other users can read fleet.key: chmod 600 it'])
   const empty = resolveConfig({ flags, readKeyFile: () => ({ text: '\n', isPrivate: true }) })
@@ -318,7 +311,7 @@ test('a key file contains the active key and the other accepted keys', () => {
 })
 
 test('secrets have no flag and are never shown', () => {
-  const { config } = resolveConfig({ environment: { SKEIN_FLEET_KEY: key, SKEIN_OLD_FLEET_KEYS: key } })
+  const { config } = resolveConfig({ environment: { SKEIN_FLEET_KEY: key } })
   for (const name of settingNames) {
     if ('secret' in settings[name]) expect(flagOf(name)).toBeUndefined()
     expect(showSetting(name, config)).not.toContain(key)

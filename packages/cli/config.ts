@@ -9,7 +9,7 @@
 import { getNodeValue, parseTree, printParseErrorCode, type ParseError } from 'jsonc-parser'
 import type { MemoryOptions } from '@skein/memory/plugin'
 import { isLoopback } from '@skein/core/util'
-import { didYouMean, limits } from '@skein/core/common'
+import { didYouMean, limits, SkeinError } from '@skein/core/common'
 import {
   advertiseText,
   choice,
@@ -20,7 +20,6 @@ import {
   joinText,
   levelsText,
   listReader,
-  removedSetting,
   listenText,
   multiaddress,
   namedEndpoint,
@@ -37,13 +36,6 @@ import type { ListenAddress } from './config-value-parsers.ts'
 import { bytes, duration, type ValueReader } from './parse-sizes-and-durations.ts'
 import { hasPassword, parseArbiterUrl } from '@skein/core/storage-checks'
 import { isPrivateUrl, parseFleetKey } from '@skein/core/keys'
-import { parseBucketUrl } from '@skein/core/object-store'
-
-const bucketText: ValueReader<string | undefined> = stringReader(
-  'ADDRESS',
-  'a string',
-  (address) => parseBucketUrl(address).name,
-)
 
 /** The address of an arbiter. Logs and status show it without the password. */
 const arbiterText: ValueReader<string> = stringReader(
@@ -91,11 +83,6 @@ export const settings = {
     fallback: 'token',
     help: 'Whether requests to the HTTP address need a token. With `none`, every user of this host has all permissions, and the address must be loopback.',
   },
-  ui: {
-    reader: choice(['console', 'none']),
-    fallback: 'console',
-    help: 'Whether the HTTP address serves the web console.',
-  },
   httpCert: {
     reader: plainText('FILE'),
     help: 'Certificate chain (PEM). Enables HTTPS on the HTTP port.',
@@ -129,20 +116,10 @@ export const settings = {
     fallback: 'skein',
     help: 'The `aud` claim that signed tokens must have. Give each fleet its own if one issuer serves several.',
   },
-  metrics: {
-    reader: removedSetting(
-      'the metrics port was removed: Prometheus scrapes /metrics at --http, with the token that `skein key metrics FILE` prints',
-    ),
-    help: 'Removed in version 0.3: [Prometheus scrapes `/metrics` at the HTTP address](metrics.md#scraping).',
-  },
   join: {
     reader: listReader(joinText),
     fallback: [],
     help: 'Seed nodes: `ws://host:7400`, `host:7400`, or `dns:name:7400` for all addresses of a name. Repeat the flag, or separate them with commas.',
-  },
-  bucket: {
-    reader: bucketText,
-    help: 'A bucket through which members that cannot connect to each other replicate: `s3://BUCKET/PREFIX`. Credentials come from `AWS_ACCESS_KEY_ID`, an AWS profile, or the role of the pod, task or instance.',
   },
   advertise: {
     reader: advertiseText,
@@ -155,13 +132,7 @@ export const settings = {
   },
   fleetKeyFile: {
     reader: plainText('FILE'),
-    help: 'A file with the fleet key on its first line. Keys on further lines are also accepted. `skein key new` creates the file.',
-  },
-  oldFleetKeys: {
-    reader: listReader(keyText),
-    fallback: [],
-    secret: true,
-    help: 'Further keys, for the objects of a bucket that other keys encrypt. It has no flag.',
+    help: 'A file with the fleet key. `skein key new` creates the file.',
   },
   tlsCert: { reader: plainText('FILE'), help: 'Certificate chain (PEM) for links between nodes.' },
   tlsKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
@@ -304,11 +275,6 @@ export const settings = {
     reader: urlText,
     help: 'The public URL of the console, such as `https://skein.example/`. Conflict notifications then link to it.',
   },
-  customRules: {
-    reader: listReader(plainText('FILE')),
-    fallback: [],
-    help: 'Modules that export `customRules`, the functions of custom rules. Use the same value on all nodes.',
-  },
   embeddingsModel: {
     reader: plainText('NAME'),
     help: 'The embedding model for semantic search of memories, such as `Xenova/all-MiniLM-L6-v2`. Without `embeddingsUrl` it runs locally, which requires the package `@huggingface/transformers`.',
@@ -324,11 +290,11 @@ export const settings = {
   },
   arbiter: {
     reader: arbiterText,
-    help: 'The storage that holds the locks of exclusive tasks: `s3://BUCKET/PREFIX`, `postgres://USER@HOST/DATABASE`, or `node:` and the id of a node. Use the same value on all nodes.',
+    help: 'The storage that holds the locks of exclusive tasks: `postgres://USER@HOST/DATABASE`, or `node:` and the id of a node. Use the same value on all nodes.',
   },
   arbiterKeyFile: {
     reader: plainText('FILE'),
-    help: "A file with the arbiter's credentials, in lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they come from the environment, or from an AWS profile or role.",
+    help: "A file with the arbiter's password, in a line `PGPASSWORD=…`. By default it comes from the environment.",
   },
 } satisfies Readonly<Record<string, Setting<unknown>>>
 
@@ -353,7 +319,7 @@ export function variableOf(name: SettingName): string {
 }
 
 /** Environment variables of the CLI that are not node settings. */
-const otherVariables: readonly string[] = ['SKEIN_CONFIG', 'SKEIN_NODE', 'SKEIN_TOKEN', 'SKEIN_AGENT']
+const otherVariables: readonly string[] = ['SKEIN_CONFIG', 'SKEIN_NODE', 'SKEIN_TOKEN', 'SKEIN_AGENT', 'SKEIN_SPACE']
 /**
  * Matches the environment variables that Kubernetes injects into containers if a service is named `skein` or `skein-…`.
  * They start with `SKEIN_`, but must not be reported as unknown settings.
@@ -452,23 +418,25 @@ function keysFromFile(
     return fail(`a fleet key is already set by ${sources['fleetKey'] ?? ''}: use only one`)
   try {
     const { text, isPrivate } = readKeyFile(fleetKeyFile)
-    const [fleetKey, ...more] = parseKeyFile(text)
+    const fleetKey = parseKeyFile(text)
     if (fleetKey === undefined) return fail(`${fleetKeyFile} contains no key; \`skein key new\` creates one`)
     if (!isPrivate) {
       const message = `other users can read ${fleetKeyFile}: chmod 600 it`
       warnings.push({ setting: 'fleetKeyFile', source, message })
     }
     sources['fleetKey'] = fleetKeyFile
-    return { ...config, fleetKey, oldFleetKeys: [...config.oldFleetKeys, ...more] }
+    return { ...config, fleetKey }
   } catch (error) {
     return fail((error as Error).message)
   }
 }
 
 /** Parses a key file: one key per line, of which the first is active. Lines that begin with # are comments. */
-export function parseKeyFile(text: string): string[] {
+export function parseKeyFile(text: string): string | undefined {
   const lines = text.split('\n').map((line) => line.trim())
-  return lines.filter((line) => line !== '' && !line.startsWith('#')).map((line) => keyText.read(line))
+  const [key, ...more] = lines.filter((line) => line !== '' && !line.startsWith('#'))
+  if (more.length > 0) throw new SkeinError('invalid_argument', 'a key file must contain only one key')
+  return key === undefined ? undefined : keyText.read(key)
 }
 
 /** Checks for settings that are valid individually, but invalid or unsafe in combination. */
@@ -483,7 +451,7 @@ function checkCombinations(
     source: sources[setting] ?? '',
     message,
   })
-  const { listen, http, advertise, fleetKey, oldFleetKeys, join } = config
+  const { listen, http, advertise, fleetKey, join } = config
   const hasKey = fleetKey !== undefined || config.fleetKeyFile !== undefined
   if (listen !== undefined && !isLoopback(listen.host) && !hasKey) {
     const message = `${listen.host} is reachable from other hosts, and without a fleet key any of them could join and write. Create one with \`skein key new\` and pass it as --fleet-key-file, or listen on 127.0.0.1`
@@ -505,8 +473,6 @@ function checkCombinations(
     const message = `${http.host} is reachable from other hosts, and tokens travel in the clear: set a certificate with --http-cert and --http-key, or use a TLS-terminating proxy`
     warnings.push(problemAt('http', message))
   }
-  if (oldFleetKeys.length > 0 && !hasKey)
-    errors.push(problemAt('oldFleetKeys', 'old keys are set, but no active key: set the fleet key'))
   for (const [cert, key] of [
     ['tlsCert', 'tlsKey'],
     ['httpCert', 'httpKey'],

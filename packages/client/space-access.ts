@@ -23,7 +23,7 @@ import type {
 } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson } from './check-json.ts'
-import { PendingWrite } from './pending-writes.ts'
+import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
 import type { Session } from './reconnecting-session.ts'
@@ -93,7 +93,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return this.mainSession.router?.sessionFor(this.space) ?? this.mainSession
   }
 
-  /** The argument that asks for the local state. It is omitted by default, because older nodes reject it. */
+  /** The argument that asks for the local state. */
   get #local(): { readonly local?: true } {
     return this.settings.local === true ? { local: true } : {}
   }
@@ -186,20 +186,27 @@ export class RemoteSpaceAccess implements Access<Remote> {
     const isConditional = condition !== undefined || type === 'claim'
     if (!isConditional && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
-      if (row.length <= maxRowCharacters) return this.session.batch(this.#head, row)
+      const { session } = this
+      if (row.length <= maxRowCharacters)
+        return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.#head, id, write))
     }
-    return this.#write({ do: 'op', key, operation: { ...args, type, op }, ...condition }, key)
+    return this.#write({ do: 'op', operation: { ...args, type, op }, ...condition }, key)
   }
 
   remove(key: string): ClientReceipt {
-    return this.#write({ do: 'delete', key }, key)
+    return this.#write({ do: 'delete' }, key)
   }
 
   #write<Result>(message: Arguments, key: string): ClientReceipt<Result> {
-    const write = this.pending(key)
-    const basedOn = this.#versionOf(key)
-    this.send(write, basedOn === undefined ? message : { ...message, basedOn })
+    const write = this.pending()
+    this.sendToEntry(write, key, message)
     return new ClientReceipt<Result>(write)
+  }
+
+  /** Sends a write of one entry, with the version that it is based on. */
+  sendToEntry(write: PendingWrite, key: string, message: Arguments): void {
+    const basedOn = this.#versionOf(key)
+    this.send(write, basedOn === undefined ? { ...message, key } : { ...message, key, basedOn })
   }
 
   #versionOf(key: string): string | undefined {
@@ -217,8 +224,8 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   /** Creates a write that has not been sent yet. */
-  pending(key?: string): PendingWrite {
-    return new PendingWrite(this.session, { space: this.space, key })
+  pending(): PendingWrite {
+    return new PendingWrite(this.session, this.space)
   }
 
   send(write: PendingWrite, message: Arguments): void {

@@ -2,6 +2,7 @@
 import { repairApprovalPrompt, verdictText } from '@skein/core/views'
 import type { Conflict } from '@skein/core'
 import { sentence } from '@skein/core/common'
+import { taskPrefix } from '@skein/core/reserved-keys'
 import type { ResponseOf } from '@skein/core/plugin'
 import { useQuery, type Loaded } from './use-query.ts'
 import { valueText, type Shape } from './components.ts'
@@ -20,9 +21,10 @@ export function titleOf({ task, subject, keys, description }: Conflict): string 
   // The conflict of a closed escalation no longer includes the task, so fall back to the task id in the conflict's
   // `subject`.
   const [name, reason] = subject
-  const id = task?.id ?? (typeof name === 'string' && name.startsWith('task/') ? name.slice('task/'.length) : undefined)
+  const id =
+    task?.id ?? (typeof name === 'string' && name.startsWith(taskPrefix) ? name.slice(taskPrefix.length) : undefined)
   if (reason === 'ask' && task !== undefined) return task.summary.replace(/\.$/, '')
-  const repair = reason === 'approve' ? repairApprovalPrompt(task?.input) : undefined
+  const repair = reason === 'approve' ? repairApprovalPrompt(task) : undefined
   if (repair !== undefined) return repair.title
   if (id === undefined) return `${keys.join(', ')}: ${description}`
   return escalationTitles[valueText(reason)]?.(id) ?? `${id} awaits a decision`
@@ -32,7 +34,7 @@ export function titleOf({ task, subject, keys, description }: Conflict): string 
 export function detailOf({ summary, description, subject, task, verdicts }: Conflict): string {
   if (verdicts !== undefined) return sentence(verdicts.map(verdictText).join('; '))
   const [, reason] = subject
-  const repair = reason === 'approve' ? repairApprovalPrompt(task?.input) : undefined
+  const repair = reason === 'approve' ? repairApprovalPrompt(task) : undefined
   if (repair !== undefined) return `${repair.detail}.`
   // For an approval, show the task's input, because that is what the user is asked to approve.
   if (task !== undefined && reason === 'approve') return `${task.summary} Input: ${valueText(task.input).slice(0, 200)}`
@@ -54,11 +56,11 @@ export function markOf(conflict: Conflict, nowMs: number): Shape {
 }
 
 /**
- * Returns the key by which similar conflicts are grouped: space, rule, and key prefix, such as `task/refund/` or
+ * Returns the key by which similar conflicts are grouped: space, rule, and key prefix, such as `.skein/task/refund/` or
  * `order-`.
  */
 export function similarityKeyOf({ space, rule, keys, subject, task }: Conflict): string {
-  const repair = subject[1] === 'approve' ? repairApprovalPrompt(task?.input) : undefined
+  const repair = subject[1] === 'approve' ? repairApprovalPrompt(task) : undefined
   if (repair !== undefined) return [space, rule, repair.alike].join('\n')
   const [, common = ''] = /^(.*[/-])/s.exec(keys[0] ?? '') ?? []
   return [space, rule, common, rule === 'question' ? valueText(subject[1]) : ''].join('\n')

@@ -1,11 +1,12 @@
 /** The `/` search: finds a screen, decision, agent or node by name, and entries and tasks by their text. */
+import { taskPrefix } from '@skein/core/reserved-keys'
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { FoundEntry } from '@skein/core/plugin'
 import { Dialog } from './dialog.ts'
 import { html } from './html.ts'
-import { useQuery } from './use-query.ts'
+import { useAgentListing, useQuery } from './use-query.ts'
 import { Icon, type IconName } from './components.ts'
 import { go, to } from './route.ts'
 
@@ -38,12 +39,11 @@ export const navItems: readonly NavItem[] = [
   { name: 'audit', label: 'Audit', key: 'a', isOptional: true },
 ]
 
-/**
- * Returns a search result for each screen. The links are built on each call, so that they carry the point in time
- * currently being viewed.
- */
-const screenResults = (): readonly SearchResult[] =>
-  navItems.map(({ name, label }) => ({ icon: name, label, href: to([name]) }))
+const screenResults: readonly SearchResult[] = navItems.map(({ name, label }) => ({
+  icon: name,
+  label,
+  href: to([name]),
+}))
 
 const maxResultsPerKind = 5
 
@@ -104,16 +104,15 @@ function useSearchResults(typed: string): { readonly results: readonly SearchRes
     return () => clearTimeout(timer)
   }, [typed])
   const hasText = query !== ''
-  const agents = useQuery(hasText ? 'agents' : undefined, {
-    limit: 1_000,
-  })
+  const listing = useAgentListing()
+  const agents = useQuery(hasText ? listing : undefined, { limit: 1_000 })
   const conflicts = useQuery(hasText ? 'conflicts' : undefined, { limit: 100 })
   const status = useQuery(hasText ? 'peers' : undefined)
   const entries = useQuery(hasText ? 'find' : undefined, { text: query, limit: maxResultsPerKind })
   const names = [...new Set(agents.value?.agents.map(({ agent }) => agent))].filter(matches)
-  const taskOf = ({ key }: FoundEntry): string => key.slice('task/'.length)
+  const taskOf = ({ key }: FoundEntry): string => key.slice(taskPrefix.length)
   const results: readonly SearchResult[] = [
-    ...screenResults().filter(({ label }) => matches(label)),
+    ...screenResults.filter(({ label }) => matches(label)),
     ...(conflicts.value?.conflicts ?? [])
       .filter(({ id, summary }) => hasText && (id.startsWith(query) || matches(summary)))
       .slice(0, maxResultsPerKind)

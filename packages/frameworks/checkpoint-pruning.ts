@@ -2,7 +2,6 @@
  * Garbage collection for a LangGraph thread. Deletes old checkpoints, along with the task results and the pieces of
  * long strings (see chunked-strings.ts) that only those checkpoints refer to.
  */
-import { SkeinError } from '@skein/core/common'
 import type { ClientSpace } from '@skein/client'
 import {
   deleteKeys,
@@ -55,7 +54,7 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
   const parts = `parts/${path}`
   // Read the existing deletion marks before anything else. A piece is deleted below only if its mark still has the
   // version read here. If another host changes or removes the mark in the meantime, the piece is kept.
-  const marks = await Array.fromAsync(space.entries(`${parts}~unused`))
+  const marks = await Array.fromAsync(space.entries(parts + unusedMark))
   const before = await readThread(space, path)
   const retained = selectRetained(before.checkpoints, keep)
   const dropped = before.checkpoints.filter((checkpoint) => !retained.has(checkpoint))
@@ -63,12 +62,7 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
     dropped.some(({ results }) => key.startsWith(results))
   const rows = [...dropped, ...before.results.filter(isDropped)]
   const needed = piecesOf({ checkpoints: [...retained], results: before.results.filter((row) => !isDropped(row)) })
-  // Version 0.3 listed unused pieces in entries `~unused/ID`.
-  const lists = marks.filter(({ key }) => key.startsWith(`${parts}~unused/`))
-  const listed = lists.flatMap(({ value }) => value as unknown as readonly string[])
-  const unused = [...new Set([...rows.flatMap(({ pieces }) => pieces), ...listed])].filter(
-    (piece) => !needed.has(piece),
-  )
+  const unused = [...new Set(rows.flatMap(({ pieces }) => pieces))].filter((piece) => !needed.has(piece))
   for (const batch of batchesOf(unused)) {
     await space.transact((tx) => {
       check(tx)
@@ -77,16 +71,16 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
   }
   await deleteKeys(
     space,
-    [...rows, ...lists].map(({ key }) => key),
+    rows.map(({ key }) => key),
     check,
   )
 
   const referenced = new Set([...piecesOf(before), ...unused])
   const due = marks.flatMap(({ key, version }) => {
     const piece = key.slice(parts.length + unusedMark.length)
-    return key.startsWith(parts + unusedMark) && !referenced.has(piece) ? [{ key, version, piece }] : []
+    return referenced.has(piece) ? [] : [{ key, version, piece }]
   })
-  if (due.length === 0 || !(await passesBarrier(space))) return
+  if (due.length === 0 || !(await space.barrier(barrierTimeoutMs))) return
   // Read the thread again. The barrier has synced all members, so this read sees every reference to a piece that any
   // host has written. A host that adds a new reference from now on also rewrites the piece, and that write survives the
   // deletion below.
@@ -105,17 +99,6 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
       // this batch was deleted. The next pruning deletes the pieces that are still unused.
       if (!isVersionMismatch(error)) throw error
     })
-  }
-}
-
-async function passesBarrier(space: ClientSpace): Promise<boolean> {
-  try {
-    return await space.barrier(barrierTimeoutMs)
-  } catch (error) {
-    // A version 0.3 node does not have the barrier operation. Unused pieces are not deleted until that node is
-    // upgraded.
-    if (error instanceof SkeinError && error.code === 'invalid_argument') return false
-    throw error
   }
 }
 

@@ -4,7 +4,7 @@ import type { SkeinNode } from '../../src/node/node.ts'
 import type { Fields } from '../../src/base/encoding/value.ts'
 import { trustedCaller, type Caller } from '../../src/service/auth/authorize.ts'
 import { getHealthReport, type Health } from './health-report.ts'
-import { Idempotency } from '../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../src/service/dedup/sessions.ts'
 import { Service, type Deadlines } from '../../src/service/service.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -16,11 +16,11 @@ async function openService(deadlines: Deadlines = {}): Promise<{
 }> {
   const node = await openNodeWithPlugins({ memory: true, name: 'node-1' })
   onTestFinished(() => node.close())
-  const service = new Service(node, await Idempotency.open(node), { deadlines: () => deadlines })
+  const service = new Service(node, await Sessions.open(node), { deadlines: () => deadlines })
   node
     .space('cloud')
-    .as({ agent: 'keeper@node-1' })
-    .presence.set({ keeper: { host: 'node-1' } })
+    .as({ agent: 'controller@node-1' })
+    .presence.set({ controller: { host: 'node-1' } })
   return { node, report: (caller = trustedCaller('local')) => getHealthReport(service, caller) }
 }
 
@@ -44,7 +44,10 @@ function agent(
     Reachable: healthy,
     Ready: isHealthy ? healthy : degraded,
   }
-  space.record(`seen/agent/${id}`).set({ ...conditions, ...failing })
+  space
+    .as({ allowReserved: true })
+    .record(`.skein/seen/agent/${id}`)
+    .set({ ...conditions, ...failing })
 }
 
 const broken = (reason: string, says: string): Fields => ({ is: 'no', reason, says, since: 5 })
@@ -53,7 +56,12 @@ const kinds = ({ problems }: Health): readonly string[] => problems.map(({ kind 
 test('a healthy fleet reports no problems', async () => {
   const { node, report } = await openService({ http: Date.now() + 30 * 24 * hourMs, backup: Date.now() + hourMs })
   agent(node, 'ada')
-  expect(await report()).toMatchObject({ summary: 'No problems', detail: '', customers: 1, affected: 0, problems: [] })
+  expect(await report()).toMatchObject({
+    summary: 'No problems',
+    detail: '',
+    highlights: [{ summary: '1 customer with a working agent' }],
+    problems: [],
+  })
 })
 
 test('customers rank first, one cause is one problem, and deliberately stopped agents affect no customer', async () => {
@@ -71,7 +79,10 @@ test('customers rank first, one cause is one problem, and deliberately stopped a
   })
   agent(node, 'fay')
   const health = await report()
-  expect(health).toMatchObject({ summary: '3 customers have no working agent', customers: 4, affected: 3 })
+  expect(health).toMatchObject({
+    summary: '3 customers have no working agent',
+    highlights: [{ summary: '1 customer with a working agent' }],
+  })
   expect(health.detail).toBe('Action is required. Also: Budget refunds is exhausted.')
   expect(health.problems.map(({ summary, detail, count }) => [count, summary, detail])).toEqual([
     [2, 'No usable model key', 'Affects ada-inc and bea-inc. No key of the pool basic is usable.'],
@@ -149,11 +160,12 @@ test('a duplicate agent is reported', async () => {
   const says = 'it runs, and another copy of it on node-2'
   node
     .space('cloud')
-    .record('seen/agent/ada')
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent/ada')
     .set({ Running: { is: 'yes', reason: 'copy', says, since: 1 } })
   const detail = `ada-inc receives duplicate replies: ${says}.`
   expect(await report()).toMatchObject({
-    affected: 0,
+    summary: 'ada is running twice',
     problems: [{ kind: 'duplicate', summary: 'ada is running twice', detail }],
   })
 })
@@ -161,7 +173,7 @@ test('a duplicate agent is reported', async () => {
 test('a paying customer who was not provisioned is affected', async () => {
   const { node, report } = await openService()
   const payment = { customer: 'cus_1', price: 'price_1', cents: 900, currency: 'eur', status: 'active', since: 1 }
-  node.space('cloud').record('pays/sub_1').set(payment)
+  node.space('cloud').as({ allowReserved: true }).record('.skein/pays/sub_1').set(payment)
   expect(await report()).toMatchObject({
     summary: '1 customer has no working agent',
     problems: [{ kind: 'customer', summary: '1 paying customer was not provisioned', detail: 'Affects cus_1.' }],
@@ -183,27 +195,56 @@ test('history shorter than the configured retention is reported', async () => {
 test('an unhandled task is reported, unless a worker is waiting for tasks of its name', async () => {
   const { node, report } = await openService()
   const { tasks } = node.space('shop')
-  for (const id of ['nobody/1', 'issue/1', 'paused/1']) await tasks.add(id, { input: 1 })
+  for (const id of ['nobody/1', 'paused/1']) await tasks.add(id, { input: 1 })
   await node.space('cloud').tasks.add('nobody/1', { input: 1 })
   expect((await report()).problems).toEqual([])
   const [clock, stop] = [performance.now.bind(performance), new AbortController()]
-  const later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + 180_000)
+  let aheadMs = 0
+  const later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + aheadMs)
   onTestFinished(() => later.mockRestore())
+  // The first scan of all tasks, a minute after the start, restarts their waiting times. So time must pass again.
+  const reportLater = (): Promise<Health> => {
+    aheadMs += 180_000
+    return report()
+  }
   const worker = tasks.next(['paused'], { id: 'paused/2', waitMs: 60_000, signal: stop.signal })
-  await expect
-    .poll(() => report())
-    .toMatchObject({
-      summary: 'No worker handles nobody tasks',
-      problems: ['shop', 'cloud'].map((space) => ({ kind: 'tasks', detail: `1 task in ${space} is waiting.` })),
-    })
+  await expect.poll(reportLater).toMatchObject({
+    summary: 'No worker handles nobody tasks',
+    problems: ['shop', 'cloud'].map((space) => ({ kind: 'tasks', detail: `1 task in ${space} is waiting.` })),
+  })
   // The agent's problem already covers its task. The task in the other space does not belong to this agent.
   agent(node, 'nobody', { Working: broken('idle', 'it has left a task alone for more than 1m') })
-  expect(await report()).toMatchObject({
-    affected: 1,
+  await expect.poll(reportLater).toMatchObject({
+    summary: '1 customer has no working agent',
     problems: [{ kind: 'customer' }, { detail: '1 task in shop is waiting.' }],
   })
   stop.abort()
   await worker.catch(() => undefined)
+})
+
+test('lag is reported once its p99 has stayed above one second, but a burst of old changes is not', async () => {
+  const { node, report } = await openService()
+  const arrive = (lagMs: number, agoMs: number, count: number): void => {
+    for (let at = 0; at < count; at++) node.writeLatency.arrival.add(lagMs, node.now() - agoMs)
+  }
+  // The samples must not move into another period while the test runs.
+  vi.spyOn(node, 'now').mockReturnValue(node.now())
+  for (const agoMs of [0, 20_000, 40_000]) arrive(900, agoMs, 100)
+  for (const agoMs of [0, 20_000]) arrive(hourMs, agoMs, 1_000)
+  expect(kinds(await report())).toEqual([])
+  arrive(2_000, 40_000, 2)
+  expect(await report()).toMatchObject({
+    summary: 'Changes take 2.0 s to reach node-1 (p99)',
+    problems: [{ kind: 'lag', selfHealing: false }],
+  })
+})
+
+test('a change that has been missing for over a minute is reported as lag', async () => {
+  const { node, report } = await openService()
+  vi.spyOn(node.fleet, 'health').mockReturnValue({ gaps: 3, lagMs: 120_000, queueBytes: 0 })
+  expect((await report()).problems).toMatchObject([
+    { kind: 'lag', summary: 'node-1 has been missing 3 changes for 2 min' },
+  ])
 })
 
 test('console screens without content are omitted', async () => {

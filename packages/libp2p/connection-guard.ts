@@ -4,10 +4,9 @@
  */
 import type { Connection, MultiaddrConnection, Stream } from '@libp2p/interface'
 import { IncomingConnections, type ConnectionRejectionReason, type SocketLimits } from '@skein/core/transport'
-import { InvalidProofError, type Proof } from './fleet-key-proof.ts'
+import type { Proof } from './fleet-key-proof.ts'
 import { provenProtocol, type OwnedConnections } from './host.ts'
 import { beforeData, IncomingLibp2pSocket } from './incoming-socket.ts'
-import type { LegacyProofs } from './legacy-proof.ts'
 
 /** What an unauthenticated connection may send. Noise and the proof take about 1 KiB, and an identify push up to 8. */
 const maxUnauthenticatedBytes = 32_768
@@ -17,7 +16,6 @@ const maxUnauthenticatedStreams = 32
 interface GuardConfig {
   readonly limits: SocketLimits
   readonly hasFleetKey: boolean
-  readonly legacy: LegacyProofs
   readonly onRejected: (remote: string, reason: ConnectionRejectionReason, message: string) => void
   /** Whether the connection may carry a relay reservation, which needs no open stream. */
   readonly hasReservation: (connection: Connection) => boolean
@@ -55,7 +53,7 @@ export class ConnectionGuard implements OwnedConnections {
     // If libp2p closes the connection because of an error, report that error as the reason for the rejection.
     raw.addEventListener('close', ({ error, local }) => {
       if (local !== true || error === undefined || isReset(error)) return
-      this.#incoming.reject(socket, error instanceof InvalidProofError ? 'proof' : 'request', error.message)
+      this.#incoming.reject(socket, 'request', error.message)
     })
     this.#incoming.add(socket)
     if (this.#config.hasFleetKey) this.#limitUntilAdmitted(state, socket)
@@ -86,12 +84,6 @@ export class ConnectionGuard implements OwnedConnections {
   opened(connection: Connection): void {
     const state = this.#states.get(connection.timeline)
     if (state !== undefined) state.upgraded = connection
-    const proof = this.legacyProof(connection)
-    if (proof !== undefined) this.admit(connection, proof)
-  }
-
-  legacyProof(connection: Connection): Proof | undefined {
-    return this.#config.legacy.of(connection)
   }
 
   fleetKeyOf(connection: Connection): Uint8Array | undefined {

@@ -1,12 +1,10 @@
 import { connect, type Socket } from 'node:net'
 import { circuitRelayServer, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
-import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { identify } from '@libp2p/identify'
-import type { MessageStream, StreamMuxer } from '@libp2p/interface'
+import type { StreamMuxer } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { afterEach, describe, expect, test } from 'vitest'
 import { ephemeralIdentity, identityOf } from '../../src/node/security/identity.ts'
-import { exchangeProofs } from './fleet-key-proof.ts'
 import { openLibp2pTransport, type Libp2pTransportOptions } from './libp2p.ts'
 import {
   garbage,
@@ -139,7 +137,7 @@ describe('libp2p', () => {
       `/ip4/127.0.0.1/tcp/1/p2p/${'x'.repeat(300)}`,
       '/dns//tcp/1',
     ]) {
-      expect([address, await dialCode(client, address)]).toEqual([address, 'invalid_address'])
+      expect([address, await dialCode(client, address)]).toEqual([address, 'invalid_argument'])
     }
   })
 
@@ -149,9 +147,7 @@ describe('libp2p', () => {
     const { port } = parseMultiaddress(server.address)
     await dial(open(), `/dns/localhost/tcp/${port}`)
     await dial(open(), `${server.address}/p2p/${peerIdOf(identity)}`)
-    expect(await dialCode(open(), `${server.address}/p2p/${peerIdOf(ephemeralIdentity())}`)).toBe(
-      'peer_unauthenticated',
-    )
+    expect(await dialCode(open(), `${server.address}/p2p/${peerIdOf(ephemeralIdentity())}`)).toBe('peer_rejected')
   })
 
   test('[K6] without a fleet key, only loopback addresses can be bound or dialled, and discovery is off', async () => {
@@ -163,11 +159,11 @@ describe('libp2p', () => {
       `/ip4/192.0.2.1/tcp/1/p2p/${peerIdOf(ephemeralIdentity())}/p2p-circuit`,
     ]) {
       const transport = open({ listen: [address] })
-      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_required')
-      expect(await dialCode(transport, address)).toBe('fleet_key_required')
+      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('misconfigured')
+      expect(await dialCode(transport, address)).toBe('misconfigured')
     }
     const discovering = open({ discover: { name: '_x._udp.local', found: () => undefined, isAlive: () => false } })
-    expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('fleet_key_required')
+    expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('misconfigured')
   })
 
   test('[K7] both ends know the node id of the other, with and without a fleet key', async () => {
@@ -181,30 +177,11 @@ describe('libp2p', () => {
     }
   })
 
-  test('[K44] with the proof of release 0.3, a peer that shows another key to Noise is rejected', async () => {
-    const victim = await listening(secured(1))
-    const meets = async (ownsKey: boolean): Promise<boolean> => {
-      const privateKey = await generateKeyPairFromSeed('Ed25519', key(ownsKey ? 5 : 6))
-      const credentials = { fleetKeys: [key(1)], identity: identityOf(key(5)) }
-      const protect = async (stream: MessageStream): Promise<MessageStream> => {
-        await exchangeProofs(stream, credentials, new Uint8Array(0))
-        return stream
-      }
-      const peer = await stockNode({ privateKey, connectionProtector: () => ({ protect }) })
-      return (await codeOf(peer.dialProtocol(multiaddr(victim.address), '/skein/1'))) === 'none'
-    }
-    expect(await meets(false)).toBe(false)
-    expect(await meets(true)).toBe(true)
-    await until(() => victim.ends.length === 1)
-    expect(victim.reasons()).toEqual(['request'])
-  })
-
-  test('[K44] the stream of release 0.3 is refused on a connection without its proof', async () => {
+  test('[K44] a node with a fleet key does not serve the stream that has no proof', async () => {
     const server = await listening(secured(1))
-    const stranger = await stockNode()
-    await codeOf(stranger.dialProtocol(multiaddr(server.address), '/skein/1'))
-    await until(() => server.events.length + server.ends.length > 0)
-    expect([server.reasons(), server.ends]).toEqual([['proof'], []])
+    const dialling = (await stockNode()).dialProtocol(multiaddr(server.address), '/skein/1')
+    await expect(dialling).rejects.toMatchObject({ name: 'UnsupportedProtocolError' })
+    expect(server.ends).toEqual([])
   })
 
   test('[K42] a stock peer can connect, but only for a bounded number of bytes and streams', async () => {
@@ -312,7 +289,7 @@ describe('libp2p', () => {
       await until(() => server.events.length === before + 1)
       expect(socket.answer().length).toBe(0)
     }
-    expect(new Set(server.reasons())).toEqual(new Set(['proof', 'slow']))
+    expect(new Set(server.reasons())).toEqual(new Set(['request', 'slow']))
     expect(server.ends).toEqual([])
   })
 

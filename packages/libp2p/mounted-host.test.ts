@@ -69,7 +69,11 @@ test('[FL40] two stock nodes sync over WebSocket, and keep running after Skein c
   const a = await open({ libp2p: { node: first, discover: false } })
   expect(a.status().addresses).toEqual([addressOf(first)])
   for (let i = 0; i < 30; i++) a.space('s').register(`large-${i}`).set(`${i}`.repeat(20_000))
-  const b = await open({ libp2p: { node: second, discover: false }, join: addressOf(first), synced: wait.timeoutMs })
+  const b = await open({
+    libp2p: { node: second, discover: false },
+    join: addressOf(first),
+    joinTimeoutMs: wait.timeoutMs,
+  })
   expect(b.space('s').register('large-29').get().value).toBe('29'.repeat(20_000))
   await b
     .space('s')
@@ -119,7 +123,7 @@ test('[FL41] mounted nodes sync through a stock relay', async () => {
   const [advertised = ''] = a.status().addresses
   expect(advertised).toBe(`${addressOf(relay)}/p2p-circuit/p2p/${hidden.peerId.toString()}`)
   for (let i = 0; i < 30; i++) a.space('s').register(`large-${i}`).set(`${i}`.repeat(20_000))
-  const b = await open({ libp2p: { node: await stockNode() }, join: advertised, synced: wait.timeoutMs })
+  const b = await open({ libp2p: { node: await stockNode() }, join: advertised, joinTimeoutMs: wait.timeoutMs })
   expect(b.space('s').register('large-29').get().value).toBe('29'.repeat(20_000))
 })
 
@@ -128,7 +132,7 @@ test('[K41] a stock peer without the fleet key can dial a member, and gets no da
   const reasons: unknown[] = []
   const member = await open({
     libp2p: { node },
-    onTransportEvent: (event) => event.kind === 'rejected' && reasons.push(event.reason),
+    observer: { transportEvent: (event) => event.kind === 'rejected' && reasons.push(event.reason) },
   })
   member.space('s').register('secret').set('x')
   const connection = await (await overWebSocket()).dial(node.getMultiaddrs())
@@ -233,17 +237,18 @@ test('options that cannot work with a mounted node are rejected, and leave it as
   const node = await overWebSocket()
   const stopped = await overWebSocket({ start: false })
   const codeWith = (options: OpenOptions) => codeOf(open({ libp2p: { node }, ...options }))
-  expect(await codeWith({ fleetKey: [] })).toBe('fleet_key_required')
-  expect(await codeWith({ plugins: [] })).toBe('transport_missing')
-  expect(await codeWith({ join: '/ip4/nonsense' })).toBe('invalid_address')
+  expect(await codeWith({ fleetKey: undefined })).toBe('misconfigured')
+  expect(await codeWith({ plugins: [] })).toBe('misconfigured')
+  expect(await codeWith({ join: '/ip4/nonsense' })).toBe('invalid_argument')
   expect(await codeWith({ listen: '/ip4/127.0.0.1/tcp/0' })).toBe('invalid_argument')
   expect(await codeWith({ libp2p: { node, relay: true } })).toBe('invalid_argument')
   expect(await codeWith({ libp2p: { node: stopped } })).toBe('invalid_argument')
   const mounted = await open({
     libp2p: { node },
     join: ['/ip4/127.0.0.1/udp/9/quic-v1', `/p2p/${stopped.peerId.toString()}`],
+    joinTimeoutMs: 0,
   })
-  expect(await codeWith({})).toBe('address_in_use')
+  expect(await codeWith({})).toBe('listen_failed')
   expect(node.getProtocols()).toContain('/skein/2')
   await node.stop()
   await mounted.close()

@@ -1,19 +1,16 @@
 /**
- * Encoding of a memory's embedding, stored in the `vector` field of its record: an 8-byte tag, then one byte per
+ * Encoding of a memory's embedding, stored in the field `.skein/vector` of its record: an 8-byte tag, then one byte per
  * dimension. The tag is a hash of the model and the text, so an embedding from another model or of an earlier text is
  * detected.
  *
  * The embedding is a field of the record rather than a separate entry, so that a removal or a purge erases it together
- * with the text.
+ * with the text. Its name is reserved, so the embeddings that two nodes write for one memory are no conflict.
  */
 import { createHash } from 'node:crypto'
 import type { Fields, Value } from '@skein/core/common'
-import { memoryPrefix } from './storage-layout.ts'
+import { reservedPrefix } from '@skein/core/reserved-keys'
 
-export const vectorField = 'vector'
-
-/** Key of the record that names the space's embedding model. It cannot collide with the key of any subject. */
-export const modelEntry: string = `${memoryPrefix}/model`
+export const vectorField: string = `${reservedPrefix}vector`
 
 const tagBytes = 8
 
@@ -40,15 +37,10 @@ export function decodeEmbedding(record: unknown, model: string, text: string): I
 export interface SpaceModel {
   readonly model: string
   readonly dimensions: number
-  /**
-   * True if embeddings computed before version 0.3, which used a different input text, must be recomputed instead of
-   * reused.
-   */
-  readonly isRenewed?: boolean
 }
 
 export function parseSpaceModel(record: unknown): SpaceModel | undefined {
-  const { model, dimensions, isRenewed } = Object(record) as Readonly<Record<string, Value>>
+  const { model, dimensions } = Object(record) as Readonly<Record<string, Value>>
   if (typeof model !== 'string' || typeof dimensions !== 'number') return undefined
-  return { model, dimensions, ...(isRenewed === true && { isRenewed }) }
+  return { model, dimensions }
 }

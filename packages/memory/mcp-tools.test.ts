@@ -1,7 +1,7 @@
 /** The memory tools, checked against a model of the official server, and their responses to oversized input. */
 import { expect, onTestFinished, test } from 'vitest'
 import { trustedCaller } from '../../src/service/auth/authorize.ts'
-import { Idempotency } from '../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../src/service/dedup/sessions.ts'
 import { executeOperation } from '../../src/service/operation.ts'
 import { loadOperations } from '../../src/service/operations/all-operations.ts'
 import { Service } from '../../src/service/service.ts'
@@ -28,7 +28,7 @@ async function agent(prepare: (it: { readonly node: SkeinNode }) => void = () =>
   const node = await openNodeWithPlugins({ memory: true })
   prepare({ node })
   onTestFinished(() => node.close())
-  const service = new Service(node, await Idempotency.open(node), { operations: await loadOperations(node.plugins) })
+  const service = new Service(node, await Sessions.open(node), { operations: await loadOperations(node.plugins) })
   const ask = (name: string, args: ToolInput): Promise<unknown> =>
     executeOperation(
       service.operations.get(name)!,
@@ -165,4 +165,23 @@ test('a memory with a huge name hides no others', async () => {
   const bob = expect.objectContaining({ name: 'bob' }) as unknown
   expect((await call('read_graph', {})).entities).toContainEqual(bob)
   expect((await call('search_nodes', { query: 'tea' })).entities).toContainEqual(bob)
+})
+
+test('a deletion reports what it did not find', async () => {
+  const call = await agent()
+  const observations = ['lives in Oslo', 'prefers letters']
+  await call('create_entities', { entities: [{ name: 'bob', entityType: 'person', observations }] })
+  const deletions = [{ entityName: 'bob', observations: ['lives in Olso', 'prefers letters'] }]
+  const relations = [{ from: 'bob', to: 'ada', relationType: 'knows' }]
+  expect([
+    await call('delete_observations', { deletions }),
+    await call('delete_relations', { relations }),
+    await call('delete_entities', { entityNames: ['Bob'] }),
+    await call('delete_entities', { entityNames: ['bob'] }),
+  ]).toMatchObject([
+    { success: false, notFound: ['lives in Olso'] },
+    { success: false, notFound: relations },
+    { success: false, notFound: ['Bob'] },
+    { success: true },
+  ])
 })

@@ -63,6 +63,11 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     return this.taken.id
   }
 
+  /** The `context` with which the task was added. */
+  get context(): Value | undefined {
+    return this.taken.context
+  }
+
   /**
    * The fencing token, which increases with each attempt at this task. An external resource can reject a token lower
    * than one it has seen.
@@ -106,7 +111,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   /**
    * Writes to the space in one transaction, which fails with `stale_fence` if another attempt has taken over the task.
    */
-  async write(write: (tx: Tx) => void): Promise<void> {
+  async write(write: (tx: Tx) => unknown): Promise<void> {
     await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write))
   }
 
@@ -136,8 +141,11 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     return this.#whileHeld(() => this.#steps.ask(this, name, question, options))
   }
 
-  /** Completes the task. `write` runs in the same transaction, so either everything is recorded or nothing is. */
-  async finish(result: Result, write?: (tx: Tx) => void): Promise<void> {
+  /**
+   * Completes the task. `write` runs in the same transaction. If another attempt has completed the task, this fails with
+   * `stale_fence` and does not run `write`, although the result of an effect is still recorded.
+   */
+  async finish(result: Result, write?: (tx: Tx) => unknown): Promise<void> {
     const outcome = this.#outcomeOf(result)
     // If the provider has accepted the call but not completed it, skip `write`. The provider is polled later, and
     // `write` must only be recorded with a final result.
@@ -166,7 +174,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   }
 
   /** @internal */
-  async end(outcome: Outcome, write?: (tx: Tx) => void): Promise<void> {
+  async end(outcome: Outcome, write?: (tx: Tx) => unknown): Promise<void> {
     await this.#whileHeld(() => this.#tasks.finish(this.id, this.taken.attempt, outcome, write))
     this.#markOver()
   }

@@ -23,20 +23,15 @@ const tiers = {
     'packages/cli/daemon/mcp-command.ts',
     'packages/cli/daemon/mcp-proxy.ts',
   ],
-  'core-tools': [
-    'packages/worker/index.ts',
-    'packages/memory/index.ts',
-    'packages/coding-agents/agent-session.ts',
-    'packages/cli/commands/all-commands.ts',
-  ],
+  'core-tools': ['packages/worker/index.ts', 'packages/memory/index.ts', 'packages/cli/commands/all-commands.ts'],
   'core-node': ['src/index.ts'],
 }
 
 /** What a daemon loads before it is ready. Most of these modules share one more file, `daemon`. */
 const daemonEntries = [
   'packages/cli/daemon/up.ts',
-  'packages/agents/operations.ts',
   'packages/cli/bench/operations.ts',
+  'packages/health/activity.ts',
   'packages/health/budget-operations.ts',
   'packages/health/operations.ts',
   'packages/health/timeline-operations.ts',

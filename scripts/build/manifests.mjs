@@ -24,7 +24,6 @@ export const { version } = skein
  * one is the bundler's own helper for `using` declarations.
  */
 export const includedPackages = [
-  '@aws-sdk/credential-provider-node',
   '@modelcontextprotocol/server',
   '@prometheus-io/client',
   'msgpackr',
@@ -35,7 +34,7 @@ export const includedPackages = [
 const clientExports = {
   '.': './packages/client/index.ts',
   './memory': './packages/memory/client.ts',
-  ...pick(skein.exports, ['./worker', './ai', './claude', './langgraph', './openai', './package.json']),
+  ...pick(skein.exports, ['./worker', './agents', './ai', './claude', './langgraph', './openai', './package.json']),
 }
 const webClient = 'packages/client/web.ts'
 const libp2pExports = { ...libp2p.exports, '.': posix.join('packages/libp2p', libp2p.exports['.']) }
@@ -49,9 +48,9 @@ export const publishedPackages = [
   {
     purpose: 'the node, its client and the command line',
     readme: '',
-    files: ['bin', 'docs/guide', 'docs/reference', 'examples/agent-cloud', 'examples/opentofu'],
+    files: ['bin', 'docs/guide', 'docs/reference', 'docs/agents', 'examples/agent-cloud', 'examples/opentofu'],
     sources: sourcesOf(skein.exports),
-    unexported: ['packages/cli/main.ts'],
+    unexported: ['packages/cli/main.ts', 'packages/agents/main.ts'],
     manifest: {
       ...pick(skein, ['name', 'description']),
       ...common,

@@ -207,23 +207,6 @@ const scenarios: readonly Scenario[] = [
     ],
   },
   {
-    rule: {
-      rule: 'custom',
-      name: 'one at a time',
-      function: 'both-doing',
-      functionVersion: 1,
-      keys: ['job-1', 'job-2'],
-    },
-    title: 'two mutually exclusive jobs are both started',
-    left: set('job-1', { status: 'doing' }),
-    right: set('job-2', { status: 'doing', by: 'me' }),
-    read: [
-      ['job-1', record],
-      ['job-2', record],
-    ],
-    harmless: [set('job-2', { status: 'done' }), set('job-3', { status: 'doing' })],
-  },
-  {
     rule: { rule: 'text' },
     title: 'a sentence is rewritten and concurrently corrected',
     before: type('note', 0, 'We meet on Monday at noon.'),
@@ -244,13 +227,13 @@ const scenarios: readonly Scenario[] = [
   {
     rule: { rule: 'question' },
     title: 'one task is added with two inputs',
-    left: set('task/refund/9', { input: [40] }),
-    right: set('task/refund/9', { input: [50] }),
+    left: set('.skein/task/refund/9', { input: [40] }),
+    right: set('.skein/task/refund/9', { input: [50] }),
     choice: { kind: 'write', value: '2' },
-    read: [['task/refund/9', record]],
+    read: [['.skein/task/refund/9', record]],
     harmless: [
-      set('task/refund/9', { input: [40] }),
-      set('task/refund/8', { input: [50] }),
+      set('.skein/task/refund/9', { input: [40] }),
+      set('.skein/task/refund/8', { input: [50] }),
       set('refund/9', { input: [50] }),
     ],
   },
@@ -362,7 +345,7 @@ describe('rules', () => {
 test('stale fences and overwritten receipts are detected even if only one node writes', () => {
   const rules = [
     { rule: 'fence', field: 'under' },
-    { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true },
+    { rule: 'effect', prefix: 'refund-', receipt: 'receipt' },
   ] as const
   const [history, site] = begin({ rule: rules[0] as (typeof rules)[0] })
   site.declare(rules, 2)
@@ -407,7 +390,7 @@ test('stale fences and overwritten receipts are detected even if only one node w
 })
 
 test('[M2] an overwritten receipt is detected after its delta has been pruned from the log', () => {
-  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true } as const
+  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt' } as const
   const [history, left, right, late] = begin({ rule })
   left.write('refund-1', record, 'set', { fields: { receipt: 're_1' } }, 'ada')
   right.pullAll(left)

@@ -11,11 +11,11 @@ import type { AppliedDelta, Replica } from '../replica/replica.ts'
 import { localKey, prefixRange } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 import { Audit } from './record/audit-log.ts'
+import type { Case } from './record/case.ts'
 import type { ConflictEvent } from './record/case-events.ts'
 import { ConflictJobs, noCapabilities, type ConflictCapabilities, type ConflictJob } from './resolve/conflict-jobs.ts'
 import { pendingGroupPrefix } from './meaning/unexamined-entry-groups.ts'
 import { heldRowPrefix } from './record/held-entries.ts'
-import type { CustomFunctions } from './rules/custom.ts'
 import type { SpaceCases } from './resolve/space-cases.ts'
 import { SpaceConflicts } from './space-conflicts.ts'
 
@@ -31,10 +31,9 @@ export interface ConflictsConfig {
   /** The external endpoints that this node can call. */
   readonly capabilities?: ConflictCapabilities | undefined
   requestWork(event: ConflictWorkEvent): void
-  readonly custom?: CustomFunctions | undefined
   /** Retention period of the audit log. By default the newest lines are kept, regardless of age. */
   readonly auditMs?: number | undefined
-  /** Called when a custom function is suspended, or when declared rules lose to another rule set. */
+  /** Called when declared rules lose to another rule set. */
   failed?(error: SkeinError): void
 }
 
@@ -168,12 +167,14 @@ export class Conflicts {
    * violation behind that conflict is allowed.
    */
   admit(space: Space, change: ChangeSet): void {
-    const { held, invariants } = this.of(space)
+    const { held, invariants, cases } = this.of(space)
     const admission = invariants.admission(change)
     if (admission?.recordsEffect === true) return
+    const blocks = (conflict: Case): boolean =>
+      conflict.safe === 'hold' && !cases.isWithdrawn(conflict) && admission?.repairs(conflict) !== true
     for (const { entry } of held.size === 0 ? [] : change.touched()) {
       const { key } = entry
-      const id = held.holderOf(key, (conflict) => admission?.repairs(conflict) === true)
+      const id = held.find(key, blocks)?.id
       if (id === undefined) continue
       throw new SkeinError('entry_held', `${key} is held until conflict ${id} is closed`, { key, conflict: id })
     }

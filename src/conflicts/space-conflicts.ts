@@ -16,9 +16,8 @@ import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
 import type { MergedEntry } from '../replica/space-observer-interface.ts'
 import type { Space } from '../replica/space.ts'
-import { isSystemKey } from '../replica/system-keys.ts'
+import { isSystemKey, taskPrefix } from '../base/reserved-keys.ts'
 import { taskListingIndex } from '../tasks/dispatcher/task-listing-index.ts'
-import { taskPrefix } from '../tasks/task-record.ts'
 import type { Audit, AuditFact } from './record/audit-log.ts'
 import {
   detectAmbiguousOverwrites,
@@ -27,7 +26,7 @@ import {
   type LocalDeltas,
 } from './detect/snapshot-conflicts.ts'
 import { keysOf, type Case } from './record/case.ts'
-import { auditDetails, auditEventName, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
+import { auditDetails, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
 import { resourceAuditFacts } from './record/resource-audit-facts.ts'
 import { CaseWriter, caseAuthor, isPolicyAgent } from './case-writer.ts'
 import { ChangeDetails, withDeletedValues } from './detect/replaced-values.ts'
@@ -42,7 +41,7 @@ import { SubjectCases } from './detect/invariant-cases.ts'
 import { UncheckedMerges, uncheckedMergeRule } from './detect/unchecked-merges.ts'
 import type { Finding } from './record/finding.ts'
 import { Findings } from './record/pending-findings.ts'
-import { HeldEntries } from './record/held-entries.ts'
+import { protectsEntries, type HeldEntries } from './record/held-entries.ts'
 import { caseIdOf, rulesKey } from './system-keys.ts'
 import { PendingGroups } from './meaning/unexamined-entry-groups.ts'
 import { includesAgent } from './resolve/escalation-policy.ts'
@@ -87,7 +86,7 @@ export class SpaceConflicts {
     this.#config = config
     const { space, replica, rows } = config
     this.#findings = new Findings(space, replica, rows)
-    this.rules = new ActiveRules(space, config.custom, (error) => config.failed?.(error))
+    this.rules = new ActiveRules(space, (error) => config.failed?.(error))
     this.escalations = new TaskEscalations(space)
     this.cases = new SpaceCases(space, replica, this.#findings, this.rules, this.escalations, (conflict) =>
       this.invariants.closeReason(conflict),
@@ -102,7 +101,7 @@ export class SpaceConflicts {
     })
     this.repairs = new DecisionRepairs(space, replica, this.cases)
     this.#contention = new Contention(space)
-    this.held = new HeldEntries(space, replica, (id) => this.cases.read(id))
+    this.held = this.cases.held
     this.writer = new CaseWriter(config, this.cases, this.#findings, (head) => this.#detector.agree(head))
     const notify = (): void => config.requestWork({ kind: 'detect', space })
     this.groups = new PendingGroups({ space, replica, detectors: config.capabilities?.detectors, notify })
@@ -121,8 +120,8 @@ export class SpaceConflicts {
    * the rules that this node does not evaluate.
    */
   get stats(): { readonly pending: number; readonly missed: number; readonly notEvaluated: readonly string[] } {
-    const missed = this.rules.missed + this.groups.missed + this.#unchecked.missed
-    const notEvaluated = [...this.rules.notEvaluated, ...this.groups.notEvaluated]
+    const missed = this.groups.missed + this.#unchecked.missed
+    const notEvaluated = [...this.rules.set.notEvaluated, ...this.groups.notEvaluated]
     return { pending: this.#findings.size, missed: this.#detector.missed + missed, notEvaluated }
   }
 
@@ -223,6 +222,7 @@ export class SpaceConflicts {
     for (const id of escalations.open.idsOn(key)) {
       if (id === escalation?.id) continue
       if (this.#findings.has(id)) this.#findings.drop(id)
+      if (this.held.has(id)) this.held.update(id)
       if (cases.isRecorded(id)) this.#config.jobs.watch(this.space, id)
       else escalations.open.set(id, none)
     }
@@ -244,7 +244,7 @@ export class SpaceConflicts {
     const { id, head, branches } = finding
     this.#audit({ what: 'found', id, rule: head.rule, agent: caseAuthor, details: [...branches.keys()] }, nowMs)
     this.writer.add(withDeleted ?? finding, isSoleWriter, withDeleted !== undefined, nowMs)
-    if (head.safe === 'hold') this.held.update(id)
+    if (protectsEntries(head)) this.held.update(id)
     this.#config.wake(this.writer.wakeAt)
   }
 
@@ -297,9 +297,8 @@ export class SpaceConflicts {
         this.#config.wake(-Infinity)
       },
     }
-    const view = { ...ruleView(space), custom: this.rules.custom.bind(this.rules) }
     const deltaRules = rules.filter(({ kind }) => kind.invariant === undefined)
-    this.#detector = new ConflictDetector(view, deltaRules, this.cases)
+    this.#detector = new ConflictDetector(ruleView(space), deltaRules, this.cases)
     this.#unchecked.use(this.rules.set)
     if (this.rules.set.version > 0) this.invariants.use(rules)
     this.#defineIndexes()
@@ -368,7 +367,8 @@ export class SpaceConflicts {
       if (cells.size === 0) continue
       if (!own) writer.caseArrived(nowMs)
       if (conflict === undefined) continue
-      if (conflict.safe === 'hold' || held.has(id)) held.update(id, conflict)
+      if (protectsEntries(conflict) || held.has(id)) held.update(id, conflict)
+      if (conflict.decides === 'person' && conflict.state === 'closed') this.#resumePolicies(conflict)
       // Count the closed conflict in the recurrence statistics. Skip a conflict that `caseAuthor` closed: its writers
       // turned out to agree, so it did no harm.
       if (cells.has('decision') && conflict.state === 'closed' && delta.agent !== caseAuthor) {
@@ -380,15 +380,19 @@ export class SpaceConflicts {
     }
   }
 
+  /** Schedules a check of the other cases on the entries of a closed case, whose policies have waited for it. */
+  #resumePolicies(closed: Case): void {
+    for (const key of keysOf(closed)) {
+      for (const id of this.cases.openByKey.idsOn(key)) this.#config.jobs.examine(this.space, id)
+    }
+  }
+
   #report({ delta, own }: AppliedDelta, change: ConflictEvent['change'], conflict: Case, nowMs: number): void {
     const { id, rule, severity, revision } = conflict
     const { agent, reason } = delta
     const { name: space } = this.space
     const details = auditDetails(conflict, change, () => this.cases.triage(conflict, nowMs))
-    this.#audit(
-      { what: auditEventName(change), id, rule, agent, reason, revision, dot: dotName(delta), details },
-      nowMs,
-    )
+    this.#audit({ what: change, id, rule, agent, reason, revision, dot: dotName(delta), details }, nowMs)
     this.#config.event({
       space,
       id,

@@ -129,8 +129,6 @@ export interface Change {
    * report it as durable.
    */
   markPending(): void
-  /** Returns the id of a member of the fleet that runs version 0.3, if this node knows of one. */
-  outdatedMember(): string | undefined
   /** Opens the entry's sidecar; see `CrdtType.sidecar`. Undefined if there is none, as for an entry outside a space. */
   sidecar(): OpenSidecar | undefined
 }
@@ -156,7 +154,7 @@ export interface AuthoredText {
   /** The number of the line or paragraph within the root, from 0. */
   readonly paragraph: number
   readonly text: string
-  /** Absent if the author is unknown, as for text that version 0.3 compacted. */
+  /** Absent if the author is unknown. */
   readonly agent?: string
 }
 
@@ -186,6 +184,8 @@ export interface Reading<T> {
 export interface TypeOperation {
   /** Names of the arguments, in the order of the TypeScript method. */
   readonly parameters: readonly string[]
+  /** Names of further arguments, which are optional. */
+  readonly options?: readonly string[]
   /** Whether the TypeScript method takes the last parameter, an array, as rest arguments: `add('x', 'y')`. */
   readonly spread?: boolean
   /**
@@ -218,10 +218,7 @@ export interface CrdtType<T = unknown> {
    * writer had seen.
    */
   readonly overwrites?: true
-  /**
-   * Set for document types, whose value depends on every write ever made and not only on the live siblings. The value
-   * that such an entry had at an earlier time cannot be read.
-   */
+  /** Set for document types, whose value depends on every write ever made and not only on the live siblings. */
   readonly isDocument?: true
   /**
    * Set if the type merges concurrent writes inside a value, as Automerge does. A cell with a single sibling may then

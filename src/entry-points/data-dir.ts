@@ -3,7 +3,6 @@
  * command loads it.
  */
 export {
-  agentPath,
   defaultDataDir,
   directoryBytes,
   isListening,
@@ -27,8 +26,10 @@ export {
 export {
   defaultNodeDir,
   defaultNodeUrl,
+  hasDaemon,
   ownNodeDirAt,
   preferOwnSocket,
   registerOwnNode,
+  waitForNode,
 } from '../node/storage/own-nodes.ts'
 export { ownVersion } from '../node/package-version.ts'

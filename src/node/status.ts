@@ -25,6 +25,7 @@ export const nodeStatus = {
   },
   join: listOf(string),
   unreachableSeeds,
+  'joining?': { ...string, description: 'Why the node has not joined its fleet yet. Until it has, it is not ready.' },
   'lastMember?': { ...boolean, description: 'All other members have left or were forgotten.' },
   opening: { type: 'object', additionalProperties: true } as Schema<OpeningReport>,
   'lastScrub?': object({ atMs: integer, damages: integer }, 'The most recent scrub of the store.'),
@@ -33,10 +34,6 @@ export const nodeStatus = {
     'The most recent comparison of all spaces with all peers; see `GET /v1/verify`.',
   ),
   'arbiter?': arbiterStatus,
-  'bucket?': object(
-    { name: string, requests: integer, 'snapshotMs?': integer },
-    'The bucket through which the node replicates, and the number of requests to it since the node started.',
-  ),
   spaces: listOf(object(spaceFields)),
 }
 const status = object(nodeStatus)

@@ -30,17 +30,14 @@ export interface SpaceDeletion {
 
 /** Where a deletion came from, for the audit log. */
 export interface DeletionSource {
-  /** As the peers report it. Undefined if the report came from version 0.3 or a bucket, or the space was empty. */
+  /** As the peers report it. Undefined if they do not know it, or the space was empty. */
   readonly deleter?: Deleter | undefined
   /** The peer that reported the deletion to this node. */
   readonly reportedBy?: NodeId
 }
 
 interface DeletedSpace extends SpaceIdentity {
-  /**
-   * What the deleting node had seen. Undefined if the deletion came from version 0.3 or through a bucket, because
-   * neither records that.
-   */
+  /** What the deleting node had seen. Undefined if the peer that reported the deletion did not know it. */
   deletion: SpaceDeletion | undefined
   touch(): void
 }
@@ -100,23 +97,17 @@ export class Deletions<Space extends DeletedSpace> {
   }
 }
 
-/**
- * Appends a `SpaceDeletion` to the row of a deleted space, as the number 0 followed by a binary value. Rows of version
- * 0.3 have two numbers at this position, so the type of the second field tells the formats apart.
- */
+/** Appends a `SpaceDeletion` to the row of a deleted space. */
 export function writeDeletion(row: Writer, { seen, needsRescue, deleter }: SpaceDeletion): void {
-  row.number(0)
   row.bin(encodeValue([needsRescue, [...seen], ...(deleter ? [deleter.node, deleter.agent] : [])]))
 }
-
-const binHeaders: readonly unknown[] = [0xc4, 0xc5, 0xc6]
 
 /** Reads the row of a deleted space. */
 export function readDeletion(row: Uint8Array): SpaceDeletion | undefined {
   const reader = new Reader(row)
   reader.string()
-  for (let field = 0; field < 3; field++) reader.uint()
-  if (!binHeaders.includes(row[reader.at])) return undefined
+  for (let field = 0; field < 2; field++) reader.uint()
+  if (reader.done) return undefined
   const [needsRescue, seen, node, agent] = asList(tryDecodeValue(reader.bin()))
   return {
     needsRescue: needsRescue === true,

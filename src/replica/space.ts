@@ -1,7 +1,6 @@
 /** One space of a replica. `apply`, `mergeEntry` and `copyEntry` change it in memory; `flush` writes the rows. */
 import { assert } from '../base/assert.ts'
 import { toHex } from '../base/encoding/bytes.ts'
-import { limits } from '../base/limits.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { appended, sortShortList, none } from '../base/collections/short-lists.ts'
@@ -36,9 +35,12 @@ import { KeyWriter, table } from './row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './space-base.ts'
 import { SpaceIndexes } from './space-indexes.ts'
 import type { MergedCell, SpaceObserver } from './space-observer-interface.ts'
-import { isSystemKey } from './system-keys.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
 import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
+
+/** Nodes that a space records as its replicas. Each takes 8 bytes in every batch of the space. Untuned. */
+const maxSpaceReplicas = 64
 
 /** State shared by all spaces of a replica. */
 export interface SpaceDeps {
@@ -274,7 +276,7 @@ export class Space implements SpaceBase {
   addReplica(node: string, isFirst: boolean): void {
     const { replicaSet } = this
     if (replicaSet.has(node)) return
-    if (replicaSet.size >= limits.spaceReplicas) {
+    if (replicaSet.size >= maxSpaceReplicas) {
       if (!isFirst) return
       for (const oldest of replicaSet) {
         replicaSet.delete(oldest)
@@ -457,14 +459,13 @@ export class Space implements SpaceBase {
     row.string(this.isDropped ? droppedSpaceName : this.name)
     row.number(this.generation)
     row.number(this.deleted ? 1 : 0)
-    if (this.deletion !== undefined) {
-      writeDeletion(row, this.deletion)
+    if (this.deleted) {
+      if (this.deletion !== undefined) writeDeletion(row, this.deletion)
       return row.bytes.subarray(0, row.at)
     }
     row.number(this.history.lastLocalSeq)
     row.number(this.entries.count)
     writeSum(row, this.tree.root)
-    // The replica set is optional and comes last, so that a row without one keeps the format of earlier versions.
     if (this.replicaSet.size > 0) {
       row.binHeader(8 * this.replicaSet.size)
       for (const node of this.replicaSet) writeHex(row, node)

@@ -25,6 +25,11 @@ export const paging: FieldsOf<Paging> = {
   'cursor?': { ...string, description: 'The `cursor` of the previous page.' },
 }
 
+export const force = {
+  ...boolean,
+  description: 'Remove the node even if it may have the last copy of a space.',
+}
+
 export const timeoutMs: Schema<number> = count(
   `How long to wait, in milliseconds: ${defaultTimeoutMs} by default, at most ${limits.waitMs}.`,
   limits.waitMs,
@@ -90,6 +95,7 @@ export const writeParameters: FieldsOf<WriteRequest> = {
   ...authorship,
   ...writeConcernParameters,
   ...localState,
+  'allowReserved?': { ...boolean, description: "For Skein's own packages: allows writes to keys under `.skein/`." },
   'ttlMs?': {
     type: 'integer',
     minimum: 1,

@@ -2,6 +2,8 @@
  * The service layer for conflicts and the rules that raise them. A caller may read a conflict if it may read all
  * entries involved, and may decide it if it has the `resolve` permission on all of them.
  */
+import { taskPrefix } from '../base/reserved-keys.ts'
+import { idOfTask } from '../tasks/task-record.ts'
 import { SkeinError } from '../base/errors.ts'
 import { PageItems } from '../base/page-collector.ts'
 import type { AuditLine } from '../conflicts/record/audit-log.ts'
@@ -83,7 +85,7 @@ export class ConflictService {
       requirePermission(caller, 'read', space, prefix, true)
       this.#checkSpace(space)
       this.#node.firstCatchUp.check(space)
-    }
+    } else this.#node.firstCatchUp.checkDiscovered()
     if (filter.sort !== undefined) return this.#byDueTime(caller, filter, id, { limit, cursor })
     const listing = ['c1', space ?? null]
     const page = new PageItems<Conflict>(limit)
@@ -261,6 +263,8 @@ export class ConflictService {
 
   async stats(options: StatsOptions): Promise<readonly ConflictStats[]> {
     this.#checkSpace(options.space)
+    if (options.space === undefined) this.#node.firstCatchUp.checkDiscovered()
+    else this.#node.firstCatchUp.check(options.space)
     return this.#node.conflicts.stats(options)
   }
 
@@ -295,7 +299,7 @@ export class ConflictService {
     const space = rule === '' ? undefined : this.#node.replica.find(name)
     const conflict = space && this.#node.machine.conflicts.cases(space).read(id)
     const keys = conflict === undefined ? [rule === '' ? id : rule] : keysOf(conflict)
-    const subject = keys.map((key) => key.replace(/^task\//, '')).join(', ')
+    const subject = keys.map((key) => (key.startsWith(taskPrefix) ? idOfTask(key) : key)).join(', ')
     return { ...(jsonOf(line) as AuditLine), subject, summary: auditText(line, subject) }
   }
 
@@ -341,8 +345,9 @@ export class ConflictService {
     this.#checkSpace(space)
     const conflict = this.#node.conflicts.get(id, space === undefined ? {} : { space })
     if (conflict !== undefined && isSpaceVisible(caller, conflict.space)) return conflict
-    if (space !== undefined) this.#node.firstCatchUp.check(space)
-    throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
+    if (space === undefined) this.#node.firstCatchUp.checkDiscovered()
+    else this.#node.firstCatchUp.check(space)
+    throw new SkeinError('not_found', `conflict ${id} does not exist`, { id })
   }
 
   #checkSpace(name: string | undefined): void {

@@ -5,7 +5,7 @@ import { set } from '../crdt/types/set.ts'
 import { OriginLog } from '../replica/origin-delta-log.ts'
 import type { SpaceHandle } from '../node/api/space-handle.ts'
 import { TokenStore } from './auth/tokens.ts'
-import { Idempotency } from './dedup/idempotency.ts'
+import { Sessions } from './dedup/sessions.ts'
 import { serveNode, temporaryDir, type TestRequest } from '../../test/support/service/http/server.test-kit.ts'
 import { Service } from './service.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
@@ -181,7 +181,7 @@ test('two entries have the same version only if all their live values are equal'
   await using node = await openNodeWithPlugins({ memory: true })
   const versions = new Set<string>()
   // Each space counts its own dots, so these states differ only in what each line changes.
-  const state = (name: string, make: (space: SpaceHandle) => void): void => {
+  const state = (name: string, make: (space: SpaceHandle) => unknown): void => {
     make(node.space(name))
     versions.add(node.space(name).version('k').replace(/^.*~/, ''))
   }
@@ -357,7 +357,7 @@ test('an integer that JSON cannot represent exactly is rejected, not rounded', a
   const write = (value: string, headers = {}) =>
     it.request('POST', '/v1/spaces/s/entries/k/ops', { body: set(value), headers })
   for (const value of ['9007199254740993', '[{"id": -1234567890123456789}]']) {
-    const code = 'invalid_value'
+    const code = 'invalid_argument'
     expect(await write(value)).toMatchObject({
       body: { code, detail: expect.stringContaining('as a string') as string },
     })
@@ -434,7 +434,7 @@ test('a content type without a body is accepted', async () => {
 test('a read that waits for a version backs off its polling', async () => {
   await using node = await openNodeWithPlugins({ memory: true })
   node.space('s').register('k').set(1)
-  const service = new Service(node, await Idempotency.open(node))
+  const service = new Service(node, await Sessions.open(node))
   using lookups = vi.spyOn(node.replica, 'find')
   vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] })
   try {

@@ -26,7 +26,7 @@ class Entry implements TaskEntry {
 
   readonly #all: Map<string, Entry>
 
-  constructor(key = 'task/job/1', all = new Map<string, Entry>()) {
+  constructor(key = '.skein/task/job/1', all = new Map<string, Entry>()) {
     this.key = key
     this.#all = all.set(key, this)
   }
@@ -156,7 +156,7 @@ test('[TA11] different inputs written concurrently under one key escalate the ta
   })
   const written: Fields[] = []
   const entry: TaskEntry = {
-    key: 'task/job/1',
+    key: '.skein/task/job/1',
     read: () => ({ value, concurrent }),
     set: (fields) => void written.push(fields),
     unset: () => undefined,
@@ -174,7 +174,7 @@ test('[TA11] a task that completed with one of two inputs is escalated for confi
   const value = done.value
   const written: Fields[] = []
   const entry: TaskEntry = {
-    key: 'task/job/1',
+    key: '.skein/task/job/1',
     read: () => ({ value, concurrent: [{ value: { path: ['input'], value: ['a'] } }] }),
     set: (fields) => void written.push(fields),
     unset: () => undefined,
@@ -220,7 +220,7 @@ class IndexedTasks {
   monotonicMs = 0
 
   add(id: string, more: object = {}): Entry {
-    const entry = new Entry(`task/${id}`)
+    const entry = new Entry(`.skein/task/${id}`)
     addTask(entry, { input: id, ...more })
     this.tasks.set(entry.key, entry)
     this.reindex(entry)
@@ -243,7 +243,7 @@ class IndexedTasks {
       const entry = this.tasks.get(key) as Entry
       endAttempt(entry, entry.begin(), { kind: 'done', at: 0, result: null })
       this.reindex(entry)
-      taken.push(key.slice('task/'.length))
+      taken.push(key.slice('.skein/task/'.length))
     }
     return taken
   }
@@ -282,7 +282,7 @@ test('[TA5] an attempt is lost after a full lease without a heartbeat, measured 
   tasks.monotonicMs = 1_899
   expect(tasks.index.due(tasks.clocks)).toEqual([])
   tasks.monotonicMs = 1_900
-  expect(tasks.index.due(tasks.clocks)).toMatchObject([{ key: 'task/job/1', attempt: { id } }])
+  expect(tasks.index.due(tasks.clocks)).toMatchObject([{ key: '.skein/task/job/1', attempt: { id } }])
 })
 
 test('[TA5] a wall clock that jumps by an hour neither expires nor extends a lease', () => {
@@ -356,7 +356,7 @@ test('[EF7] a failed attempt does not resolve an in-doubt attempt that it did no
   expect(beginAttempt(entry, { agent: 'cyd', nowMs: 0, unique: 'c' })).toMatchObject({ isDoubtful: false })
 })
 
-test('[EF2] a recreated space has different idempotency keys, and its first generation keeps those of version 0.2', () => {
+test('[EF2] a recreated space has different idempotency keys, but a retry keeps the key of its first attempt', () => {
   const added = (): Entry => {
     const entry = new Entry()
     addTask(entry, { input: 1, effect: { idempotencyWindowMs: 1_000 } })
@@ -367,9 +367,8 @@ test('[EF2] a recreated space has different idempotency keys, and its first gene
     return takenTask('shop', entry.key, begun).idempotencyKey
   }
   const keys = [1, 2, 3].map((generation) => keyIn(added(), generation))
-  expect(keys[0]).toBe(digestOf(['shop', added().key.slice('task/'.length), 0]))
+  expect(keys[0]).toBe(digestOf(['shop', added().key.slice('.skein/task/'.length), 0]))
   expect(new Set(keys).size).toBe(3)
-  // An attempt of version 0.2 has no generation in its key, and the next attempt retries with the same key.
   const entry = added()
   loseAttempt(entry, { id: entry.begin(), beat: 0 })
   expect(keyIn(entry, 2)).toBe(keys[0])
@@ -555,13 +554,13 @@ test('a task is stuck if it makes no progress for much longer than other tasks o
   // Other tasks of the name are being taken, so this one is merely queued.
   for (const id of ['job/2', 'job/3', 'job/4']) take(id, 2 * minute)
   expect(stuck()).toEqual({ job: 0 })
-  const running = tasks.tasks.get('task/job/1') as Entry
+  const running = tasks.tasks.get('.skein/task/job/1') as Entry
   begin(running)
   tasks.reindex(running)
   tasks.monotonicMs += 20 * minute
   expect(stuck()).toEqual({ job: 0 })
   tasks.monotonicMs += 1
-  expect(tasks.index.stuckMs('task/job/1', tasks.clocks)).toBe(20 * minute + 1)
+  expect(tasks.index.stuckMs('.skein/task/job/1', tasks.clocks)).toBe(20 * minute + 1)
 })
 
 test('[EF7] a decision does not resolve an attempt that its author could not see', () => {
@@ -617,7 +616,7 @@ test('[EF6] resources without receipts that were created under different idempot
 })
 
 test('[TA12] of two concurrent decisions on an approval, the rejection wins', () => {
-  const decision = (answer: string): Value => [{ answer, fence: 0, by: 'eve', at: 0 }]
+  const decision = (choice: string): Value => [{ choice, fence: 0, by: 'eve', at: 0 }]
   const value = { input: [1], options: [{ approve: true }], decision: decision('yes') }
   const concurrent = [{ value: { path: ['decision'], value: decision('no') } }]
   expect(phaseOf(parseTask({ value, concurrent: [] }) as Task)).toMatchObject({ kind: 'open' })
@@ -684,15 +683,6 @@ test('one decision resolves all calls that got no response', () => {
   expect(phaseOf(entry.task).kind).toBe('done')
 })
 
-test('an effect that version 0.2 escalated after five failures is not retried automatically', () => {
-  const entry = new Entry()
-  addTask(entry, { input: 1, effect: { idempotencyWindowMs: 1_000_000_000 } })
-  for (let attempt = 0; attempt < 5; attempt++) finishAttempt(entry, entry.begin(), { error: 'no answer' }, eve)
-  expect(phaseOf(entry.task).kind).toBe('open')
-  const earlier = JSON.parse(JSON.stringify(entry.value).replaceAll(',"patient":true', '')) as Fields
-  expect(phaseOf(parseTask({ value: earlier, concurrent: [] }) as Task).kind).toBe('escalated')
-})
-
 test('[TA12] an approval applies to one input', () => {
   const entry = new Entry()
   addTask(entry, { input: 'b', approve: true })
@@ -722,7 +712,7 @@ test('[TA12] approving one input has no effect if another was chosen concurrentl
   }
   decideTask(merged, '1', eve)
   // Meanwhile, an operator has approved the first input on another node.
-  const value = { ...entry.value, decision: [{ answer: 'yes', fence: 0, by: 'ann', at: 0 }] }
+  const value = { ...entry.value, decision: [{ choice: 'yes', fence: 0, by: 'ann', at: 0 }] }
   const concurrent = [{ value: { path: ['decision'], value: entry.value['decision'] } }]
   expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ escalation: { reason: 'approve' } })
 })
@@ -781,7 +771,7 @@ test('[WF8] an undo that runs after a partition also removes what the other side
   const anew = { start: [{ by: 'bob', at: 2 }], end: [{ kind: 'done', at: 3, result: 1, receipt: 'label' }] }
   entry.set({ attempts: { '2999-bob': anew } })
   expect(phaseOf(entry.task).kind).toBe('done')
-  const undo = entry.other(`task/job:undo/1/${first}`)
+  const undo = entry.other(`.skein/task/job:undo/1/${first}`)
   const again = beginAttempt(undo, { ...eve, nowMs: 4, unique: 'a' })?.attempt.id ?? ''
   endAttempt(undo, again, { kind: 'done', at: 5, result: null })
   expect(phaseOf(entry.task).kind).toBe('cancelled')
@@ -789,10 +779,12 @@ test('[WF8] an undo that runs after a partition also removes what the other side
 })
 
 test('[WF4] a workflow compensates only the steps that it added itself', () => {
-  const workflow = new Entry('task/hire/1')
+  const workflow = new Entry('.skein/task/hire/1')
   addTask(workflow, { input: 1 })
   const attempt = workflow.begin()
-  const [own, foreign, unrelated] = ['own', 'foreign', 'unrelated'].map((name) => workflow.other(`task/${name}/1`))
+  const [own, foreign, unrelated] = ['own', 'foreign', 'unrelated'].map((name) =>
+    workflow.other(`.skein/task/${name}/1`),
+  )
   const task = { input: 1, approve: true }
   for (const item of [foreign, unrelated]) addTask(item as Entry, task)
   for (const item of [own, foreign]) addStep(workflow, attempt, item as Entry, task)

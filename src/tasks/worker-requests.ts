@@ -25,13 +25,14 @@ export function attemptIdSuffix(rank: number, run: string, count: number): strin
 export function takenTask(space: string, key: string, begun: StartedAttempt): TakenTask {
   const { task, attempt, isDoubtful, isAccepted, hasWaited } = begun
   const id = idOfTask(key)
-  const { effect, exclusive, approve, spend, undo } = task.settings
+  const { context, effect, exclusive, approve, spend, undo } = task.settings
   return {
     id,
     attempt: attempt.id,
     fence: attempt.fence,
     leaseMs: attempt.leaseMs,
     input: task.inputs[0] ?? null,
+    ...(context !== undefined && { context }),
     previousAttempts: task.attempts
       .filter(({ end, note }) => end?.kind !== 'later' || note !== undefined)
       .map(attemptView),
@@ -74,7 +75,7 @@ export function finishAttempt(
   const end = endOf(outcome, writer.nowMs, before?.settings.effect !== undefined)
   const isFirst = endAttempt(entry, id, end)
   if (isFirst && 'settings' in outcome && outcome.settings !== undefined) applyRequirements(entry, outcome.settings)
-  if ('isUnknown' in outcome) entry.set({ attempts: { [id]: { asks: true } } })
+  if ('isUnknown' in outcome) entry.set({ attempts: { [id]: { requestsEscalation: true } } })
   // Cancel the task in two cases:
   // - It is a workflow and was rejected. Cancelling compensates its steps.
   // - It was rejected permanently, and no earlier attempt is in doubt. A rejection proves nothing about an earlier call

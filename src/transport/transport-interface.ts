@@ -38,8 +38,6 @@ export interface Connection {
   readonly node: string | undefined
   /** The fleet key that the peer proved in the handshake. It is set only if the connection is encrypted. */
   readonly fleetKey?: Uint8Array | undefined
-  /** Reports that the peer understands key updates. From then on, the connection may renew its sending key. */
-  enableKeyUpdates?(): void
 }
 
 /** Handlers are never called during `send` or `close`, nor after `closed`. */
@@ -56,15 +54,6 @@ export interface ConnectionHandlers {
 
 /** Called with each new connection. */
 export type Opened = (connection: Connection) => ConnectionHandlers
-
-/** The status of a bucket that acts as a peer. */
-export interface BucketStatus {
-  readonly name: string
-  /** Requests to the object store since the node started. Each costs money. */
-  readonly requests: number
-  /** When this node learned of the latest snapshot. */
-  readonly snapshotMs?: number
-}
 
 export interface Transport extends AsyncDisposable {
   readonly name: string
@@ -83,9 +72,6 @@ export interface Transport extends AsyncDisposable {
    * a SkeinError that names the address and the cause, and never calls `opened`. Never throws synchronously.
    */
   dial(address: string, opened: Opened, signal: AbortSignal): Promise<void>
-  readonly bucket?: BucketStatus
-  /** Removes purged values from the bucket. */
-  purge?(): Promise<void>
   /** Closes all connections normally, cancels dials in progress, and stops listening. */
   close(): Promise<void>
 }

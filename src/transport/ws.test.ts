@@ -118,8 +118,8 @@ describe('ws', () => {
       'ws://127.0.0.1.example.org',
     ]) {
       const transport = open({ listen: [address], security: { fleetKeys: [], identity: ephemeralIdentity() } })
-      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_required')
-      expect(await dialCode(transport, address)).toBe('fleet_key_required')
+      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('misconfigured')
+      expect(await dialCode(transport, address)).toBe('misconfigured')
     }
     const { address } = await listening({ listen: ['ws://localhost:0'] })
     expect((await dial(open({}), address)).connection.node).toBeUndefined()
@@ -164,8 +164,6 @@ describe('ws', () => {
       await vi.waitFor(() => expect(server.ends).toHaveLength(1), 60_000)
       derive.mockClear()
       await sendAll(8)
-      expect(derive).not.toHaveBeenCalled()
-      connection.enableKeyUpdates?.()
       await sendAll(16)
       await vi.waitFor(() => expect(derive.mock.calls.length).toBeGreaterThanOrEqual(6), 60_000)
       await sendAll(24)
@@ -180,7 +178,6 @@ describe('ws', () => {
     const transport = open({ ...secured(1), limits: { keyUpdateBytes: 100 } })
     await transport.dial(server.address, (opened) => (ends[0] = new End(opened)), never)
     const { connection } = ends[0] as End
-    connection.enableKeyUpdates?.()
     for (const fill of [1, 2, 3, 4]) connection.send(new Uint8Array(200_000).fill(fill))
     connection.send(Uint8Array.of(9), true)
     await vi.waitFor(() => expect(server.ends[0]?.received).toHaveLength(5), 60_000)
@@ -354,10 +351,8 @@ describe('ws', () => {
     const mine = await dial(open({ ...secured(1), tls }), server.address)
     mine.connection.send(Uint8Array.of(1))
     await until(() => server.ends[0]?.received.length === 1)
-    expect(await dialCode(open({ ...secured(1), tls: { ca: foreign.cert } }), server.address)).toBe(
-      'peer_unauthenticated',
-    )
-    expect(await dialCode(open(secured(1)), server.address)).toBe('peer_unauthenticated')
+    expect(await dialCode(open({ ...secured(1), tls: { ca: foreign.cert } }), server.address)).toBe('peer_rejected')
+    expect(await dialCode(open(secured(1)), server.address)).toBe('peer_rejected')
     expect(await dialCode(open({ ...secured(1), tls: { ca: root.cert } }), server.address)).toBe('peer_rejected')
     const stranger = { ...certificateOf(foreign, 'a stranger'), ca: root.cert }
     expect(await dialCode(open({ ...secured(1), tls: stranger }), server.address)).toBe('peer_rejected')
@@ -411,7 +406,7 @@ describe('ws', () => {
 
   test('an address of another host is unavailable', async () => {
     const transport = open({ listen: ['ws://192.0.2.1:0'], ...secured(1) })
-    expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('address_unavailable')
+    expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('listen_failed')
   })
 
   test('[K4] a process that stalled does not consider its peers lost', async () => {

@@ -3,30 +3,24 @@
  * array [kind, field, …], as specified in docs/internals/protocol.md. The table below has a codec for each kind.
  *
  * Decoding accepts arbitrary bytes, and returns the frames and any fault. The end of each frame is found from the
- * MessagePack headers before its fields are read, so kinds and fields of a later minor version are skipped.
+ * MessagePack headers before its fields are read, so kinds and fields of a later release are skipped.
  */
 import { assert } from '../base/assert.ts'
 import { concatBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import { limits } from '../base/limits.ts'
 import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
 import { deltaFrames } from './broadcast-frames.ts'
 import { compressPacket, compressedCode, decompressPacket } from './compression.ts'
 import { bounded, type FrameCodec, type FrameCodecs } from './frame-fields.ts'
 import type { Frame } from './frame-types.ts'
-import {
-  compactEncodingMinor,
-  deletionMinor,
-  memberFrames,
-  protocol,
-  retiredMinor,
-  spaceChangesMinor,
-} from './hello-and-membership-frames.ts'
+import { memberFrames, protocolVersion } from './hello-and-membership-frames.ts'
 import { arbiterFrames } from './arbiter-frames.ts'
 import { fleetKeyFrames } from './fleet-key-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 import { writerNameFrames } from './writer-name-frames.ts'
+import { limits } from '../base/limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 /** Describes why the rest of a packet could not be decoded. The error counts as the sending peer's fault. */
 interface WireFault {
@@ -45,7 +39,7 @@ interface DecodedPacket {
   readonly fault: WireFault | undefined
 }
 
-export { compactEncodingMinor, deletionMinor, protocol, retiredMinor, spaceChangesMinor }
+export { protocolVersion }
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
@@ -108,7 +102,7 @@ export function encodePackets(frames: readonly Frame[], options: PacketOptions =
   }
   for (const frame of frames) {
     const piece = frameToBytes(frame)
-    if (size + piece.length > limits.packetBytes || pieces.length === limits.packetFrames) close()
+    if (size + piece.length > limits.packetBytes || pieces.length === wireLimits.packetFrames) close()
     pieces.push(piece)
     size += piece.length
   }
@@ -126,7 +120,7 @@ function frameToBytes(frame: Frame): Uint8Array {
 
 /**
  * Decodes a packet, and never throws. The frames refer to the packet's bytes, so the caller must not modify it
- * afterwards. Decoding stops after a `hello` frame that announces another major protocol version, because the frames
+ * afterwards. Decoding stops after a `hello` frame that announces another protocol version, because the frames
  * after it may have a different meaning.
  */
 export function decodePacket(packet: Uint8Array): DecodedPacket {
@@ -136,11 +130,11 @@ export function decodePacket(packet: Uint8Array): DecodedPacket {
     bounded(packet.length, limits.packetBytes, 'bytes of a packet')
     const bytes = decompressPacket(packet)
     while (at < bytes.length) {
-      bounded(frames.length + 1, limits.packetFrames, 'frames of a packet')
+      bounded(frames.length + 1, wireLimits.packetFrames, 'frames of a packet')
       const end = skipValue(bytes, at)
       const frame = decodeFrame(new Reader(bytes, at, end))
       if (frame !== undefined) frames.push(frame)
-      if (frame?.kind === 'hello' && frame.major !== protocol.major) break
+      if (frame?.kind === 'hello' && frame.version !== protocolVersion) break
       at = end
     }
     return { frames, fault: undefined }

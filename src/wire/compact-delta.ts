@@ -16,11 +16,11 @@
  * - everything that follows the causal context in the full delta
  */
 import { hash128, lanes } from '../base/encoding/murmur-hash.ts'
-import { limits } from '../base/limits.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { originBytes, readOrigin, type OriginId, type Seen } from '../crdt/version-vector.ts'
 import { readVarint, writeVarint } from './frame-fields.ts'
+import { limits } from '../base/limits.ts'
 
 /**
  * Maps the origins of a space to their positions in sorted order (ranks), and back. Nodes that know the same origins

@@ -8,9 +8,10 @@
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { SkeinError } from '../base/errors.ts'
-import { limits } from '../base/limits.ts'
 import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
 import { bounded } from './frame-fields.ts'
+import { limits } from '../base/limits.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 export const compressedCode = 0x3f
 
@@ -29,7 +30,7 @@ export function compressPacket(plain: Uint8Array): Uint8Array {
   if (plain.length < minCompressBytes) return plain
   const bytes = deflateRawSync(plain, { level })
   if (bytes.length > plain.length - plain.length / 8) return plain
-  if (plain.length > limits.compressionRatio * bytes.length) return plain
+  if (plain.length > wireLimits.compressionRatio * bytes.length) return plain
   writer.begin()
   writer.array(3)
   writer.number(compressedCode)
@@ -50,7 +51,7 @@ function plainBytes(bytes: Uint8Array): Uint8Array {
 /** Decompresses a packet. An uncompressed packet is returned without being copied. */
 export function decompressPacket(packet: Uint8Array): Uint8Array {
   // Return the packet as it is unless it is compressed. A compressed packet is a MessagePack array whose first item is
-  // `compressedCode`. The array has three items today, but up to 15 are accepted for later minor versions.
+  // `compressedCode`. The array has three items today, but up to 15 are accepted for later releases.
   if (packet[1] !== compressedCode || ((packet[0] as number) & 0xf0) !== 0x90) return plainBytes(packet)
   const end = skipValue(packet, 0)
   const reader = new Reader(packet, 1, end)
@@ -59,7 +60,7 @@ export function decompressPacket(packet: Uint8Array): Uint8Array {
   const bytes = reader.bin()
   if (end !== packet.length) reader.fail('trailing bytes after a compressed packet')
   bounded(size, limits.packetBytes, 'bytes of a packet')
-  bounded(size, limits.compressionRatio * bytes.length, 'decompressed bytes of a packet, for its compressed size')
+  bounded(size, wireLimits.compressionRatio * bytes.length, 'decompressed bytes of a packet, for its compressed size')
   let plain: Uint8Array
   try {
     plain = plainBytes(inflateRawSync(bytes, { maxOutputLength: Math.max(size, 1) }))

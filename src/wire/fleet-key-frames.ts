@@ -3,9 +3,7 @@ import { limits } from '../base/limits.ts'
 import { bool, frameOf, listPart, nodeId, readBytes, recordPart, textPart, uint, writeBytes } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import type { PreviousKey, Rotation, RotationMember } from './frame-types.ts'
-
-/** The first minor version of the protocol that has this frame, and whose links renew their traffic keys. */
-export const keyRotationMinor = 3
+import { wireLimits } from '../base/wire-limits.ts'
 
 /** Generations stop growing here, so that a faulty peer cannot push one out of the encodable range. */
 export const maxKeyGeneration: number = 2 ** 32 - 1
@@ -13,7 +11,6 @@ export const maxKeyGeneration: number = 2 ** 32 - 1
 const keyBytes = 32
 
 const key: Part<Uint8Array> = {
-  items: 1,
   write: (writer, value) => writeBytes(writer, value, keyBytes),
   // Copy the key, because it outlives the packet.
   read: (reader) => Uint8Array.from(readBytes(reader, keyBytes)),
@@ -28,14 +25,14 @@ const rotation = recordPart<Rotation>({
   generation,
   node: nodeId,
   agent: textPart(limits.agentBytes, 'bytes of an agent name'),
-  members: listPart(member, limits.frameMembers, 'members'),
-  evicted: listPart(nodeId, limits.retiredMembers, 'evicted members'),
+  members: listPart(member, wireLimits.frameMembers, 'members'),
+  evicted: listPart(nodeId, wireLimits.retiredMembers, 'evicted members'),
 })
 
 export const fleetKeyFrames: FrameCodecs<'fleet-keys'> = {
   'fleet-keys': frameOf('fleet-keys', 0x0d, {
-    rotations: listPart(rotation, limits.concurrentRotations, 'rotations'),
+    rotations: listPart(rotation, wireLimits.concurrentRotations, 'rotations'),
     previous: listPart(recordPart<PreviousKey>({ key, generation }), limits.fleetKeys, 'previous keys'),
-    confirmed: listPart(nodeId, limits.frameMembers, 'confirmations'),
+    confirmed: listPart(nodeId, wireLimits.frameMembers, 'confirmations'),
   }),
 }

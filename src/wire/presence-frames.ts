@@ -5,11 +5,11 @@ import { decodeValue } from '../base/encoding/msgpack.ts'
 import { bounded, frameOf, listPart, nodeId, recordPart, spaceId, textPart, uint } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import type { PresenceUpdate } from './frame-types.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 
 const leftMs: Part<number> = { ...uint, read: (reader) => reader.uint(limits.presenceMs) }
 
 const value: Part<Uint8Array> = {
-  items: 1,
   write(writer, bytes) {
     assert(bytes.length <= limits.presenceBytes, 'a presence is within its limit')
     writer.bin(bytes)
@@ -34,6 +34,6 @@ const update = recordPart<PresenceUpdate>({
 export const presenceFrames: FrameCodecs<'presence'> = {
   presence: frameOf('presence', 0x2a, {
     space: spaceId,
-    updates: listPart(update, limits.framePresences, 'updates'),
+    updates: listPart(update, wireLimits.framePresences, 'updates'),
   }),
 }

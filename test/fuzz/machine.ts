@@ -16,11 +16,13 @@ import type { Input, MachineEvent, Output } from '../../src/node/machine/input-o
 import { MapRows, faults } from '../support/replica/rows.test-kit.ts'
 import { spaceRange, table } from '../../src/replica/row-keys.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { decodePacket, encodePackets, protocol } from '../../src/wire/codec.ts'
+import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
 import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { Broken, hold, taken, type Target } from './target.ts'
 import { fc } from '../support/fast-check.ts'
+import { maxPeerQueueBytes } from '../../src/gossip/delta-send-queue.ts'
+import { maxCausalBufferDeltas } from '../../src/replica/causal-buffer.ts'
 
 const fleet = '00000000000000aa'
 const epochMs = 1_800_000_000_000
@@ -262,10 +264,18 @@ function summary(event: MachineEvent): string {
 const hostile = 'b'.repeat(16) as NodeId
 
 function helloPackets(nowMs: number): Uint8Array[] {
-  const { major, minor } = protocol
   const frames: Frame[] = [
-    { kind: 'hello', major, minor, fleet, node: hostile, epoch: 'b'.repeat(16), nowMs, address: 'peer-b' },
-    { kind: 'spaces', spaces: [{ id: spaceId(), name: 's', generation: 1 }] },
+    {
+      kind: 'hello',
+      version: protocolVersion,
+      isDiskless: false,
+      fleet,
+      node: hostile,
+      epoch: 'b'.repeat(16),
+      nowMs,
+      address: 'peer-b',
+    },
+    { kind: 'spaces', spaces: [{ id: spaceId(), name: 's', generation: 1 }], more: false },
   ]
   return encodePackets(frames)
 }
@@ -380,9 +390,9 @@ function within({ machine, scans }: Node): void {
   hold(machine.membership.size <= limits.members, 'members have a bound')
   let waiting = 0
   for (const space of replica.spaces) waiting += space.causalBuffer.size
-  hold(waiting <= limits.causalBufferDeltas, 'deltas that wait have a bound')
+  hold(waiting <= maxCausalBufferDeltas, 'deltas that wait have a bound')
   hold(scans.size <= mostScans, 'scans have a bound')
-  for (const { queue } of machine.links.peers) hold(queue.heldBytes <= limits.peerQueueBytes, 'a queue has a bound')
+  for (const { queue } of machine.links.peers) hold(queue.heldBytes <= maxPeerQueueBytes, 'a queue has a bound')
 }
 
 /** Memory, rows and logs must agree. */

@@ -10,11 +10,14 @@ import { dirname, join, relative } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { agentSchema, planSchema } from '../../packages/agents/manifest.ts'
-import { errorTable } from '../../src/base/errors.ts'
-import { s3Server } from '../../bench/tasks/effects/servers.ts'
+import { agentsCommands } from '../../packages/agents/cli/all-commands.ts'
+import { agentsPlugin } from '../../packages/agents/plugin.ts'
+import { allRoutes } from '../../src/service/http/routes/all-routes.ts'
+import { loadOperations } from '../../src/service/operations/all-operations.ts'
+import { errorGroups, errorTable, type ErrorCode } from '../../src/base/errors.ts'
 import { daemon, skein } from '../support/cli/cli.test-kit.ts'
 import { connect } from '../../packages/client/index.ts'
-import { commonOptions, nodeOptions, usageOf, type Options } from '../../packages/cli/command.ts'
+import { commonOptions, nodeOptions, usageOf, type Command, type Options } from '../../packages/cli/command.ts'
 import { commands } from '../../packages/cli/commands/all-commands.ts'
 import { matchCommand, parse } from '../../packages/cli/parse-arguments.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
@@ -26,7 +29,7 @@ import { defaultPlugins } from '../../packages/cli/daemon/plugins.ts'
 import { availableToolSets } from '../../src/service/mcp/tool-sets.ts'
 import { openOptionsSchema } from '../../src/node/open/open.ts'
 import { rules } from '../simulation/rules.ts'
-import { startBucketServer } from '../support/bucket.test-kit.ts'
+import { tracked } from './files.ts'
 import { playSession, wordsOf } from './docs-session.ts'
 import { routeRows, streamRows } from '../../scripts/docs/operations-reference.ts'
 import { workerSections } from '../../scripts/docs/worker-reference.ts'
@@ -34,9 +37,11 @@ import { renderLayerDiagram } from '../../scripts/docs/layer-diagram.ts'
 import { layers } from './architecture/layers.ts'
 import { isFullSize, sample } from '../support/random-runs.ts'
 
-const toolSets = await Promise.all(
-  Array.from(availableToolSets(defaultPlugins()), async ([name, set]) => [name, await set.list()] as const),
-)
+const operations = await loadOperations(defaultPlugins())
+const routes = allRoutes(operations)
+const agentOperations = (await loadOperations([agentsPlugin])).filter((operation) => !operations.includes(operation))
+const agentRoutes = allRoutes(agentOperations).filter(({ http }) => routes.every((route) => route.http !== http))
+const programs: Readonly<Record<string, readonly Command[]>> = { skein: commands, 'skein-agents': agentsCommands }
 
 const root = join(import.meta.dirname, '../..')
 const regenerate = 'npm run docs'
@@ -70,8 +75,11 @@ describe('docs/internals/spec.md', () => {
   )
   const rows = /^\| ([A-Z]+\d+(?:\.\d+)?) \| .+ \|$/gm
 
-  test('every rule has a test that CI runs, and every rule that a test cites exists', async () => {
-    const rules = [...(await read('docs/internals/spec.md')).matchAll(rows)].map(([, id = '']) => id)
+  const readRules = async (): Promise<string[]> =>
+    [...(await read('docs/internals/spec.md')).matchAll(rows)].map(([, id = '']) => id)
+
+  test('every rule has a test that CI runs', async () => {
+    const rules = await readRules()
     const tested = new Set<string>()
     for (const path of [
       ...(await filesUnder('src', '.ts')),
@@ -86,10 +94,18 @@ describe('docs/internals/spec.md', () => {
       rules.filter((id) => !tested.has(id)),
       'rules without a test',
     ).toEqual([])
-    expect(
-      [...tested].filter((id) => !rules.includes(id)),
-      'tests whose rule is not in docs/internals/spec.md',
-    ).toEqual([])
+  })
+
+  test('every tag in a test title names a rule, in all tiers and helpers', async () => {
+    const rules = await readRules()
+    // A string that follows a word is not a title, but for example the argument of a shell command.
+    const tags = /(?<=(?<!\w )['"`](?:\[[\w.]+\] ?)*)\[([A-Z]+\d+(?:\.\d+)?)\]/g
+    const unknown: string[] = []
+    for (const path of tracked.filter((name) => name.endsWith('.ts'))) {
+      for (const [, id = ''] of (await read(path)).matchAll(tags))
+        if (!rules.includes(id)) unknown.push(`${path}: ${id}`)
+    }
+    expect(unknown, 'tags whose rule is not in docs/internals/spec.md').toEqual([])
   })
 })
 
@@ -97,22 +113,27 @@ describe('generated tables', () => {
   const tables: readonly [path: string, name: string, make: () => Promise<string> | string][] = [
     ['docs/README.md', 'pages', pageLines],
     ['docs/reference/errors.md', 'errors', errorRows],
-    ['docs/reference/limits.md', 'limits', limitRows],
+    ['docs/reference/limits.md', 'limits', () => limitRows('src/base/limits.ts')],
+    ['docs/internals/protocol.md', 'wire-limits', () => limitRows('src/base/wire-limits.ts')],
     ['docs/reference/types.md', 'types', typeRows],
     ['docs/internals/architecture.md', 'layer-diagram', layerDiagram],
     ['docs/internals/architecture.md', 'layers', layerRows],
     ['docs/internals/simulation.md', 'rules', ruleRows],
     ['docs/reference/config.md', 'settings', settingRows],
     ['docs/reference/conflicts.md', 'conflict-rules', conflictRuleRows],
-    ['docs/reference/cli.md', 'commands', commandRows],
+    ['docs/reference/cli.md', 'commands', () => commandRows('skein')],
     ['docs/reference/cli.md', 'options', () => optionRows({ ...nodeOptions, ...commonOptions })],
     ['docs/reference/metrics.md', 'metrics', metricRows],
     ['docs/reference/metrics.md', 'buckets', bucketRows],
     ['docs/reference/http.md', 'statuses', statusRows],
-    ['docs/reference/http.md', 'routes', routeRows],
-    ['docs/reference/stream.md', 'operations', streamRows],
-    ['docs/reference/mcp.md', 'tools', toolRows],
-    ['docs/reference/agent-manifests.md', 'agent-fields', fieldRows],
+    ['docs/reference/http.md', 'routes', () => routeRows(routes)],
+    ['docs/reference/stream.md', 'operations', () => streamRows(operations)],
+    ['docs/reference/mcp.md', 'tools', () => toolRows((set) => set !== 'agents')],
+    ['docs/agents/reference.md', 'agent-fields', fieldRows],
+    ['docs/agents/interfaces.md', 'agents-commands', () => commandRows('skein-agents')],
+    ['docs/agents/interfaces.md', 'agents-routes', () => routeRows(agentRoutes)],
+    ['docs/agents/interfaces.md', 'agents-operations', () => streamRows(agentOperations)],
+    ['docs/agents/interfaces.md', 'agents-tools', () => toolRows((set) => set === 'agents')],
     ['docs/reference/worker.md', 'worker', () => workerSections(read)],
   ]
 
@@ -160,11 +181,14 @@ describe('generated tables', () => {
   }
 
   function errorRows(): string {
-    const rows = Object.entries(errorTable).map(
-      ([code, { meaning, state, retry, action }]) =>
-        `| \`${code}\` | ${meaning} | ${state} | ${retry ? 'yes' : 'no'} | ${action} |\n`,
-    )
-    return `| code | meaning | state | retry | what to do |\n| --- | --- | --- | --- | --- |\n${rows.join('')}`
+    const sections = Object.entries(errorGroups).map(([heading, group]) => {
+      const rows = (Object.keys(group) as ErrorCode[]).map((code) => {
+        const { meaning, state, retry, action } = errorTable[code]
+        return `| \`${code}\` | ${meaning} | ${state} | ${retry ? 'yes' : 'no'} | ${action} |\n`
+      })
+      return `## ${heading}\n\n| code | meaning | state | retry | what to do |\n| --- | --- | --- | --- | --- |\n${rows.join('')}`
+    })
+    return sections.join('\n')
   }
 
   function fieldRows(): string {
@@ -190,7 +214,9 @@ describe('generated tables', () => {
     return `| field | file of | meaning |\n| --- | --- | --- |\n${lines.join('')}`
   }
 
-  function toolRows(): string {
+  async function toolRows(isListed: (set: string) => boolean): Promise<string> {
+    const sets = [...availableToolSets([...defaultPlugins(), agentsPlugin])].filter(([name]) => isListed(name))
+    const toolSets = await Promise.all(sets.map(async ([name, set]) => [name, await set.list()] as const))
     const rows = toolSets.flatMap(([set, tools]) =>
       tools.map(
         ({ name, description }, at) =>
@@ -209,9 +235,9 @@ describe('generated tables', () => {
   }
 
   /** Parses the name, value and comment of each limit from the source. */
-  async function limitRows(): Promise<string> {
-    const source = await read('src/base/limits.ts')
-    const table = source.slice(source.indexOf('export const limits'))
+  async function limitRows(path: string): Promise<string> {
+    const source = await read(path)
+    const table = source.slice(source.indexOf('export const '))
     const rows = [...table.matchAll(/\/\*\*(?:\n +\*)? ([\s\S]*?)\s+\*\/\s+(\w+): ([\d_]+),/g)].map(
       ([, comment = '', name = '', value = '']) =>
         `| \`${name}\` | ${Number(value.replaceAll('_', '')).toLocaleString('en')} | ${comment.replaceAll(/\s*\n\s*\*\s*/g, ' ')} |\n`,
@@ -244,9 +270,9 @@ describe('generated tables', () => {
   }
 
   /** The details are in `skein COMMAND --help`. */
-  function commandRows(): string {
-    const rows = commands.map((command) => {
-      const usage = usageOf(command).replace(' [OPTIONS]', '').replaceAll('|', '\\|')
+  function commandRows(program: string): string {
+    const rows = (programs[program] ?? []).map((command) => {
+      const usage = usageOf(command, program).replace(' [OPTIONS]', '').replaceAll('|', '\\|')
       return `| \`${usage}\` | ${command.summary.replaceAll('|', '\\|')} |\n`
     })
     return `| command | does |\n| --- | --- |\n${rows.join('')}`
@@ -286,10 +312,10 @@ describe('generated tables', () => {
 
   function typeRows(): string {
     const rows = types.map(({ name, operations, merge, expiring }) => {
-      const calls = Object.entries(operations).map(
-        ([operation, { parameters }]) =>
-          `\`${operation}${parameters.length > 0 ? ` {${parameters.join(', ')}}` : ''}\``,
-      )
+      const calls = Object.entries(operations).map(([operation, { parameters, options = [] }]) => {
+        const names = [...parameters, ...options.map((option) => `${option}?`)]
+        return `\`${operation}${names.length > 0 ? ` {${names.join(', ')}}` : ''}\``
+      })
       return `| ${name} | ${calls.join(' · ')} | ${merge} | ${expiring === true ? 'yes' : 'no'} |\n`
     })
     return `| type | operations | how concurrent writes merge | may expire |\n| --- | --- | --- | --- |\n${rows.join('')}`
@@ -320,8 +346,12 @@ describe('the documents', () => {
     expect(dangling).toEqual([])
   })
 
-  test('docs/README.md, from which the site builds its menu, lists every page', async () => {
-    const listed = inboundLinks('docs/README.md', await read('docs/README.md')).map(({ target }) => target)
+  test('docs/README.md, from which the site builds its menu, lists every page, or the page that leads to it', async () => {
+    const indexes = ['docs/README.md', 'docs/guide/managed-agents.md']
+    const [menu = [], agents = []] = await Promise.all(
+      indexes.map(async (page) => inboundLinks(page, await read(page)).map(({ target }) => target)),
+    )
+    const listed = [...menu, ...agents.filter((target) => target.startsWith('docs/agents/'))]
     const missing = pages.filter(
       (path) => /^docs\/(?!README|internals\/decisions\/)/.test(path) && !listed.includes(path),
     )
@@ -329,7 +359,7 @@ describe('the documents', () => {
   })
 
   test('published pages link only to published pages', async () => {
-    const isPublished = (path: string): boolean => /^docs\/(guide|reference)\//.test(path)
+    const isPublished = (path: string): boolean => /^docs\/(guide|reference|agents)\//.test(path)
     const leaving: string[] = []
     for (const path of pages.filter(isPublished)) {
       for (const { link, target } of inboundLinks(path, await read(path))) {
@@ -341,7 +371,13 @@ describe('the documents', () => {
 
   test.each(
     sample(
-      ['docs/guide/start.md', 'docs/guide/effects.md', 'docs/guide/conflicts.md', 'docs/guide/agent-manifests.md'],
+      [
+        'docs/guide/start.md',
+        'docs/guide/effects.md',
+        'docs/guide/conflicts.md',
+        'docs/agents/manifests.md',
+        'docs/guide/managed-agents.md',
+      ],
       1,
     ),
   )('the terminal sessions in %s print the output that it shows', async (path) => {
@@ -363,7 +399,9 @@ describe('the documents', () => {
   test.each(sample(['fleet', 'coding-agents', 'memory', 'troubleshooting'], 1))(
     'the commands in docs/guide/%s.md succeed on a single node',
     async (guide) => {
-      const blocks = [...(await read(`docs/guide/${guide}.md`)).matchAll(/^```(?:sh|bash)\n([\s\S]*?)^```$/gm)]
+      // That section needs a second node. packages/cli/recovery.test.ts runs it.
+      const page = (await read(`docs/guide/${guide}.md`)).replace(/^### Recover deleted data$.*?(?=^#)/ms, '')
+      const blocks = [...page.matchAll(/^```(?:sh|bash)\n([\s\S]*?)^```$/gm)]
       const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split('\n'))
       const commands = lines.map(wordsOf).filter(([program, name]) => program === 'skein' && name !== 'up')
       expect(commands.length).toBeGreaterThan(0)
@@ -386,12 +424,13 @@ describe('the documents', () => {
       const blocks = [...(await read(path)).matchAll(/^```(?:sh|console)\n([\s\S]*?)^```$/gm)]
       const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split(/\n| && /))
       for (const line of lines) {
-        const [program, ...words] = wordsOf(
+        const [program = '', ...words] = wordsOf(
           line.replace(/^(?:\$ )?(?:npx |\S*bin\/(?=skein\.js ))?/, '').replace(/^skein\.js /, 'skein '),
         )
-        if (program !== 'skein' || words[0] === '--version') continue
+        const table = Object.hasOwn(programs, program) ? programs[program] : undefined
+        if (table === undefined || words[0] === '--version') continue
         try {
-          const found = matchCommand(words, commands)
+          const found = matchCommand(words, table)
           if (found === undefined) throw new Error('there is no such command')
           parse(found.command, found.rest)
         } catch (error) {
@@ -402,12 +441,14 @@ describe('the documents', () => {
     expect(invalid).toEqual([])
   })
 
-  test('every option of openNode is in the table of docs/reference/library.md', async () => {
+  test('every public option of openNode is in the table of docs/reference/library.md', async () => {
     const optionNames = Object.keys(openOptionsSchema['properties'] as object)
     const table = /^\| Option \|[\s\S]*?\n\n/m.exec(await read('docs/reference/library.md'))?.[0] ?? ''
     const named = [...table.matchAll(/^\| (.*?) \|/gm)].flatMap(([, cell = '']) => cell.match(/\w+/g) ?? [])
     expect(optionNames).toContain('memory')
-    expect(optionNames.filter((option) => !named.includes(option))).toEqual([])
+    const source = await read('src/node/open/open.ts')
+    const internal = [...source.matchAll(/@internal .*\n +readonly (\w+)/g)].map(([, name]) => name)
+    expect(optionNames.filter((option) => !named.includes(option))).toEqual(internal)
   })
 
   test('the curl commands in docs/reference/http.md succeed', async ({ skip }) => {
@@ -448,8 +489,8 @@ describe('the documents', () => {
         const code = `${models}${programOf(common)}${scripted}${programOf(section)}`
           // This SDK starts a process that requires an account.
           .replace("import { query } from '@anthropic-ai/claude-agent-sdk'\n", '')
-        await writeFile(join(folder, 'page.ts'), `${connectedTo(node.ready.http, code)}\nprocess.exit()`)
-        const ended = run('page.ts', folder)
+        await writeFile(join(folder, 'page.mts'), `${connectedTo(node.ready.http, code)}\nprocess.exit()`)
+        const ended = run('page.mts', folder)
         while ((await Promise.race([ended, sleep(100)])) === undefined) {
           for (const { id } of (await tasks.list({ state: 'escalated' })).tasks) await tasks.decide(id, 'yes')
         }
@@ -469,17 +510,14 @@ describe('the documents', () => {
       pagesWithCode.filter((path) => ![frameworks, 'docs/guide/effects.md', 'README.md'].includes(path)),
       4,
     ),
-  )('the code in %s runs', async (path, { skip }) => {
+  )('the code in %s runs', async (path) => {
     const text = await read(path)
     const code = [...text.matchAll(/^```ts\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
-    const hasBucket = code.includes('{ bucket:')
-    skip(hasBucket && s3Server.missing() !== undefined, s3Server.missing())
-    await using _ = hasBucket ? await startBucketServer() : undefined
     const folder = await projectFolder()
     try {
       await using node = code.includes("'skein/client'") ? await daemon(['--dir', join(folder, 'node')]) : undefined
-      await writeFile(join(folder, 'page.ts'), connectedTo(node?.ready.http, code))
-      const { status, stderrText } = await run('page.ts', folder)
+      await writeFile(join(folder, 'page.mts'), connectedTo(node?.ready.http, code))
+      const { status, stderrText } = await run('page.mts', folder)
       expect(stderrText).toBe('')
       expect(status).toBe(0)
     } finally {
@@ -516,7 +554,7 @@ function headingsOf(text: string): string[] {
   )
 }
 
-/** Creates a project in which `skein` is installed. */
+/** Creates a project in which `skein` is installed. Its type is the one that `npm init -y` writes. */
 async function projectFolder(): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
   await mkdir(join(folder, 'node_modules'))
@@ -534,7 +572,7 @@ async function projectFolder(): Promise<string> {
   ]) {
     await symlink(join(root, 'node_modules', name), join(folder, 'node_modules', name), 'junction')
   }
-  await writeFile(join(folder, 'package.json'), '{ "type": "module" }')
+  await writeFile(join(folder, 'package.json'), '{ "type": "commonjs" }')
   return folder
 }
 

@@ -51,10 +51,8 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'CommandOptions',
     'Comparison',
     'Compensation',
-    'ConcurrentChange',
     'Conflict',
     'ConflictCallOptions',
-    'ConflictCandidate',
     'ConflictEndpointOptions',
     'ConflictEvent',
     'ConflictGap',
@@ -69,7 +67,6 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'CountQuery',
     'CountResult',
     'CounterHandle',
-    'CustomRule',
     'Decider',
     'DecisionEvidence',
     'DecisionKind',
@@ -150,6 +147,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'ReclaimReport',
     'RecordHandle',
     'RegisterHandle',
+    'RemoveOptions',
     'ResolveOptions',
     'ResolverBody',
     'ResolverResponse',
@@ -212,7 +210,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
 test('the command line and the docs require the same Node version as package.json', async () => {
   const { engines } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8')) as { engines: { node: string } }
   const oldest = engines.node.replace('>=', '')
-  expect(await readFile(join(root, 'bin', 'skein.js'), 'utf8')).toContain(`[${oldest.replace('.', ', ')}]`)
+  expect(await readFile(join(root, 'bin', 'launch.js'), 'utf8')).toContain(`[${oldest.replace('.', ', ')}]`)
   for (const page of ['docs/guide/embedding.md', 'docs/reference/library.md']) {
     expect(await readFile(join(root, page), 'utf8')).toContain(`Node ${oldest} or newer`)
   }

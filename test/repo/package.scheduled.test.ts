@@ -9,7 +9,6 @@ import { emptyProject, install, manifest, pack, printed, root } from '../../scri
 import { openNode } from '../../src/index.ts'
 import { npmPackages } from '../conformance/upstream/installed.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
-import { fakeAws } from '../support/fake-aws.ts'
 
 const { version, engines } = manifest
 const home = await realpath(await mkdtemp(join(tmpdir(), 'skein-package-')))
@@ -65,17 +64,33 @@ test('the licence of every bundled package is included', async () => {
   const metrics = ['@prometheus-io/client', 'tdigest', 'bintrees']
   const console = ['preact', 'htm', '@preact/signals', '@preact/signals-core']
   const names = Array.from(text.matchAll(/^(\S+) \d+\.\d+\.\S+\n\n/gm), ([, name]) => name)
-  const aws = names.filter((name) => /^(?:@aws|@smithy|bowser$)/.test(name ?? ''))
-  expect(aws).toContain('@aws-sdk/credential-provider-node')
-  expect(new Set(names)).toEqual(
-    new Set([...aws, ...documents, ...mcp, ...metrics, ...console, 'msgpackr', 'jsonc-parser']),
-  )
+  expect(new Set(names)).toEqual(new Set([...documents, ...mcp, ...metrics, ...console, 'msgpackr', 'jsonc-parser']))
 })
 
 test('the command line runs', async () => {
   const bin = join(project, 'node_modules', 'skein', 'bin', 'skein.js')
   expect(await printed(project, process.execPath, bin, '--help')).toContain('help all')
   expect(await printed(project, process.execPath, bin, '--version')).toContain(`skein ${version}`)
+})
+
+test('the example of managed agents runs, with its controller', async () => {
+  const cwd = join(project, 'node_modules', 'skein', 'examples', 'agent-cloud')
+  const dir = await mkdtemp(join(home, 'agents-'))
+  const bin = (name: string): string => join(project, 'node_modules', '.bin', name)
+  const run = (name: string, ...words: string[]): Promise<string> =>
+    printed(cwd, process.execPath, bin(name), ...words, '--node', `unix:${dir}/node.sock`)
+  const up = spawn(process.execPath, [bin('skein-agents'), 'up', '--dir', dir, '--http', 'none'], { cwd })
+  try {
+    await new Promise((resolve) => up.stdout.once('data', resolve))
+    expect(await run('skein-agents', 'apply', 'agents', 'plans', '--now')).toContain('2 added')
+    expect(await run('skein', 'tasks', 'add', 'cloud', 'ada/1', 'Hello', '--wait', '2m')).toBe('ada has read "Hello"\n')
+  } finally {
+    up.kill()
+    await new Promise((resolve) => up.once('close', resolve))
+    // Agents outlive their node.
+    const pid = Number(await readFile(join(dir, 'agents', 'ada.pid'), 'utf8').catch(() => ''))
+    if (pid > 0) process.kill(pid, 'SIGKILL')
+  }
 })
 
 test('the demo runs, with its worker', async () => {
@@ -112,19 +127,6 @@ test('a node writes and reads, also after a restart', async () => {
     }`
   expect(await node(project, script)).toBe('{"a":1,"b":1}\n')
 })
-
-test.each(['profile', 'webIdentity', 'taskRole', 'instanceRole'] as const)(
-  'the bundled AWS SDK finds the credentials of a %s',
-  async (source) => {
-    await using aws = await fakeAws()
-    const script = `
-      import { openNode } from 'skein'
-      Object.assign(process.env, ${JSON.stringify({ ...aws.environment, ...aws.sources[source] })})
-      await openNode({ bucket: 's3://acme/prod' }).then((node) => node.close(), () => {})`
-    await node(project, script)
-    expect(aws.keysUsed[0]).toBe(source)
-  },
-)
 
 test('the MCP server responds', async () => {
   const params = { protocolVersion: '2025-06-18', capabilities: {}, clientInfo: { name: 'a', version: '1' } }
@@ -256,16 +258,21 @@ test.each([
 })
 
 describe('the bundle', () => {
-  /** Returns the JavaScript files that the script loads, relative to node_modules. */
-  async function filesLoadedBy(script: string): Promise<string[]> {
+  /** Returns the URLs of the JavaScript files that the script loads. */
+  async function urlsLoadedBy(script: string): Promise<string[]> {
     const traced = `
       import { registerHooks } from 'node:module'
       const urls = []
       registerHooks({ load: (url, context, next) => (urls.push(url), next(url, context)) })
       process.on('exit', () => console.log(urls.join('\\n')))
       ${script}`
-    const urls = (await node(project, traced)).match(/^file:.*\.js$/gm) ?? []
-    // Chunks have a hash in their name.
+    return (await node(project, traced)).match(/^file:.*\.js$/gm) ?? []
+  }
+
+  const filesLoadedBy = async (script: string): Promise<string[]> => namesOf(await urlsLoadedBy(script))
+
+  /** Returns the paths relative to node_modules, without the hash that chunks have in their name. */
+  function namesOf(urls: readonly string[]): string[] {
     return urls.flatMap((url) => url.split('/node_modules/')[1]?.replace(/-[\w-]{8}\.js$/, '') ?? []).sort()
   }
 
@@ -302,10 +309,15 @@ describe('the bundle', () => {
       const write = process.stdout.write.bind(process.stdout)
       process.stdout.write = (text) => (text.includes('readyMs') ? process.exit() : write(text))`
     const up = commandScript('up', '--json', '--dir', 'light', '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0')
-    const loaded = await filesLoadedBy(`${stopWhenReady}; ${up}`)
+    const urls = await urlsLoadedBy(`${stopWhenReady}; ${up}`)
+    const loaded = namesOf(urls)
     expect(loaded).toContain('skein/dist/daemon')
     const onFirstUse = /yjs|y-protocols|lib0|automerge|mcp|dist\/server|prometheus|jose|yaml|ajv|libp2p/
     expect(loaded.filter((file) => onFirstUse.test(file))).toEqual([])
+    // Nor does a shared chunk bring managed agents with it.
+    const code = (await Promise.all(urls.map((url) => readFile(new URL(url), 'utf8')))).join('')
+    expect(code).toContain('GET /v1/health')
+    expect(/skein-agents|\/v1\/customers|api\.stripe\.com/.exec(code)?.[0]).toBeUndefined()
   })
 
   test.each([
@@ -321,17 +333,24 @@ describe('the bundle', () => {
     return `process.argv.push('skein', '${words.join("', '")}'); await import('./node_modules/skein/bin/skein.js')`
   }
 
-  test.each(['skein', 'skein/client', 'skein/worker', 'skein/memory', 'skein/testing', 'skein/ai', 'skein/claude'])(
-    '%s exports the same names as its source, also to `require`',
-    async (entry) => {
-      const script = `console.log(Object.keys(await import('${entry}')).join())`
-      const names = await node(root, script)
-      expect(names).toMatch(/^[\w,]+\n$/)
-      expect(await node(project, script)).toBe(names)
-      const required = `Object.keys(require('${entry}')).join()`
-      expect(await printed(project, process.execPath, '--print', required)).toBe(names)
-    },
-  )
+  test.each([
+    'skein',
+    'skein/client',
+    'skein/worker',
+    'skein/memory',
+    'skein/testing',
+    'skein/agents',
+    'skein/agents/testing',
+    'skein/ai',
+    'skein/claude',
+  ])('%s exports the same names as its source, also to `require`', async (entry) => {
+    const script = `console.log(Object.keys(await import('${entry}')).join())`
+    const names = await node(root, script)
+    expect(names).toMatch(/^[\w,]+\n$/)
+    expect(await node(project, script)).toBe(names)
+    const required = `Object.keys(require('${entry}')).join()`
+    expect(await printed(project, process.execPath, '--print', required)).toBe(names)
+  })
 
   test('entry points share their classes, and the node shares Yjs with the application', async () => {
     const script = `
@@ -350,24 +369,6 @@ describe('the bundle', () => {
       import { openNode } from 'skein'
       await openNode({ memory: true, plugins: [{}] }).catch(({ stack }) => console.log(stack))`
     expect(await node(project, script)).toMatch(/^SkeinError: .*at checkPlugins \(\S+core-node.*at (async )?openNode /s)
-  })
-
-  test('a custom rule runs in its sandbox, which has worker threads', async () => {
-    const script = `
-      import { setTimeout } from 'node:timers/promises'
-      import { defineSpace, openNode } from 'skein'
-      const customRules = [{ name: 'always', version: 1, run: () => true }]
-      await using node = await openNode({ memory: true, customRules })
-      const rules = [{ rule: 'custom', function: 'always', functionVersion: 1, keys: ['job'] }]
-      const jobs = node.space('jobs', defineSpace({ rules }))
-      jobs.record('job').set({ status: 'todo' })
-      const basedOn = jobs.record('job').get().version
-      jobs.as({ agent: 'a', basedOn }).record('job').set({ status: 'done' })
-      jobs.as({ agent: 'b', basedOn }).record('job').set({ status: 'cancelled' })
-      const conflicts = () => jobs.record('job').get().conflicts ?? []
-      for (let tries = 0; tries < 3_000 && conflicts().length === 0; tries++) await setTimeout(20)
-      console.log(node.conflicts.get(conflicts()[0]).rule)`
-    expect(await node(project, script)).toBe('custom\n')
   })
 
   test('a client starts a background node, which serves the console and metrics', async () => {
@@ -420,7 +421,7 @@ describe('docs/guide/embedding.md', async () => {
     withoutLibp2p.embedded = await node(folder, `await ${script}.catch(({ message }) => console.log(message))`)
     withoutLibp2p.daemon = await shell.run(`${up.trim()} 2>&1`)
     await shell.run(installLibp2p)
-    await writeFile(join(folder, 'agent.ts'), blocks('ts').join('\n'))
+    await writeFile(join(folder, 'agent.mts'), blocks('ts').join('\n'))
   }, 600_000)
 
   afterAll(() => shell[Symbol.asyncDispose]())
@@ -460,23 +461,23 @@ describe('docs/guide/embedding.md', async () => {
   })
 
   test('the program runs', async () => {
-    expect(await runProgram('node agent.ts')).toMatch(expectedOutput)
+    expect(await runProgram('node agent.mts')).toMatch(expectedOutput)
   })
 
   test('the program runs as a bundle in which Skein is external', async () => {
-    await using bundler = await rolldown({ input: join(folder, 'agent.ts'), platform: 'node', external: [/^skein/] })
-    await bundler.write({ file: join(folder, 'bundle.js') })
-    expect(await runProgram('node bundle.js')).toMatch(expectedOutput)
+    await using bundler = await rolldown({ input: join(folder, 'agent.mts'), platform: 'node', external: [/^skein/] })
+    await bundler.write({ file: join(folder, 'bundle.mjs') })
+    expect(await runProgram('node bundle.mjs')).toMatch(expectedOutput)
   })
 
   /** Checks the program and the other entry points. The project has no `@types/node` of its own. */
   async function typeErrors(modules: string, options: string): Promise<string> {
     const entries = ['client', 'worker', 'memory', 'testing']
     await writeFile(
-      join(folder, 'others.ts'),
+      join(folder, 'others.mts'),
       entries.map((name) => `export * as ${name} from 'skein/${name}'\n`),
     )
-    const args = `--strict --noEmit --target es2022 ${options} agent.ts others.ts`.split(' ')
+    const args = `--strict --noEmit --target es2022 ${options} agent.mts others.mts`.split(' ')
     return printed(folder, process.execPath, join(modules, 'typescript', 'bin', 'tsc'), ...args)
   }
 
@@ -497,7 +498,7 @@ describe('docs/guide/embedding.md', async () => {
     ['bun', '1.5.0'],
     ['deno', '2.9.6'],
   ])('under %s %s', (runtime, runtimeVersion) => {
-    /** The page's command for `agent.ts`. */
+    /** The page's command for `agent.mts`. */
     let command = ''
 
     beforeAll(async () => {
@@ -507,8 +508,8 @@ describe('docs/guide/embedding.md', async () => {
 
     test('the program runs', async () => {
       // As the page says, libp2p keeps a Deno process alive.
-      await writeFile(join(folder, 'exiting.ts'), "import './agent.ts'\nglobalThis.Deno?.exit()")
-      expect(await runProgram(command.replace('agent.ts', 'exiting.ts'))).toMatch(expectedOutput)
+      await writeFile(join(folder, 'exiting.mts'), "import './agent.mts'\nglobalThis.Deno?.exit()")
+      expect(await runProgram(command.replace('agent.mts', 'exiting.mts'))).toMatch(expectedOutput)
     })
 
     test('a node on LevelDB exchanges records, texts and documents with a Node.js peer, and keeps them', async () => {
@@ -520,7 +521,7 @@ describe('docs/guide/embedding.md', async () => {
       const program = `
         import { openNode } from 'skein'
         import * as Y from 'yjs'
-        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, synced: 60_000 })
+        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, joinTimeoutMs: 60_000 })
         const space = node.space('shared')
         space.record('task').set({ status: 'done' })
         space.text('notes').insert(9, ' and ${runtime}')
@@ -533,8 +534,8 @@ describe('docs/guide/embedding.md', async () => {
         const isSharedYjs = stored.text('notes').asDoc() instanceof Y.Doc
         console.log(JSON.stringify({ values, isSharedYjs, runtime: typeof Bun === 'object' ? 'bun' : Deno && 'deno' }))
         await reopened.close()`
-      await writeFile(join(folder, 'peer.js'), program)
-      const shown = await runProgram(command.replace('agent.ts', 'peer.js'))
+      await writeFile(join(folder, 'peer.mjs'), program)
+      const shown = await runProgram(command.replace('agent.mts', 'peer.mjs'))
 
       const values = [
         { title: 'report', status: 'done' },

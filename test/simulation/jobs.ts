@@ -20,11 +20,10 @@ import type { Program, Writer } from '../../packages/testing/sim/program-interfa
 import { taskOf } from './entries.ts'
 import { leaseMs } from './provider.ts'
 
-export const jobs: readonly string[] = Array.from({ length: 8 }, (_, at) => `task/job/${at}`)
+export const jobs: readonly string[] = Array.from({ length: 8 }, (_, at) => `.skein/task/job/${at}`)
 
 export const program: Program = {
   rules: undefined,
-  custom: { has: () => false, run: () => [] },
   write(change: ChangeSet, space: Space, { agent, nowMs, below }: Writer) {
     const key = jobs[below(jobs.length)] as string
     const task = taskOf(space, key)

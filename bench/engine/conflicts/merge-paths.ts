@@ -15,7 +15,7 @@ import {
   type SpaceHandle,
 } from '../../../src/index.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
-import { oneJobAtATime, type ConflictScenario } from './scenarios.ts'
+import type { ConflictScenario } from './scenarios.ts'
 import type { StepContext } from './steps.ts'
 import { isExpected, judgeScenario, type Agent, type Judgement, type Observation, type WriteError } from './scoring.ts'
 
@@ -77,7 +77,7 @@ class PartitionedFleet implements AsyncDisposable {
         durability: 'os',
         transports: [this.network.transport({ address })],
         join: addresses.filter((other) => other !== address),
-        customRules: [oneJobAtATime],
+        joinTimeoutMs: 0,
         observer: {
           applied: () => this.activity++,
           event: (event) => {
@@ -90,6 +90,7 @@ class PartitionedFleet implements AsyncDisposable {
       })
       this.nodes.push(node)
     }
+    await Promise.all(this.nodes.map((node) => node.firstCatchUp.whenJoined(60_000)))
   }
 
   /** Waits until every node has exchanged all changes with this many peers. */

@@ -10,25 +10,24 @@ import type { ClientSpace } from '@skein/client'
 import {
   decodeDesiredState,
   decodeRecordedState,
+  decodeSweep,
   defaultEscalatedClasses,
   desiredStatePrefix,
+  observationFailure,
   recordedStatePrefix,
   type DriftClass,
 } from '@skein/core/tasks'
 import { PartialListError } from '@skein/worker/effect'
-import {
-  docker,
-  dockerLeftovers,
-  keyPool,
-  processes,
-  rest,
-  telegram,
-  withHeartbeats,
-  type ReconcilerOptions,
-  type ResourceAdapter,
-  type StripeOptions,
-} from '@skein/worker'
-import { findSandbox, openTofu, Stripe, subscriptionPath, type Subscription } from '@skein/worker/internal'
+import { docker, dockerLeftovers } from '../adapters/docker.ts'
+import { keyPool } from '../adapters/model-api-keys.ts'
+import { processes } from '../adapters/processes.ts'
+import { rest } from '../adapters/rest.ts'
+import { telegram } from '../adapters/telegram.ts'
+import { withHeartbeats } from '../adapters/heartbeats.ts'
+import type { ReconcilerOptions, ResourceAdapter } from '@skein/worker'
+import { findSandbox } from '../adapters/sandbox.ts'
+import { openTofu } from '../adapters/opentofu.ts'
+import { Stripe, subscriptionPath, type StripeOptions, type Subscription } from '../adapters/stripe.ts'
 import { createRuntimeCheck, withRuntimeCheck, type RuntimeCheck } from './allowed-runtimes.ts'
 import type { WatchedEntries } from './watched-entry-cache.ts'
 import { readAgentSnapshot } from './agent-recorded-state.ts'
@@ -228,9 +227,14 @@ function channelOf(
       } catch (error) {
         if (!(error instanceof PartialListError)) throw error
         // Ignore a 401 or 404 for a bot that is no longer desired. A departing customer often deletes the bot first,
-        // which also removes its webhook.
+        // which also removes its webhook. A bot whose recorded state is deleted is never observed again, so one such
+        // response is not enough: the last sweep must have got it too.
+        const { failed = {} } = decodeSweep(entries.read(recordedStatePrefix + kind)) ?? {}
+        const isRejection = (reason = ''): boolean => /: 40[14] /.test(reason)
         const isGone = ([id, reason]: readonly [string, string]): boolean =>
-          entries.read(desiredPrefix + id) === undefined && /: 40[14] /.test(reason)
+          entries.read(desiredPrefix + id) === undefined &&
+          isRejection(reason) &&
+          (entries.read(recordedPrefix + id) === undefined || isRejection(observationFailure(failed, kind, id)))
         const others = Object.entries(error.reasons).filter((entry) => !isGone(entry))
         if (others.length > 0) throw new PartialListError(Object.fromEntries(others))
       }
@@ -250,7 +254,7 @@ function paymentsOf(account: StripeOptions, entries: WatchedEntries): ResourceAd
       const payer = only && readAgentSnapshot(entries, only.desiredId)?.agent.billing?.customer
       const query = { status: 'all', ...(payer !== undefined && { customer: payer }) }
       // A customer may have several subscriptions, but only one is reported per agent. A paid subscription is
-      // preferred, and an ended one is the last choice. `skein customers` lists them all.
+      // preferred, and an ended one is the last choice. `skein-agents customers` lists them all.
       const payments = new Map<string, Subscription>()
       for await (const subscription of stripe.list<Subscription>(subscriptionPath, query, signal)) {
         const of = ownerOf(subscription)

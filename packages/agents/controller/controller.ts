@@ -29,15 +29,16 @@ import type { ChildResource } from '../child-resources.ts'
 import { moneyText, parsePayment, isSubscriptionPaying, paymentsPrefix } from '../customer-payments.ts'
 import { parseRollout, advanceRollout } from '../plan-rollout.ts'
 import { asFields, durationText, type Fields, type Value } from '@skein/core/common'
+import { reservedPrefix } from '@skein/core/reserved-keys'
 import { repairApprovalPrompt } from '@skein/core/views'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import {
-  decodeObservationSummary,
   decodeRecordedState,
   decodeRepair,
   desiredStatePrefix,
   emptyRecordedState,
   encodeSweep,
+  type ObservationSummary,
   hasUnobservedChange,
   isEqual,
   recordedStatePrefix,
@@ -45,13 +46,8 @@ import {
   type Difference,
 } from '@skein/core/tasks'
 import { sleep } from '@skein/core/util'
-import {
-  createWorker,
-  type ReconcilerOptions,
-  type ResourceAdapter,
-  type SendEmail,
-  type TaskWorker,
-} from '@skein/worker'
+import { createWorker, type ReconcilerOptions, type ResourceAdapter, type TaskWorker } from '@skein/worker'
+import type { SendEmail } from '../adapters/email.ts'
 import { errorText } from '@skein/worker/effect'
 import type { RepairDecision } from '@skein/worker/internal'
 import { IdleDetector } from './idle-detector.ts'
@@ -78,7 +74,6 @@ import {
 } from './build-reconcilers.ts'
 import { serveLogs, lastErrorLine, type LogSource } from './agent-logs.ts'
 import { infrastructurePrefix, type OpenTofuStateStore } from './opentofu-state.ts'
-import { cancelLegacyTasks, legacyTaskNames } from './migrate-0.2.ts'
 import { Secrets } from './secrets.ts'
 import type { AgentsSettings } from './settings.ts'
 import { tokenWrites, tokensLeft, tokensPrefix } from './token-allowance.ts'
@@ -145,7 +140,7 @@ const retryMs = 1_000
  * interval.
  */
 const reportMs = 300_000
-const repairsAreOff = 'repairs are disabled: see `skein agents repair`'
+const repairsAreOff = 'repairs are disabled: see `skein-agents repair`'
 const writesPerTransaction = 200
 /**
  * Budget refills get smaller batches: one refill costs a node as much as 50 ordinary operations, and a transaction is
@@ -166,19 +161,13 @@ const provenMs = 60_000
  * Key prefix of the records that hold, for each agent, the runtime settings that last worked and the settings that
  * failed to start. Only callers that may start processes can write under this prefix.
  */
-const ranPrefix = 'history/ran/'
+const ranPrefix = `${reservedPrefix}history/ran/`
 
-/**
- * The error recorded for a task attempt whose controller died ("keeper" is the controller's former name). Controllers
- * of every version compare this text, so do not reword it.
- */
-const killedError = 'the keeper was killed'
-/**
- * Returns the agent name under which a host's controller acts. Do not change the prefix `keeper@`: access tokens and
- * other nodes depend on it.
- */
+/** The error recorded for a task attempt whose controller died. */
+const killedError = 'the controller was killed'
+/** Returns the agent name under which a host's controller acts. Listings recognise controllers by its prefix. */
 export function controllerAgentName(host: string): string {
-  return `keeper@${host}`
+  return `controller@${host}`
 }
 
 /** A repair that is failing or escalated. */
@@ -300,13 +289,7 @@ export class AgentController {
     await this.#readProblems()
     const { concurrency = 8 } = settings.limits ?? {}
     const working = [...workers].map((worker) => worker.work({ concurrency, signal }))
-    await Promise.all([following, this.#controlLoop(), ...working, ...provisioning, this.#cancelLegacyTasks()])
-  }
-
-  /** Cancels the tasks that a controller of version 0.2 left in the data directory. */
-  async #cancelLegacyTasks(): Promise<void> {
-    const names = ['delete-agent', 'lost-host', 'agent:look', ...this.#kinds.flatMap(legacyTaskNames)]
-    await cancelLegacyTasks(this.#space, names)
+    await Promise.all([following, this.#controlLoop(), ...working, ...provisioning])
   }
 
   /**
@@ -334,9 +317,9 @@ export class AgentController {
 
   /** Marks the agents that a changed entry affects, and wakes the control loop. */
   #onEntryChanged(key?: string): void {
-    const [, id] = /^(?:(?:want|seen|hold|outside)\/[^/]+|tokens)\/([^@]+)/.exec(key ?? '') ?? []
+    const [, id] = /^(?:(?:want|\.skein\/seen|hold|outside)\/[^/]+|tokens)\/([^@]+)/.exec(key ?? '') ?? []
     if (id !== undefined && this.#entries.read(agentPrefix + id) !== undefined) this.#changed.add(id)
-    else if (key === undefined || /^(?:want|seen|hold)\//.test(key)) this.#isAllChanged = true
+    else if (key === undefined || /^(?:want|\.skein\/seen|hold)\//.test(key)) this.#isAllChanged = true
     const isHold = key?.startsWith('hold/') === true
     // Only the controller responsible for the agent requests an observation, so that each provider is queried once.
     const isResponsibleFor =
@@ -703,8 +686,8 @@ export class AgentController {
     // observation describes the previous revision, so it does not prove that the new revision runs.
     const isInForce = recorded.drift.length === 0 && !hasUnobservedChange(current.fields, recorded)
     const works = withoutNull(current.fields)
-    // Record the running settings as working once they match the newest revision. If nothing is recorded yet, as after
-    // an upgrade from version 0.2, record whatever is running, because the newest revision may have failed to start.
+    // Record the running settings as working once they match the newest revision. If nothing is recorded yet,
+    // record whatever is running, because the newest revision may have failed to start.
     const shouldRecord = worked === undefined || (isEqual(works, fields) && !isEqual(worked, works))
     return isProven && isInForce && shouldRecord
       ? { ...unchanged, writes: [[ranPrefix + id, 'set', { worked: [works] }]] }
@@ -762,18 +745,18 @@ export class AgentController {
     for (const kind of kinds) {
       for (const state of ['escalated', 'waiting'] as const) {
         const { tasks } = await this.#space.tasks.list({ name: `${systemTaskPrefix}${kind}:repair`, state })
-        for (const { id: task, input, attempts, summary, escalation } of tasks) {
+        for (const { id: task, input, context, attempts, summary, escalation } of tasks) {
           const failed = attempts.filter(
             ({ end, error }) => (end === 'failed' || end === 'unknown') && error !== killedError,
           )
           const isEscalated = escalation !== undefined
           if (failed.length === 0 && !isEscalated) continue
-          const { id, difference: { to = {} } = {} } = decodeRepair(input) ?? {}
+          const { id, difference: { to = {} } = {} } = decodeRepair({ input, context }) ?? {}
           const previous = this.#problems.get(`${kind}/${id}`)
           const escalationText =
             previous?.task === task
               ? previous.message
-              : await this.#describeEscalation(kind, id, repairApprovalPrompt(input)?.detail ?? summary)
+              : await this.#describeEscalation(kind, id, repairApprovalPrompt({ input, context })?.detail ?? summary)
           problems.set(`${kind}/${id}`, {
             task,
             message: failed.at(-1)?.error ?? (isEscalated ? escalationText : summary),
@@ -826,7 +809,7 @@ export class AgentController {
         .map(async (kind) => {
           const task = `${systemTaskPrefix}${kind}:look/${request}`
           await this.#space.tasks.add(task, { input: { id, request, isLookOnly: true } })
-          return decodeObservationSummary((await this.#space.tasks.get(task))?.result)
+          return asFields((await this.#space.tasks.get(task))?.result) as Partial<ObservationSummary>
         })
       const results = await Promise.all(observations)
       if (results.some(({ resourceCount }) => resourceCount === undefined)) {
@@ -885,12 +868,15 @@ export class AgentController {
     }
     const others = writes.filter(([, operation]) => operation !== 'refill')
     for (let from = 0; from < others.length; from += writesPerTransaction) {
-      await this.#space.transact((tx) => {
-        for (const [key, operation, fields] of others.slice(from, from + writesPerTransaction)) {
-          if (operation === 'delete') tx.delete(key)
-          else tx.run(key, 'record', operation, { fields })
-        }
-      }).durable
+      await this.#space.transact(
+        (tx) => {
+          for (const [key, operation, fields] of others.slice(from, from + writesPerTransaction)) {
+            if (operation === 'delete') tx.delete(key)
+            else tx.run(key, 'record', operation, { fields })
+          }
+        },
+        { allowReserved: true },
+      ).durable
     }
   }
 }

@@ -2,14 +2,13 @@
  * Every command, in the order of the help page. To add a command, define it in a file in this folder and list it below.
  */
 import type { Command } from '../command.ts'
-import { agentsCommand, managedAgentCommands } from './agents/commands.ts'
+import { activityCommand } from './activity.ts'
 import { arbiterCommands } from './arbiter.ts'
 import { benchCommand } from '../bench/command.ts'
 import { budgetCommands } from './budgets.ts'
 import { completionCommand } from './completion.ts'
 import { configCheckCommand } from '../daemon/config-command.ts'
 import { conflictCommands } from './conflicts.ts'
-import { customerCommands } from './agents/customer-commands.ts'
 import { demoCommands } from '../demo/commands.ts'
 import { doctorCommand } from './doctor.ts'
 import { documentCommands } from './documents.ts'
@@ -17,12 +16,10 @@ import { driftCommands } from './drift.ts'
 import { entryCommands } from './entries.ts'
 import { backupCommands } from './backup.ts'
 import { fleetCommands } from './fleet-status.ts'
-import { controllerCommands } from './agents/controller-commands.ts'
 import { keyCommands } from './fleet-keys.ts'
 import { exportImportCommands } from './export-import.ts'
 import { mcpCommand } from '../daemon/mcp-command.ts'
 import { memoryCommands } from './memory.ts'
-import { repositoryCommands } from './coding-agents/commands.ts'
 import { rulesCommand } from './rules.ts'
 import { purgeCommand } from './purge.ts'
 import { queryCommands } from './queries.ts'
@@ -42,7 +39,6 @@ export const commands: readonly Command[] = [
   uiCommand,
   healthCommand,
   findCommand,
-  ...repositoryCommands,
   mcpCommand,
   ...entryCommands,
   ...documentCommands,
@@ -51,10 +47,7 @@ export const commands: readonly Command[] = [
   ...taskCommands,
   ...memoryCommands,
   ...budgetCommands,
-  agentsCommand,
-  ...controllerCommands,
-  ...managedAgentCommands,
-  ...customerCommands,
+  activityCommand,
   ...driftCommands,
   ...conflictCommands,
   purgeCommand,
@@ -70,5 +63,5 @@ export const commands: readonly Command[] = [
   ...demoCommands,
   doctorCommand,
   configCheckCommand,
-  completionCommand(() => commands),
+  completionCommand('skein', () => commands),
 ]

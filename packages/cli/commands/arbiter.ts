@@ -1,7 +1,7 @@
 /** Commands that check the arbiter of exclusive tasks and migrate the fleet to another one. */
 import type { ArbiterCheckResult } from '@skein/core/storage-checks'
 import type { ArbiterStatus } from '@skein/core/plugin'
-import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
+import { UsageError, rejectWithout, type CommandResult, type Call, type Command } from '../command.ts'
 
 const checkTimeoutMs = 60_000
 
@@ -10,6 +10,7 @@ const checkTimeoutMs = 60_000
  * storage before any node is configured to use it.
  */
 async function checkLocally(call: Call, address: string): Promise<CommandResult> {
+  if (call.has('node')) throw new UsageError('ADDRESS is checked from this process, so it excludes --node')
   const [{ randomUUID }, { examine }, { openExternalArbiter, parseArbiterUrl }] = await Promise.all([
     import('node:crypto'),
     import('@skein/core/storage-checks'),
@@ -39,7 +40,7 @@ function formatCheck(
   const data = { name, medianMs, slowestMs, ...(fault !== undefined && { fault }), ...(status && { status }) }
   if (fault !== undefined) {
     const text = `${name} cannot be the arbiter: ${fault}`
-    return { data, text, note: 'Use storage with conditional writes, such as Amazon S3 or PostgreSQL.', ok: false }
+    return { data, text, note: 'Use storage with conditional writes, such as PostgreSQL.', ok: false }
   }
   const speed = `Write latency: median ${medianMs.toFixed(0)} ms, max ${slowestMs.toFixed(0)} ms.`
   const text = `${name} can be the arbiter: it rejected every conflicting write.\n${speed}`
@@ -52,16 +53,18 @@ export const arbiterCommands: readonly Command[] = [
     name: 'arbiter check',
     summary: 'check whether storage can be the arbiter for exclusive tasks',
     description:
-      'Races several conditional writes on one object, and measures write latency. Without an address, the node checks its own arbiter. With an address, this command runs the check itself, using credentials from its environment: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or PGPASSWORD.',
+      'Races several conditional writes on one object, and measures write latency. Without an address, the node checks its own arbiter. With an address, this command runs the check itself, using the password in PGPASSWORD.',
     args: [{ name: 'ADDRESS', optional: true }],
     options: {
       'key-file': { placeholder: 'FILE', help: 'Read the credentials from this file, like `arbiterKeyFile`.' },
     },
-    examples: ['skein arbiter check', 'skein arbiter check s3://acme-skein/prod'],
+    examples: ['skein arbiter check', 'skein arbiter check postgres://skein@db/skein'],
     local: ({ args }) => args.length > 0,
+    singleNode: true,
     async run(call) {
       const [address] = call.args
       if (address !== undefined) return checkLocally(call, address)
+      rejectWithout(call, 'key-file', 'ADDRESS')
       const result = await call.client().call('checkArbiter', {}, { timeoutMs: checkTimeoutMs })
       return formatCheck(result.status.name, result, result.status)
     },
@@ -73,6 +76,7 @@ export const arbiterCommands: readonly Command[] = [
       'Required after moving to another arbiter, restoring the arbiter from a backup, or losing its data. First set the new address on all nodes and restart them. Exclusive tasks wait until this command has run. Tasks that a node held under the previous arbiter are treated as having unknown outcomes. With --force, the command does not wait for unreachable nodes: if one of them still uses the previous arbiter, a task may run twice.',
     options: { force: { help: 'Do not wait for unreachable nodes.' } },
     examples: ['skein arbiter accept'],
+    singleNode: true,
     async run(call) {
       const { status } = await call
         .client()

@@ -10,7 +10,7 @@ import { CommandRejectedError, UsageError, countOption, parseOperations, reasonO
 import type { CommandResult, Call, Cell, Command, Options, Tone } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { agoText, short } from '../terminal.ts'
-import { unmetWriteConcernText, parseDurationArgument, waitOption } from './entries.ts'
+import { parseDurationArgument, waitOption } from './entries.ts'
 
 const id = { name: 'ID' } as const
 const spaceOption: Options = { space: { placeholder: 'SPACE', help: 'Search only this space.' } }
@@ -255,6 +255,7 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}, detected by rule ${rule}`,
     summary,
     ...(task !== undefined ? [`input: ${valueText(task.input)}`] : versions.length > 0 ? versions : sides),
+    ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
     ...(current === '' ? [] : [`now: ${current}`]),
     ...verdicts.map(verdictText),
     ...proposals.map(({ agent, choice, reason }) => {
@@ -309,15 +310,13 @@ async function list(call: Call): Promise<CommandResult> {
     ]
   })
   const columns = ['id', 'severity', 'space', 'entries', 'rule', 'agents', 'raised', 'state']
-  const more = hasMore ? ' More conflicts exist: raise --limit.' : ''
-  return {
-    data: conflicts,
-    text: { columns, rows, none: 'no conflicts' },
-    ...(conflicts.length > 0 &&
-      call.screen.isTerminal && {
-        note: `${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.${more}`,
-      }),
-  }
+  const notes = [
+    ...(conflicts.length > 0 && call.screen.isTerminal
+      ? [`${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.`]
+      : []),
+    ...(hasMore ? ['More conflicts exist: raise --limit.'] : []),
+  ]
+  return { data: conflicts, text: { columns, rows, none: 'no conflicts' }, note: notes.join(' ') }
 }
 
 /** Orders by descending severity, then oldest first. */
@@ -345,7 +344,7 @@ async function resolveId(call: Call): Promise<string> {
   const [only, another] = matches
   if (only === undefined)
     throw new CommandRejectedError(
-      'unknown_conflict',
+      'not_found',
       `no conflict id starts with ${prefix}`,
       `List them with \`${programName} conflicts ls\`.`,
     )
@@ -370,9 +369,9 @@ async function actionArgs(call: Call, conflict?: string) {
 }
 
 function actionResult(response: ActionResponse, describe: (conflict: Conflict) => string): CommandResult {
-  const { changed, reached, conflict } = response
+  const { changed, conflict } = response
   const text = !changed ? 'nothing to change' : conflict === undefined ? 'done' : describe(conflict)
-  return { data: response, text, note: unmetWriteConcernText(response), ok: reached?.met !== false }
+  return { data: response, text }
 }
 
 function stageSummary(conflict: Conflict): string {

@@ -1,12 +1,11 @@
 /** Checks a data directory while its node is stopped, and makes only repairs that lose no data. */
 import { countText } from '@skein/core/common'
 import type { CommandResult, Call, Cell, Command, Tone } from '../command.ts'
-import { UnreachableError, UsageError, dirOption } from '../command.ts'
-import { readTextFile } from '../read-files.ts'
+import { UnreachableError, nodeDirOption } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { openingLines, sizeText } from '../terminal.ts'
 import { originLimitWarning } from './fleet-status.ts'
-import { dirOf } from '@skein/client/discovery'
+import { dataDirOf } from '../select-node.ts'
 
 interface Finding {
   readonly check: string
@@ -22,65 +21,22 @@ const tones: Readonly<Record<Finding['status'], Tone>> = {
   unknown: 'warning',
 }
 
-const corruptionCodes: ReadonlySet<string> = new Set(['store_corrupt', 'identity_corrupt'])
-
 export const doctorCommand: Command = {
   name: 'doctor',
   summary: 'check a data directory while its node is stopped',
   description:
     'Reads every file and entry, and cleans up after a crash. Reports corruption and exits with 1. With --quarantine, a corrupt directory is renamed, so that the node can start empty and resync from its peers. Changes that no peer has can be recovered only from a backup.',
   options: {
-    ...dirOption,
+    ...nodeDirOption,
     quarantine: { help: 'Rename a corrupt directory. Nothing is deleted.' },
-    bucket: {
-      placeholder: 'ADDRESS',
-      help: 'Check a bucket instead, with credentials from the environment: `s3://BUCKET/PREFIX`. `git:origin` checks a remote of the current clone.',
-    },
   },
-  examples: [
-    'skein doctor --dir /var/lib/skein/node',
-    'skein doctor --bucket s3://acme-agents/prod',
-    'skein doctor --bucket git:origin',
-  ],
+  examples: ['skein doctor --dir /var/lib/skein/node'],
   local: true,
-  run: (call) => (call.text('bucket') === undefined ? examine(call) : checkBucket(call)),
-}
-
-async function checkBucket(call: Call): Promise<CommandResult> {
-  const [{ SkeinError }, { checkBucket }, { parseBucketUrl, storageAt }, { resolveConfig }, { parseFleetKeys }] =
-    await Promise.all([
-      import('@skein/core/common'),
-      import('@skein/core/storage-checks'),
-      import('@skein/core/object-store'),
-      import('../config.ts'),
-      import('@skein/core/keys'),
-    ])
-  let location
-  try {
-    location = parseBucketUrl(call.text('bucket') ?? '')
-  } catch (error) {
-    throw new UsageError(`--bucket: ${(error as Error).message}`)
-  }
-  if (location.remote !== undefined) {
-    const { checkRemote } = await import('@skein/core/storage-checks')
-    return formatFindings({ bucket: location.name }, await checkRemote(process.cwd(), location.remote))
-  }
-  const { environment } = call
-  const missing = (message: string): Error => new SkeinError('bucket_rejected', message)
-  const storage = storageAt(location, { environment, keysIn: () => environment, missing })
-  const { config, errors } = resolveConfig({
-    environment,
-    readKeyFile: (file) => ({ text: readTextFile(file), isPrivate: true }),
-  })
-  const [problem] = errors
-  if (problem !== undefined) throw new UsageError(problem.message)
-  const { fleetKey, oldFleetKeys } = config
-  const fleetKeys = parseFleetKeys(fleetKey === undefined ? [] : [fleetKey, ...oldFleetKeys])
-  return formatFindings({ bucket: location.name }, await checkBucket({ name: location.name, storage, fleetKeys }))
+  run: examine,
 }
 
 async function examine(call: Call): Promise<CommandResult> {
-  const dir = dirOf(call)
+  const dir = dataDirOf(call)
   // Loaded on demand, since these import the whole node.
   const [
     { rmSync },
@@ -89,7 +45,7 @@ async function examine(call: Call): Promise<CommandResult> {
     { inspectDirectory },
     { openLevelStore },
     { readOwner, removeOwner },
-    { systemPrefix },
+    { reservedPrefix, systemPrefix },
   ] = await Promise.all([
     import('node:fs'),
     import('@skein/core/common'),
@@ -97,7 +53,7 @@ async function examine(call: Call): Promise<CommandResult> {
     import('@skein/core/store'),
     import('@skein/core/store'),
     import('@skein/core/data-dir'),
-    import('@skein/core/store'),
+    import('@skein/core/reserved-keys'),
   ])
   // Reject an empty directory, which may be the mount point of an unmounted volume: opening it would create a new node
   // there. Inspection errors can be ignored here, because opening the directory reports them.
@@ -158,10 +114,12 @@ async function examine(call: Call): Promise<CommandResult> {
       try {
         for await (const _ of node.scans.entries(node.replica.open(name), systemPrefix, '', () => undefined))
           systemCount++
-        for await (const _ of node.space(name).entries()) {
-          if (++readCount % 1000 !== 0) continue
-          call.stop.throwIfAborted()
-          call.screen.progress(`${name}: ${readCount} …`)
+        for (const prefix of ['', reservedPrefix]) {
+          for await (const _ of node.space(name).entries(prefix)) {
+            if (++readCount % 1000 !== 0) continue
+            call.stop.throwIfAborted()
+            call.screen.progress(`${name}: ${readCount} …`)
+          }
         }
         const isComplete = readCount + systemCount === entries
         addFinding(
@@ -178,14 +136,14 @@ async function examine(call: Call): Promise<CommandResult> {
     }
   } catch (error) {
     if (call.stop.aborted && error === call.stop.reason) addFinding('remaining checks', 'unknown', 'interrupted')
-    else if (!(error instanceof SkeinError) || !corruptionCodes.has(error.code))
+    else if (!(error instanceof SkeinError) || error.code !== 'store_corrupt')
       throw explainLockError(error, readOwner(dir))
     else addFinding('directory', 'failed', `${error.message} ${error.hint}`)
   }
-  return formatFindings({ dir }, findings)
+  return formatFindings(dir, findings)
 }
 
-function formatFindings(subject: object, findings: readonly Finding[]): CommandResult {
+function formatFindings(dir: string, findings: readonly Finding[]): CommandResult {
   const rows = findings.map(({ check, status, message }): Cell[] => [
     check,
     { text: status, tone: tones[status] },
@@ -193,7 +151,7 @@ function formatFindings(subject: object, findings: readonly Finding[]): CommandR
   ])
   const isHealthy = findings.every(({ status }) => status !== 'failed' && status !== 'unknown')
   return {
-    data: { ...subject, ok: isHealthy, findings },
+    data: { dir, ok: isHealthy, findings },
     text: { columns: ['check', 'status', ''], rows, none: '' },
     ok: isHealthy,
   }

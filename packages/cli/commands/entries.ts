@@ -11,6 +11,7 @@ import {
   toErrorReport,
   parseValue,
   parseIntegerArgument,
+  rejectWithout,
 } from '../command.ts'
 import type { CommandResult, Call, Command, Options, Table } from '../command.ts'
 import { duration } from '../parse-sizes-and-durations.ts'
@@ -58,11 +59,6 @@ const basedOnOption: Options = {
 /** Maximum number of entries that a node returns in one response. */
 const pageSize = 1000
 
-/** Returns the argument for `--local`. It is omitted by default, because older nodes reject it. */
-function localOf(call: Call): { readonly local?: true } {
-  return call.has('local') ? { local: true } : {}
-}
-
 function valuesCommand(op: string, type: string, summary: string, example: string): Command {
   return {
     name: op,
@@ -88,7 +84,7 @@ export const entryCommands: readonly Command[] = [
     },
     examples: ['skein get tasks t-42', 'skein get tasks t-42 --json', 'skein get runs notes --newest 20'],
     async run(call) {
-      const query = { ...entryOf(call), type: call.text('type'), after: call.text('after'), ...localOf(call) }
+      const query = { ...entryOf(call), type: call.text('type'), after: call.text('after'), local: call.has('local') }
       const [siblings, newest] = [call.has('siblings'), integerOption(call, 'newest')]
       const request = call.client().call('get', { ...query, siblings, newest })
       const entry = await ifFound(
@@ -234,7 +230,7 @@ export const entryCommands: readonly Command[] = [
         prefix,
         after: call.text('after'),
         maxEntries,
-        ...localOf(call),
+        local: call.has('local'),
       })) {
         // Print a table page by page, so that the first entries appear at once. This is not done for `--json`, whose
         // output must be a single value.
@@ -266,6 +262,7 @@ export const entryCommands: readonly Command[] = [
       'skein log --audit orders',
       'skein log --audit --export /srv/audit/node-5.jsonl',
     ],
+    singleNode: (call) => call.has('audit'),
     async run(call) {
       if (call.has('audit')) {
         const { auditLog, exportToFile } = await import('./audit.ts')
@@ -273,6 +270,7 @@ export const entryCommands: readonly Command[] = [
         if (call.has('export')) return exportToFile(call)
         return auditLog(call)
       }
+      rejectWithout(call, 'export', '--audit')
       const [space] = call.args
       if (call.args.length < 2) {
         const lists =
@@ -329,7 +327,7 @@ export async function* listEntriesPaged(
     readonly prefix?: string | undefined
     readonly after?: string | undefined
     readonly maxEntries?: number
-    readonly local?: true
+    readonly local?: boolean
   },
 ): AsyncGenerator<Entry, void, void> {
   let remaining = maxEntries
@@ -393,20 +391,8 @@ function requestTimeoutFor({ timeoutMs = 0 }: ReturnType<typeof parseWriteOption
   return { timeoutMs: responseTimeoutMs + timeoutMs }
 }
 
-/**
- * Returns a note for a write that was applied but is not yet on the local disk, or not yet on the required peers.
- * Returns an empty string if the write concern was met.
- */
-export function unmetWriteConcernText({ durable, reached }: Pick<WriteOutcome, 'durable' | 'reached'>): string {
-  if (durable && reached?.met !== false) return ''
-  const missing = durable ? `not yet replicated to ${reached?.missing.join(', ') || 'enough peers'}` : 'not yet on disk'
-  return `${missing}: the write is applied locally, and the node continues to persist and replicate it`
-}
-
-/** Formats the result of a write. The exit code is 1 if the write concern was not met in time. */
+/** Formats the result of a write. `main.ts` reports a write concern that was not met in time. */
 export function writeResult(response: WriteOutcome, call: Call): CommandResult {
   const text = response.changed ? 'written' : 'nothing to change'
-  if (call.text('wait') === 'none') return { data: response, text: `${text}, without waiting for the disk` }
-  const note = unmetWriteConcernText(response)
-  return { data: response, text, note, ok: note === '' }
+  return { data: response, text: call.text('wait') === 'none' ? `${text}, without waiting for the disk` : text }
 }

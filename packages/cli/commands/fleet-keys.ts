@@ -5,6 +5,7 @@ import { oneLine, SkeinError } from '@skein/core/common'
 import { parseKeyFile } from '../config.ts'
 import { fleetKeyName, newFleetKey, parseFleetKey } from '@skein/core/keys'
 import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
+import { lastCopyOption } from './fleet-status.ts'
 import { longRequestTimeoutMs } from '../http-client.ts'
 import { programName } from '../program-name.ts'
 import { parseDurationArgument } from './entries.ts'
@@ -14,7 +15,7 @@ const keyFile = { name: 'FILE' } as const
 const rotateOptions = {
   'key-file': {
     placeholder: 'FILE',
-    help: 'Use the key in this file, from `skein key new`. A fleet with a bucket requires it.',
+    help: 'Use the key in this file, from `skein key new`.',
   },
   timeout: { placeholder: 'TIME', help: 'How long to wait for the live members to confirm (10s).' },
 } as const
@@ -58,10 +59,10 @@ export const keyCommands: readonly Command[] = [
     description:
       'NODE is an id or a name. Run it once, on another node. Every member closes its links to NODE, rejects the old key, and stops waiting for NODE. The data that NODE has read or written stays where it is. A node that is under hostile control can interfere until all members have confirmed, and may have joined under further ids: stop it or block it if you can, and check the list of members that the command prints.',
     args: [{ name: 'NODE', repeatable: true }],
-    options: rotateOptions,
+    options: { ...rotateOptions, ...lastCopyOption },
     examples: ['skein peers evict host-c', 'skein peers evict 6dedb4efc6684685 host-d'],
     async run(call) {
-      const args = { nodes: call.args, ...(await rotateArguments(call)) }
+      const args = { nodes: call.args, force: call.has('yes'), ...(await rotateArguments(call)) }
       call.screen.progress('distributing the key …')
       return formatKeyStatus(await call.client().call('evict', args, { timeoutMs: longRequestTimeoutMs }))
     },
@@ -81,10 +82,10 @@ export const keyCommands: readonly Command[] = [
     examples: ['skein key export current.key'],
     async run(call) {
       const [file = ''] = call.args
-      const { keys } = await call.client().call('exportKey')
-      if (file === '-') return { data: { keys }, text: keys.join('\n') }
-      await writeNew(file, `${keys.join('\n')}\n`)
-      const name = fleetKeyName(parseFleetKey(keys[0] ?? ''))
+      const { key } = await call.client().call('exportKey')
+      if (file === '-') return { data: { key }, text: key }
+      await writeNew(file, `${key}\n`)
+      const name = fleetKeyName(parseFleetKey(key))
       return { data: { file, key: name }, text: `key ${name} is in ${file}; keep it secret` }
     },
   },
@@ -118,7 +119,7 @@ async function rotateArguments(call: Call): Promise<{ readonly key?: string; rea
 }
 
 function formatKeyStatus(status: KeyStatus): CommandResult {
-  const { key, generation, confirmed, pending, departed, evicted, isConfiguredKeyStale, bucket } = status
+  const { key, generation, confirmed, pending, departed, evicted, isConfiguredKeyStale } = status
   const list = (label: string, nodes: KeyStatus['confirmed']): string[] =>
     nodes.map(({ node, name }) => oneLine(`${label.padEnd(10)} ${node}  ${name}`))
   const total = confirmed.length + pending.length
@@ -130,9 +131,6 @@ function formatKeyStatus(status: KeyStatus): CommandResult {
     departed.length > 0 && 'A departed node may have the key, or still get it. Evict it if you do not know it.',
     isConfiguredKeyStale &&
       `This node was started with an earlier key. Members with a data directory restart without a change. For any other node, new, diskless or not listed here, configure the key that \`${programName} key export FILE\` writes. Renew the token of \`${programName} key metrics\` too.`,
-    bucket !== undefined &&
-      evicted.length > 0 &&
-      `Revoke the credentials that the evicted nodes have for ${bucket}. Until then they can still write through it.`,
   ].filter((note) => note !== false)
   const lines = [
     ...list('confirmed', confirmed),
@@ -148,12 +146,11 @@ function formatKeyStatus(status: KeyStatus): CommandResult {
   }
 }
 
-/** Returns the first key in a key file. */
 async function readKey(file: string): Promise<string> {
   const text = await readFile(file, 'utf8').catch((error: unknown) => {
     throw new SkeinError('file_failed', `${file} cannot be read`, {}, error)
   })
-  const [key] = parseKeyFile(text)
+  const key = parseKeyFile(text)
   if (key === undefined) throw new UsageError(`${file} has no key; \`${programName} key new\` creates one`)
   return key
 }
@@ -166,7 +163,7 @@ export async function writeNew(file: string, text: string, mode: number = 0o600)
     await handle.sync()
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    if (code === 'EEXIST') throw new SkeinError('target_exists', `${file} already exists`)
+    if (code === 'EEXIST') throw new SkeinError('invalid_argument', `${file} already exists: choose a new path`)
     throw new SkeinError('file_failed', `${file} cannot be written`, {}, error)
   }
 }

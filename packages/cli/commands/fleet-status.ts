@@ -7,6 +7,7 @@ import { findOutage, outageText } from '@skein/core/views'
 import { pagesOf, longRequestTimeoutMs, type Client } from '../http-client.ts'
 import {
   UsageError,
+  rejectWithout,
   type Call,
   type CommandResult,
   type Cell,
@@ -14,7 +15,7 @@ import {
   type Options,
   type Tone,
 } from '../command.ts'
-import { explicitNodeOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
+import { namedNodesOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
 import { clock, agoText, sizeText } from '../terminal.ts'
 import { parseDurationArgument } from './entries.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
@@ -22,6 +23,10 @@ import { reclaimOffer } from './budgets.ts'
 import { showClocks } from './version-vectors.ts'
 
 const optionalSpace = { name: 'SPACE', optional: true } as const
+
+export const lastCopyOption: Options = {
+  yes: { help: 'Remove the node even if it may have the last copy of a space.' },
+}
 
 const peersOptions: Options = {
   clocks: { help: 'Show the version vector and Merkle root of every replica, and the age of each report.' },
@@ -84,6 +89,7 @@ export const fleetCommands: readonly Command[] = [
       'Waits until another host has all writes of the space on disk, and hands over the budget rights of this node. Refuses to drop the last copy. Afterwards this node rejects requests for the space with `not_held`. To hold it again, start the node with the exact name in --spaces.',
     args: [{ name: 'SPACE' }],
     examples: ['skein spaces drop run-17'],
+    singleNode: true,
     async run(call) {
       const [space = ''] = call.args
       const { dropped, holder } = await call.client().call('dropSpace', { space }, { timeoutMs: longRequestTimeoutMs })
@@ -103,10 +109,9 @@ export const fleetCommands: readonly Command[] = [
     async run(call) {
       const client = call.client()
       const { status, isFlowing } = await sampleSyncStatus(() => statusOf(client))
-      // Tolerate an error or missing fields: nodes of older versions lack the `health` operation, or name its fields
-      // differently.
+      // The status is useful without the health report, which only a node with the health plugin serves.
       const { summary = '', problems: [worst] = [] } = (await client.call('health').catch(() => undefined)) ?? {}
-      const owner = explicitNodeOf(call) === undefined ? liveOwner(nodeDirOf(call)) : undefined
+      const owner = namedNodesOf(call).length === 0 ? liveOwner(nodeDirOf(call)) : undefined
       // The Python client finds its node through `address`.
       const processInfo = owner && {
         ...owner,
@@ -137,7 +142,6 @@ export const fleetCommands: readonly Command[] = [
         ],
         ...unreachableSeedLines(status).map((line) => ['join', line]),
         ...(status.arbiter === undefined ? [] : [['arbiter', arbiterLine(status.arbiter)]]),
-        ...(status.bucket === undefined ? [] : [['bucket', bucketLine(status.bucket)]]),
         ['spaces', status.spaces.length === 0 ? 'none yet' : String(status.spaces.length)],
       ].map(([name = '', value = '']) => `${name.padEnd(8)}${name === 'synced' ? screen.paint(tone, value) : value}`)
       const spaces = rows.map(([, line = '']) => `        ${line}`)
@@ -173,12 +177,13 @@ export const fleetCommands: readonly Command[] = [
     name: 'peers forget',
     summary: 'remove a node that is permanently gone, on all nodes',
     description:
-      'NODE is an id, or a name for all nodes of that name that are not connected. Run it once, on any node: nodes that are down learn of it when they return. A node that still runs should `skein leave` instead. A connected node cannot be forgotten, and one that returns rejoins and catches up without losing data. To lock out a node that you cannot stop, use `skein peers evict`.',
+      'NODE is an id, or a name for all nodes of that name that are not connected. Run it once, on any node: nodes that are down learn of it when they return. A node that still runs should `skein leave` instead. A connected node cannot be forgotten, and one that returns rejoins and catches up without losing data. If the node holds spaces that no other live host holds, the command names them, and forgets nothing without --yes. To lock out a node that you cannot stop, use `skein peers evict`.',
     args: [{ name: 'NODE' }],
+    options: lastCopyOption,
     examples: ['skein peers forget 6dedb4efc6684685', 'skein peers forget host-c'],
     async run(call) {
       const [node = ''] = call.args
-      const data = await call.client().call('forget', { node })
+      const data = await call.client().call('forget', { node, force: call.has('yes') })
       const isId = /^[0-9a-f]{16}$/.test(node)
       const who = isId ? node : `${oneLine(node)} (${data.nodes.join(', ')})`
       const text = `Forgot ${who}. If it is still running, it will rejoin: stop it, or evict it.`
@@ -193,19 +198,17 @@ export const fleetCommands: readonly Command[] = [
       'The node hands over its budget rights, waits until another host has stored all its data, and is removed from the roster of every node. Its data directory may then be deleted. If it is started again, it rejoins. If no host confirms, the command fails, and the node keeps running as a member. For a restart or an upgrade, just stop the node.',
     options: { timeout: { placeholder: 'TIME', help: 'How long to wait for another host (10s).' } },
     examples: ['skein leave', 'skein leave --timeout 30s'],
+    singleNode: true,
     async run(call) {
       const timeoutMs = parseDurationArgument(call.text('timeout') ?? '10s', 's')
       call.screen.progress('handing over …')
       const data = await call.client().call('leave', { timeoutMs }, { timeoutMs: longRequestTimeoutMs })
-      const { node, confirmedBy, outdatedPeers, keptBudgets } = data
-      const notes = [
-        ...outdatedPeers.map((peer) => `${peer} runs Skein 0.3: run \`skein peers forget ${node}\` there.`),
-        ...keptBudgets.map(({ space, key }) =>
-          oneLine(
-            `${node} still has rights or reservations in ${space} ${key}: run \`skein budget reclaim\` on another host.`,
-          ),
+      const { node, confirmedBy, keptBudgets } = data
+      const notes = keptBudgets.map(({ space, key }) =>
+        oneLine(
+          `${node} still has rights or reservations in ${space} ${key}: run \`skein budget reclaim\` on another host.`,
         ),
-      ]
+      )
       return {
         data,
         text: `${node} has left the fleet. Its data is on ${confirmedBy.join(', ')}.`,
@@ -218,6 +221,7 @@ export const fleetCommands: readonly Command[] = [
     summary: 'list the nodes for which history is retained; with NODE, add one',
     args: [{ name: 'NODE', optional: true }],
     examples: ['skein peers roster', 'skein peers roster 6dedb4efc6684685'],
+    singleNode: true,
     async run(call) {
       const [node] = call.args
       const client = call.client()
@@ -228,6 +232,7 @@ export const fleetCommands: readonly Command[] = [
   {
     name: 'sync',
     summary: 'run anti-entropy with all peers now',
+    description: 'Exits with 1 if a session fails, or a member is unreachable.',
     args: [optionalSpace],
     examples: ['skein sync', 'skein sync tasks'],
     async run(call) {
@@ -246,10 +251,12 @@ export const fleetCommands: readonly Command[] = [
       ])
       const columns = ['space', 'peer', 'outcome', 'deltas', 'cells', 'bytes']
       const none = 'no peers to sync with'
+      const missing = describeOutage((await call.client().call('peers')).peers)
       return {
         data: sessions,
         text: { columns, rows, none },
-        ok: sessions.every(({ outcome }) => outcome !== 'failed'),
+        ...(missing !== undefined && { note: missing }),
+        ok: missing === undefined && sessions.every(({ outcome }) => outcome !== 'failed'),
       }
     },
   },
@@ -264,12 +271,15 @@ export const fleetCommands: readonly Command[] = [
       file: { placeholder: 'FILE', help: 'With --audit: check an exported copy. Requires no node.' },
     },
     examples: ['skein verify', 'skein verify tasks --json', 'skein verify --audit'],
+    local: (call) => call.has('file'),
+    singleNode: (call) => call.has('audit'),
     async run(call) {
       if (call.has('audit')) {
         if (call.args.length > 0) throw new UsageError('--audit checks the whole node, not one space')
         const file = call.text('file')
         return file === undefined ? verifyNodeAudit(call) : verifyAuditFile(file)
       }
+      rejectWithout(call, 'file', '--audit')
       call.screen.progress('verifying …')
       const response = await call.client().call('verify', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs })
       const tones = {
@@ -314,11 +324,6 @@ function versionsLine({ version: own, peers: all }: Pick<NodeView, 'version' | '
   return parts.length === 0 ? own : `${own}; other nodes differ: ${parts.join('; ')}`
 }
 
-function bucketLine({ name, requests, snapshotMs }: NonNullable<NodeView['bucket']>): string {
-  const snapshot = snapshotMs === undefined ? 'no snapshot yet' : `last snapshot ${agoText(Date.now() - snapshotMs)}`
-  return `${name}, ${snapshot}, ${countText(requests, 'request')} since startup`
-}
-
 function arbiterLine({ name, state, reason = 'it is not responding' }: ArbiterStatus): string {
   return state === 'up' ? name : `${name}. Exclusive tasks are blocked: ${reason}`
 }
@@ -329,7 +334,7 @@ function statusOf(client: Client): Promise<NodeView> {
 
 async function peers(call: Call): Promise<CommandResult> {
   if (call.has('clocks')) return showClocks(call)
-  if (call.text('space') !== undefined) throw new UsageError('--space requires --clocks')
+  rejectWithout(call, 'space', '--clocks')
   const response = await call.client().call('peers')
   const outage = describeOutage(response.peers)
   const lines = [...(outage === undefined ? [] : [outage]), ...unreachableSeedLines(response)]
@@ -443,7 +448,8 @@ export async function sampleSyncStatus(
   fetchStatus: () => Promise<NodeView>,
 ): Promise<{ status: NodeView; isFlowing: boolean }> {
   const first = await fetchStatus()
-  if (first.fleet.gaps === 0 && first.fleet.joining !== true) return { status: first, isFlowing: false }
+  if (first.fleet.gaps === 0 && first.fleet.resuming !== true && first.joining === undefined)
+    return { status: first, isFlowing: false }
   await new Promise((resolve) => setTimeout(resolve, recheckDelayMs))
   const status = await fetchStatus()
   return { status, isFlowing: status.fleet.lagMs < recheckDelayMs }
@@ -456,6 +462,7 @@ export function describeSyncStatus(
 ): { readonly line: string; readonly tone: Tone } {
   const { state, peers: all, fleet } = status
   if (state !== 'open') return { line: `the node rejects writes: ${state}`, tone: 'bad' }
+  if (status.joining !== undefined) return { line: `no: not joined yet: ${oneLine(status.joining)}`, tone: 'bad' }
   if (fleet.gaps > 0 && !isFlowing) {
     const since = fleet.lagMs === 0 ? '' : `, the oldest for ${durationText(fleet.lagMs)}`
     const description = `missing ${countText(fleet.gaps, 'change')} from peers${since}`
@@ -463,7 +470,7 @@ export function describeSyncStatus(
   }
   const reachable = all.filter(isReachable)
   if (reachable.length === 0) return describeIsolated(status)
-  if (fleet.joining === true) return { line: 'no: this node is still catching up after joining', tone: 'bad' }
+  if (fleet.resuming === true) return { line: 'no: this node is still catching up after its restart', tone: 'bad' }
   const collisions = reachable.flatMap(({ node, nameCollisions }) =>
     nameCollisions.map((name) => `${oneLine(name)} at ${node}`),
   )

@@ -1,5 +1,6 @@
 /** `skein mcp`, started as an MCP client would start it. */
-import { readFile, readdir } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { readFile, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { Client, type ClientOptions } from '@modelcontextprotocol/client'
@@ -9,6 +10,7 @@ import { serveNode, temporaryDir } from '../../../test/support/service/http/serv
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { openOrConnect } from '../../client/local/open-or-connect.ts'
 import { daemon, skein, type Daemon } from '../../../test/support/cli/cli.test-kit.ts'
+import { startProxy } from '../../../test/support/client/proxy.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const binPath = join(import.meta.dirname, '../../../bin/skein.js')
@@ -136,7 +138,7 @@ test('with a token, the agent has the name and permissions of the token', async 
   expect(await anonymous.call('list_tasks', {})).toMatchObject({ isError: true, error: 'unauthenticated' })
   await using reader = await agent('codex', [], {}, { ...environment, SKEIN_TOKEN: token })
   await reader.call('add_task', { task: 'review/1', input: 1 })
-  expect(await reader.call('history', { key: 'task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
+  expect(await reader.call('history', { key: '.skein/task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
   expect(await reader.call('next_task', { names: ['review'] })).toMatchObject({ isError: true, error: 'forbidden' })
 })
 
@@ -149,6 +151,38 @@ test('without a running node, all agents of a user share one, which outlives the
     expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
   }
   expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
+})
+
+test('a fresh configuration starts a node, but not beside a daemon that is down', async () => {
+  await using home = await temporaryDir()
+  const environment = { HOME: home.dir, USERPROFILE: home.dir }
+  const stopped = await daemon(['--dir', 'first', '--http', 'none'], { cwd: home.dir })
+  await stopped.stop()
+  await using worker = await agent('codex', [], {}, environment)
+  const task = { task: 'review/1', input: null }
+  const message = expect.stringContaining('skein up') as string
+  expect(await worker.call('add_task', task)).toMatchObject({ isError: true, message })
+  expect(existsSync(home.path('.skein'))).toBe(false)
+
+  await rm(home.path('first'), { recursive: true })
+  expect(await worker.call('add_task', task)).toMatchObject({ added: true })
+  expect((await skein(['tasks', 'fleet'], { cwd: home.dir })).out).toContain('review/1')
+})
+
+test.each(['SIGKILL', 'SIGSTOP'] as const)('after %s, a session moves to the next node', async (signal) => {
+  await using first = await daemon(['--dir', folder.path(signal)])
+  // The session must begin at the first node, even if that is slow to answer.
+  await using second = await startProxy(Number(new URL(node.ready.http).port))
+  second.deaf = true
+  await using worker = await agent('codex', [], {}, { SKEIN_NODE: `${first.ready.http},${second.url}` })
+  await worker.call('list_tasks', {})
+  second.cut()
+  const interrupted = worker.call('next_task', { names: ['none'], waitMs: 20_000 })
+  await worker.call('list_tasks', {})
+  first.child.kill(signal)
+  expect(await interrupted).toMatchObject({ isError: true, error: 'outcome_unknown', isRetryable: false })
+  expect(await worker.call('add_task', { task: `moved/${signal}`, input: null })).toMatchObject({ added: true })
+  expect((await skein(['tasks', 'fleet', 'moved', '--node', node.ready.http])).out).toContain(signal)
 })
 
 test('commands find the node that the agents of a user share, in the default directory', async () => {
@@ -185,7 +219,7 @@ test.each([
     'notifications/resources/updated',
     ({ params }) => void updatedUris.push(params.uri),
   )
-  const uri = `skein://entries/fleet/task%2Fwatched%2F${year}`
+  const uri = `skein://entries/fleet/.skein%2Ftask%2Fwatched%2F${year}`
   await subscriber.call('add_task', { task: `watched/${year}`, input: 1 })
   if (year === '2025') await subscriber.client.subscribeResource({ uri })
   else await subscriber.client.listen({ resourceSubscriptions: [uri] })
@@ -232,7 +266,7 @@ test('a client keeps its session and subscriptions across a node restart, and an
     'notifications/resources/updated',
     ({ params }) => void updatedUris.push(params.uri),
   )
-  await subscriber.client.subscribeResource({ uri: 'skein://entries/fleet/task%2Fask%2F1' })
+  await subscriber.client.subscribeResource({ uri: 'skein://entries/fleet/.skein%2Ftask%2Fask%2F1' })
   const interrupted = subscriber.call('next_task', { names: ['ask'], waitMs: 20_000 })
   await subscriber.call('list_tasks', {})
   await first[Symbol.asyncDispose]()

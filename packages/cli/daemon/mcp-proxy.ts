@@ -1,5 +1,5 @@
 /**
- * `skein mcp`: a stdio proxy that forwards an MCP client's messages to the local node. The node runs the MCP server,
+ * `skein mcp`: a stdio proxy that forwards an MCP client's messages to a node. The node runs the MCP server,
  * which keeps each agent's own process small.
  *
  * While no node is reachable, the proxy tries to connect again on each tool call. If it still cannot connect, the call
@@ -8,10 +8,11 @@
 import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/common'
+import type { Plugin } from '@skein/core/plugin'
 import { Client, responseTimeoutMs } from '../http-client.ts'
 import type { Call } from '../command.ts'
 import { readLines } from '../read-lines.ts'
-import { findNode } from '@skein/client/discovery'
+import { findNodes } from '@skein/client/discovery'
 
 /**
  * How long to keep trying to reconnect to the node, which may only be restarting. This is below the 60 s after which
@@ -32,14 +33,15 @@ interface Message {
  */
 const sessionMethods = new Set(['initialize', 'notifications/initialized', 'resources/subscribe'])
 
-export async function serve(call: Call): Promise<undefined> {
+/** `plugins` have the tool sets that the node offers in addition to those of `skein up`. */
+export async function serve(call: Call, plugins: readonly Plugin[] = []): Promise<undefined> {
   const { stop } = call
   /** Appended to the agent's default name, so that two sessions of the same client count as distinct agents. */
   const suffix = Math.random().toString(16).slice(2, 6)
   const sessionMessages = new Map<string, string>()
   const pending = new Map<string | number, { readonly method: string; readonly line: string }>()
   let isEnded = false
-  const open = createConnector(call, suffix)
+  const open = createConnector(call, suffix, plugins)
   let { server, isNode } = await open()
   const respond = (message: object): void =>
     void process.stdout.write(`${JSON.stringify({ jsonrpc: '2.0', ...message })}\n`)
@@ -62,7 +64,7 @@ export async function serve(call: Call): Promise<undefined> {
       for (const [id, { method }] of pending) {
         if (method !== 'tools/call' || !isNode) continue
         pending.delete(id)
-        fail(id, 'peer_unreachable', 'the node stopped during this call, which may have been executed')
+        fail(id, 'outcome_unknown', 'the node was lost during this call, which may have been executed')
       }
       ;({ server, isNode } = await open())
       if (isEnded) server.end()
@@ -77,8 +79,8 @@ export async function serve(call: Call): Promise<undefined> {
       // Do not reject malformed input here. It is forwarded like any other message, and the server responds with the
       // error.
       const { id, method, params } = Object(tryParseJson(text)) as Message
-      if (method === 'tools/call' && id !== undefined && Buffer.byteLength(line) > limits.streamMessageBytes) {
-        fail(id, 'too_large', `a call must be at most ${limits.streamMessageBytes} bytes`)
+      if (method === 'tools/call' && id !== undefined && Buffer.byteLength(line) > limits.requestBytes) {
+        fail(id, 'too_large', `a call must be at most ${limits.requestBytes} bytes`)
         continue
       }
       if (method !== undefined && sessionMethods.has(method)) sessionMessages.set(`${method} ${params?.uri}`, line)
@@ -106,11 +108,12 @@ interface Server {
 }
 
 /**
- * Returns a function that opens an MCP connection to the node. If the user named no node, the function starts the local
- * node when necessary. If no node can be reached, it returns an in-process fallback server.
+ * Returns a function that opens an MCP connection to the node. Given a list of nodes, each call chooses among them
+ * again. If no node can be reached, it returns an in-process fallback server.
  */
-function createConnector(call: Call, suffix: string): () => Promise<Server> {
-  const { environment } = call
+function createConnector(call: Call, suffix: string, plugins: readonly Plugin[]): () => Promise<Server> {
+  const { environment, text, screen } = call
+  const warn = (line: string): void => screen.warn(`warning: ${line}`)
   const token = environment['SKEIN_TOKEN'] || undefined
   const agent = call.text('agent') ?? (environment['SKEIN_AGENT'] || undefined)
   const [tools, space] = [call.text('tools'), environment['SKEIN_SPACE']]
@@ -120,7 +123,7 @@ function createConnector(call: Call, suffix: string): () => Promise<Server> {
   return async () => {
     for (const untilMs = performance.now() + retryWindowMs; ; await sleep(retryIntervalMs)) {
       try {
-        const client = new Client({ node: await findNode(call), token, agent })
+        const client = new Client({ node: await findNodes({ environment, text, mayStart: true }), token, agent, warn })
         const { socket } = await client.open('GET', `/mcp?${query.toString()}`, {
           headers,
           timeoutMs: responseTimeoutMs,
@@ -130,7 +133,7 @@ function createConnector(call: Call, suffix: string): () => Promise<Server> {
       } catch (error) {
         if (performance.now() < untilMs) continue
         retryWindowMs = 0
-        return { server: await startFallbackServer(call, error as Error), isNode: false }
+        return { server: await startFallbackServer(call, plugins, error as Error), isNode: false }
       }
     }
   }
@@ -141,7 +144,7 @@ function createConnector(call: Call, suffix: string): () => Promise<Server> {
  * which need no node, and fails every tool call with `cause`. MCP clients show the error of a tool call more clearly
  * than a failure at startup.
  */
-async function startFallbackServer(call: Call, cause: Error): Promise<Duplex> {
+async function startFallbackServer(call: Call, plugins: readonly Plugin[], cause: Error): Promise<Duplex> {
   const [{ duplexPair }, { serveJsonLines }, { loadToolSets }, { defaultPlugins }, { ReadVersions }] =
     await Promise.all([
       import('node:stream'),
@@ -155,8 +158,8 @@ async function startFallbackServer(call: Call, cause: Error): Promise<Duplex> {
     const { code = '' } = cause as { readonly code?: string }
     throw new SkeinError(Object.hasOwn(errorTable, code) ? (code as ErrorCode) : 'peer_unreachable', cause.message)
   }
-  const sets = await loadToolSets(defaultPlugins(), call.text('tools'))
-  const options = { input: far, output: far, maxBufferSize: limits.streamMessageBytes * 2, sets, space: undefined }
+  const sets = await loadToolSets([...defaultPlugins(), ...plugins], call.text('tools'))
+  const options = { input: far, output: far, maxBufferSize: limits.requestBytes * 2, sets, space: undefined }
   const reads = { versions: new ReadVersions(), caller: '' }
   void serveJsonLines({ ...options, reads, agentOf: () => undefined, call: async () => reject(), watch: reject }).then(
     () => far.end(),

@@ -6,29 +6,13 @@ import { readFile, readdir } from 'node:fs/promises'
 import { SkeinError } from '@skein/core/common'
 import { libp2pInstallCommand } from '@skein/core/libp2p-install-command'
 import type { Plugin } from '@skein/core/plugin'
-import { agentsPlugin } from '@skein/agents/plugin'
-import { codingAgentsPlugin } from '@skein/coding-agents/plugin'
 import { healthPlugin } from '@skein/health/plugin'
 import { memoryPlugin, type MemoryOptions } from '@skein/memory/plugin'
 import { driftPlugin } from '@skein/worker/plugin'
 import { benchPlugin } from '../bench/plugin.ts'
 
-export interface DefaultPluginOptions extends MemoryOptions {
-  /** Set to false to disable the web console. */
-  readonly hasConsole?: boolean
-}
-
-export function defaultPlugins({ hasConsole = true, embeddings }: DefaultPluginOptions = {}): readonly Plugin[] {
-  return [
-    memoryPlugin(embeddings && { embeddings }),
-    driftPlugin,
-    agentsPlugin,
-    codingAgentsPlugin,
-    healthPlugin,
-    benchPlugin,
-    lazyLibp2pPlugin,
-    ...(hasConsole ? [consolePlugin] : []),
-  ]
+export function defaultPlugins(memory?: MemoryOptions): readonly Plugin[] {
+  return [memoryPlugin(memory), driftPlugin, healthPlugin, benchPlugin, lazyLibp2pPlugin, consolePlugin]
 }
 
 /**
@@ -41,7 +25,7 @@ const lazyLibp2pPlugin: Plugin = {
     const { openLibp2pTransport } = await import('skein-libp2p').catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
       const message = `the libp2p transport is not installed. Run: ${libp2pInstallCommand()}`
-      throw new SkeinError('transport_missing', message, { transport: 'libp2p' }, error)
+      throw new SkeinError('misconfigured', message, { transport: 'libp2p' }, error)
     })
     return openLibp2pTransport(options)
   },

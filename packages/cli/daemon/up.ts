@@ -12,7 +12,6 @@ import {
   openNode,
   type CommandOptions,
   type ConflictEndpointOptions,
-  type CustomRule,
   type NotificationBody,
   type OpenOptions,
   type SkeinNode,
@@ -20,7 +19,7 @@ import {
 } from '@skein/core'
 import { endpointText, type ExternalEndpoint } from '../config-value-parsers.ts'
 import { createHttp, type HttpServer } from '@skein/core/server'
-import type { Deadlines } from '@skein/core/plugin'
+import type { Deadlines, Plugin } from '@skein/core/plugin'
 import {
   httpResponseRecorder,
   syncRecorder,
@@ -40,9 +39,7 @@ import { stopNode, waitForPendingStart } from '@skein/client/background-node'
 import type { WsTls } from '@skein/core/ws'
 import { expiryMs, watchCertificates, type Certificates } from '../certificates.ts'
 import { UnreachableError, UsageError, type CommandResult, type Call } from '../command.ts'
-import { FleetMember, startOtlpReceiver, type FleetRepository } from '@skein/coding-agents/daemon'
-import { nodeOfFleet, readFleetKey, readRepositorySpace, toDialableUrl } from '@skein/client/discovery'
-import { ControllerProcess } from './controller-process.ts'
+import { toDialableUrl } from '@skein/client/discovery'
 import { programName, quoted } from '../program-name.ts'
 import {
   defaultNodeDir,
@@ -59,7 +56,8 @@ import {
   writeOwner,
   type Owner,
 } from '@skein/core/data-dir'
-import { embeddingsOf, type ConfigValues } from '../config.ts'
+import { checkDirectoryFormat } from '@skein/core/format-version'
+import { embeddingsOf, type ConfigValues, type ResolvedConfig } from '../config.ts'
 import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { openingLines, sizeText } from '../terminal.ts'
 import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
@@ -88,13 +86,26 @@ export interface RunningNode {
   readonly log: Loggers
 }
 
-export async function up(call: Call): Promise<CommandResult | undefined> {
+/** What another program adds to the node of `skein up`. */
+export interface UpOptions {
+  /** Replaces the settings that `resolveSettings` returns. */
+  readonly settings?: ResolvedConfig
+  /** Loaded in addition to the default plugins. */
+  readonly plugins?: readonly Plugin[]
+  /** Starts a process that depends on the node. It is called once the node is ready, and stopped before the node. */
+  readonly startCompanion?: (running: RunningNode) => { stop(): Promise<void> } | undefined
+}
+
+export async function up(
+  call: Call,
+  { settings, plugins = [], startCompanion }: UpOptions = {},
+): Promise<CommandResult | undefined> {
   const startedMs = performance.now()
   limitHeapGrowth()
-  const { config, customRules, agentsFile, errors, warnings, sources } = await resolveSettings(call)
+  const { config, errors, warnings } = settings ?? (await resolveSettings(call))
   if (errors.length > 0) {
     throw new UsageError(
-      `${errors.map(formatConfigProblem).join('\n')}\n\`${programName} config check\` shows all settings`,
+      `${errors.map(formatConfigProblem).join('\n')}\n\`${call.program} config check\` shows all settings`,
     )
   }
   // Reading `call.stop` installs the signal handlers. A signal received during startup takes effect once the node has
@@ -110,63 +121,42 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
     sink: process.stderr,
   })
   for (const warning of warnings) log.config.warn(formatConfigProblem(warning))
+  // Check before stopping a background node, which this process could not replace.
+  checkDirectoryFormat(config.dir)
   await waitForPendingStart(config.dir)
   // If this process replaces a background node, write the `starting` marker file. The marker makes the background
   // node's clients wait for this process instead of starting another background node.
   const isReplaced = liveOwner(config.dir)?.startedBy !== undefined
   if (isReplaced) writeFileSync(startingPath(config.dir), '')
   if (await stopNode(config.dir)) log.node.info('this node replaces the background node that its clients had started')
-  startOtlpReceiver()
-  // In a clone that has joined a fleet, run as the node of that fleet.
-  const isRepositoryNode = sources.dir === 'default' && readRepositorySpace(config.dir) !== undefined
-  const fleet = isRepositoryNode ? await nodeOfFleet(config.dir, call.environment) : undefined
-  const { fleetKey, bucket, listen: fleetListen, repository } = fleet ?? {}
-  const fleetOptions = {
-    ...(fleetKey !== undefined && { fleetKey, keyRotation: false }),
-    ...(bucket !== undefined && { bucket }),
-    ...(fleetListen !== undefined && sources.listen === 'default' && { listen: fleetListen }),
-  }
-  const http = isRepositoryNode && sources.http === 'default' ? { host: '127.0.0.1', port: 0 } : config.http
-  const running = await start(
-    { ...config, http },
-    customRules,
-    call.has('quarantine') ? 'quarantine' : 'fail',
-    log,
-    fleetOptions,
-  ).finally(() => isReplaced && rmSync(startingPath(config.dir), { force: true }))
+  const running = await start(config, call.has('quarantine') ? 'quarantine' : 'fail', log, { plugins }).finally(
+    () => isReplaced && rmSync(startingPath(config.dir), { force: true }),
+  )
   const readyMs = Math.round(performance.now() - startedMs)
   const { node, http: server, listen, advertise } = running
   const url = server?.port === 0 ? undefined : server?.url
-  if (url !== undefined) register(config.dir, url, log)
+  register(config.dir, url, log)
   const facts = { dir: config.dir, http: url, listen, advertise, readyMs }
-  log.node.info(facts, 'ready')
+  log.node.info(facts, node.status().joining === undefined ? 'ready' : 'started, but has not joined its fleet yet')
   screen.line(
     call.json
       ? JSON.stringify({ node: node.id, ...facts, socket: server?.socketPath })
-      : readyText(running, config, readyMs),
+      : readyText(call.program, running, config, readyMs),
   )
   releaseStartupMemory()
-  const address = server?.socketPath === undefined ? server?.url : `unix:${server.socketPath}`
-  const { fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys } = config
-  const keyFiles = [fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
-  const controller =
-    agentsFile === undefined || address === undefined
-      ? undefined
-      : new ControllerProcess({ config: agentsFile, dir: config.dir, node: address, keyFiles, log })
-  if (repository !== undefined) runFleetMember(node, config.dir, repository, signal)
+  const companion = startCompanion?.(running)
   let failed: SkeinError | undefined
   let hasLeft = false
   const reason = await pollUntilStop(signal, failureCheckMs, () => {
     // Stop one interval after the node has left, so that `skein leave` can exit before its container does.
     if (hasLeft) return 'left'
     hasLeft = node.hasLeft
-    const hasKeyChanged = isRepositoryNode && readFleetKey(config.dir) !== fleetKey
     const before = failed
     failed = node.failure
-    return hasKeyChanged ? new SkeinError('closed', 'the fleet key has changed') : before
+    return before
   })
   const failure = reason === 'left' ? undefined : reason
-  await controller?.stop()
+  await companion?.stop()
   if (failure !== undefined) log.node.fatal({ err: failure }, 'this process cannot continue: restarting the node')
   await stop(running)
   if (failure !== undefined && !signal.aborted) reexec()
@@ -182,10 +172,9 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
 
 export async function start(
   config: ConfigValues,
-  customRules: readonly CustomRule[],
   onCorruption: 'fail' | 'quarantine',
   log: Loggers,
-  { embeddings = embeddingsOf(config), ...overrides }: Omit<OpenOptions, 'plugins'> & MemoryOptions = {},
+  { embeddings = embeddingsOf(config), plugins = [], ...overrides }: OpenOptions & MemoryOptions = {},
   note: Pick<Owner, 'startedBy' | 'starter' | 'options'> = {},
 ): Promise<RunningNode> {
   const { dir, retentionMs, retentionBytes, auditMs, tasksMs, listen, advertise } = config
@@ -205,10 +194,11 @@ export async function start(
     transport: config.transport,
     libp2p: { relay: config.libp2pRelay === 'on', discover: config.libp2pDiscover === 'on' },
     advertise: advertise ?? [],
-    ...(config.bucket !== undefined && { bucket: config.bucket }),
     // A plain seed never implies TLS, because a fleet moves to TLS one node at a time.
     join: config.join.map((seed) => (config.transport === 'ws' && !/^dns:|\//.test(seed) ? `ws://${seed}` : seed)),
-    fleetKey: [config.fleetKey, ...config.oldFleetKeys].filter((key) => key !== undefined),
+    // A daemon keeps trying to join, and meanwhile tells probes and clients why it has not.
+    joinTimeoutMs: 0,
+    fleetKey: config.fleetKey,
     ...(tls !== undefined && { tls }),
     ...(config.name !== undefined && { name: config.name }),
     uniqueName: config.uniqueName === 'on',
@@ -216,15 +206,14 @@ export async function start(
     // A node that accepts signed tokens must know which of them were revoked.
     spaces: config.jwtKeys === undefined ? config.spaces : [...config.spaces, revocationSpace],
     conflicts: conflictOptionsOf(config, log),
-    customRules,
-    plugins: defaultPlugins({ hasConsole: config.ui === 'console', ...(embeddings && { embeddings }) }),
+    plugins: [...defaultPlugins(embeddings && { embeddings }), ...plugins],
     ...(config.arbiter !== undefined && { arbiter: config.arbiter }),
     ...(config.arbiterKeyFile !== undefined && { arbiterKeyFile: config.arbiterKeyFile }),
     observer(id) {
       bindNodeId(log, id)
-      return createObserver({ log, metrics, tracing: tracer?.openTracing(id) })
+      const observer = createObserver({ log, metrics, tracing: tracer?.openTracing(id) })
+      return { ...observer, transportEvent: transportEventReporter(metrics, log) }
     },
-    onTransportEvent: transportEventReporter(metrics, log),
     ...overrides,
   }).catch((error: unknown) => {
     throw explainPeerListenError(explainLockError(error, dir), config)
@@ -400,8 +389,8 @@ function openSignedTokens(
   return new SignedTokens(node, { keyFile: jwtKeys, audience: jwtAudience, onKeyFileError })
 }
 
-/** Lets this user's clients find the node's socket by its URL. */
-function register(dir: string, url: string, log: Loggers): void {
+/** Lets this user's clients find the node, and wait for it while it is stopped. */
+function register(dir: string, url: string | undefined, log: Loggers): void {
   try {
     registerOwnNode(dir, url)
   } catch (error) {
@@ -427,14 +416,6 @@ export async function stop({ node, http, log }: RunningNode): Promise<void> {
     clearTimeout(deadline)
   }
   log.node.info('stopped')
-}
-
-/**
- * Runs this node's duties as a member of a git repository's fleet, in the background, until `signal` aborts. The
- * repository is the clone in the working directory.
- */
-export function runFleetMember(node: SkeinNode, dir: string, repository: FleetRepository, signal: AbortSignal): void {
-  void new FleetMember(node, dir, process.cwd(), repository).run(signal)
 }
 
 /**
@@ -488,13 +469,12 @@ function explainPeerListenError(error: unknown, { listen, libp2pListen }: Config
 
 /** Converts a listen failure into an error with advice for the operator. */
 function explainListenError(error: unknown, address: string, flag: string, free = '127.0.0.1:0'): unknown {
-  if (!(error instanceof SkeinError)) return error
+  if (!(error instanceof SkeinError) || error.code !== 'listen_failed') return error
   const { code: cause = '' } = (error.cause ?? {}) as NodeJS.ErrnoException
-  if (error.code === 'address_in_use' || cause === 'EADDRINUSE') {
+  if (cause === 'EADDRINUSE') {
     const hint = `Is a node already running? If not, use another port: ${flag} ${free} picks a free one.`
     return new UnreachableError(error.code, `${address} is in use by another process`, hint)
   }
-  if (error.code !== 'listen_failed' && error.code !== 'address_unavailable') return error
   const hint =
     cause === 'EACCES'
       ? `Ports below 1024 require administrator privileges: choose another with ${flag}.`
@@ -505,13 +485,20 @@ function explainListenError(error: unknown, address: string, flag: string, free 
 /** Flags that let a second node run on the same host. */
 const secondNodeFlags = '--dir second --listen 127.0.0.1:0 --http 127.0.0.1:0'
 
-function readyText({ node, http, listen, advertise }: RunningNode, config: ConfigValues, readyMs: number): string {
-  const { dir, ui } = config
-  const { spaces } = node.status()
+function readyText(
+  program: string,
+  { node, http, listen, advertise }: RunningNode,
+  config: ConfigValues,
+  readyMs: number,
+): string {
+  const { dir } = config
+  const { spaces, joining } = node.status()
   const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
   const [first] = advertise
   return [
-    `node ${node.id} is ready after ${readyMs} ms`,
+    joining === undefined
+      ? `node ${node.id} is ready after ${readyMs} ms`
+      : `node ${node.id} has started, and is not ready until it has joined its fleet: ${joining}`,
     `  data   ${dir}: ${countText(spaces.length, 'space')}, ${countText(entries, 'entry', 'entries')}`,
     `  http   ${http === undefined ? 'none' : http.url}`,
     ...(http === undefined || http.port === 0 ? [] : accessLines(http, config)),
@@ -522,13 +509,13 @@ function readyText({ node, http, listen, advertise }: RunningNode, config: Confi
       : [
           '',
           'Next, in another terminal:',
-          `  ${programName} set tasks t-1 status=todo${nodeFlag(http, dir)}  # a first write`,
-          ...(ui === 'none' || http.port === 0
-            ? []
-            : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),
+          joining === undefined
+            ? `  ${programName} set tasks t-1 status=todo${nodeFlag(http, dir)}  # a first write`
+            : `  ${programName} status${nodeFlag(http, dir)}  # whether it has joined`,
+          ...(http.port === 0 ? [] : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),
           ...(first === undefined || node.hasSeeds
             ? []
-            : [`  ${programName} up ${secondNodeFlags} --join ${first}  # a second node`]),
+            : [`  ${program} up ${secondNodeFlags} --join ${first}  # a second node`]),
         ]),
     '',
     'Ctrl-C stops it.',
@@ -536,11 +523,11 @@ function readyText({ node, http, listen, advertise }: RunningNode, config: Confi
 }
 
 /** Describes how to authenticate on the node's port. */
-function accessLines({ url, service }: HttpServer, { dir, ui, httpAuth }: ConfigValues): string[] {
+function accessLines({ url, service }: HttpServer, { dir, httpAuth }: ConfigValues): string[] {
   if (httpAuth === 'none') return ['  token  not required: every user of this host has all permissions']
   const tokenLine = `  token  ${operatorTokenPath(dir)} (your own commands and clients need none)`
   // The link logs its reader in, so it is printed only to a terminal, never to a log.
-  if (ui === 'none' || !process.stdout.isTTY) return [tokenLine]
+  if (!process.stdout.isTTY) return [tokenLine]
   try {
     const token = new TokenStore(tokensPath(dir)).createSession('operator')
     const { code } = service.codes.create('operator', token, printedCodeValidMs)

@@ -1,5 +1,5 @@
 /** The observer: traces across two nodes, metrics of peer failures and tasks, and deduplication of log lines. */
-import { encodeMemberMeta } from '../../../src/gossip/member-table.ts'
+import { emptyMemberInfo } from '../../../src/gossip/member-table.ts'
 import { trace } from '@opentelemetry/api'
 import { afterEach, expect, test, vi } from 'vitest'
 import { SkeinError } from '../../../src/base/errors.ts'
@@ -73,6 +73,7 @@ test('invalid data from a peer and failed dials are counted', async () => {
     memory: true,
     listen: 'ws://127.0.0.1:0',
     join: 'ws://127.0.0.1:1',
+    joinTimeoutMs: 0,
     observer: observer('one', metrics),
   })
   await using badPeer = openWsTransport()
@@ -134,7 +135,10 @@ test('a stuck task is counted, and marked in the listing', async () => {
   await tasks.add('pack/o-1', { input: null })
   expect(await metrics.text()).toContain('skein_stuck_tasks{name="pack"} 0\n')
   const start = [{ by: 'bob', at: Date.now() - 7_200_000, leaseMs: 60_000 }]
-  await space.record('task/pack/o-1').set({ attempts: { '1.bob': { start } } }).durable
+  await space
+    .as({ allowReserved: true })
+    .record('.skein/task/pack/o-1')
+    .set({ attempts: { '1.bob': { start } } }).durable
   expect(await metrics.text()).toContain('skein_stuck_tasks{name="pack"} 1\n')
   expect((await tasks.get('pack/o-1'))?.summary).toBe(
     'bob is running attempt 1. No progress for 2 h, which is unusually long.',
@@ -152,10 +156,9 @@ test('rejections are logged with node names instead of ids', () => {
   const node = 'a'.repeat(16) as NodeId
   const nodeObserver = observer('one', openMetrics(), lines)
   const member = {
+    ...emptyMemberInfo,
     node,
-    address: '',
-    zone: encodeMemberMeta('eu', 'oslo'),
-    version: 0,
+    name: 'oslo',
     incarnation: 0,
     state: 'alive',
   } as const
@@ -216,7 +219,7 @@ test('unauthenticated clients cannot flood the log: each rejection is counted, b
 test('a dead member is logged as a warning, and one that leaves gracefully is not', () => {
   const lines: string[] = []
   const nodeObserver = observer('one', openMetrics(), lines)
-  const member = { node: 'a'.repeat(16) as NodeId, address: '', zone: '', version: 1, incarnation: 1, sinceMs: 0 }
+  const member = { ...emptyMemberInfo, node: 'a'.repeat(16) as NodeId, incarnation: 1, sinceMs: 0 }
   for (const state of ['left', 'dead'] as const)
     nodeObserver.event?.({ kind: 'member', member: { ...member, state }, before: 'alive' })
   const records = lines.map((line) => JSON.parse(line) as { level: string; msg: string })

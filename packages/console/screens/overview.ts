@@ -1,6 +1,7 @@
 /**
  * The overview screen. From top to bottom: what needs an operator, what the agents are doing, and what was completed.
  */
+import { taskPrefix } from '@skein/core/reserved-keys'
 import type { ComponentChildren, VNode } from 'preact'
 import type { ResponseOf } from '@skein/core/plugin'
 import type { Health, HealthProblem, Timeline } from '@skein/health'
@@ -13,6 +14,7 @@ import {
   StatusIcon,
   TerminalCommand,
   Time,
+  clockTime,
   count,
   spanText,
   timeText,
@@ -20,8 +22,7 @@ import {
 } from '../components.ts'
 import { to } from '../route.ts'
 import { useRowKeys } from '../pagination.ts'
-import { Events } from '../timeline.ts'
-import { clockTime, useTimeline } from '../timeline-state.ts'
+import { Events, useTimeline } from '../timeline.ts'
 
 const everyMs = 2_000
 /** Rows per list; as many as fit on a screen. */
@@ -34,7 +35,7 @@ const maxEvents = 5
 const maxAgents = 50
 const maxSpaces = 12
 
-type Agents = Pick<ResponseOf<'agents'>, 'agents' | 'counts'>
+type Agents = Pick<ResponseOf<'activity'>, 'agents' | 'counts'>
 type Counts = ResponseOf<'taskCounts'>['spaces']
 interface CompletedTask {
   readonly space: string
@@ -45,20 +46,20 @@ const noAgents = { agents: [], counts: { stuck: 0, working: 0, idle: 0, unknown:
 
 export function OverviewScreen(): VNode {
   const health = useHealth()
-  const working = useQuery('agents', { state: 'working', limit: maxAgents }, { everyMs }).value
+  const working = useQuery('activity', { state: 'working', limit: maxAgents }, { everyMs }).value
   const spaces = useQuery('taskCounts', {}, { everyMs }).value?.spaces
   const done = useCompletedTasks(spaces)
   useRowKeys()
   return html`<${QueryResult} from=${health}>
     ${(report: Health) => {
-      const { problems, customers, affected } = report
+      const { problems, highlights } = report
       const isHealthy = problems.length === 0
       // If the fleet is healthy, wait for the agent and task queries before rendering. Problems are shown at once, even
       // if those queries never complete.
       if (isHealthy && (working === undefined || spaces === undefined)) return null
       const [{ agents, counts }, tasks]: [Agents, Counts] = [working ?? noAgents, spaces ?? []]
       const busy = counts.working + counts.stuck
-      const isFresh = isHealthy && customers + tasks.length + busy === 0
+      const isFresh = isHealthy && highlights.length + tasks.length + busy === 0
       const healthyText = isFresh ? firstRunHeading : healthyHeading(report, agents, busy, tasks, done)
       const heading = html`<${HealthHeading}
         data=${{ ...report, ...(isHealthy && healthyText) }}
@@ -71,13 +72,8 @@ export function OverviewScreen(): VNode {
           .filter(({ selfHealing }) => selfHealing === isSelfHealing)
           .map((problem) => problemRow(problem, problem === first)),
       )
-      const served = customers - affected
-      const serving = {
-        is: 'run',
-        label: `${count(served, 'customer')} with a working agent`,
-        href: to(['agents']),
-      } as const
-      const inProgress = [...agents.slice(0, maxRows).map(agentRow), ...(served > 0 ? [serving] : [])]
+      const serving = highlights.map(({ summary, page }): Row => ({ is: 'run', label: summary, href: to(page) }))
+      const inProgress = [...agents.slice(0, maxRows).map(agentRow), ...serving]
       return html`${heading}
         <div class="split overview">
           <div>
@@ -107,7 +103,7 @@ function useCompletedTasks(counts: Counts | undefined): readonly CompletedTask[]
     const all = (await Promise.all(pages)).flat()
     return all.toSorted((a, b) => (b.task.doneAt ?? 0) - (a.task.doneAt ?? 0)).slice(0, maxRows)
   }
-  const after = (spaces ?? []).map((space) => ({ do: 'watch', space, prefix: 'task/' }))
+  const after = (spaces ?? []).map((space) => ({ do: 'watch', space, prefix: taskPrefix }))
   return useLoaded(`done ${JSON.stringify(spaces)}`, spaces && read, { after }).value ?? []
 }
 
@@ -118,7 +114,7 @@ const firstRunHeading = {
 
 /** Returns the heading for a fleet without problems. */
 function healthyHeading(
-  { summary, customers }: Health,
+  { summary, highlights: [highlight] }: Health,
   agents: Agents['agents'],
   busy: number,
   tasks: Counts,
@@ -131,25 +127,32 @@ function healthyHeading(
   const open = tasks.reduce((sum, { all }) => sum + all.ready + all.waiting, 0)
   if (open > 0)
     return { summary: `${count(open, 'task')} ${open === 1 ? 'is' : 'are'} queued, and no agent is working`, detail }
-  if (customers > 0) return { summary: `${count(customers, 'customer')} with a working agent`, detail }
+  if (highlight !== undefined) return { summary: highlight.summary, detail }
   const ago =
     last?.task.doneAt === undefined ? '' : `The last task finished ${spanText(nodeNow() - last.task.doneAt)} ago. `
   return { summary: 'All tasks are done', detail: ago + detail }
 }
 
+/** Whether the problem leaves customers without an agent. Only a node with managed agents reports these kinds. */
+const isOutage = ({ kind }: Pick<HealthProblem, 'kind'>): boolean => kind === 'controller' || kind === 'customer'
+
 /**
  * The heading that summarizes the fleet's health. While the console is disconnected, the title starts with the time of
  * the report, so that stale data does not look current.
  */
-export function HealthHeading({
-  data: { summary, detail, affected, problems },
+function HealthHeading({
+  data: { summary, detail, problems },
   atMs = 0,
 }: {
   readonly data: Health
   readonly atMs?: number
 }): VNode {
   const isStale = connection.value.kind !== 'live'
-  const mark = affected > 0 ? 'danger' : problems.some(({ selfHealing }) => !selfHealing) ? 'warn' : undefined
+  const mark = problems.some(isOutage)
+    ? 'danger'
+    : problems.some(({ selfHealing }) => !selfHealing)
+      ? 'warn'
+      : undefined
   return html`<${Heading}
     title=${isStale ? `At ${clockTime(atMs)}: ${summary}` : summary}
     mark=${mark}
@@ -206,7 +209,7 @@ function problemRow(
   { kind, summary, detail, remedy, since, endsAt, selfHealing, page, space }: HealthProblem,
   isFirst: boolean,
 ): Row {
-  const affectsCustomer = kind === 'controller' || kind === 'customer' || kind === 'duplicate'
+  const affectsCustomer = isOutage({ kind }) || kind === 'duplicate'
   const href = to(page, { space })
   const ends = endsAt !== undefined && `${selfHealing ? 'recovers' : 'due'} in ${spanText(endsAt - nodeNow())}`
   return {
@@ -237,11 +240,7 @@ function agentRow({ agent, space, task, tasks = 1, doing }: Agents['agents'][num
 }
 
 function nextRow({ space, all: { ready, waiting } }: Counts[number]): readonly Row[] {
-  const [, repository] = /^repo\/[^/]*\/(.*)/.exec(space) ?? []
-  const label =
-    repository === undefined
-      ? `${count(ready + waiting, 'task')} in ${space}`
-      : `${count(ready, 'unassigned issue')} in ${repository}`
+  const label = `${count(ready + waiting, 'task')} in ${space}`
   const details = waiting > 0 ? [`${ready} ready, ${waiting} waiting.`] : []
   return ready + waiting === 0 ? [] : [{ is: 'hold', label, href: to(['tasks'], { space }), details }]
 }
@@ -253,8 +252,7 @@ function doneRow({ space, task: { id, title, attempts, receipt, doneAt } }: Comp
 }
 
 const gettingStarted = [
-  ['Coding agents in a repository', 'They share issues and files.', 'skein', 'init'],
-  ['Customers who pay for agents', 'Each agent is declared in a manifest.', 'skein', 'apply', 'agents', 'plans'],
+  ['Coding agents', 'They share tasks over MCP.', 'claude', 'mcp', 'add', 'skein', '--', 'skein', 'mcp'],
   ['Tasks with external effects', 'Refunds, emails and orders happen once.', 'npx', 'node', 'examples/tasks/refund.ts'],
 ].map(([label = '', details, ...words]): Row => {
   return { is: 'hold', label, details: [details], end: html`<${TerminalCommand} argv=${words} label="" />` }
@@ -266,24 +264,17 @@ function Rail(): VNode {
   return html`<aside class="rail">${value && html`<${TimelineSummary} data=${value} />`}</aside>`
 }
 
+const nodeLabels = { synced: 'in sync', lagging: 'catching up', unreachable: 'unreachable' } as const
+
 function TimelineSummary({ data }: { readonly data: Timeline }): VNode {
-  const isOngoing = (spans: Timeline['gaps']): boolean => spans.at(-1)?.[1] === data.to
   const line = (name: string, page: readonly string[], label: ComponentChildren): VNode =>
     html`<li class="line"><a href=${to(page)}>${name}</a><span class="soft num">${label}</span></li>`
   const budgets = data.budgets
     .slice(0, maxRows)
-    .map(({ space, key, remaining }) =>
-      line(key, ['budgets', space, key], (remaining.at(-1)?.[1] ?? 0).toLocaleString('en')),
-    )
+    .map(({ space, key, remaining }) => line(key, ['budgets', space, key], remaining.toLocaleString('en')))
   const nodes = data.nodes
     .slice(0, maxRows)
-    .map(({ node, name, unreachable, lagging }) =>
-      line(
-        name,
-        ['node', node],
-        isOngoing(unreachable) ? 'unreachable' : isOngoing(lagging) ? 'catching up' : 'in sync',
-      ),
-    )
+    .map(({ node, name, state }) => line(name, ['node', node], nodeLabels[state]))
   return html`${
       budgets.length > 0 &&
       html`<section>
@@ -302,7 +293,7 @@ function TimelineSummary({ data }: { readonly data: Timeline }): VNode {
     <section>
       <h2>Recent events</h2>
       <${Events} data=${data} limit=${maxEvents} />
-      <p class="small"><a class="link" href=${to(['timeline'])}>Full timeline</a></p>
+      <p class="small"><a class="link" href=${to(['timeline'])}>All events</a></p>
     </section>`
 }
 

@@ -5,10 +5,11 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import { text as bodyOf } from 'node:stream/consumers'
 import { afterEach, expect, test, vi } from 'vitest'
+import { cluster } from '../../testing/cluster/index.ts'
+import { vectorField } from '../embedding-codec.ts'
 import type { EmbeddingsOptions } from './embeddings.ts'
+import { entryOf, keyOfText, memoryRecord } from '../storage-layout.ts'
 import type { Fields } from '../../../src/base/encoding/value.ts'
-import { entryOf, toIndexedMemory, keyOfText, memoryRecord } from '../storage-layout.ts'
-import { encodeEmbedding } from '../embedding-codec.ts'
 import type { OpenOptions } from '../../../src/node/open/open.ts'
 import type { Transaction } from '../../../src/node/api/transaction.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
@@ -16,7 +17,7 @@ import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const nodes: SkeinNode[] = []
 afterEach(async () => {
-  await Promise.all(nodes.splice(0).map((node) => node.close()))
+  for (const node of nodes.splice(0).reverse()) await node.close()
 })
 
 async function open(embeddings?: EmbeddingsOptions, options: Partial<OpenOptions> = {}): Promise<SkeinNode> {
@@ -109,19 +110,19 @@ test('embeddings replicate, and a node with another model reports the mismatch u
   const first = await open(synonyms, { listen: 'ws://127.0.0.1:0' })
   const letters = add(first, 'customers/bob', 'prefers letters')
   const join = first.status().addresses
-  await expect.poll(async () => (await search(first, 'mail')).by).toContain('semantic')
+  await expect.poll(async () => (await search(first, 'mail')).keys).toEqual([letters])
   const calls: string[] = []
   const counting = (texts: readonly string[]): Promise<number[][]> => {
     calls.push(...texts)
     return embed(texts)
   }
-  const second = await open({ model: 'synonyms', embed: counting }, { join, synced: true })
+  const second = await open({ model: 'synonyms', embed: counting }, { join })
   expect(await search(second, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
   expect(calls).toEqual(['mail'])
 
   const longer = (texts: readonly string[]): Promise<number[][]> =>
     embed(texts).then((vectors) => vectors.map((vector) => [...vector, 0.5]))
-  const third = await open({ model: 'longer', embed: longer }, { join, synced: true })
+  const third = await open({ model: 'longer', embed: longer }, { join })
   expect(await search(third, 'mail')).toEqual({
     keys: [],
     by: ['keyword'],
@@ -135,24 +136,25 @@ test('embeddings replicate, and a node with another model reports the mismatch u
     .toContain('with longer, but this node has synonyms')
 })
 
-test('embeddings from version 0.2 are kept until renewed, and a search reports how many are pending', async () => {
-  const calls: string[] = []
-  const counting = (texts: readonly string[]): Promise<number[][]> => {
-    calls.push(...texts)
-    return embed(texts)
-  }
-  const node = await open({ model: 'synonyms', embed: counting })
-  const letters = add(node, 'customers/bob', 'prefers letters')
+test('the embeddings that two nodes compute for one memory are no conflict', async () => {
+  await using fleet = await cluster(2)
+  const key = entryOf('customers/bob', 'k')
+  const [a, b] = fleet.nodes.map((node) => node.space('memory').record<Fields>(key))
+  await a?.replace(memoryRecord({ about: 'customers/bob', key: 'k', value: { language: 'en' } }))
+  await fleet.converged()
+  await fleet.partition([0], [1])
+  await a?.set({ value: { language: 'de' }, [vectorField]: Uint8Array.of(1) })
+  await b?.set({ value: { city: 'Bern' }, [vectorField]: Uint8Array.of(2) })
+  await fleet.heal()
+  await fleet.converged()
+  expect(await Array.fromAsync(fleet.nodes[0].conflicts.list())).toEqual([])
+})
+
+test('a search reports how many embeddings are pending', async () => {
+  const node = await open(synonyms)
+  add(node, 'customers/bob', 'prefers letters')
   expect(await memoriesOf(node).search(spaceOf(node), 'tea')).toMatchObject({ by: ['keyword'], pendingEmbeddings: 1 })
   await expect.poll(async () => (await search(node, 'mail')).by).toContain('semantic')
-  const record = node.space('memory').record<Fields>(letters)
-  const { text, meaning } = toIndexedMemory(letters, record.get().value) as Record<string, string>
-  record.set({ vector: encodeEmbedding('synonyms', text!, Int8Array.from([1, 127, 0, 0])) })
-  calls.length = 0
-  expect(await search(node, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
-  expect(calls).toEqual(['mail'])
-  await memoriesOf(node).of(spaceOf(node)).switchModel()
-  await expect.poll(() => calls).toContain(meaning)
 })
 
 test('an embedding that the writer did not compute is computed by another node after a grace period', async () => {
@@ -160,7 +162,7 @@ test('an embedding that the writer did not compute is computed by another node a
   const letters = add(writer, 'customers/bob', 'prefers letters')
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
   try {
-    const other = await open(synonyms, { join: writer.status().addresses, synced: true })
+    const other = await open(synonyms, { join: writer.status().addresses })
     expect(await search(other, 'mail')).toMatchObject({ keys: [], by: ['keyword'] })
     await vi.advanceTimersByTimeAsync(130_000)
     await expect.poll(async () => (await search(other, 'mail')).keys).toEqual([letters])
@@ -287,7 +289,7 @@ test('the embedding of an expired memory is erased', async () => {
     const key = entryOf('customers/bob', 'k')
     const record = memoryRecord({ about: 'customers/bob', key: 'k', value: { text: 'prefers letters' } })
     node.space('memory').as({ ttlMs: 3_600_000 }).record(key).replace(record)
-    await expect.poll(() => node.space('memory').record(key).get().value).toHaveProperty('vector')
+    await expect.poll(() => node.space('memory').record(key).get().value).toHaveProperty([vectorField])
     aheadMs = 3_600_000
     await vi.advanceTimersByTimeAsync(61_000)
     await expect.poll(() => node.space('memory').has(key)).toBe(false)

@@ -7,21 +7,17 @@
  * does not arrive.
  */
 import type { Authors } from '../trusted-authors.ts'
-import { limits, SkeinError, type Fields } from '@skein/core/common'
+import { SkeinError, type Fields } from '@skein/core/common'
 import { monotonicMs, pathOf, record, stampOf, text, type Sibling, type StoredEntry } from '@skein/core/plugin'
-import { filePrefix, toIndexedMemory, memoryPrefix } from '../storage-layout.ts'
+import { filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
 import { MemoryIndex, type FoundMemory, type MemoryChange, type IndexQuota } from '../memory-index.ts'
-import {
-  modelEntry,
-  parseSpaceModel,
-  encodeEmbedding,
-  vectorField,
-  decodeEmbedding,
-  type SpaceModel,
-} from '../embedding-codec.ts'
+import { parseSpaceModel, encodeEmbedding, vectorField, decodeEmbedding, type SpaceModel } from '../embedding-codec.ts'
 import { meanDirection } from '../embedding-search.ts'
 import type { Receipt, SpaceHandle } from '@skein/core'
 import type { Embeddings } from './embeddings.ts'
+
+/** Agent memories in one request to an embedding model. Small servers reject larger batches. Untuned. */
+const maxEmbeddingBatch = 64
 
 interface SpaceMemoryHost {
   /** A handle to the space. Writes through it are made by the node itself, not by an agent. */
@@ -109,7 +105,7 @@ export class SpaceMemory {
   #timer: NodeJS.Timeout | undefined
   #wakeMs = Infinity
   #isEmbedding = false
-  #batchSize: number = limits.embeddingBatch
+  #batchSize: number = maxEmbeddingBatch
   #model: SpaceModel | undefined
   /** Why the last request to the model failed. */
   #failure: string | undefined
@@ -271,10 +267,10 @@ export class SpaceMemory {
       )
     }
     const [vector] = await embeddings.vectors([space.name], 'fact', this.#abort.signal).catch((error: unknown) => {
-      throw new SkeinError('embeddings_failed', `${embeddings.model} failed: ${reasonOf(error)}`, {}, error)
+      throw new SkeinError('dependency_failed', `${embeddings.model} failed: ${reasonOf(error)}`, {}, error)
     })
     const { model } = embeddings
-    await space.record(modelEntry).set({ model, dimensions: vector?.length ?? 0, isRenewed: true }).durable
+    await space.record(modelEntry).set({ model, dimensions: vector?.length ?? 0 }).durable
     return model
   }
 
@@ -286,11 +282,7 @@ export class SpaceMemory {
     const hasVector = value !== undefined && vectorField in value
     const model = this.#model?.model
     const isUsed = hasVector && text !== undefined && model !== undefined && model === this.#host.embeddings?.model
-    // Up to version 0.2, each text was embedded with the subject's full name in front. Accept such legacy embeddings
-    // until `switchModel` renews them. If this node rejected them, nodes of the old and new versions would keep
-    // overwriting each other's embeddings.
-    const legacy = isUsed && this.#model?.isRenewed !== true ? decodeEmbedding(value, model, text) : undefined
-    const vector = isUsed ? (decodeEmbedding(value, model, meaning!) ?? legacy) : undefined
+    const vector = isUsed ? decodeEmbedding(value, model, meaning!) : undefined
     // An embedding from another release of the same model may have different dimensions. Treat it as missing, so that
     // it is recomputed.
     const isCompatible = vector?.length === this.#model?.dimensions
@@ -323,7 +315,7 @@ export class SpaceMemory {
       try {
         await this.#embed(keys)
         this.#failure = undefined
-        this.#batchSize = Math.min(2 * this.#batchSize, limits.embeddingBatch)
+        this.#batchSize = Math.min(2 * this.#batchSize, maxEmbeddingBatch)
       } catch (error) {
         this.#failure = reasonOf(error)
         // The request may have failed because of one particular text. Halve the batch size until that text is alone in

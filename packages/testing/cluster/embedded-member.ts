@@ -42,7 +42,7 @@ async function loadLibp2pPlugin(): Promise<NodePlugin> {
   const { libp2pPlugin } = await import('skein-libp2p').catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
     const message = 'a cluster over libp2p requires the package skein-libp2p: install it beside skein'
-    throw new SkeinError('transport_missing', message, { transport: 'libp2p' }, error)
+    throw new SkeinError('misconfigured', message, { transport: 'libp2p' }, error)
   })
   return libp2pPlugin
 }
@@ -90,6 +90,8 @@ export class EmbeddedMember implements ClusterMember<SkeinNode> {
     this.#node = await openNode({
       // A node without an observer prints a warning if it starts in isolation, which a test may well intend.
       observer: {},
+      // The nodes start one after another, and a test may restart one in a partition.
+      joinTimeoutMs: 0,
       ...this.#options,
       ...(this.#options.memory !== true && { dir: this.#dir }),
       ...network,
@@ -99,7 +101,10 @@ export class EmbeddedMember implements ClusterMember<SkeinNode> {
   }
 
   async stop(): Promise<void> {
-    await this.#node?.close()
+    await this.#node?.close().catch((error: unknown) => {
+      // A test that stops a partitioned diskless node intends the loss.
+      if (!(error instanceof SkeinError) || error.code !== 'writes_lost') throw error
+    })
     this.#attachment.bound(undefined)
   }
 

@@ -38,8 +38,7 @@ export type HostContext = NetworkContext &
   Pick<
     Simulation,
     'changed' | 'opened' | 'event' | 'notified' | 'diskLost' | 'stored' | 'peerFault' | 'stepped' | 'sent'
-  > &
-  Partial<Pick<Simulation, 'functions'>>
+  >
 
 /**
  * `maintenanceMs` is how often the driver removes the rows of deleted spaces. `retryMs` is how soon it retries a write
@@ -220,7 +219,6 @@ export class Host implements NetworkHost {
       random: prng(this.#chance.uint32()),
       holds: (name) => this.#holds(name),
       capabilities: options.rules && options.notifies ? notifierCapabilities : undefined,
-      custom: context.functions,
     })
     this.current = { number, machine, storedBatch: 0, reach: new Map() }
     this.#writing = false
@@ -462,7 +460,7 @@ export class Host implements NetworkHost {
     }
   }
 
-  /** Whether the node speaks a newer protocol version, as half of the nodes do after a restart. */
+  /** Whether the node acts as a later release, as half of the nodes do after a restart. */
   get #isUpgraded(): boolean {
     return this.#context.options.upgrades && this.index % 2 === 0 && this.nodeRun > 1
   }

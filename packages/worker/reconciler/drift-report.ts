@@ -177,7 +177,7 @@ export class DriftReport {
     const { pause, stale, tasks: name } = await this.kind(kind)
     const { tasks } = await this.#space.tasks.list({ name: `${name}:repair/${id}`, limit: maxRepairsRead })
     const repairs = tasks.filter((task) => {
-      const repair = decodeRepair(task.input)
+      const repair = decodeRepair(task)
       if (repair?.id !== id || task.state === 'done') return false
       return task.state !== 'cancelled' || drift.some(({ since }) => since === repair.difference.since)
     })
@@ -252,8 +252,6 @@ export class DriftReport {
 
   /** For a kind that controllers observe, describes the missing controller, if the one that it needs is absent. */
   async #absentController(kind: string): Promise<string | undefined> {
-    // Presence has no history.
-    if (this.#node.isPointInTime) return undefined
     const hosts = controllerHosts(this.#space)
     if (hosts.size === 0) return 'no controller is running'
     const [, host] = /^runtime-(.+)$/.exec(kind) ?? []
@@ -299,7 +297,7 @@ export class DriftReport {
 }
 
 /**
- * Splits a key `seen/<kind>/<id>` into the kind and the resource id. The id is undefined for `seen/<kind>`, the summary
+ * Splits a key `.skein/seen/<kind>/<id>` into the kind and the resource id. The id is undefined for `.skein/seen/<kind>`, the summary
  * of the kind's last sweep.
  */
 export function parseResourceKey(key: string): readonly [kind: string, id: string | undefined] {

@@ -237,9 +237,9 @@ test('[DR14] the confirming observation does not wait for the next sweep', async
 test('C-10, TR-9: desired state written as a plain entry triggers an observation', async () => {
   const cloud = new MemoryAdapter()
   await using it = await setUp({ adapters: { cloud }, everyMs: 3_600_000 })
-  await expect.poll(() => it.space.record('seen/machine').get().exists, soon).toBe(true)
+  await expect.poll(() => it.space.record('.skein/seen/machine').get().exists, soon).toBe(true)
   await it.space.record('want/machine/raw').set({ size: 's' }).durable
-  await expect.poll(() => it.space.record('seen/machine/raw').get().exists, soon).toBe(true)
+  await expect.poll(() => it.space.record('.skein/seen/machine/raw').get().exists, soon).toBe(true)
 })
 
 test('[DR12] a resource that is listed twice, or under two ids, is not removed', async () => {
@@ -283,7 +283,7 @@ test('[DR8] an observation that finds no change writes nothing', async () => {
     ...Array.from({ length: 30 }, (_, at) => ({ id: `vm-${at}`, desiredId: `m${at}`, fields: { size: 's' } })),
   )
   await using it = await setUp({ adapters: { cloud }, escalate: [], everyMs: 3_600_000 })
-  const versions = (): Promise<string[]> => Array.fromAsync(it.space.scan('seen/', '', entryVersion))
+  const versions = (): Promise<string[]> => Array.fromAsync(it.space.scan('.skein/seen/', '', entryVersion))
   // The first observations write, and the reconciler starts one of them by itself.
   const written = async (): Promise<unknown> => {
     const before = await versions()
@@ -325,12 +325,12 @@ test('[DR12] an operator can request a repair that the policy skips, but only of
   }
   for (const request of ['1', '2']) await observe(request)
   const recordedDifference = (id: string): Difference => {
-    const { drift } = decodeRecordedState(it.space.record(`seen/machine/${id}`).get().value)
+    const { drift } = decodeRecordedState(it.space.record(`.skein/seen/machine/${id}`).get().value)
     return drift.find((difference) => difference.class === 'different') as Difference
   }
   const ask = async (task: string, id: string, sinceMs: number, answer: string): Promise<void> => {
     const { class: kind, adapter, since } = recordedDifference(id)
-    const input = { id, class: kind, system: adapter, since: since + sinceMs }
+    const input = { id, class: kind, adapter, since: since + sinceMs }
     await tasks.add(task, { input, ask: { question: 'Repair it?', options: ['repair', 'leave'] } })
     await tasks.decide(task, answer)
   }
@@ -365,24 +365,27 @@ test('an existing contact that matches is adopted on approval, and is neither du
   await it.machines.setDesired('cyd', { mail: null })
   await expect.poll(() => created, soon).toEqual(['cyd'])
   it.space.record('want/machine/ada').delete()
-  await expect.poll(() => it.space.record('seen/machine/ada').get().exists, soon).toBe(false)
+  await expect.poll(() => it.space.record('.skein/seen/machine/ada').get().exists, soon).toBe(false)
   expect([crm.resources.length, crm.removed]).toEqual([3, []])
 })
 
-test('an escalation keeps the id and the input under which version 0.3 stores it', async () => {
+test('the id of an escalation determines its input', async () => {
   await using it = await setUp({ adapters: { cloud: new MemoryAdapter({ id: 'vm-1', fields: {} }) } })
   await expect.poll(it.escalations, soon).toHaveLength(1)
   const [task] = await it.escalations()
-  const why = 'vm-1 in cloud has no tag that says to whom it belongs'
+  const reason = 'vm-1 in cloud has no tag that says to whom it belongs'
   const { since } = (task?.input ?? {}) as { readonly since: number }
-  expect(task?.id).toBe(`machine:choice/cloud:vm-1/unowned/cloud/${since}-${digestOf([why]).slice(0, 8)}`)
+  expect(task?.id).toBe(`machine:choice/cloud:vm-1/unowned/cloud/${since}-${digestOf(task?.input ?? null).slice(0, 8)}`)
   expect(task?.input).toEqual({
     class: 'unowned',
-    system: 'cloud',
-    why,
+    adapter: 'cloud',
+    reason,
     count: 1,
     ids: ['cloud:vm-1'],
     since,
-    does: ['quarantine', 'adopt', 'leave'].map((answer) => ({ answer, does: expect.any(String) as string })),
+    options: ['quarantine', 'adopt', 'leave'].map((decision) => ({
+      decision,
+      description: expect.any(String) as string,
+    })),
   })
 })

@@ -1,5 +1,5 @@
 /** Operations on drift: external resources that differ from their desired state. */
-import { recordedStatePrefix, taskId, taskView } from '@skein/core/tasks'
+import { taskId, taskView } from '@skein/core/tasks'
 import { listDrift } from './drift-report.ts'
 import { describeResource } from './resource-details.ts'
 import { verifyTask } from '../verify-outcome.ts'
@@ -27,8 +27,7 @@ export const driftOperations = [
       ...paging,
     }),
     response: driftResponse,
-    asOfPrefix: recordedStatePrefix,
-    codes: ['not_found', 'invalid_token', 'invalid_key'],
+    codes: ['not_found', 'invalid_token', 'invalid_argument'],
     isLarge: true,
     run: async (service, caller, { space, resource, ...query }) =>
       jsonOf(await listDrift(service, caller, space, { ...query, ...(resource !== undefined && { id: resource }) })),
@@ -42,8 +41,7 @@ export const driftOperations = [
     permission: 'checked-inside',
     parameters: object({ space: string, kind: string, resource: string }),
     response: resourceDetails,
-    asOfPrefix: recordedStatePrefix,
-    codes: ['not_found', 'invalid_key'],
+    codes: ['not_found', 'invalid_argument'],
     isLarge: true,
     run: async (service, caller, { resource: id, ...query }) =>
       jsonOf(await describeResource(service, caller, { ...query, id })),
@@ -58,8 +56,7 @@ export const driftOperations = [
     parameters: object({ space: string, task: taskId }),
     response: taskView,
     codes: [
-      'invalid_key',
-      'invalid_value',
+      'invalid_argument',
       'too_large',
       'entry_held',
       'constraint_violation',

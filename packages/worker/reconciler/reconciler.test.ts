@@ -81,7 +81,10 @@ test('[DR2] a plan changes nothing, and has no action for an unowned resource', 
   it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
   it.shop.resources.set('b', { id: 'b', fields: {} })
   it.shop.resources.set('c', { id: 'c', desiredId: 't-13', fields: {} })
-  await it.space.record('seen/access/t-14').set({ links: { shop: 'd' } }).durable
+  await it.space
+    .as({ allowReserved: true })
+    .record('.skein/seen/access/t-14')
+    .set({ externalIds: { shop: 'd' } }).durable
   it.shop.resources.set('d', { id: 'd', fields: {} }) // created for t-14, but its tag is lost
   const { differences, resourceCount } = await it.access.plan()
   expect(resourceCount).toBe(4)
@@ -135,13 +138,9 @@ test('[DR6] after the decision `leave`, only other resources are escalated again
   expect(it.shop.calls).toBe(0)
 })
 
-test('[DR6] a bulk escalation is withdrawn when the resources return, and one from version 0.2 immediately', async () => {
+test('[DR6] a bulk escalation is withdrawn when the resources return', async () => {
   await using it = await setUp({ repair: ['missing'], everyMs: 100 })
   const { tasks } = it.space
-  await tasks.add('access:limit/1', { input: { number: 1 }, ask: { question: 'How many may be changed?' } })
-  await expect.poll(async () => (await tasks.get('access:limit/1'))?.state, soon).toBe('cancelled')
-  await tasks.add('access:brake/1', { input: { number: 1 } })
-  await expect.poll(async () => (await tasks.get('access:brake/1'))?.state, soon).toBe('done')
   desireMany(it, 0)
   const asking = async () => (await tasks.list({ name: 'access:choice', state: 'escalated' })).tasks
   await expect.poll(asking, soon).toHaveLength(1)
@@ -208,14 +207,20 @@ test('[DR9] a resource that stays stuck is one difference, and is restarted once
 test('[DR7] the third repair requires approval even if it was added without that setting', async () => {
   await using it = await setUp({ repair: ['different'], everyMs: 3_600_000 })
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-  await it.space.record('seen/access/t-12').set({ links: { shop: 'a' } }).durable
+  await it.space
+    .as({ allowReserved: true })
+    .record('.skein/seen/access/t-12')
+    .set({ externalIds: { shop: 'a' } }).durable
   const to = { plan: 'team' }
-  const difference = { class: 'different', system: 'shop', to, triage: 'drift', confidence: 1, why: '', since: 0 }
+  const difference = { class: 'different', adapter: 'shop', to, triage: 'drift', confidence: 1, reason: '', since: 0 }
   const states: unknown[] = []
   for (const number of [1, 2, 3]) {
     it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
     const id = `access:repair/t-12/different/shop/${number}`
-    await it.space.tasks.add(id, { input: { id: 't-12', difference, number, repeats: 0 } })
+    await it.space.tasks.add(id, {
+      input: { id: 't-12', class: 'different', adapter: 'shop', number },
+      context: { difference, repeats: 0 },
+    })
     const task = await it.space.tasks.get(id, { waitMs: 30_000 })
     states.push(task?.escalation?.reason ?? task?.state)
   }
@@ -259,14 +264,14 @@ test('the result of a large observation contains only counts', async () => {
   for (let at = 0; at < 1_500; at++) it.shop.resources.set(`${at}`, { id: `${at}`, fields: { text: 'x'.repeat(200) } })
   await it.space.tasks.add('access:look/now', { input: { request: 'now' } })
   const task = await it.space.tasks.get('access:look/now', { waitMs: 20_000 })
-  expect(task).toMatchObject({ state: 'done', result: { looked: 1_500, failed: {}, drift: { unowned: 1_500 } } })
+  expect(task).toMatchObject({ state: 'done', result: { resourceCount: 1_500, failed: {}, drift: { unowned: 1_500 } } })
 })
 
 test('[DR4] two concurrent observations of the same difference enqueue one repair', async () => {
   await using it = await setUp({ repair: ['missing'], everyMs: 3_600_000, isIdle: true })
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
   const plans = [await it.access.plan()]
-  await it.space.delete('seen/access/t-12').durable
+  await it.space.as({ allowReserved: true }).delete('.skein/seen/access/t-12').durable
   await sleep(2)
   plans.push(await it.access.plan())
   expect(new Set(plans.map(({ differences }) => differences[0]?.since)).size).toBe(2)
@@ -557,7 +562,7 @@ test('[DR7] the third repair of one resource and class within a day requires app
 test('[DR6] the repair limit also applies across many single-resource observations', async () => {
   await using it = await setUp({ repair: ['missing'], everyMs: 3_600_000 })
   const { tasks } = it.space
-  await expect.poll(() => it.space.record('seen/access').get().exists).toBe(true)
+  await expect.poll(() => it.space.record('.skein/seen/access').get().exists).toBe(true)
   for (let at = 0; at < 30; at++) {
     it.space.record(`want/access/t-${at}`).set({ plan: 'team' })
     await tasks.add(`access:look/${at}`, { input: { request: `${at}`, id: `t-${at}` } })
@@ -570,7 +575,12 @@ test('[DR6] the repair limit also applies across many single-resource observatio
 })
 
 test('[DR8] a model that approves everything cannot cause a repair that verification rejects', async () => {
-  const question = { rule: 'question', name: 'repairs', prefix: 'task/access:repair/', why: 'approve' } as const
+  const question = {
+    rule: 'question',
+    name: 'repairs',
+    prefix: '.skein/task/access:repair/',
+    reason: 'approve',
+  } as const
   const accept = { name: 'the model decides', resolution: 'accept', resolver: 'model', rules: ['repairs'] } as const
   await using node = await openNode({
     memory: true,
@@ -617,7 +627,7 @@ test('sweeps continue after their workers have been killed many times', async ()
   await expect.poll(async () => (await tasks.get(sweep))?.attempts[0]?.end).toBe('later')
   const killed = { start: [{ by: 'ann', at: 1, leaseMs: 30_000 }], lost: true }
   const attempts = Object.fromEntries(Array.from({ length: 50 }, (_, at) => [`${at + 2}-a`, killed]))
-  await it.space.record(`task/${sweep}`).set({ attempts }).durable
+  await it.space.as({ allowReserved: true }).record(`.skein/task/${sweep}`).set({ attempts }).durable
   expect((await tasks.get(sweep))?.state).toBe('waiting')
 })
 
@@ -630,11 +640,17 @@ test.each([
     await using it = await setUp({ repair, everyMs: 3_600_000, isIdle: true })
     it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
     await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-    await it.space.record('seen/access/t-12').set({ links: { shop: 'a' } }).durable
-    const forged = { class: 'different', system: 'shop', would: 'remove', to: { plan: 'team' } }
-    const difference = { ...forged, triage: 'drift', confidence: 1, why: '', since: 0 }
+    await it.space
+      .as({ allowReserved: true })
+      .record('.skein/seen/access/t-12')
+      .set({ externalIds: { shop: 'a' } }).durable
+    const forged = { class: 'different', adapter: 'shop', plannedAction: 'remove', to: { plan: 'team' } }
+    const difference = { ...forged, triage: 'drift', confidence: 1, reason: '', since: 0 }
     const id = 'access:repair/t-12/different/shop/1'
-    await it.space.tasks.add(id, { input: { id: 't-12', difference, number: 1, repeats: 0 } })
+    await it.space.tasks.add(id, {
+      input: { id: 't-12', class: 'different', adapter: 'shop', number: 1 },
+      context: { difference, repeats: 0 },
+    })
     it.work()
     expect(await it.space.tasks.get(id, { waitMs: 30_000 })).toMatchObject({ state: 'done', result })
     expect(it.shop.resources.get('a')?.fields).toEqual({ plan })
@@ -681,7 +697,7 @@ test('a temporary clock jump does not block repairs', async () => {
   try {
     await using it = await setUp({ repair: ['missing'], graceMs: 2_000, everyMs: 100 })
     await it.space.record('want/access/t-1').set({ plan: 'team' }).durable
-    await expect.poll(() => it.space.has('seen/access/t-1', 'record'), soon).toBe(true)
+    await expect.poll(() => it.space.has('.skein/seen/access/t-1', 'record'), soon).toBe(true)
     clock.mockRestore()
     await expect.poll(() => it.shop.calls, soon).toBe(1)
   } finally {
@@ -691,7 +707,7 @@ test('a temporary clock jump does not block repairs', async () => {
 
 test('an observation that cannot be recorded fails, so that no repair goes unreported', async () => {
   await using it = await setUp({ everyMs: never })
-  it.space.counter('seen/access').incr()
+  it.space.as({ allowReserved: true }).counter('.skein/seen/access').incr()
   await it.space.record('want/access/t-12').set({ plan: 'team' }).durable
-  await expect(it.access.plan()).rejects.toThrow('seen/access')
+  await expect(it.access.plan()).rejects.toThrow('.skein/seen/access')
 })

@@ -11,7 +11,6 @@ import {
   desiredSource,
   desiredStatePrefix,
   emptyRecordedState,
-  encodeResource,
   recordedStatePrefix,
   type ObservedResource,
   type RecordedState,
@@ -26,7 +25,7 @@ export interface WorkerEntries<Tx> {
   record(key: string): { get(): unknown }
   transact(
     work: (tx: Tx) => void,
-    settings?: { readonly agent?: string; readonly reason?: string },
+    settings?: { readonly agent?: string; readonly reason?: string; readonly allowReserved?: boolean },
   ): { readonly durable: Promise<void>; readonly version: string | Promise<string> }
   watch(options: { readonly prefix: string; readonly signal: AbortSignal }): AsyncIterable<EntryEvent>
 }
@@ -98,7 +97,7 @@ export class ResourceStore<Tx extends TaskWriter> {
       const id = (isBound ? linked : resource.desiredId) ?? matchedId ?? `${adapter}:${resource.id}`
       if (only !== undefined && id !== only) return
       const { activity: _, ...stored } = resource
-      if (!isId(id) || encodeValue(encodeResource(stored)).length > maxResourceBytes) {
+      if (!isId(id) || encodeValue(stored).length > maxResourceBytes) {
         throw new SkeinError('too_large', `the id or the fields of a resource are too large: ${id.slice(0, 100)}`)
       }
       const state = states.get(id) ?? {
@@ -163,7 +162,7 @@ export class ResourceStore<Tx extends TaskWriter> {
 
   /**
    * Writes records in batches. A resource's record that cannot be stored, for example because it is too large, is
-   * reported in `failed` and does not block the others. Throws only if the sweep summary, `seen/<kind>`, cannot be
+   * reported in `failed` and does not block the others. Throws only if the sweep summary, `.skein/seen/<kind>`, cannot be
    * stored.
    */
   async writeAll(writes: readonly RecordWrite[], failed: Record<string, string>): Promise<void> {
@@ -186,7 +185,8 @@ export class ResourceStore<Tx extends TaskWriter> {
   async write(writes: readonly RecordWrite[], explanation?: string): Promise<void> {
     const attribution = explanation === undefined ? {} : { reason: reasonOf(explanation) }
     const transact = (settings: object): Promise<void> =>
-      this.#space.transact((tx) => writes.forEach((write) => runWrite(tx, write)), settings).durable
+      this.#space.transact((tx) => writes.forEach((write) => runWrite(tx, write)), { ...settings, allowReserved: true })
+        .durable
     const agent = `reconciler:${this.#kind}`
     if (!this.#mayNameAgent || utf8Length(agent) > limits.agentBytes) return transact(attribution)
     try {

@@ -13,7 +13,7 @@
 import { limits } from '../../base/limits.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import type { CellWrite, Delta } from '../../crdt/delta.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
+import { nodeOf, type Dot } from '../../crdt/version-vector.ts'
 import { hasDot, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { MergedEntry } from '../../replica/space-observer-interface.ts'
@@ -29,6 +29,13 @@ import { tryWrite } from './conflict-jobs.ts'
 import { CellSet, isObjectMarker, type CellAddress } from './cell-set.ts'
 import { followsAll, siblingsAt } from './disputed-cells.ts'
 import type { SpaceCases } from './space-cases.ts'
+
+/**
+ * Entries that are repaired after one snapshot merge. An entry needs this repair if two concurrent decisions on a
+ * conflict picked different sides. Each decision then removed the value that the other kept, so one value must be
+ * restored. Untuned.
+ */
+const maxCrossedEntries = 10_000
 
 interface CellValue extends CellAddress {
   readonly sibling: Sibling
@@ -98,7 +105,8 @@ export class DecisionRepairs {
       if (isDecided || delta.agent === restoreAgent) this.#retractOverRemoved(delta, key, replaced)
       if (!isDecided) continue
       const removed = replaced.filter((cell) => cell.key === key && siblingsAt(this.#space, cell).length === 0)
-      if (removed.length > 0) this.#restoreCrossed(key, removed.flatMap(valuesOf), (dot) => this.#hadSeen(delta, dot))
+      if (removed.length > 0)
+        this.#restoreCrossed(key, removed.flatMap(valuesOf), (dot) => sameDot(dot, delta) || this.#hadSeen(delta, dot))
     }
   }
 
@@ -111,7 +119,7 @@ export class DecisionRepairs {
       merged.some((sibling) => !hasDot(theirs, sibling)) && merged.some((sibling) => !hasDot(mine, sibling))
     if (fields.some(isConcurrent)) this.#contested.add(key)
     const emptied = fields.filter(({ mine, theirs, merged }) => merged.length === 0 && mine.length * theirs.length > 0)
-    if (emptied.length === 0 || this.#emptied.size >= limits.crossedEntries) return
+    if (emptied.length === 0 || this.#emptied.size >= maxCrossedEntries) return
     const values = emptied.flatMap(({ type, path, mine }) => valuesOf({ key, type, path, siblings: mine }))
     this.#emptied.set(key, values)
   }
@@ -236,11 +244,23 @@ export class DecisionRepairs {
       const picks = standingDecisions(decisions).filter(
         (decision) => decision.choice.kind === 'pick' && !hadSeenDecision(decision),
       )
-      const picked = picks.flatMap(({ choice }) => choice.branch ?? [])
       for (const value of removed) {
-        if (hasDot(picked, value.sibling)) this.#restorations.push({ ...value, isReopened: contradictory })
+        if (picks.some((pick) => this.#kept(pick, value)))
+          this.#restorations.push({ ...value, isReopened: contradictory })
       }
     }
+  }
+
+  /**
+   * Reports whether a pick kept a value. A pick keeps the values of its branch, and those other values from the same
+   * node whose rivals it removed. If the log has pruned the pick, it is assumed to have removed them.
+   */
+  #kept(pick: CaseDecision, value: CellValue): boolean {
+    const { branch } = pick.choice
+    if (branch === undefined || nodeOf(branch.origin) !== nodeOf(value.sibling.origin)) return false
+    if (sameDot(branch, value.sibling)) return true
+    const delta = this.#view.delta(pick)
+    return delta === undefined || new DeltaCells(delta, true).changes(value)
   }
 
   #decidedValues(key: string, include: (cell: CellAddress) => boolean): readonly DecidedValue[] {

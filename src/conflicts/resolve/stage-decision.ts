@@ -1,4 +1,5 @@
 /** Validates a choice against its case, and stages the changes that it makes to the entries. */
+import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { withEntryContext } from '../../base/error-context.ts'
@@ -8,7 +9,7 @@ import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
 import { hasDot, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
-import { requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
+import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { keysOf, type Case } from '../record/case.ts'
 import { areOperations, decisionKinds, type Choice, type EntryOperation } from '../record/choice.ts'
 import { checkRescueChoice, isDeletedSpace } from '../record/deleted-space-writes.ts'
@@ -31,7 +32,7 @@ function invalidChoice(message: string): SkeinError {
 
 export function checkRevision({ id, revision }: Case, seen: string): void {
   if (revision === seen) return
-  throw new SkeinError('conflict_changed', `conflict ${id} has changed and is now at revision ${revision}`, {
+  throw new SkeinError('version_mismatch', `conflict ${id} has changed and is now at revision ${revision}`, {
     id,
     revision,
   })
@@ -85,11 +86,12 @@ function checkOperations(conflict: Case, operations: readonly EntryOperation[]):
   // For a dangling reference, the decision may also change the missing entry, whose key is in the case's subject. The
   // branches may not mention that key, because the deletion may have been pruned from the log.
   const keys: readonly unknown[] = [...keysOf(conflict), ...(conflict.kind === reference.name ? conflict.subject : [])]
-  for (const { key, type, op, ifMatch } of operations) {
+  for (const { key, type, op, ifMatch, ...args } of operations) {
+    rejectReservedKey(key)
     if (ifMatch !== undefined)
       throw invalidChoice('operations must not use ifMatch, because the decision already names a revision')
     if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)
-    if (type !== undefined || op !== 'delete') requireOperation(requireType(type), op)
+    rejectUnknownArguments(type, op, args)
   }
   encodeValue(operations)
 }

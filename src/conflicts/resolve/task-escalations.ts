@@ -3,6 +3,7 @@
  * records detect the same escalation. The branches of the conflict are the writes that caused the escalation. If the
  * task is escalated again after a decision, at least one of those writes is new, and it reopens the case.
  */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
@@ -18,8 +19,7 @@ import type { MergedEntry } from '../../replica/space-observer-interface.ts'
 import type { Space } from '../../replica/space.ts'
 import type { TaskEntry } from '../../tasks/task-transitions.ts'
 import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
-import { decodeEscalationReason, encodeEscalationReason } from '../../tasks/stored-field-names.ts'
-import { parseTask, taskPrefix, type Task } from '../../tasks/task-record.ts'
+import { parseTask, type Task } from '../../tasks/task-record.ts'
 import { viewOf, type TaskView } from '../../tasks/task-view.ts'
 import { caseId, caseHead, type Branch, type CaseHead } from '../record/case.ts'
 import { ConflictsByKey } from '../record/conflicts-by-key.ts'
@@ -80,12 +80,12 @@ export class TaskEscalations {
    */
   escalatedTask(head: Pick<CaseHead, 'kind' | 'subject'>): TaskView | undefined {
     if (!isTaskEscalation(head)) return undefined
-    const [, storedReason, fence] = head.subject
+    const [, reason, fence] = head.subject
     const key = escalatedTaskKey(head)
     const task = readTask(this.#cells(key))
     const escalation = task && escalationOf(task)
     if (task === undefined || escalation === undefined) return undefined
-    if (encodeEscalationReason(escalation.reason) !== storedReason || escalation.fence !== fence) return undefined
+    if (escalation.reason !== reason || escalation.fence !== fence) return undefined
     return viewOf(this.#space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
   }
 
@@ -134,7 +134,7 @@ export function escalationCaseId(space: string, key: string, task: Task): string
 }
 
 function subjectOf(key: string, { reason, fence }: Escalation): readonly Value[] {
-  return [key, encodeEscalationReason(reason), fence]
+  return [key, reason, fence]
 }
 
 function detectEscalation(
@@ -156,11 +156,7 @@ function detectEscalation(
   })
   return {
     id,
-    head: caseHead(
-      escalationRuleFor(key, encodeEscalationReason(escalation.reason), rules),
-      { subject: subjectOf(key, escalation) },
-      none,
-    ),
+    head: caseHead(escalationRuleFor(key, escalation.reason, rules), { subject: subjectOf(key, escalation) }, none),
     branches: new Map(branches),
     ancestors: new Map(),
     others: new Map(),
@@ -174,7 +170,7 @@ function evidencePaths({ attempts }: Task, { reason, options, fence }: Escalatio
   const tried = isAboutWork ? attempts.filter((attempt) => attempt.fence <= fence) : none
   const ends = tried.slice(-limits.caseBranches).flatMap(({ id, end, isLost }) => {
     const last = end !== undefined ? 'end' : isLost ? 'lost' : 'start'
-    return [last, 'asks', 'kept', 'undone'].map((name) => pathOf(['attempts', id, name]))
+    return [last, 'requestsEscalation', 'kept', 'undone'].map((name) => pathOf(['attempts', id, name]))
   })
   // Show the write of the task's input if the escalation is about the input, or if there are no attempts to show. Also
   // show it for an approval, because the input's author counts as the requester of the approval.
@@ -203,10 +199,8 @@ export function isTaskEscalation({ kind: of, subject }: Pick<CaseHead, 'kind' | 
 
 /** Returns the reason for the escalation, if the case is a task escalation. */
 export function escalationReason(head: Pick<CaseHead, 'kind' | 'subject'>): { readonly escalationReason?: string } {
-  const [, storedReason] = head.subject
-  return isTaskEscalation(head) && typeof storedReason === 'string'
-    ? { escalationReason: decodeEscalationReason(storedReason) }
-    : {}
+  const [, reason] = head.subject
+  return isTaskEscalation(head) && typeof reason === 'string' ? { escalationReason: reason } : {}
 }
 
 /** Returns the key of the task that an escalation is about. */

@@ -8,7 +8,6 @@
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { limits } from '../../base/limits.ts'
-import { boolean } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Entry } from '../../crdt/change-set.ts'
@@ -20,6 +19,12 @@ import { nestable, type LiveCell } from './delta-edits.ts'
 import { fieldInCell, fieldValues, partWithFields, valueExcerpt, type FieldValue } from './invariant-interface.ts'
 import { defineInvariant } from './rule-interface.ts'
 import { fieldName } from './common-setting-schemas.ts'
+
+/**
+ * Overwritten or deleted receipts of one entry that the `effect` rule remembers. Few are needed, since two receipts
+ * already make a conflict. Untuned.
+ */
+const maxRetainedReceipts = 8
 
 /**
  * What the rule's index stores for one receipt of an external effect: its idempotency key, its digest, and the write
@@ -50,9 +55,6 @@ export const doubleEffect = defineInvariant({
   settings: {
     receipt: fieldName,
     'key?': fieldName,
-    // Accepted only for nodes of version 0.3, which report an overwritten receipt only if this is set. The current
-    // version ignores it.
-    'overwritten?': boolean,
   },
   invariant: ({ prefix, settings }) => {
     const { receipt: receiptField, key: keyField } = settings as { readonly receipt: string; readonly key?: string }
@@ -70,7 +72,7 @@ export const doubleEffect = defineInvariant({
         })
         const isRetained = (receipt: Receipt): boolean =>
           receipt.expires === 0 && !live.some((other) => isSameReceipt(receipt, other))
-        const retained = part === '' ? earlier.filter(isRetained).slice(-limits.retainedReceipts) : none
+        const retained = part === '' ? earlier.filter(isRetained).slice(-maxRetainedReceipts) : none
         return [...retained, ...live].map((data) => ({ value: digestOf([data.idempotencyKey]), data }))
       },
       subjects: (_, { after }, index) =>

@@ -2,14 +2,15 @@
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Values } from './rule-interface.ts'
+import type { Entry } from '../../crdt/change-set.ts'
 
 /** The part of an origin's log that a writer had not seen: every delta from this sequence number on. */
 export type Unseen = readonly [origin: OriginId, from: number]
 
-export interface SpaceView extends Values {
+export interface SpaceView {
   /** The id of the space, the same on every node. */
   readonly id: string
+  entry(key: string): Entry
   /**
    * Returns what an origin had seen of the other origins when it wrote its last delta. `unseen` returns the opposite:
    * the ranges of the logs that it had not seen.
@@ -26,8 +27,6 @@ export interface SpaceView extends Values {
   floor(origin: OriginId): number
   delta(dot: Dot): Delta | undefined
   body(dot: Dot): Uint8Array | undefined
-  /** The origins that wrote most recently, the latest first. */
-  recentOrigins(count: number): readonly OriginId[]
   /** Returns a delta's position in this node's apply order, or undefined if it has been pruned from the log. */
   localSeq(dot: Dot): number | undefined
 }
@@ -43,11 +42,6 @@ export function ruleView(space: Space): SpaceView {
     floor: (origin) => space.logs.get(origin)?.floor ?? 1,
     delta: (dot) => deltaAt(space, dot),
     body: (dot) => bodyAt(space, dot),
-    recentOrigins: (count) =>
-      [...space.logs.values()]
-        .sort((a, b) => b.time - a.time)
-        .slice(0, count)
-        .map(({ origin }) => origin),
     localSeq: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq)?.localSeq,
   }
 }

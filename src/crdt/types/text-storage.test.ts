@@ -5,7 +5,7 @@ import { Replica, unread } from '../../../test/support/crdt/types/documents.test
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import type { Delta } from '../delta.ts'
-import { binOf, materializeDocument } from './materialized-document.ts'
+import { materializeDocument } from './materialized-document.ts'
 import { authorsOf, MaterializedText, stateAsUpdate, text, ydoc } from './text.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 
@@ -176,17 +176,6 @@ describe('authors', () => {
       node.evict()
       expect(node.byAuthor).toEqual(['planner:one ', 'coder:two ', 'ada:three ', 'planner:four'])
     }
-  })
-
-  test('a node of version 0.3, which accepts only valid updates, reads a compacted document', () => {
-    const a = new Node(1)
-    a.append('planner', 'hello')
-    a.compact()
-    const old = new Y.Doc()
-    const cells = [...a.copy.all()].map(({ value }) => binOf(value) as Uint8Array)
-    const updates = cells.filter((bytes) => !('rejection' in checkUpdate(bytes)))
-    for (const update of updates) Y.applyUpdate(old, update)
-    expect([old.getText('text').toJSON(), cells.length - updates.length]).toEqual(['hello', 1])
   })
 })
 

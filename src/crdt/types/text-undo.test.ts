@@ -35,7 +35,7 @@ function authorsAt(site: Site): string[] {
   return runs.map(({ paragraph: number, agent, text: characters }) => `${number} ${agent}: ${characters}`)
 }
 
-const unavailable = expect.objectContaining({ code: 'undo_unavailable' }) as Error
+const unavailable = expect.objectContaining({ code: 'invalid_operation' }) as Error
 const xmlAt = (site: Site): string => documentAt(site).getXmlFragment('default').toJSON()
 
 test('[M63] undo restores marks and paragraphs at another node, after compaction and a restart', () => {
@@ -194,7 +194,7 @@ describe('[M63] undo fails, and changes nothing,', () => {
     expect(a.read(key, text)).toBe('Mine.')
   })
 
-  test.each([false, true])('if an edit has no record, like those of version 0.3; compacted: %s', (isCompacted) => {
+  test.each([false, true])('if an edit has no record; compacted: %s', (isCompacted) => {
     const [history, a] = start()
     for (const word of ['one', 'two']) run(history, a, 'bot', 'replace', { find: '', text: word })
     const [{ path }] = readRecords(journalAt(a)) as unknown as [{ path: string }]

@@ -22,7 +22,8 @@ const opened: SkeinNode[] = []
 let network = new MemoryNetwork()
 
 afterEach(async () => {
-  await Promise.all(opened.splice(0).map((node) => node.close()))
+  // A diskless node hands its last writes to the nodes that were opened before it.
+  for (const node of opened.splice(0).reverse()) await node.close()
   network = new MemoryNetwork()
 })
 
@@ -59,7 +60,7 @@ test('[AR2] storage that ignores write conditions is rejected as an arbiter', as
     reason: expect.stringContaining(reason) as string,
   })
   await expect(node.space('shop').tasks.add('refund/2', { input: 1, exclusive: true })).rejects.toMatchObject({
-    code: 'arbiter_unsupported',
+    code: 'misconfigured',
   })
 })
 

@@ -21,11 +21,6 @@ export interface ArbiterSource {
   /** A display name, without secrets. */
   readonly name: string
   /**
-   * Whether the arbiter is the same bucket through which the members sync. Such a bucket is known to belong to this
-   * fleet, so checking it can wait until a task first needs the arbiter.
-   */
-  readonly isFleetBucket?: boolean
-  /**
    * Opens the backend. If a node of the fleet hosts the arbiter, the implementation calls `memberArbiter` with that
    * node's id.
    */
@@ -34,7 +29,7 @@ export interface ArbiterSource {
 
 type OpenArbiter = Arbiter & Partial<AsyncDisposable>
 
-interface VerifiedArbiterHost extends Omit<FleetArbiterHost, 'name' | 'isFleetBucket'> {
+interface VerifiedArbiterHost extends Omit<FleetArbiterHost, 'name'> {
   readonly source: ArbiterSource
   /** The response timeout. */
   readonly responseTimeoutMs: number
@@ -76,10 +71,9 @@ export class VerifiedArbiter implements AsyncDisposable {
   #state: { readonly isUp: boolean; readonly sinceMs: number; readonly reason?: string }
 
   constructor(host: VerifiedArbiterHost) {
-    const { name, isFleetBucket = false } = host.source
     this.#host = host
     this.#state = { isUp: true, sinceMs: host.now() }
-    this.fleet = new FleetArbiter({ ...host, name, isFleetBucket })
+    this.fleet = new FleetArbiter({ ...host, name: host.source.name })
   }
 
   get name(): string {
@@ -142,7 +136,7 @@ export class VerifiedArbiter implements AsyncDisposable {
     const { responseTimeoutMs } = this.#host
     const timeout = new AbortController()
     const timedOut = sleep(responseTimeoutMs, undefined, { signal: timeout.signal, ref: false }).then(() => {
-      throw new SkeinError('arbiter_unreachable', `${this.name} did not respond within ${responseTimeoutMs / 1_000} s`)
+      throw new SkeinError('dependency_failed', `${this.name} did not respond within ${responseTimeoutMs / 1_000} s`)
     })
     timedOut.catch(() => undefined)
     try {
@@ -155,7 +149,7 @@ export class VerifiedArbiter implements AsyncDisposable {
       const reason = (error as Error).message
       this.#state = { isUp: false, sinceMs: this.#state.isUp ? this.#host.now() : this.#state.sinceMs, reason }
       if (error instanceof SkeinError) throw error
-      throw new SkeinError('arbiter_unreachable', `request to ${this.name} failed: ${reason}`, {}, error)
+      throw new SkeinError('dependency_failed', `request to ${this.name} failed: ${reason}`, {}, error)
     } finally {
       timeout.abort()
     }
@@ -171,7 +165,7 @@ export class VerifiedArbiter implements AsyncDisposable {
   async #proven(): Promise<Arbiter> {
     if (this.#unsupported !== undefined && performance.now() - this.#provedMs >= recheckMs) this.#proof = undefined
     this.#proof ??= this.#prove().catch((error: unknown) => {
-      if (error instanceof SkeinError && error.code !== 'arbiter_unreachable') this.#unsupported = error
+      if (error instanceof SkeinError && error.code !== 'dependency_failed') this.#unsupported = error
       else this.#proof = undefined
       throw error
     })
@@ -182,11 +176,9 @@ export class VerifiedArbiter implements AsyncDisposable {
   async #prove(): Promise<void> {
     this.#provedMs = performance.now()
     const backend = this.#timed(await this.#open())
-    // Skip the conditional-write check for git remotes. Every git server updates a ref by compare-and-swap, and the
-    // check's writes would be slow, because servers accept only a low rate of pushes.
-    const fault = this.name.startsWith('git:') ? undefined : await findArbiterFault(backend, `check/${this.#host.node}`)
+    const fault = await findArbiterFault(backend, `check/${this.#host.node}`)
     const message = `${this.name} cannot be the arbiter: ${fault}. Use storage with conditional writes`
-    if (fault !== undefined) throw new SkeinError('arbiter_unsupported', message)
+    if (fault !== undefined) throw new SkeinError('misconfigured', message, { arbiter: this.name })
     this.#unsupported = undefined
   }
 
@@ -205,7 +197,7 @@ export class VerifiedArbiter implements AsyncDisposable {
   async accept(isForced: boolean): Promise<void> {
     await this.run(this.fleet.accept(isForced)).catch((error: unknown) => {
       const { reason = 'the arbiter did not respond' } = this.status
-      throw error === noResponse ? (this.#unsupported ?? new SkeinError('arbiter_unreachable', reason)) : error
+      throw error === noResponse ? (this.#unsupported ?? new SkeinError('dependency_failed', reason)) : error
     })
   }
 

@@ -96,13 +96,13 @@ test('[M9] spaces with equal deltas have different conflicts', async () => {
 test('[M22] applications cannot use the agent names of policies and resolvers', async () => {
   const node = await openNode({ memory: true, agent: 'resolver:model' })
   onTestFinished(() => node.close())
-  const space = node.space('s', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt', overwritten: true }] }))
+  const space = node.space('s', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt' }] }))
   for (const agent of ['ada', 'bob']) space.as({ agent }).record('t').set({ receipt: agent })
   const [conflict] = await Array.fromAsync(node.conflicts.list())
   const { id = '', revision = '' } = conflict ?? {}
   for (const as of [{}, { agent: 'policy:any' }]) {
     const proposal = { revision, choice: { kind: 'keep-both' }, ...as } as const
-    expect(() => node.conflicts.propose(id, proposal)).toThrow(expect.objectContaining({ code: 'invalid_key' }))
+    expect(() => node.conflicts.propose(id, proposal)).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
   }
 })
 
@@ -148,8 +148,8 @@ test('[M20] conflicts can be acknowledged, assigned, snoozed and proposed on, an
   expect(await count({ stage: 'dismissed' })).toBe(1)
   const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
   rejects(() => left.conflicts.ack(id), 'conflict_closed')
-  rejects(() => left.conflicts.assign(id, { to: '' }), 'invalid_key')
-  rejects(() => left.conflicts.assign(id, {} as never), 'invalid_key')
+  rejects(() => left.conflicts.assign(id, { to: '' }), 'invalid_argument')
+  rejects(() => left.conflicts.assign(id, {} as never), 'invalid_argument')
   rejects(() => left.conflicts.snooze(id, { forMs: 1, untilMs: 1 } as never), 'invalid_argument')
   rejects(() => left.conflicts.snooze(id, {} as never), 'invalid_argument')
   rejects(() => left.conflicts.snooze(id, { forMs: 1e15 }), 'invalid_argument')
@@ -162,7 +162,7 @@ test('[M20] conflicts can be acknowledged, assigned, snoozed and proposed on, an
 test('[M20] a proposal must be based on the current revision and fit the conflict', async () => {
   const [left, , { id, revision }] = await clash()
   const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
-  rejects(() => left.conflicts.propose(id, { revision: 'old', choice: { kind: 'dismiss' } }), 'conflict_changed')
+  rejects(() => left.conflicts.propose(id, { revision: 'old', choice: { kind: 'dismiss' } }), 'version_mismatch')
   rejects(() => left.conflicts.propose(id, { revision, choice: { kind: 'pick' } }), 'invalid_argument')
 })
 
@@ -174,7 +174,7 @@ test('[M27] the audit log of each node is complete and intact', async () => {
   for (const node of [left, right]) {
     const lines = await Array.fromAsync(node.conflicts.audit({ id, space: 's' }))
     expect(lines.at(-1)).toMatchObject({
-      what: 'settled',
+      what: 'closed',
       agent: 'ada',
       reason: 'a test',
       details: { kind: 'dismiss' },
@@ -315,11 +315,13 @@ test('[M10] system entries are hidden from listings, watches and handles', async
   expect((await watch.next()).value).toMatchObject({ key: 't-1' })
   await watch.return()
   expect((await Array.fromAsync(space.entries())).map(({ key }) => key)).toEqual(['t-1'])
-  expect((await Array.fromAsync(space.entries('\u0000'))).map(({ key }) => key)).toEqual([])
+  expect((await Array.fromAsync(space.entries('.skein/system/'))).map(({ key }) => key)).toEqual([])
   const scanned = await Array.fromAsync(space.scan('', '', (entry) => readEntry(entry)?.key, ''))
   expect(scanned.filter((key) => key !== undefined)).toEqual(['t-1'])
-  expect(() => space.record('\u0000rules').set({ a: 1 })).toThrow(expect.objectContaining({ code: 'invalid_key' }))
-  expect(() => space.delete('\u0000rules')).toThrow(expect.objectContaining({ code: 'invalid_key' }))
+  expect(() => space.record('.skein/system/rules').set({ a: 1 })).toThrow(
+    expect.objectContaining({ code: 'invalid_argument' }),
+  )
+  expect(() => space.delete('.skein/system/rules')).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
 })
 
 test('[M9] a watch reports changes, and a gap to a slow reader', async () => {
@@ -362,11 +364,11 @@ test('[M9] invalid calls fail with their error codes', async () => {
   const node = await open('agent-a', [])
   node.space('s', tasks)
   const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
-  rejects(() => node.conflicts.get('x'), 'unknown_conflict')
+  rejects(() => node.conflicts.get('x'), 'not_found')
   rejects(() => node.conflicts.get('0'.repeat(32), { space: 'none' }), 'invalid_argument')
   expect(node.conflicts.get('0'.repeat(32))).toBeUndefined()
   const resolution = { revision: '', choice: { kind: 'dismiss' } } as const
-  rejects(() => node.conflicts.resolve('0'.repeat(32), resolution), 'unknown_conflict')
+  rejects(() => node.conflicts.resolve('0'.repeat(32), resolution), 'not_found')
   rejects(() => node.conflicts.resolve('0'.repeat(32), { choice: { kind: 'dismiss' } } as never), 'invalid_argument')
   rejects(() => node.conflicts.resolve('0'.repeat(32), { revision: '' } as never), 'invalid_argument')
   await expect(node.conflicts.list({ state: 'none' } as never).next()).rejects.toMatchObject({
@@ -380,4 +382,17 @@ test('[M9] invalid calls fail with their error codes', async () => {
   node.space('s', defineSpace({ rules: [{ rule: 'claim' }], version: 2 }))
   node.space('s', tasks)
   expect(await node.conflicts.stats()).toMatchObject([{ rulesVersion: 2, rules: ['claim'] }])
+})
+
+test('[M20] an application that declares older rules gets an error event', async () => {
+  const codes: string[] = []
+  const observer = {
+    event: (event: { readonly kind: string; readonly code?: string }) => void codes.push(event.code ?? ''),
+  }
+  await using node = await openNode({ memory: true, observer })
+  node.space('s', defineSpace({ rules: [{ rule: 'field' }], version: 2 }))
+  node.space('s', defineSpace({ rules: [{ rule: 'delete' }], version: 1 }))
+  await node.flush()
+  expect(node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }] })
+  expect(codes.filter((code) => code === 'rules_superseded')).toHaveLength(1)
 })

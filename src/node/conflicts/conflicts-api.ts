@@ -2,6 +2,7 @@
  * The public API for a node's conflicts: list them with their evidence, watch for changes, and decide them. Cases are
  * read from their entries on demand, so even a hundred thousand take no memory.
  */
+import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
@@ -45,7 +46,7 @@ import { raiseSchema, type RaiseArguments } from './raise-options.ts'
 import { raiseCase } from '../../conflicts/meaning/raise-case.ts'
 import { agentRaisedRule } from '../../conflicts/rules/meaning.ts'
 import { check, listOf, object, string, integer, type ValueOf } from '../../base/schema.ts'
-import { decodeEscalation } from '../../conflicts/resolve/escalation-policy-codec.ts'
+import { asFields } from '../../base/encoding/value.ts'
 
 interface ConflictScan {
   readonly after?: { readonly space: string; readonly id: string } | undefined
@@ -118,7 +119,7 @@ export const conflictStats = object({
   notEvaluated: {
     ...listOf(string),
     description:
-      'Rules that this node cannot evaluate: they need a newer version, are suspended, or use a function that is not registered.',
+      'Rules that this node cannot evaluate: they need a newer version, or a detector that this node does not have.',
   },
   'closedBy?': {
     ...object({ policy: integer, person: integer, agent: integer }),
@@ -324,6 +325,8 @@ export class NodeConflicts {
     const { space: name, keys: named, dots, severity, ...settings } = checkOptions(options, raiseOptions)
     check(raiseSchema, { space: name, keys: named, dots, severity, reason: settings.reason })
     const keys = [...new Set(named.map(checkKey))].sort()
+    // A decision on the conflict would write to its entries.
+    keys.forEach(rejectReservedKey)
     const [space] = this.#spaces(name) as [Space]
     const node = this.#node
     const { agent, durability } = this.#writer(settings)
@@ -340,7 +343,7 @@ export class NodeConflicts {
 
   /**
    * Decides a conflict in one delta, for the revision that was read. Repeating the same decision has no effect. Throws
-   * `conflict_changed` if the conflict has gained a branch or decision since, or if one of its entries has been
+   * `version_mismatch` if the conflict has gained a branch or decision since, or if one of its entries has been
    * written.
    */
   resolve(id: string, options: ResolveOptions): Receipt {
@@ -425,7 +428,7 @@ export class NodeConflicts {
     const target = this.#spaces(space).find((candidate) =>
       this.#conflicts.cases(node.replica.read(candidate)).read(checkId(id)),
     )
-    if (target === undefined) throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
+    if (target === undefined) throw new SkeinError('not_found', `conflict ${id} does not exist`, { id })
     return this.#receipt(target, { ...write(target, agent, reason, node.now()), result: undefined }, durability)
   }
 
@@ -438,7 +441,7 @@ export class NodeConflicts {
     const node = this.#node
     const { agent = node.settings.agent, reason, durability = node.settings.durability } = checkSettings(settings)
     if (isReservedAgent(agent)) {
-      throw new SkeinError('invalid_key', `the agent name ${agent} is reserved for the system`)
+      throw new SkeinError('invalid_argument', `the agent name ${agent} is reserved for the system`)
     }
     node.checkWritable(durability)
     return { agent, reason, durability }
@@ -572,7 +575,7 @@ export class NodeConflicts {
     const [target] = this.#spaces(space) as [Space]
     const { version, rules, notEvaluated, bytes } = this.#conflicts.of(target).rules.set
     return {
-      ...(decodeEscalation(tryDecodeValue(bytes)) as EscalationDeclaration),
+      ...(asFields(asFields(tryDecodeValue(bytes))['escalation']) as EscalationDeclaration),
       version,
       rules: rules.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
         rule: kind.name,
@@ -717,5 +720,5 @@ function checkDecision(revision: unknown, choice: unknown): void {
 
 function checkId(id: unknown): string {
   if (typeof id === 'string' && /^[0-9a-f]{32}$/.test(id)) return id
-  throw new SkeinError('unknown_conflict', 'a conflict id must be 32 hexadecimal digits', { id })
+  throw new SkeinError('not_found', 'a conflict id must be 32 hexadecimal digits', { id })
 }

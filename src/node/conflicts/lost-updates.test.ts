@@ -60,6 +60,65 @@ test('[M16] the policy keep-last never reverts a shipped order', async () => {
   expect(keys.map((key) => bob.record(key).get().value)).toEqual(keys.map(() => ({ status: 'shipped' })))
 })
 
+test('[M17] the policy keep-last keeps the fields that only one agent wrote', async () => {
+  const policies = [{ name: 'the newest wins', resolution: 'keep-last', rules: ['field'] }] as const
+  const pair = await linked(defineSpace({ rules: [{ rule: 'field' }], policies }))
+  const { ada, bob, nodes } = pair
+  const keys = Array.from({ length: 40 }, (_, at) => `card/${at}`)
+  for (const key of keys) ada.record(key).set({ status: 'doing', updatedAt: 0 })
+  await synced(pair)
+  for (const key of keys) {
+    ada.record(key).set({ status: 'done', result: 'an hour of work', updatedAt: 1 })
+    bob.record(key).set({ label: 'urgent', updatedAt: 2 })
+  }
+  await expect.poll(async () => (await casesOn(nodes[1], { stage: 'resolved' })).length).toBe(keys.length)
+  await synced(pair)
+  const card = { value: { status: 'done', result: 'an hour of work', label: 'urgent' }, concurrent: [] }
+  expect(keys.map((key) => bob.record(key).get())).toMatchObject(keys.map(() => card))
+})
+
+test('[M22] a policy for one rule waits while another rule reserves the entry for a person', async () => {
+  const exclusive = {
+    rule: 'exclusive',
+    field: 'status',
+    values: [['shipped', 'cancelled']],
+    decides: 'person',
+  } as const
+  const policies = [{ name: 'the newest wins', resolution: 'keep-last', rules: ['field'] }] as const
+  const pair = await linked(defineSpace({ rules: [{ rule: 'field' }, exclusive], approvers: ['ops'], policies }))
+  const { ada, bob, nodes } = pair
+  ada.record('order').set({ status: 'shipped' })
+  bob.record('order').set({ status: 'cancelled' })
+  await expect.poll(async () => (await casesOn(nodes[0], { state: 'all' })).length).toBe(2)
+  // Once the policy has decided later conflicts, it has had its turn at the order.
+  for (const key of ['later', 'latest']) {
+    ada.record(key).set({ status: 'packed' })
+    bob.record(key).set({ status: 'labelled' })
+    await expect.poll(() => casesOn(nodes[0], { prefix: key, stage: 'resolved' })).toHaveLength(1)
+  }
+  expect(await casesOn(nodes[0], { prefix: 'order' })).toHaveLength(2)
+  const [{ id, revision, branches }] = (await casesOn(nodes[0], { rule: 'exclusive' })) as [Conflict]
+  const shipped = branches.find(({ changes }) => changes[0]?.value === 'shipped') as Conflict['branches'][number]
+  nodes[0].conflicts.resolve(id, { revision, choice: { kind: 'pick', branch: shipped.dot }, agent: 'ops' })
+  await expect.poll(() => casesOn(nodes[1])).toEqual([])
+  expect(bob.record('order').get().value).toEqual({ status: 'shipped' })
+})
+
+test.each<RuleDeclaration>([
+  { rule: 'bound', prefix: 'item/', field: 'price', max: 100 },
+  { rule: 'effect', prefix: 'item/', receipt: 'receipt', key: 'customer' },
+])('[M12] a withdrawn $rule rule holds no entry, and its conflicts close', async (rule) => {
+  const { ada, nodes } = await linked()
+  const keys = Array.from({ length: 10 }, (_, at) => `item/${at}`)
+  for (const key of keys) ada.record(key).set({ price: 150, receipt: key, customer: 'acme' })
+  nodes[0].space('s', defineSpace({ version: 1, rules: [rule] }))
+  await expect.poll(() => casesOn(nodes[1])).not.toEqual([])
+  expect(() => ada.record('item/0').set({ price: 170 })).toThrow(expect.objectContaining({ code: 'entry_held' }))
+  nodes[0].space('s', defineSpace({ version: 2, rules: [] }))
+  for (const key of keys) await ada.record(key).set({ price: 170 }).durable
+  for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
+})
+
 test('[M16] neither a slow resolver nor a stale decision reverts a correction or a deletion', async () => {
   const corrected = Promise.withResolvers<void>()
   let calls = 0
@@ -88,7 +147,7 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
   for (const { id, revision, branches } of seen) {
     const choice = { kind: 'pick', branch: (branches[0] as Conflict['branches'][number]).dot } as const
     expect(() => nodes[0].conflicts.resolve(id, { revision, choice })).toThrow(
-      expect.objectContaining({ code: 'conflict_changed' }),
+      expect.objectContaining({ code: 'version_mismatch' }),
     )
   }
   corrected.resolve()
@@ -116,10 +175,29 @@ async function loseUpdates(pair: Pair): Promise<void> {
     space.text('appended').replace('', agent)
     space.record('apart').set({ [agent]: true, same: 1 })
     space.counter('count').incr(1)
-    space.record('seen/internal').set({ by: agent })
+    space.as({ allowReserved: true }).record('.skein/seen/internal').set({ by: agent })
   }
   await synced(pair)
 }
+
+test('[M18] the default rules cover every key of an application', async () => {
+  const pair = await linked()
+  const keys = [
+    'agent/1',
+    'case/1',
+    'history/ran/1',
+    'memory/x',
+    'rate/usd',
+    'seen/1',
+    'task/1',
+    'task/a/1',
+    'writes/1',
+  ]
+  for (const space of [pair.ada, pair.bob]) for (const key of keys) space.record(key).set({ owner: space.agent })
+  await synced(pair)
+  for (const node of pair.nodes)
+    await expect.poll(async () => (await casesOn(node)).flatMap((conflict) => conflict.keys).sort()).toEqual(keys)
+})
 
 test('[M18] a space without rules flags lost updates at low severity, and blocks no write', async () => {
   const pair = await linked()

@@ -6,7 +6,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { caseType } from '../../conflicts/record/case-crdt-type.ts'
 import { isCaseFinished, keysOf } from '../../conflicts/record/case.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
@@ -23,12 +22,15 @@ import type { CandidatePair } from '../../conflicts/meaning/candidate-pairs.ts'
 import type { Passage } from '../../conflicts/meaning/edited-passages.ts'
 import type { ChatModelOptions } from './chat-model.ts'
 import type { Space } from '../../replica/space.ts'
-import { systemPrefix } from '../../replica/system-keys.ts'
+import { systemPrefix } from '../../base/reserved-keys.ts'
 import type { ConflictHistoryItem, ConflictView } from './conflicts-api.ts'
 import { EndpointCaller, defaultCallLimits, type CallLimits } from '../egress/retrying-caller.ts'
 import type { Endpoint } from '../egress/call-endpoint.ts'
 import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
 import type { OpenConflictIndex } from './open-conflict-index.ts'
+
+/** Conflicts in one notification. More are split over several. Untuned. */
+const maxNotificationConflicts = 1000
 
 export interface NotificationTarget {
   readonly name: string
@@ -277,8 +279,8 @@ export class ConflictNotifier {
       later.push(...out.later.map(({ job }) => job))
       wakeAt = Math.min(wakeAt, out.wakeAt)
       for (const items of out.batches) {
-        for (let at = 0; at < items.length; at += limits.notificationConflicts) {
-          const batch = items.slice(at, at + limits.notificationConflicts).map(({ job }) => job)
+        for (let at = 0; at < items.length; at += maxNotificationConflicts) {
+          const batch = items.slice(at, at + maxNotificationConflicts).map(({ job }) => job)
           void this.#concurrency.run(() => (this.#stop.signal.aborted ? undefined : this.#notify(level, batch)))
         }
       }
@@ -298,7 +300,7 @@ export class ConflictNotifier {
     await this.#runJobs(target.name, own, async (signal) => {
       const [conflict, ...others] = conflicts
       // All the conflicts were closed in the meantime.
-      if (conflict === undefined) return { kind: 'done', result: 'settled' }
+      if (conflict === undefined) return { kind: 'done', result: 'closed' }
       const url = this.#linkTo(conflicts)
       const text = [chatText(conflicts), ...(url === undefined ? [] : [url])].join('\n')
       const about = { target: target.name, level, text, ...(url !== undefined && { url }) }

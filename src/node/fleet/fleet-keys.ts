@@ -10,10 +10,8 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
-import { isActive, protocolMinor } from '../../gossip/member-table.ts'
-import { keyRotationMinor } from '../../wire/fleet-key-frames.ts'
+import { isActive } from '../../gossip/member-table.ts'
 import type { NodeId, Rotation } from '../../wire/frame-types.ts'
-import { isBucket } from '../../wire/short-ids.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { Peer } from '../machine/links.ts'
 import type { NodeCore } from '../node-core-interface.ts'
@@ -35,6 +33,7 @@ import {
 import type { Keyring } from '../security/keyring.ts'
 import { secretBytes } from '../security/secret-encoding.ts'
 import type { Peers } from './peer-status.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 const namedNodes = listOf(object({ node: string, name: string }))
 
@@ -55,15 +54,11 @@ export const keyStatus = object({
     ...boolean,
     description: 'The node was started with an earlier key, with which no new node can join.',
   },
-  'bucket?': { ...string, description: 'The bucket of the node. Its other users get no key over a link.' },
 })
 export interface KeyStatus extends ValueOf<typeof keyStatus> {}
 
 export interface RotateOptions {
-  /**
-   * The new key, from `newFleetKey`. By default the node creates one. A fleet with a bucket requires it, because the
-   * members that use only the bucket must get the key beforehand.
-   */
+  /** The new key, from `newFleetKey`. By default the node creates one. */
   readonly key?: string
   /** The agent that the audit log names. */
   readonly agent?: string
@@ -76,15 +71,13 @@ export interface RotateOptions {
 export interface FleetKeysConfig {
   /** Undefined if the node's links do not use a fleet key. */
   readonly keyring?: Keyring | undefined
-  /** False if another mechanism distributes the key. */
-  readonly keyRotation?: boolean | undefined
 }
 
 interface FleetKeysHost extends Pick<
   NodeCore,
   'id' | 'settings' | 'replica' | 'machine' | 'isOpen' | 'now' | 'checkReadable' | 'requestCommit'
 > {
-  readonly driver: Pick<Driver, 'step' | 'transports'>
+  readonly driver: Pick<Driver, 'step'>
   readonly peers: Pick<Peers, 'members' | 'names' | 'nameOf' | 'identify'>
 }
 
@@ -109,14 +102,13 @@ export class FleetKeys {
     this.#config = config
   }
 
-  /** Reports which members have confirmed the last rotation. Throws `fleet_key_required` without a fleet key. */
+  /** Reports which members have confirmed the last rotation. Throws `misconfigured` without a fleet key. */
   status(): KeyStatus {
     const { current, configured, members, state } = this.#keyring
     const { peers, machine } = this.#node
     const names = new Map([...machine.retired.all.map(({ node, name }) => [node, name] as const), ...peers.names()])
     const named = (nodes: readonly NodeId[]): KeyStatus['confirmed'] =>
       nodes.toSorted().map((node) => ({ node, name: peers.nameOf(node, names) || node }))
-    const bucket = this.#bucket
     const confirmed = state?.confirmed ?? []
     const pending = this.#pending
     const reported = new Set([...confirmed, ...pending])
@@ -127,31 +119,29 @@ export class FleetKeys {
       pending: named(pending),
       departed: named([...members.keys()].filter((node) => !reported.has(node))),
       evicted: named(state === undefined ? [] : evictedBy(state)),
-      isConfiguredKeyStale: !configured.some((key) => equalBytes(key, current)),
-      ...(bucket !== undefined && { bucket }),
+      isConfiguredKeyStale: !equalBytes(configured, current),
     }
   }
 
-  /**
-   * Returns the value of `fleetKey` for a new node: the current key and, if the fleet has a bucket, the earlier keys
-   * that its objects may still need.
-   */
-  export(): string[] {
-    const { current, bucketKeys } = this.#keyring
-    return (this.#bucket === undefined ? [current] : bucketKeys.slice(0, limits.fleetKeys)).map(fleetKeyText)
+  /** Returns the current key, which is the value of `fleetKey` for a new node. */
+  export(): string {
+    return fleetKeyText(this.#keyring.current)
   }
 
   /**
    * Replaces the fleet key on all members, without closing their links. Resolves once the live members have confirmed,
-   * or the timeout has passed. A member that is offline gets the key when it returns. Rejects with `peer_outdated` if a
-   * member runs release 0.3.
+   * or the timeout has passed. A member that is offline gets the key when it returns.
    */
   async rotate(options: RotateOptions = {}): Promise<KeyStatus> {
     return this.evict([], options)
   }
 
-  /** @internal See `Peers.evict`. */
-  async evict(members: readonly string[], options: RotateOptions): Promise<KeyStatus> {
+  /** @internal See `Peers.evict`. `check` gets the ids of the members before anything changes, and may throw. */
+  async evict(
+    members: readonly string[],
+    options: RotateOptions,
+    check?: (nodes: readonly NodeId[]) => void,
+  ): Promise<KeyStatus> {
     const {
       key,
       agent = this.#node.settings.agent,
@@ -162,13 +152,9 @@ export class FleetKeys {
     if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
     signal?.throwIfAborted()
     const keyring = this.#keyring
-    if (this.#config.keyRotation === false) {
-      const message =
-        'the key of this fleet is not distributed by its nodes. In a repository, run `skein init --new-key`'
-      throw new SkeinError('invalid_argument', message)
-    }
     const listed = [...keyring.members.keys()]
     const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
+    check?.(evicted)
     const request = { key: this.#newKey(key), node: this.#self, agent, evicted, members: this.#recipients(evicted) }
     const { state, configured } = keyring
     const next = state === undefined ? firstRotation(configured, request) : nextRotation(state, request)
@@ -199,12 +185,8 @@ export class FleetKeys {
   get #keyring(): Keyring {
     this.#node.checkReadable()
     const { keyring } = this.#config
-    if (keyring === undefined) throw new SkeinError('fleet_key_required', 'the links of this node use no fleet key')
+    if (keyring === undefined) throw new SkeinError('misconfigured', 'the links of this node use no fleet key')
     return keyring
-  }
-
-  get #bucket(): string | undefined {
-    return this.#node.driver.transports.find((transport) => transport.bucket !== undefined)?.bucket?.name
   }
 
   /** The members that have not confirmed, without retired ones and without diskless ones that have gone. */
@@ -219,50 +201,34 @@ export class FleetKeys {
   }
 
   #newKey(text: string | undefined): Uint8Array {
-    const bucket = this.#bucket
-    if (text === undefined && bucket !== undefined) {
-      const message = `members that use only ${bucket} cannot get a key over a link. Create one with \`skein key new\`, add it to their keys, and pass it with --key-file`
-      throw new SkeinError('invalid_argument', message)
-    }
     const key = text === undefined ? Uint8Array.from(randomBytes(secretBytes)) : parseFleetKey(text)
     if (this.#keyring.hasUsed(key)) {
-      throw new SkeinError('fleet_key_invalid', `the fleet has used key ${fleetKeyName(key)} before: create a new one`)
+      throw new SkeinError('invalid_argument', `the fleet has used key ${fleetKeyName(key)} before: create a new one`)
     }
     return key
   }
 
-  /** Lists the members that get the new key. Throws if one of them is known to be unable to receive it. */
+  /** Lists the members that get the new key. */
   #recipients(evicted: readonly NodeId[]): RotationRequest['members'] {
     const { machine, peers } = this.#node
     const known = peers
       .members()
-      .filter(({ node, address, linked }) => !isBucket(address) && (linked || !machine.retired.has(node as NodeId)))
+      .filter(({ node, linked }) => linked || !machine.retired.has(node as NodeId))
       .map(({ node }) => node as NodeId)
     const nodes = [...new Set([this.#self, ...known, ...this.#pending])].filter((node) => !evicted.includes(node))
-    const outdated = nodes.filter((node) => {
-      const member = machine.membership.member(node)
-      const minor = machine.links.peer(node)?.minor ?? (member && protocolMinor(member))
-      return minor !== undefined && minor < keyRotationMinor
-    })
-    if (outdated.length > 0) {
-      const names = outdated.map((node) => peers.nameOf(node)).join(', ')
-      const message = `Skein 0.3 cannot receive a key: upgrade, forget or evict ${names}. The key has not changed`
-      throw new SkeinError('peer_outdated', message, { nodes: outdated })
-    }
-    if (nodes.length > limits.frameMembers || evicted.length > limits.retiredMembers) {
-      const message = `a rotation covers at most ${limits.frameMembers} members and ${limits.retiredMembers} evictions`
+    if (nodes.length > wireLimits.frameMembers || evicted.length > wireLimits.retiredMembers) {
+      const message = `a rotation covers at most ${wireLimits.frameMembers} members and ${wireLimits.retiredMembers} evictions`
       throw new SkeinError('too_large', message)
     }
     return nodes.map((node) => ({ node, isDiskless: machine.isDiskless(node) }))
   }
 
   /** @internal Returns the reason to reject a new link on which the peer has proven `key`, if there is one. */
-  rejectionOf(node: NodeId, key: Uint8Array, minor: number): string | undefined {
+  rejectionOf(node: NodeId, key: Uint8Array): string | undefined {
     const { keyring } = this.#config
     if (keyring?.state === undefined || equalBytes(key, keyring.current)) return undefined
     const isWaiting = !keyring.state.confirmed.includes(node) && !this.#node.machine.retired.has(node)
-    if (!isWaiting || !keyring.isEntitled(node, key)) return `${node} is not admitted: ${replacedReason}`
-    return minor < keyRotationMinor ? `${node} must be upgraded to receive the new fleet key` : undefined
+    return isWaiting && keyring.isEntitled(node, key) ? undefined : `${node} is not admitted: ${replacedReason}`
   }
 
   /** @internal Called when a link has come up. */
@@ -302,9 +268,7 @@ export class FleetKeys {
     const { state: before, current: keyBefore } = keyring
     keyring.adopt(state)
     for (const peer of Array.from(machine.links.peers)) {
-      if (peer.fleetKey === undefined) continue
-      const canFollow = peer.minor >= keyRotationMinor || equalBytes(peer.fleetKey, keyring.current)
-      if (canFollow && keyring.isEntitled(peer.node, peer.fleetKey)) continue
+      if (peer.fleetKey === undefined || keyring.isEntitled(peer.node, peer.fleetKey)) continue
       const reason = `${peer.node} is not admitted: ${replacedReason}`
       driver.step(() => machine.rejectPeer(peer, reason, this.#node.now()))
     }
@@ -338,7 +302,7 @@ export class FleetKeys {
     const keyring = this.#config.keyring as Keyring
     const state = keyring.state as RotationState
     try {
-      const confirmed = [...new Set([this.#self, ...state.confirmed])].slice(0, limits.frameMembers)
+      const confirmed = [...new Set([this.#self, ...state.confirmed])].slice(0, wireLimits.frameMembers)
       keyring.save({ ...state, confirmed })
       keyring.adopt({ ...state, confirmed })
     } catch (error) {
@@ -352,12 +316,12 @@ export class FleetKeys {
     this.#flushTimer ??= setTimeout(() => this.#flush(), delayMs).unref()
   }
 
-  /** The only place where keys leave this node. A bucket, or a link without a handshake, has no `fleetKey`. */
+  /** The only place where keys leave this node. A link without a handshake has no `fleetKey`. */
   #sendTo(peer: Peer): void {
-    const { node, fleetKey, minor } = peer
+    const { node, fleetKey } = peer
     const { keyring } = this.#config
     const state = keyring?.state
-    if (state === undefined || fleetKey === undefined || minor < keyRotationMinor) return
+    if (state === undefined || fleetKey === undefined) return
     if (keyring?.isEntitled(node, fleetKey) !== true) return
     const { machine, driver } = this.#node
     driver.step(() => machine.sendToPeer(peer, { ...state, kind: 'fleet-keys' }, this.#node.now()))

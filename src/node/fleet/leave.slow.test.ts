@@ -112,7 +112,7 @@ test('[FL22] hosts leave one after the other, and the last has all writes and bu
   // Only the second node can inherit the rights, and it never uses the budget itself.
   await fleet.partition([0], [2], { mode: 'reset' })
   c.space('s').register('last').set('unflushed')
-  expect(await c.leave(patient)).toEqual({ node: c.id, confirmedBy: [b.id], outdatedPeers: [], keptBudgets: [] })
+  expect(await c.leave(patient)).toEqual({ node: c.id, confirmedBy: [b.id], keptBudgets: [] })
   expect([c.hasLeft, c.status().state]).toEqual([true, 'closed'])
   expect(await b.leave(patient)).toMatchObject({ confirmedBy: [a.id], keptBudgets: [] })
 
@@ -189,7 +189,7 @@ test('[FL18] on a diskless node, a write is not replicated once the only other h
   await job.space('s').counter('n').incr(1).reached(patient)
   await fleet.stop(1)
   await expect.poll(() => a.peers.list().filter(({ linked }) => linked)).toHaveLength(1)
-  await a.peers.forget(holder.id)
+  await a.peers.forget(holder.id, { force: true })
   await expect.poll(() => peersOf(job)).toEqual([a.id])
 
   const wait = { timeoutMs: 2_000 }
@@ -197,22 +197,6 @@ test('[FL18] on a diskless node, a write is not replicated once the only other h
   await Promise.all(
     [receipt.reached(wait), job.synced(wait)].map((waiting) => expect(waiting).rejects.toThrow('is diskless')),
   )
-})
-
-test('[FL16] with a manual roster, a past retirement does not make a host the last member', async () => {
-  await using fleet = await cluster(2, { node: { roster: 'manual' } })
-  await fleet.nodes[1]
-    .space('s')
-    .counter('n')
-    .incr(1)
-    .reached({ peers: 1, ...patient })
-  await fleet.nodes[1].peers.forget('00000000000000aa')
-  await Promise.all([fleet.stop(0), fleet.stop(1)])
-  const alone = await fleet.restart(1)
-  await expect(alone.space('s').counter('n').incr(1).reached(brief)).rejects.toThrow('could not connect')
-
-  await alone.peers.forget('node-0')
-  await alone.space('s').counter('n').incr(1).reached(brief)
 })
 
 test('a host that is down is listed by name, even by a node that has restarted since', async () => {

@@ -2,21 +2,23 @@
  * The other members as an operator sees them: their state, their lag, and which of them log pruning waits for. Known
  * members are persisted with their addresses, so that a restarted node can rejoin its fleet.
  */
+import { checkOptions } from '../../base/check-options.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { tryParseJson, asList } from '../../base/encoding/value.ts'
-import { decodeMemberMeta, decodeRelease, type Member } from '../../gossip/member-table.ts'
+import { emptyMemberInfo, type Member } from '../../gossip/member-table.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
-import { isBucket } from '../../wire/short-ids.ts'
 import type { Journal } from '../history/journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { FleetKeys, KeyStatus, RotateOptions } from './fleet-keys.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
+import type { SpaceHolders } from './space-holders.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** The peer fields shared by the node's API and its status. */
 export const peerFields = {
@@ -77,6 +79,11 @@ export interface PeerStatus extends ValueOf<typeof fields> {
 /** A member's state, without the fields that take time proportional to the number of spaces. */
 export type MemberStatus = Omit<PeerStatus, 'spaces' | 'nameCollisions' | 'name'>
 
+export interface RemoveOptions {
+  /** Removes the member even if it may have the last copy of a space. Without it, that fails with `last_copy`. */
+  readonly force?: boolean
+}
+
 /** The stored record of a member that this node has been linked to. */
 interface PeerRecord {
   readonly node: string
@@ -94,9 +101,11 @@ export interface KnownPeers {
   readonly addresses: readonly string[]
   readonly roster: readonly string[]
   readonly diskless: readonly string[]
+  /** See `restoredKey`. */
+  readonly isDetached?: boolean
 }
 
-const rowKey = localKey('peers')
+export const peersKey: Uint8Array = localKey('peers')
 /**
  * How many addresses of previously connected peers a node dials after a restart, besides its join addresses. The number
  * should be large enough that at least some of those peers respond. Untuned.
@@ -121,15 +130,11 @@ interface PeersHost extends Pick<
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
   readonly keys: Pick<FleetKeys, 'evict'>
+  readonly holders: Pick<SpaceHolders, 'checkRemovable' | 'lastCopiesOn'>
 }
 
 export class Peers {
   readonly #node: PeersHost
-  /**
-   * Whether every linked host is added to the roster automatically. If so, a member cannot be removed from the roster
-   * while it is linked.
-   */
-  readonly #isEnrolling: boolean
   readonly #records = new Map<string, PeerRecord>()
   /** When each member that is now suspect or dead stopped responding. */
   readonly #suspectedMs = new Map<NodeId, number>()
@@ -140,30 +145,25 @@ export class Peers {
   /** Whether a last-seen time has changed since the last save. */
   #isDirty = false
 
-  constructor(node: PeersHost, isEnrolling: boolean) {
+  constructor(node: PeersHost) {
     this.#node = node
-    this.#isEnrolling = isEnrolling
     this.#startedMs = node.now()
   }
 
   /** Reads the members known from earlier runs. An unreadable row must not prevent startup. */
   static read(rows: RowReader): readonly PeerRecord[] {
-    const row = rows.get(rowKey)
+    const row = rows.get(peersKey)
     if (row === undefined) return []
     const items: readonly unknown[] = asList(tryParseJson(new TextDecoder().decode(row)))
     return items.filter(isPeerRecord)
   }
 
   static addresses(records: readonly PeerRecord[]): string[] {
-    return (
-      records
-        // Leave out remembered bucket addresses. A node must use a bucket only while its current configuration names
-        // that bucket.
-        .filter(({ address }) => address !== '' && !isBucket(address))
-        .sort((a, b) => Number(a.isDiskless === true) - Number(b.isDiskless === true) || b.lastMs - a.lastMs)
-        .slice(0, triedAddresses)
-        .map(({ address }) => address)
-    )
+    return records
+      .filter(({ address }) => address !== '')
+      .sort((a, b) => Number(a.isDiskless === true) - Number(b.isDiskless === true) || b.lastMs - a.lastMs)
+      .slice(0, triedAddresses)
+      .map(({ address }) => address)
   }
 
   static roster(records: readonly PeerRecord[], own: string): string[] {
@@ -218,32 +218,26 @@ export class Peers {
     const blockers = new Map(machine.blockers.map(({ node, ageMs }) => [node, ageMs]))
     const roster = new Set(this.roster)
     const clocks = new Map<string, number>(machine.replica.wall.skewedPeers)
-    const nodes = new Set([
-      ...clocks.keys(),
-      ...machine.replicaSets.buckets.keys(),
-      ...members.keys(),
-      ...this.#hosts(),
-    ])
+    const nodes = new Set([...clocks.keys(), ...members.keys(), ...this.#hosts()])
     return [...nodes].sort().map((node) => {
       const member = members.get(node)
       const record = this.#records.get(node)
       const link = machine.links.peer(node as NodeId)
-      const { zone, problem } = decodeMemberMeta(member?.zone ?? '')
+      const { zone, problem, release } = member ?? emptyMemberInfo
       const aheadMs = clocks.get(node)
-      // A bucket takes no part in the membership protocol, so it counts as alive while it is linked.
-      const state = member?.state ?? (link === undefined ? 'unknown' : 'alive')
+      const state = member?.state ?? 'unknown'
       const lostMs =
         state === 'dead' ? this.#suspectedMs.get(node as NodeId) : state === 'unknown' ? record?.lastMs : undefined
       return {
         node,
-        address: member?.address ?? record?.address ?? machine.replicaSets.buckets.get(node as NodeId) ?? '',
+        address: member?.address ?? record?.address ?? '',
         state,
         zone,
         ...(problem !== '' && { problem }),
         ...(aheadMs !== undefined && { aheadMs }),
         linked: link !== undefined,
         ...(machine.isDiskless(node as NodeId) && { diskless: true }),
-        version: decodeRelease(member?.version ?? 0),
+        version: release,
         onRoster: roster.has(node),
         ...(lostMs !== undefined && { unreachableForMs: Math.max(0, nowMs - lostMs) }),
         blocksMs: blockers.get(node as NodeId),
@@ -251,6 +245,12 @@ export class Peers {
         unreplicatedSpaces: link?.unreplicatedSpaces.size ?? 0,
       }
     })
+  }
+
+  /** @internal The other members that keep their data on a disk, live or not. */
+  hosts(): MemberStatus[] {
+    const { retired } = this.#node.machine
+    return this.members().filter(({ node, diskless }) => diskless !== true && !retired.has(node as NodeId))
   }
 
   /** Returns the display name of a node. If the node is unreachable, the journal may still have its name. */
@@ -264,9 +264,7 @@ export class Peers {
    * id are appended.
    */
   names(): ReadonlyMap<string, string> {
-    const members = [...this.#node.machine.membership.members()].map(({ node, zone }) => {
-      return { node: node as string, name: decodeMemberMeta(zone).name }
-    })
+    const members = this.#node.machine.membership.members()
     const { id, settings } = this.#node
     const named = Map.groupBy([{ node: id, name: settings.name }, ...members], ({ name }) => name)
     named.delete('')
@@ -305,10 +303,12 @@ export class Peers {
    * with their ids. Forgetting a member twice is not an error.
    *
    * If the member is still running and has the fleet key, it rejoins within seconds, and loses nothing. For that reason
-   * this method throws for a member that is connected, unless the roster is manual.
+   * this method throws for a member that is connected. It throws `last_copy` if the member
+   * holds a space that no other live host holds, unless `force` is set.
    */
-  async forget(member: string): Promise<readonly string[]> {
+  async forget(member: string, options: RemoveOptions = {}): Promise<readonly string[]> {
     const { id, machine, settings } = this.#node
+    const { force } = checkOptions(options, ['force'])
     this.#node.checkReadable()
     if (typeof member !== 'string' || member === '') {
       throw new SkeinError('invalid_argument', 'a member must be a node id or a name')
@@ -325,11 +325,12 @@ export class Peers {
     const isConnected = (node: string): boolean =>
       machine.links.peer(node as NodeId) !== undefined && !machine.retired.has(node as NodeId)
     const nodes = matches.filter((node) => !isConnected(node))
-    if (nodes.length === 0 && this.#isEnrolling) {
+    if (nodes.length === 0) {
       const message = `member ${member} is still connected: make it leave, or stop it, or evict it. If it has already stopped, retry in a few seconds`
       throw new SkeinError('invalid_argument', message, { node: member })
     }
     const forgotten = nodes.length === 0 ? matches : nodes
+    if (force !== true) this.#node.holders.checkRemovable(forgotten)
     this.#retire(forgotten)
     await this.#node.flush().catch((error: unknown) => {
       // Forgetting is a remedy for a full disk. It has taken effect, and is stored once there is space.
@@ -341,14 +342,17 @@ export class Peers {
   /**
    * Locks members out of the fleet: rotates the fleet key without them, closes their links on every node, and retires
    * them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
-   * only members that you know. Otherwise like `node.keys.rotate`.
+   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.keys.rotate`.
    */
-  async evict(member: string | readonly string[], options: RotateOptions = {}): Promise<KeyStatus> {
+  async evict(member: string | readonly string[], options: RotateOptions & RemoveOptions = {}): Promise<KeyStatus> {
     const members = [member].flat()
     if (members.length === 0 || members.some((name) => typeof name !== 'string' || name === '')) {
       throw new SkeinError('invalid_argument', 'a member must be a node id or a name')
     }
-    return this.#node.keys.evict(members, options)
+    const { force, ...rotation } = options
+    return this.#node.keys.evict(members, rotation, (nodes) => {
+      if (force !== true) this.#node.holders.checkRemovable(nodes)
+    })
   }
 
   /** @internal Returns the id of the one other node that has this id or name. `alsoKnown` are further valid ids. */
@@ -392,7 +396,7 @@ export class Peers {
 
   /** Returns the name that a member has advertised, in this run of the node or an earlier one. Empty if unknown. */
   #advertisedName(node: string): string {
-    const { name } = decodeMemberMeta(this.#node.machine.membership.member(node as NodeId)?.zone ?? '')
+    const name = this.#node.machine.membership.member(node as NodeId)?.name
     return name || (this.#records.get(node)?.name ?? '')
   }
 
@@ -430,9 +434,13 @@ export class Peers {
     }
   }
 
-  /** Retires the hosts that had a name before `successor` claimed it. One that is still running rejoins. */
+  /**
+   * Retires the hosts that had a name before `successor` claimed it. One that is still running rejoins. One that
+   * may have the last copy of a space stays, so that the health report shows the loss until an operator confirms it.
+   */
   #retireNamesakes(successor: string, name: string): void {
-    this.#retire(this.#hosts().filter((node) => node !== successor && this.#advertisedName(node) === name))
+    const namesakes = this.#hosts().filter((node) => node !== successor && this.#advertisedName(node) === name)
+    this.#retire(namesakes.filter((node) => this.#node.holders.lastCopiesOn([node]).length === 0))
   }
 
   #updateName(node: string): void {
@@ -450,8 +458,7 @@ export class Peers {
     const { machine } = this.#node
     // A retired member that has returned is enrolled once it has overridden its retirement.
     if (machine.retired.has(node as NodeId)) return
-    const isWanted = this.#isEnrolling || this.#records.get(node)?.onRoster === true
-    this.#enrol(node, isWanted && !machine.isDiskless(node as NodeId))
+    this.#enrol(node, !machine.isDiskless(node as NodeId))
   }
 
   /**
@@ -461,9 +468,9 @@ export class Peers {
   #evictAbsent(): void {
     const { membership } = this.#node.machine
     if (this.#records.size <= limits.unreachableMembers || this.#node.now() - this.#startedMs < discoveryMs) return
-    const absent = [...this.#records.values()].filter(({ node, onRoster }) => {
+    const absent = [...this.#records.values()].filter(({ node }) => {
       const state = membership.member(node as NodeId)?.state
-      return state !== 'alive' && state !== 'suspect' && (this.#isEnrolling || !onRoster)
+      return state !== 'alive' && state !== 'suspect'
     })
     absent.sort((a, b) => b.lastMs - a.lastMs)
     this.#remove(absent.slice(limits.unreachableMembers).map(({ node }) => node))
@@ -502,7 +509,7 @@ export class Peers {
     const address =
       machine.links.peer(node as NodeId)?.address ?? machine.membership.member(node as NodeId)?.address ?? ''
     const before = this.#records.get(node)
-    if (before === undefined && this.#records.size >= limits.frameMembers) return
+    if (before === undefined && this.#records.size >= wireLimits.frameMembers) return
     const lastMs = this.#node.now()
     const name = this.#advertisedName(node)
     const isDiskless = machine.isDiskless(node as NodeId)
@@ -528,7 +535,7 @@ export class Peers {
     this.#savedMs = this.#node.now()
     this.#isDirty = false
     const row = new TextEncoder().encode(JSON.stringify([...this.#records.values()]))
-    this.#node.requestCommit(this.#node.replica.putLocal(rowKey, row), 'os')
+    this.#node.requestCommit(this.#node.replica.putLocal(peersKey, row), 'os')
   }
 }
 

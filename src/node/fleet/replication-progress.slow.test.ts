@@ -14,7 +14,7 @@ import type { Store } from '../../store/store-interface.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import type { Transport } from '../../transport/transport-interface.ts'
 import { openWsTransport } from '../../transport/ws.ts'
-import { decodePacket, encodePacket, protocol } from '../../wire/codec.ts'
+import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { Frame, NodeId } from '../../wire/frame-types.ts'
 import { SkeinNode } from '../node.ts'
 import type { NodeConfig, NetworkConfig } from '../config.ts'
@@ -40,7 +40,6 @@ async function open(
       join,
       zone: '',
       fleet: 'f1ee7f1ee7f1ee70',
-      roster: 'auto',
       holds: () => true,
       ...network,
     },
@@ -140,8 +139,8 @@ test('after a clock was briefly an hour ahead, its claim expires on time and its
   const right = await open(ws(), [], { now: () => Date.now() + laterMs })
   let aheadMs = 3_600_000
   const wrong = await open(ws(), right.status().addresses, { now: () => Date.now() + aheadMs })
-  const claimed = wrong.space('tasks').claim('t-1').acquire(9_000)
-  const appended = wrong.space('tasks').log('news').append('early')
+  const claimed = wrong.space('tasks').as({ local: true }).claim('t-1').acquire(9_000)
+  const appended = wrong.space('tasks').as({ local: true }).log('news').append('early')
   aheadMs = 0
   await Promise.all([claimed.reached({ peers: 1 }), appended.reached({ peers: 1 })])
   const other = right.space('tasks').as({ agent: 'other' })
@@ -247,7 +246,7 @@ test('[FL2] right after a node has joined, `reached` waits for its peers instead
   const b = await open(ws(), a.status().addresses)
   expect(await b.space('s').counter('n').incr(1).reached()).toEqual([a.id])
   const lost = await open(ws(), ['ws://127.0.0.1:1'])
-  const receipt = lost.space('s').counter('n').incr(1)
+  const receipt = lost.space('s').as({ local: true }).counter('n').incr(1)
   await expect(receipt.reached({ timeoutMs: 50 })).rejects.toThrow('could not connect to any join address within')
 })
 
@@ -309,7 +308,7 @@ test('[FL13] a new node has all earlier data after `synced`, which fails if no p
   await b.synced()
   expect(b.space('tasks').record('t-1').get().value).toEqual({ status: 'doing' })
   const c = await open(ws(), ['ws://127.0.0.1:1'])
-  await expect(c.synced({ timeoutMs: 100 })).rejects.toThrow('could not connect to any join address within 100 ms')
+  await expect(c.synced({ timeoutMs: 100 })).rejects.toThrow('could not join the fleet within 100 ms')
 })
 
 test('[FL13] `synced` queries only deltas that peers are not known to have, even with many writers', async () => {
@@ -393,7 +392,7 @@ test('[FL16] `verify` lists a member that is down, and `peers` shows how many de
 
 test('[FL16] `verify` fails on a node that has reached none of its seeds', async () => {
   const node = await open(ws(), ['ws://127.0.0.1:9'])
-  node.space('tasks').register('k').set(1)
+  node.space('tasks').as({ local: true }).register('k').set(1)
   await expect(node.verify({ timeoutMs: 50 })).rejects.toMatchObject({ code: 'replication_timeout' })
 })
 
@@ -402,7 +401,7 @@ test('the error of `synced` explains why no seed was reached', async () => {
   await expect(node.synced({ timeoutMs: 100 })).rejects.toMatchObject({
     code: 'replication_timeout',
     message: expect.stringContaining('Without a fleet key') as unknown,
-    cause: { code: 'fleet_key_required' },
+    cause: { code: 'misconfigured' },
   })
 })
 
@@ -560,7 +559,7 @@ function reopenableStore(): Store {
 test.each(['http://127.0.0.1:7401', '/ip4/127.0.0.1'])(
   '%s is rejected as an address to join or advertise',
   async (address) => {
-    const rejection = { code: 'invalid_address' }
+    const rejection = { code: 'invalid_argument' }
     await expect(openNodeWithPlugins({ memory: true, join: address })).rejects.toMatchObject(rejection)
     await expect(
       openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', advertise: address }),
@@ -666,12 +665,13 @@ test("link churn writes no rows, and a forgotten member's stored version vectors
     await b.close()
     await until(() => !linked())
   }
-  // The member was stored when it first connected, and again when its name arrived.
-  expect(rows).toHaveLength(2)
+  // The member was stored when it first connected, and again when its name arrived. One row says that `a` has joined.
+  expect(rows).toHaveLength(3)
   const { frontier } = a.replica
   const { id } = a.replica.open('s')
   expect([...(frontier.vectorOf(id, node as NodeId) ?? [])]).toHaveLength(1)
-  await a.peers.forget(node as string)
+  // `a` keeps its copy of the space only in memory.
+  await a.peers.forget(node as string, { force: true })
   expect(frontier.vectorOf(id, node as NodeId)).toBeUndefined()
 })
 
@@ -755,39 +755,6 @@ test('lag is measured from when the node learned of the missing deltas, not from
   expect(gaps).toBe(1)
   expect(lagMs).toBeGreaterThanOrEqual(100)
   expect(a.fleet.health()).toMatchObject({ gaps: 0, lagMs: 0 })
-})
-
-test('a node of another major protocol version is rejected with a reason', async () => {
-  const faults: string[] = []
-  const node = await open(ws(), [], { observer: { fault: ({ code }) => void faults.push(code) } })
-  await using later = openWsTransport()
-  const received: Frame[] = []
-  await later.dial(
-    node.status().addresses[0] ?? '',
-    (connection) => {
-      const hello = {
-        kind: 'hello',
-        major: protocol.major + 1,
-        minor: 0,
-        fleet: 'f1ee7f1ee7f1ee70',
-        node: '00000000000000ee' as NodeId,
-        epoch: '00000000000000ff',
-        nowMs: Date.now(),
-        address: '',
-      } as const
-      connection.send(encodePacket([hello]))
-      const message = (bytes: Uint8Array): void => void received.push(...decodePacket(bytes).frames)
-      return { message, drained: () => undefined, closed: () => undefined }
-    },
-    new AbortController().signal,
-  )
-  await until(() => received.some(({ kind }) => kind === 'reject'))
-  expect(received.at(-1)).toMatchObject({
-    code: 'version',
-    reason: expect.stringMatching(/^protocol version mismatch: the peer uses version \d+, /) as string,
-  })
-  expect(faults).toEqual(['version'])
-  expect(node.peers.list()).toEqual([])
 })
 
 test('a node still redials after its clock was set back by an hour', async () => {

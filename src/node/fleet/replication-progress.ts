@@ -16,7 +16,7 @@ import type { NodeId } from '../../wire/frame-types.ts'
 import { GapAges } from './missing-delta-ages.ts'
 import { RollCall } from './roll-call.ts'
 import { SpaceRequests } from './space-requests.ts'
-import { decodeMemberMeta, isActive } from '../../gossip/member-table.ts'
+import { isActive } from '../../gossip/member-table.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
 
@@ -68,6 +68,11 @@ export interface VerifyResult {
   readonly members: readonly MemberComparison[]
 }
 
+export interface SpaceDots {
+  readonly space: Space
+  readonly dots: readonly Dot[]
+}
+
 interface Progress {
   readonly reached: readonly NodeId[]
   readonly missing: readonly NodeId[]
@@ -101,7 +106,11 @@ const retryIntervalMs = 300
 interface FleetHost extends Pick<NodeCore, 'id' | 'machine' | 'now'> {
   readonly hasSeeds: boolean
   readonly driver: Pick<Driver, 'step' | 'lastConnectError'>
-  readonly firstCatchUp: { joined(): void; completed(space: Space): void }
+  readonly firstCatchUp: {
+    readonly hasJoined: boolean
+    whenJoined(timeoutMs: number, signal?: AbortSignal): Promise<void>
+    exchanged(space: Space, isInSync: (node: NodeId) => boolean): void
+  }
 }
 
 export class Fleet {
@@ -255,31 +264,26 @@ export class Fleet {
 
   /** Lists unconfirmed members for an error message. If some of them cannot respond, says why, and what to do. */
   #describe(nodes: readonly NodeId[]): string {
-    const { membership, replicaSets } = this.#node.machine
+    const { membership } = this.#node.machine
     const reachable = new Set(this.#reachableMembers())
     let isAnyAbsent = false
     const descriptions = nodes.map((node) => {
-      const bucket = replicaSets.buckets.get(node)
-      if (bucket !== undefined) return `${node} (${bucket})`
       const member = membership.member(node)
       let problem = ''
       if (member?.state === 'left') problem = 'stopped'
       else if (member === undefined || member.state === 'dead') problem = 'down or partitioned'
       else if (!reachable.has(node)) problem = 'not linked to this node, and has no address'
       isAnyAbsent ||= problem !== ''
-      const details = [decodeMemberMeta(member?.zone ?? '').name, problem].filter((text) => text !== '')
+      const details = [member?.name ?? '', problem].filter((text) => text !== '')
       return details.length === 0 ? node : `${node} (${details.join(': ')})`
     })
     const advice = ". Pass peers: 'alive' to wait only for reachable members, or forget those that will not return"
     return descriptions.join(', ') + (isAnyAbsent ? advice : '')
   }
 
-  /**
-   * Counts the replicas that receive a change promptly: live members and buckets, but not git remotes, which accept
-   * only a few pushes a minute.
-   */
-  countPromptReplicas(space: Space): number {
-    return this.#reachableReplicas(space).filter(({ address }) => !address.startsWith('git:')).length
+  /** Counts the live replicas that this node can reach. */
+  countReachableReplicas(space: Space): number {
+    return this.#reachableReplicas(space).length
   }
 
   /**
@@ -292,6 +296,27 @@ export class Fleet {
       return reached.length > 0 || missing.length === 0
     }
     await this.#wait(isOver, timeoutMs, undefined, () => this.#requestStored(space, dots))
+  }
+
+  /**
+   * Asks for reports until `isKept` accepts all writes, given the members that may replicate their space. Returns the
+   * spaces of the other writes when the timeout expires.
+   */
+  async awaitCopies(
+    writes: readonly SpaceDots[],
+    isKept: (write: SpaceDots, replicas: readonly NodeId[]) => boolean,
+    timeoutMs: number,
+  ): Promise<Space[]> {
+    const round = this.#rollCall.begin()
+    const isDone = (write: SpaceDots): boolean => isKept(write, this.#possibleReplicas(write.space, round))
+    const open = (): SpaceDots[] => writes.filter((write) => !isDone(write))
+    using requests = new SpaceRequests<SpaceDots>(this.#node.machine.links)
+    const ask = ({ space, dots }: SpaceDots): void => this.#requestStored(space, dots)
+    const end = (): void => this.#rollCall.ping(this.#reachableMembers(), round)
+    const request = (): void => requests.send({ open, ask, end })
+    // Do not ask again after a success: a peer that has confirmed may have left since.
+    if (await this.#wait(incrementalEvery(writes, isDone), timeoutMs, undefined, request)) return []
+    return open().map(({ space }) => space)
   }
 
   /**
@@ -332,9 +357,7 @@ export class Fleet {
       witnesses().length === 0
         ? 'no host that stays in the fleet responded'
         : `no other host confirmed that it has all of ${listText(spaces)}`
-    const hasOutdatedPeers = machine.outdatedPeers.length > 0
-    const hint = hasOutdatedPeers ? ' (nodes of version 0.3 cannot take over: upgrade one first)' : ''
-    const message = `could not leave within ${timeoutMs} ms: ${reason}${hint}. This node is still a member: keep its data`
+    const message = `could not leave within ${timeoutMs} ms: ${reason}. This node is still a member: keep its data`
     throw new SkeinError('replication_timeout', message, { spaces })
   }
 
@@ -387,18 +410,6 @@ export class Fleet {
     } finally {
       this.#listeners.delete(listener)
     }
-  }
-
-  /**
-   * Whether some linked peer has not yet announced its spaces, or has not yet reported which deltas of those spaces it
-   * has stored. Until then, this node cannot know which deltas it is missing.
-   */
-  get awaitsReports(): boolean {
-    const { links, replica } = this.#node.machine
-    return (
-      [...links.peers].some(({ spaces }) => spaces === undefined) ||
-      replica.spaces.some((space) => this.#awaitsReport(space))
-    )
   }
 
   /** Reports whether a linked replica of the space has yet to report its state. */
@@ -495,6 +506,8 @@ export class Fleet {
       return new SkeinError('replication_timeout', `sync timed out after ${timeoutMs} ms: ${reason}`, { nodes })
     }
 
+    const { firstCatchUp } = this.#node
+    if (!firstCatchUp.hasJoined) await firstCatchUp.whenJoined(timeoutMs, signal)
     // A node that has met no member since it started would find no one to wait for, unless it waits for its roster.
     const { membership, replica } = this.#node.machine
     const hasMembers =
@@ -505,8 +518,6 @@ export class Fleet {
     const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers())
     const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
-    const hasAnswered = (node: NodeId): boolean => this.#rollCall.hasAnswered(node, round)
-    if (typeof peers !== 'number' || members().every(hasAnswered)) this.#node.firstCatchUp.joined()
 
     const replicasOf = (space: Space): readonly NodeId[] =>
       peers === 'all' ? this.#possibleReplicas(space, round) : this.#reachableReplicas(space).map(({ node }) => node)
@@ -514,15 +525,13 @@ export class Fleet {
     if (!isEmpty(lagging)) throw explain(lagging)
   }
 
-  /**
-   * Waits until the reachable members have announced their spaces, or the timeout expires. Diskless members are not
-   * dialled for this, because many of them may have been killed.
-   */
-  async discover(timeoutMs: number, round: number = this.#rollCall.begin()): Promise<void> {
-    const { machine } = this.#node
-    const members = (): NodeId[] =>
-      this.#reachableMembers().filter((node) => !machine.isDiskless(node) || machine.links.peer(node) !== undefined)
-    await this.#callRoll(round, members, 'alive', timeoutMs, undefined)
+  /** Waits until the reachable members that `isAwaited` selects have announced their spaces, or the timeout expires. */
+  async discover(
+    timeoutMs: number,
+    isAwaited: (node: NodeId) => boolean,
+    round: number = this.#rollCall.begin(),
+  ): Promise<void> {
+    await this.#callRoll(round, () => this.#reachableMembers().filter(isAwaited), 'alive', timeoutMs, undefined)
   }
 
   /**
@@ -530,25 +539,24 @@ export class Fleet {
    * Returns false if that takes too long.
    */
   async fetchLatest(name: string, answerTimeoutMs: number): Promise<boolean> {
-    const { replica, replicaSets } = this.#node.machine
+    const { links, replica } = this.#node.machine
     const round = this.#rollCall.begin()
-    await this.discover(answerTimeoutMs, round)
+    // Diskless members are not dialled for this, because many of them may have been killed.
+    const isAwaited = (node: NodeId): boolean => !this.#node.machine.isDiskless(node) || links.peer(node) !== undefined
+    await this.discover(answerTimeoutMs, isAwaited, round)
     const space = replica.find(name)
     if (space === undefined) return true
-    const holders = (): NodeId[] =>
-      this.linkedHolders(space).filter(
-        (node) => !replicaSets.buckets.has(node) && this.#rollCall.hasAnswered(node, round),
-      )
+    const holders = (): NodeId[] => this.linkedHolders(space).filter((node) => this.#rollCall.hasAnswered(node, round))
     if (holders().length === 0) return true
     return isEmpty(await this.#exchange([space], holders, 'alive', reachTimeoutMs, undefined, 'receive'))
   }
 
-  /** Waits until this node has everything that the linked holders of these spaces have, or none is linked any more. */
-  async fetch(spaces: readonly Space[]): Promise<void> {
-    await this.#exchange(spaces, (space) => this.linkedHolders(space), 'alive', Infinity, undefined, 'receive')
+  /** Waits until this node has everything that the sources of these spaces have, or there is no source any more. */
+  async fetch(spaces: readonly Space[], sourcesOf: (space: Space) => readonly NodeId[]): Promise<void> {
+    await this.#exchange(spaces, sourcesOf, 'alive', Infinity, undefined, 'receive')
   }
 
-  /** Returns the linked members and buckets that list the space. */
+  /** Returns the linked members that list the space. */
   linkedHolders({ id }: Space): NodeId[] {
     return [...this.#node.machine.links.peers].flatMap(({ node, spaces }) => (spaces?.has(id) === true ? [node] : []))
   }
@@ -626,13 +634,9 @@ export class Fleet {
       if (stage.space.deleted) return allConfirmed
       const replicas = replicasOf(stage.space)
       const isOnlyCopy = peers === 'all' && replicas.length === 0 && this.#needsCopy(stage.dots)
-      const unconfirmed = unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
-      // An exchange with all replicas ends the first catch-up, so that a read after `synced` does not fail. A number of
-      // them is not enough, because those may have just joined too.
-      const isComplete =
-        typeof peers === 'number' ? replicas.every((node) => isInSync(stage, node)) : isEmpty(unconfirmed)
-      if (isComplete && replicas.length > 0) this.#node.firstCatchUp.completed(stage.space)
-      return unconfirmed
+      // Any exchange can end the first catch-up, so that a read after `synced` does not fail.
+      this.#node.firstCatchUp.exchanged(stage.space, (node) => isInSync(stage, node))
+      return unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
     }
     using requests = new SpaceRequests<(typeof stages)[number]>(machine.links)
     const asked = new Set<NodeId>()
@@ -641,7 +645,6 @@ export class Fleet {
       bySpace.set(space, stage)
       const replicas = this.#reachableReplicas(space)
       const open = dots.filter((dot) => replicas.some(({ node }) => !this.#hasStored(space, node, [dot])))
-      // A bucket answers no pings, so its first report must be the complete one.
       this.#requestStored(space, [])
       if (open.length > 0) this.#requestStored(space, open)
       driver.step(() => machine.compare(space, this.#node.now()))
@@ -779,31 +782,30 @@ export class Fleet {
   }
 
   #isAlive(node: NodeId): boolean {
-    if (this.#node.machine.replicaSets.buckets.has(node)) return this.#node.machine.links.peer(node) !== undefined
     const state = this.#node.machine.membership.member(node)?.state
     return state === 'alive' || state === 'suspect'
   }
 
   #replicas(space: Space): readonly ReplicaMember[] {
     if (this.#closed) throw new SkeinError('closed', 'the node is closed')
-    return this.#node.machine.replicaSets.withBuckets(space).sort((a, b) => (a.node < b.node ? -1 : 1))
+    return this.#node.machine.replicaSets.of(space).sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
-  /** Returns the roster, the live members, the diskless members that have not been dropped, and the buckets. */
+  /** Returns the roster, the live members, and the diskless members that have not been dropped. */
   #allMembers(): NodeId[] {
     if (this.#closed) throw new SkeinError('closed', 'the node is closed')
-    const { membership, replica, replicaSets, disklessMembers } = this.#node.machine
+    const { membership, replica, disklessMembers } = this.#node.machine
     const live = [...membership.members()].filter(isActive).map(({ node }) => node)
-    return [...new Set([...replica.frontier.roster, ...live, ...disklessMembers, ...replicaSets.buckets.keys()])].sort()
+    return [...new Set([...replica.frontier.roster, ...live, ...disklessMembers])].sort()
   }
 
-  /** Returns the buckets, and the live members that have a link to this node or can be dialled. */
+  /** Returns the live members that have a link to this node or can be dialled. */
   #reachableMembers(): NodeId[] {
-    const { membership, links, replicaSets } = this.#node.machine
+    const { membership, links } = this.#node.machine
     const reachable = [...membership.members()].filter(
       (member) => isActive(member) && (member.address !== '' || links.peer(member.node) !== undefined),
     )
-    return [...reachable.map(({ node }) => node), ...replicaSets.buckets.keys()].sort()
+    return reachable.map(({ node }) => node).sort()
   }
 
   /**
@@ -814,10 +816,7 @@ export class Fleet {
     const { replicaSets } = this.#node.machine
     const awaited = new Set(this.#expectedReplicas(space))
     return this.#allMembers().filter(
-      (node) =>
-        replicaSets.buckets.has(node) ||
-        (replicaSets.holds(space, node) ?? awaited.has(node)) ||
-        !this.#rollCall.hasAnswered(node, round),
+      (node) => (replicaSets.holds(space, node) ?? awaited.has(node)) || !this.#rollCall.hasAnswered(node, round),
     )
   }
 

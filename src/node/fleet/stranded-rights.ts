@@ -1,4 +1,5 @@
 /** Finds the budget rights of nodes that are gone, and reclaims them. See docs/internals/decisions/budget.md. */
+import { isReservedKey } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkOptions } from '../../base/check-options.ts'
@@ -16,12 +17,10 @@ import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { originOfWriterName } from '../../crdt/writer-names.ts'
 import { isActive } from '../../gossip/member-table.ts'
 import type { Space } from '../../replica/space.ts'
-import { retiredMinor } from '../../wire/codec.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { periodsOf } from '../api/budget-periods.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
-import { isRate } from '../history/journal-writer.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Fleet, ReachOptions } from './replication-progress.ts'
 
@@ -44,7 +43,6 @@ const budgetReclaim = object({
   key: string,
   amount: { ...integer, description: 'The amount that becomes spendable again, including released reservations.' },
   covered: { ...integer, description: "The overdraft of an earlier reclaim that is paid from this node's rights." },
-  keptReserved: { ...integer, description: 'Reservations that stay open, because a peer still runs release 0.3.' },
   from: {
     ...listOf(string),
     description: 'The nodes that held the amount, except for jobs whose writer names were lent again.',
@@ -56,7 +54,6 @@ export const reclaimReport = object({ dryRun: boolean, budgets: listOf(budgetRec
 export interface ReclaimReport extends ValueOf<typeof reclaimReport> {}
 
 interface StrandedRightsHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'now' | 'requestRights'> {
-  readonly isPointInTime: boolean
   readonly fleet: Pick<Fleet, 'barrier'>
   readonly scans: Pick<EntryScans, 'entries'>
   handleOf(space: Space): SpaceHandle
@@ -75,22 +72,19 @@ export class StrandedRights {
     return origin === replica.origin ? (id as NodeId) : machine.names.memberOf(nodeOf(origin as OriginId))
   }
 
-  /** Classifies the member that holds an origin's rights. A point-in-time node has no members, so all are reachable. */
+  /** Classifies the member that holds an origin's rights. */
   stateOf(origin: string, space: Space): HolderState {
-    const { id, replica, machine, isPointInTime } = this.#node
+    const { id, replica, machine } = this.#node
     const node = this.holderOf(origin)
     if (origin === poolOrigin) return 'gone'
-    if (node === id || isPointInTime) return 'reachable'
+    if (node === id) return 'reachable'
     // A peer that has dropped the space leaves its reservations behind, and the transfers that were in transit.
     const peer = machine.links.peer(node)
     if (peer !== undefined) return peer.spaces?.has(space.id) === false ? 'gone' : 'reachable'
     if (machine.retired.has(node)) return 'gone'
     const member = machine.membership.member(node)
     if (member !== undefined) return isActive(member) ? 'reachable' : 'unreachable'
-    if (replica.frontier.roster.includes(node)) return 'unreachable'
-    // Members that have only a bucket are not in the membership, so an unknown writer may be one of them.
-    const mayUseBucket = machine.replicaSets.buckets.size > 0 && node === nodeOf(origin as OriginId)
-    return mayUseBucket ? 'unreachable' : 'gone'
+    return replica.frontier.roster.includes(node) ? 'unreachable' : 'gone'
   }
 
   /** See `SkeinNode.reclaimBudgets`. */
@@ -103,7 +97,7 @@ export class StrandedRights {
     const budgets: BudgetReclaim[] = []
     for await (const { space, key } of this.#find(options)) {
       const plan = this.#plan(space, key, (origin) => from?.includes(this.holderOf(origin)) ?? true)
-      if (plan.report.amount + plan.report.covered + plan.report.keptReserved === 0) continue
+      if (plan.report.amount + plan.report.covered === 0) continue
       budgets.push(dryRun ? plan.report : await this.#execute(space, plan, options))
     }
     return { dryRun, budgets }
@@ -122,7 +116,7 @@ export class StrandedRights {
       )
       for await (const key of keys) {
         // The dispatcher replaces the lost rights of a rate limit by itself.
-        if (key === undefined || isRate(key)) continue
+        if (key === undefined || isReservedKey(key)) continue
         const plain = key.replace(/@[^@]*$/, '')
         const periods = periodsOf(space.entry(plain).cells(budget.id), replica.wall.now(this.#node.now()))
         if (only !== undefined && only !== key && (periods === undefined || only !== plain)) continue
@@ -142,34 +136,25 @@ export class StrandedRights {
     const reserved = Object.values(reservations)
       .map(({ origin, amount }): Holding => [origin, amount])
       .filter(isStranded)
-    const releasesReservations = !this.#hasOutdatedPeer()
-    const taken = releasesReservations ? [...free, ...reserved] : free
+    const taken = [...free, ...reserved]
     const origins = [...new Set(taken.map(([origin]) => origin as OriginId))]
     const report = {
       space: space.name,
       key,
       amount: sumOf(taken),
       covered: reclaimOverdraft(cells),
-      keptReserved: releasesReservations ? 0 : sumOf(reserved),
       from: [...new Set(origins.filter((origin) => origin !== poolOrigin).map((origin) => this.holderOf(origin)))],
     }
     const ledger = decodeLedger(cells)
-    const holders = new Set([...free, ...reserved].map(([origin]) => origin as OriginId))
-    const selected = new Map([...holders].map((origin) => [origin, receivedByName(ledger, origin)]))
-    return { report, origins, selected, releasesReservations }
-  }
-
-  /** A node of release 0.3 cannot see that a reservation was released, and would report its amount as overspent. */
-  #hasOutdatedPeer(): boolean {
-    const { links, replicaSets } = this.#node.machine
-    return [...links.peers].some(({ node, minor }) => minor < retiredMinor && !replicaSets.buckets.has(node))
+    const selected = new Map(origins.map((origin) => [origin, receivedByName(ledger, origin)]))
+    return { report, selected }
   }
 
   /** Reports whether a member has a disk and is not forgotten. A forgotten host may still be listed as a member. */
   #isHost(node: NodeId): boolean {
     const { machine } = this.#node
     const isForgotten = machine.retired.has(node) && machine.links.peer(node) === undefined
-    return !isForgotten && !machine.isDiskless(node) && !machine.replicaSets.buckets.has(node)
+    return !isForgotten && !machine.isDiskless(node)
   }
 
   async #execute(space: Space, first: Plan, options: ReclaimOptions): Promise<BudgetReclaim> {
@@ -193,8 +178,8 @@ export class StrandedRights {
     // received more rights may have a new holder that this node has not heard of yet.
     const ledger = decodeLedger(space.entry(key).cells(budget.id))
     const isSelected = (origin: OriginId): boolean => first.selected.get(origin) === receivedByName(ledger, origin)
-    const { report, origins, releasesReservations } = this.#plan(space, key, isSelected)
-    const operation = reclaimOperation({ claim: claim.dot as Dot, from: origins, releasesReservations })
+    const { report, selected } = this.#plan(space, key, isSelected)
+    const operation = reclaimOperation({ claim: claim.dot as Dot, from: [...selected.keys()] })
     const receipt = handle.runInternal(key, budget, operation)
     await receipt.durable
     return { ...report, ...(receipt.result as Reclaimed) }
@@ -220,9 +205,6 @@ interface Plan {
   readonly report: BudgetReclaim
   /** The origins that are gone, were selected by the caller, and hold rights or reservations, with `receivedByName`. */
   readonly selected: ReadonlyMap<OriginId, number>
-  /** Those of them that have something that can be reclaimed. */
-  readonly origins: readonly OriginId[]
-  readonly releasesReservations: boolean
 }
 
 function sumOf(holdings: readonly Holding[]): number {

@@ -2,7 +2,6 @@
  * Sends deltas to peers. A new delta is sent immediately if the link is idle, and is otherwise queued until the link
  * drains. Older deltas are sent when a peer pulls them.
  */
-import { limits } from '../../base/limits.ts'
 import type { Broadcast, BroadcastOutput } from '../../gossip/plumtree.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -10,6 +9,8 @@ import type { Dot, Frame, NodeId, Pull, Run, SpaceId } from '../../wire/frame-ty
 import type { MetricsHooks } from './input-output.ts'
 import { toPushFrames, type FreshDelta } from './push-frames.ts'
 import type { Links, Peer } from './links.ts'
+import { maxPeerQueueBytes } from '../../gossip/delta-send-queue.ts'
+import { limits } from '../../base/limits.ts'
 
 /** Maximum delta bytes in one response to a pull. The peer pulls the rest or gets it through anti-entropy. */
 const pullBytes = 65_536
@@ -44,7 +45,7 @@ export class DeltaSender {
 
   /** Whether any peer has a large backlog. */
   get isBusy(): boolean {
-    for (const { queue } of this.#unsent) if (queue.heldBytes > limits.peerQueueBytes / 4) return true
+    for (const { queue } of this.#unsent) if (queue.heldBytes > maxPeerQueueBytes / 4) return true
     return false
   }
 

@@ -16,16 +16,16 @@ import type {
   FleetKeysFrame,
   Generation,
   MemberState,
+  Joining,
   NodeId,
   Run,
 } from '../../wire/frame-types.ts'
 import type { LinkId, LinkOutput, Peer } from './links.ts'
 import type { LendingRules } from './name-lender.ts'
+import type { ListUpdate } from './space-lists.ts'
 
 export interface MachineConfig
-  extends
-    Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'beforeCreate' | 'outdatedMember'>,
-    Pick<ConflictsConfig, 'capabilities' | 'custom' | 'auditMs'> {
+  extends Omit<ReplicaConfig, 'changed' | 'beforeWrite'>, Pick<ConflictsConfig, 'capabilities' | 'auditMs'> {
   /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string
   /** Where other nodes can dial this one; empty if they cannot. */
@@ -39,6 +39,8 @@ export interface MachineConfig
   readonly hasUniqueName?: boolean
   /** Whether this node keeps its data only in memory, and therefore never returns once its process has ended. */
   readonly isDiskless?: boolean
+  /** Whether this node rejects every link, because it was restored from a backup and has not been told to join. */
+  readonly isDetached?: boolean
   /** The Skein version, advertised to the other members. */
   readonly release?: string
   /**
@@ -61,7 +63,7 @@ export interface MachineConfig
   /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
   /** Returns the reason to reject a new link on which the peer has proven this fleet key, if there is one. */
-  checkFleetKey?(node: NodeId, key: Uint8Array, minor: number): string | undefined
+  checkFleetKey?(node: NodeId, key: Uint8Array): string | undefined
   readonly announcements?: AnnouncementObserver | undefined
 }
 
@@ -69,10 +71,14 @@ export interface MachineConfig
 export interface AnnouncementObserver {
   /** A peer holds a space that this node holds too. See `FirstCatchUp.listed`. */
   listed(space: Space, isNew: boolean, isFirst: boolean): void
-  /** A peer has reported a space that this node does not hold. */
-  ignored(space: Generation): void
+  /** A peer's list of spaces has changed, and this node has created those that it wants. */
+  holds(peer: Peer, update: ListUpdate): void
+  /** A peer has reported the deletion of a space, which this node may not hold. */
+  deleted(space: Generation): void
   /** A peer's announcement has been processed. */
   announced(): void
+  /** Returns what a new peer must be told first, if this node has never joined its fleet. */
+  joining?(): Joining | undefined
 }
 
 /** Metrics hooks for hot paths, in addition to events. An absent callback costs nothing. */
@@ -135,9 +141,7 @@ export type Input =
   | { readonly kind: 'lag'; readonly lagMs: number }
   /** A node was discovered by other means than membership, such as on the local network. */
   | { readonly kind: 'discovered'; readonly node: NodeId; readonly address: string }
-  /**
-   * The health problem that this node advertises, such as `full`, or empty if there is none. See `encodeMemberMeta`.
-   */
+  /** The health problem that this node advertises, such as `full`, or empty if there is none. */
   | { readonly kind: 'problem'; readonly code: string }
   /** Tell all peers that this node is stopping. It stays on their rosters. */
   | { readonly kind: 'leave' }
@@ -179,7 +183,7 @@ export type Output =
 export type MachineEvent =
   | { readonly kind: 'peer'; readonly node: NodeId; readonly state: 'up' | 'down' }
   | { readonly kind: 'member'; readonly member: Member; readonly before: MemberState | undefined }
-  /** A member's name, zone, address or version changed. */
+  /** What a member advertises has changed, such as its name or address. */
   | { readonly kind: 'member-described'; readonly member: Member }
   /** The membership protocol no longer lists the node. */
   | { readonly kind: 'member-dropped'; readonly node: NodeId }

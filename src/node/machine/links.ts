@@ -2,12 +2,11 @@
  * Maintains at most one link to each peer. This file dials addresses, exchanges `hello` frames, and sends the frames of
  * the other protocols without interpreting them.
  */
-import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { PeerQueue } from '../../gossip/delta-send-queue.ts'
 import type { Space } from '../../replica/space.ts'
 import type { WallClock } from '../../replica/wall-clock.ts'
-import { compactEncodingMinor, decodePacket, encodePackets, frameCodecs, protocol } from '../../wire/codec.ts'
+import { decodePacket, encodePackets, frameCodecs, protocolVersion } from '../../wire/codec.ts'
 import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { isGated, OutputGate } from './output-gate.ts'
 import type { FreshDelta } from './push-frames.ts'
@@ -56,7 +55,6 @@ export interface Peer {
    * transit time.
    */
   readonly skewMs: number
-  readonly minor: number
   /**
    * The newest fleet key that the peer has proven on this link, in the handshake or by sending it. Undefined if the link
    * had no handshake.
@@ -66,6 +64,8 @@ export interface Peer {
   readonly isDiskless: boolean
   /** Whether the peer itself has announced, on this link, that it is leaving the fleet. */
   isLeaving: boolean
+  /** Undefined unless the peer has never joined its fleet. See `Joining.seeds`. */
+  joiningSeeds: readonly NodeId[] | undefined
   /** The latest roll call that the peer has answered on this link, or 0. */
   answeredRound: number
   /** The spaces whose state the peer has reported on this link. Earlier reports may predate a restore from a backup. */
@@ -87,7 +87,7 @@ export interface Peer {
 
 interface LinksConfig extends Pick<
   MachineConfig,
-  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'checkFleetKey'
+  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'isDetached' | 'checkFleetKey'
 > {
   readonly node: NodeId
   epoch(): string
@@ -124,6 +124,8 @@ interface Target {
    */
   join: boolean
   neighbour: NodeId | undefined
+  /** The nodes that have answered at this address, which may include this one. A DNS name may lead to several. */
+  answered: NodeId[]
   link: LinkId | undefined
   atMs: number
   /** When the link to the address was lost, or dialling first failed. Undefined while the link is up. */
@@ -177,13 +179,12 @@ export class Links {
   readonly #opened = new Map<LinkId, OpenLink>()
   readonly #byLink = new Map<LinkId, Peer>()
   readonly #peers = new Map<NodeId, Peer>()
-  readonly #outdated = new Map<NodeId, { readonly epoch: string; readonly reason: string }>()
   readonly #targets = new Map<string, Target>()
   /**
    * Links that were dialled only to discover which node is behind a join address. On these links, this node waits for
-   * the peer's hello before sending its own.
+   * the peer's hello before sending its own. The values are the addresses.
    */
-  readonly #searches = new Set<LinkId>()
+  readonly #searches = new Map<LinkId, string>()
   /**
    * The timestamps of the hellos that this node sent recently. A received hello with one of these timestamps reveals a
    * link from this node to itself.
@@ -212,9 +213,10 @@ export class Links {
     )
   }
 
-  /** Whether some join address may lead to another node: it is connected, being dialled, or failing. */
-  get hasForeignSeeds(): boolean {
-    return [...this.#targets.values()].some(({ join, link, lastError }) => join && (link ?? lastError) !== undefined)
+  /** Returns the linked peers that a join address leads to, and this node if it leads here. */
+  nodesAt(address: string): NodeId[] {
+    const { node, answered = [] } = this.#targets.get(address) ?? {}
+    return [...new Set(node === undefined ? answered : [node, ...answered])].filter((other) => this.#isPresent(other))
   }
 
   /** Join addresses without a link to a member. */
@@ -287,7 +289,7 @@ export class Links {
 
   /** Sends a new delta directly. The peer's queue must be empty. */
   sendFresh(peer: Peer, fresh: FreshDelta): void {
-    const isBrief = peer.minor >= compactEncodingMinor && peer.pendingFullDeltas === 0
+    const isBrief = peer.pendingFullDeltas === 0
     if (peer.pendingFullDeltas > 0) peer.pendingFullDeltas--
     const bytes = fresh.packet(this.#config.compress(peer.node), isBrief)
     peer.queue.sent(bytes.length)
@@ -320,16 +322,18 @@ export class Links {
    */
   opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId, fleetKey?: Uint8Array): void {
     this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven, fleetKey })
-    if (!this.#searches.has(link)) this.#sendHello(link, nowMs)
+    // A detached node sends no hello, so that the peer never counts it as a member.
+    if (!this.#searches.has(link) && this.#config.isDetached !== true) this.#sendHello(link, nowMs)
   }
 
   #sendHello(link: LinkId, nowMs: number): void {
-    const { node, fleet, address, isDiskless } = this.#config
+    const { node, fleet, address, isDiskless = false } = this.#config
     const epoch = this.#config.epoch()
     const wallMs = this.#config.wall(nowMs)
     this.#helloTimes.add(wallMs)
-    const hello: Hello = { kind: 'hello', ...protocol, fleet, node, epoch, nowMs: wallMs, address }
-    this.#send(link, [isDiskless === true ? { ...hello, isDiskless } : hello])
+    this.#send(link, [
+      { kind: 'hello', version: protocolVersion, isDiskless, fleet, node, epoch, nowMs: wallMs, address },
+    ])
   }
 
   /** Handles a link that has closed or could not be dialled. */
@@ -374,41 +378,38 @@ export class Links {
     if (opened === undefined) return
     if (this.#byLink.has(link)) return this.fault(link, 'protocol', 'duplicate hello', nowMs)
     const { node, fleet } = this.#config
+    if (hello.version !== protocolVersion) {
+      return this.reject(link, 'version', versionReason(opened.proven ?? 'the peer', hello.version, node), nowMs)
+    }
     // Drop the link if this process has dialled itself, that is, if it sent this very hello. A matching node id does
     // not prove that. A node started from a copy of the data directory has the same id, so compare the epoch too. A
     // clone of the running process even has the same epoch, so also compare the hello's timestamp.
     const isOwn = hello.node === node && hello.epoch === this.#config.epoch()
-    if (isOwn && this.#helloTimes.has(hello.nowMs)) return this.drop(link, nowMs)
+    const isSelf = isOwn && this.#helloTimes.has(hello.nowMs)
+    if (isSelf || hello.node !== node) this.#noteAnswer(link, hello.node)
+    if (isSelf) return this.drop(link, nowMs)
+    if (this.#config.isDetached === true) return this.reject(link, 'detached', detachedReason(node), nowMs)
     if (this.#searches.delete(link)) {
       if (this.#peers.has(hello.node)) return this.drop(link, nowMs)
       this.#sendHello(link, nowMs)
     }
     const skewMs = hello.nowMs - this.#config.wall(nowMs)
-    // A hello of a later major version may lack the node id.
-    const remote = hello.node || opened.proven || 'the peer'
+    const remote = hello.node
     const other = this.#peers.get(hello.node)
-    const outdated = this.#outdated.get(hello.node)
-    const keyRejection = opened.fleetKey && this.#config.checkFleetKey?.(hello.node, opened.fleetKey, hello.minor)
+    const keyRejection = opened.fleetKey && this.#config.checkFleetKey?.(hello.node, opened.fleetKey)
     // The reason is sent to the peer and logged on both sides, so it names both nodes by id.
     const rejection: readonly [code: string, reason: string] | undefined =
-      hello.major !== protocol.major
-        ? [
-            'version',
-            `protocol version mismatch: ${remote} uses version ${hello.major}, ${node} version ${protocol.major}`,
-          ]
-        : hello.fleet !== fleet
-          ? ['fleet', `${remote} and ${node} belong to different fleets`]
-          : hello.node === node
-            ? ['self', `${node} connected to a copy of itself`]
-            : opened.proven !== undefined && hello.node !== opened.proven
-              ? ['identity', `${remote} does not match the identity key that it presented`]
-              : keyRejection !== undefined
-                ? ['key', keyRejection]
-                : Math.abs(skewMs) > maxAheadMs
-                  ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
-                  : outdated?.epoch === hello.epoch
-                    ? ['version', outdated.reason]
-                    : this.#rejectClone(other, hello, nowMs)
+      hello.fleet !== fleet
+        ? ['fleet', `${remote} and ${node} belong to different fleets`]
+        : hello.node === node
+          ? ['self', `${node} connected to a copy of itself`]
+          : opened.proven !== undefined && hello.node !== opened.proven
+            ? ['identity', `${remote} does not match the identity key that it presented`]
+            : keyRejection !== undefined
+              ? ['key', keyRejection]
+              : Math.abs(skewMs) > maxAheadMs
+                ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
+                : this.#rejectClone(other, hello, nowMs)
     if (rejection === undefined || rejection[0] === 'clock') this.#config.clock.observe(hello.node, skewMs)
     if (rejection !== undefined) {
       this.#send(link, [{ kind: 'reject', code: rejection[0], reason: rejection[1] }])
@@ -434,10 +435,10 @@ export class Links {
       address,
       outgoing,
       skewMs,
-      minor: hello.minor,
       fleetKey: opened.fleetKey,
-      isDiskless: hello.isDiskless === true,
+      isDiskless: hello.isDiskless,
       isLeaving: false,
+      joiningSeeds: undefined,
       answeredRound: 0,
       reportedSpaces: new WeakSet(),
       pendingFullDeltas: 0,
@@ -460,6 +461,17 @@ export class Links {
     }
   }
 
+  #noteAnswer(link: LinkId, node: NodeId): void {
+    for (const target of this.#targets.values()) {
+      if (target.join && (target.link === link || target.address === this.#searches.get(link)))
+        target.answered = [...target.answered.filter((other) => other !== node && this.#isPresent(other)), node]
+    }
+  }
+
+  #isPresent(node: NodeId): boolean {
+    return node === this.#config.node || this.#peers.has(node)
+  }
+
   /**
    * Returns a rejection if this hello comes from a second running copy of a node. `other` is the current link to that
    * node. If `other` recently replaced a link that had this hello's epoch, the replacement looked like a restart. This
@@ -479,20 +491,13 @@ export class Links {
     this.outputs.push({
       kind: 'fault',
       link,
-      node: node || this.#opened.get(link)?.proven,
+      node: node ?? this.#opened.get(link)?.proven,
       address: address || dialled?.address,
       code,
       message,
     })
     if (dialled !== undefined) dialled.lastError = message
     this.drop(link, nowMs)
-  }
-
-  /** Rejects a peer whose release is too old. Its later hellos are rejected too, until it restarts. */
-  rejectOutdated({ node, epoch, link }: Peer, reason: string, nowMs: number): void {
-    if (this.#outdated.size >= limits.members) this.#outdated.clear()
-    this.#outdated.set(node, { epoch, reason })
-    this.reject(link, 'version', reason, nowMs)
   }
 
   /** Tells the peer why its link is closed, and closes it. */
@@ -553,11 +558,15 @@ export class Links {
     this.#searchAt = nowMs + searchEveryMs / 2 + this.#config.random.below(searchEveryMs)
     for (const { address, join, node } of this.#targets.values()) {
       const peer = node === undefined ? undefined : this.#peers.get(node)
-      if (!join || peer === undefined || peer.address === address) continue
-      const link = 2 * this.#nextLink++
-      this.#searches.add(link)
-      this.outputs.push({ kind: 'dial', link, address })
+      if (join && peer !== undefined && peer.address !== address) this.search(address)
     }
+  }
+
+  /** Dials a join address once more, to find out whether it also leads to another node. */
+  search(address: string): void {
+    const link = 2 * this.#nextLink++
+    this.#searches.set(link, address)
+    this.outputs.push({ kind: 'dial', link, address })
   }
 
   /** Restarts the wait for the peer's first list of spaces. */
@@ -615,6 +624,7 @@ export class Links {
         node: undefined,
         join: false,
         neighbour: undefined,
+        answered: [],
         link: undefined,
         atMs: 0,
         downMs: undefined,
@@ -668,6 +678,17 @@ export function isProbePacket(packet: Uint8Array): boolean {
   if (!probeCodes.has(packet[1])) return false
   const { frames, fault } = decodePacket(packet)
   return fault === undefined && frames.length === 1 && frames.every(isProbe)
+}
+
+function versionReason(remote: string, version: number, node: NodeId): string {
+  const mismatch = `${remote} uses protocol version ${version}, but ${node} uses version ${protocolVersion}`
+  return version < protocolVersion
+    ? `${mismatch}. Nodes of Skein 0.4 and earlier cannot join: move their data with \`skein export\` and \`skein import\``
+    : `${mismatch}. Upgrade ${node}`
+}
+
+function detachedReason(node: NodeId): string {
+  return `${node} was restored from a backup, and accepts no peer until it is started with a join address`
 }
 
 function formatSkew(skewMs: number): string {

@@ -9,7 +9,6 @@
  * the lender has confirmed on that link. If the lender does not confirm a write, the node asks the lease's witnesses to
  * let it keep the name, which ends these restrictions.
  */
-import { limits } from '../../base/limits.ts'
 import { nameTaken, originOfWriterName } from '../../crdt/writer-names.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
@@ -18,9 +17,10 @@ import { transferRights } from '../../replica/escrow-transfer.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId, StoredRequest } from '../../wire/frame-types.ts'
-import { nameFrame, writerNamesMinor } from '../../wire/writer-name-frames.ts'
+import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
 import type { OutputGate } from './output-gate.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** The interval for retrying a request without a response: a few round trips. */
 const retryMs = 300
@@ -33,7 +33,6 @@ interface BorrowerConfig {
   readonly node: NodeId
   readonly replica: Replica
   readonly gate: OutputGate
-  /** The linked peers, without buckets. */
   peers(): readonly Peer[]
   /** Whether some join address has neither led to a member nor failed yet. */
   isDiallingSeeds(): boolean
@@ -117,11 +116,6 @@ export class NameBorrower {
   /** Reports whether a peer's confirmation of this dot could be about another holder's write. */
   isTentative(space: Space, { origin, seq }: Dot): boolean {
     return this.#tentative.length > 0 && origin === this.#lease?.origin && seq > (this.#confirmed.get(space.id) ?? 0)
-  }
-
-  /** Reports whether this node may request budget rights from a peer. An earlier version rejects requests for a name. */
-  mayAskForRights({ minor }: Peer): boolean {
-    return this.#state !== 'writing' || minor >= writerNamesMinor
   }
 
   /** Implements `Change.unconfirmedRights`. The next step asks the lender to confirm such rights. */
@@ -250,7 +244,7 @@ export class NameBorrower {
   }
 
   #sendRelease(lease: Lease): void {
-    if (lease.heads.size > limits.nameSpaces) return
+    if (lease.heads.size > wireLimits.nameSpaces) return
     const heads = Array.from(lease.heads, ([space, seq]) => ({ space, seq }))
     this.#config.send(lease.lender, nameFrame('release', lease, { heads }))
   }
@@ -289,7 +283,7 @@ export class NameBorrower {
    */
   #search(nowMs: number): void {
     const { replica } = this.#config
-    const hosts = this.#config.peers().filter(({ isDiskless, minor }) => !isDiskless && minor >= writerNamesMinor)
+    const hosts = this.#config.peers().filter(({ isDiskless }) => !isDiskless)
     const announced = hosts.filter(({ spaces }) => spaces !== undefined)
     this.#chooseAt = announced.length === 0 ? Infinity : Math.min(this.#chooseAt, nowMs + chooseWithinMs)
     const hasAll = announced.length === hosts.length && !this.#config.isDiallingSeeds()
@@ -327,7 +321,7 @@ export class NameBorrower {
   }
 
   #requestRightsConfirmation(lease: Lease): void {
-    const rights = [...this.#unconfirmedRights.values()].slice(0, limits.nameBudgets)
+    const rights = [...this.#unconfirmedRights.values()].slice(0, wireLimits.nameBudgets)
     this.#unconfirmedRights.clear()
     this.#config.send(lease.lender, nameFrame('confirm', lease, { rights }))
   }

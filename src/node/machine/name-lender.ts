@@ -8,7 +8,6 @@
  *
  * Leases are kept in memory only, since a host restored from a backup would otherwise lend a name twice.
  */
-import { limits } from '../../base/limits.ts'
 import { isExpired, LeaseTable, nameSilenceMs, originOfWriterName, type Lease } from '../../crdt/writer-names.ts'
 import { nodeOf, type OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
@@ -25,8 +24,9 @@ import { isReclaimPending } from '../../crdt/types/budget-reclaim.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'
-import { nameFrame, writerNamesMinor } from '../../wire/writer-name-frames.ts'
+import { nameFrame } from '../../wire/writer-name-frames.ts'
 import type { Peer } from './links.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 export interface LendingRules {
   /** Leases become revocable once this many holders have vanished without releasing their names. */
@@ -66,7 +66,6 @@ interface LenderConfig {
   readonly node: NodeId
   readonly replica: Replica
   readonly rules: LendingRules
-  /** The linked peers, without buckets. */
   peers(): readonly Peer[]
   send(to: NodeId, frame: NameFrame): void
 }
@@ -127,16 +126,13 @@ export class NameLender {
   }
 
   #newLease(peer: Peer): LentName | undefined {
-    const peers = this.#config.peers()
-    // A node of an earlier version cannot tell which peer holds the budget rights of a name.
-    if (peers.some(({ minor }) => minor < writerNamesMinor)) return undefined
     const previous = this.#leases.choose((lent) => this.#canContinue(lent, peer))
     const history = previous ?? this.#create(peer)
     if (history === undefined) return undefined
     if (previous?.state === 'revoked') strandRights(previous)
     forgetEmptyBudgets(history)
     const isRevocable = this.#abandoned >= this.#config.rules.maxAbandoned && !history.hasUnknownBudgets
-    const hosts = isRevocable ? peers.filter(({ isDiskless }) => !isDiskless) : []
+    const hosts = isRevocable ? this.#config.peers().filter(({ isDiskless }) => !isDiskless) : []
     const lent: LentName = {
       ...history,
       lease: (previous?.lease ?? 0) + 1,
@@ -163,7 +159,7 @@ export class NameLender {
       const isComplete = (space.vector.get(origin) ?? 0) === (heads.get(space.id) ?? 0)
       if (isOpen || !isComplete || space.logs.get(origin)?.fork !== undefined) return false
     }
-    if (heads.size > limits.nameSpaces) return false
+    if (heads.size > wireLimits.nameSpaces) return false
     for (const [id, seq] of reportedHeads) if (seq > (heads.get(id) ?? 0)) return false
     const spaces = [...heads.keys(), ...Array.from(budgets.values(), ({ space }) => space.id)]
     if ([...budgets.values()].some(({ space }) => space.deleted)) return false
@@ -238,7 +234,7 @@ export class NameLender {
   #track(lent: LentName, { space, key }: BudgetKey): NameBudget | undefined {
     const id = `${space.id} ${key}`
     const before = lent.budgets.get(id)
-    if (before === undefined && lent.budgets.size >= limits.nameBudgets) this.#loseTrack(lent)
+    if (before === undefined && lent.budgets.size >= wireLimits.nameBudgets) this.#loseTrack(lent)
     // The space is another object than before if this host has dropped it and holds it again.
     else lent.budgets.set(id, { confirmed: 0, pooled: 0, ...before, space, key })
     return lent.budgets.get(id)

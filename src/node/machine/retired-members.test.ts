@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { set, TestCluster, valueAt } from '../../../test/support/machine/machine.test-kit.ts'
-import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { decodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import type { Machine } from './machine.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** The id of the machine with this index. */
 const idOf = (index: number): NodeId => (index + 1).toString(16).padStart(16, '0') as NodeId
@@ -72,15 +72,14 @@ test('[FL18] a node that joins is not sent the diskless members that have closed
   expect(list?.members.map(({ node }) => node)).toEqual([idOf(0)])
 })
 
-test('[FL20] a running member overrides its retirement, and its peers do so for one of release 0.3', () => {
+test('[FL20] a running member overrides its retirement', () => {
   const cluster = new TestCluster()
-  cluster.legacyNodes.add(2)
-  const [, current, legacy] = [cluster.add(), cluster.add(), cluster.add()]
+  for (let at = 0; at < 3; at++) cluster.add()
   cluster.advanceMs(2_000)
   for (const member of [1, 2]) forget(cluster, 0, idOf(member))
   for (const { retired } of cluster.machines)
     expect([retired.has(idOf(1)), retired.has(idOf(2))]).toEqual([false, false])
-  expect([current.retired.all.length, legacy.retired.all.length]).toEqual([2, 0])
+  expect(cluster.machines.map(({ retired }) => retired.all.length)).toEqual([2, 2, 2])
 })
 
 test('[FL19] more retirements than the limit end with the newest ones on every node', () => {
@@ -88,14 +87,14 @@ test('[FL19] more retirements than the limit end with the newest ones on every n
   const machines = [cluster.add(), cluster.add(), cluster.add()]
   cluster.advanceMs(2_000)
   cluster.partition(2)
-  const count = limits.retiredMembers + 20
+  const count = wireLimits.retiredMembers + 20
   for (let at = 0; at < count; at++) {
     cluster.nowMs++
     forget(cluster, at % 3, idOf(100 + at))
   }
   cluster.heal(2)
   cluster.advanceMs(20_000)
-  const newest = Array.from({ length: limits.retiredMembers }, (_, at) => idOf(120 + at))
+  const newest = Array.from({ length: wireLimits.retiredMembers }, (_, at) => idOf(120 + at))
   for (const { retired } of machines) expect(retired.all.map(({ node }) => node).toSorted()).toEqual(newest)
 })
 
@@ -124,23 +123,14 @@ test('[FL22] a leaving node is no successor even if the table is full of newer r
   set(cluster, 0, 'k', 1)
   cluster.advanceMs(2_000)
   const retireAhead = (at: number): void => retired.retire(idOf(100 + at), '', cluster.nowMs + 30_000)
-  for (let at = 0; at < limits.retiredMembers; at++) retireAhead(at)
+  for (let at = 0; at < wireLimits.retiredMembers; at++) retireAhead(at)
   cluster.feed(0, { kind: 'local' })
 
   cluster.feed(1, { kind: 'departure', stage: 'announced' })
   expect([retired.has(idOf(1)), successors(cluster)]).toEqual([true, []])
   // The next record evicts that of the leaving node, which is the oldest.
-  retireAhead(limits.retiredMembers)
+  retireAhead(wireLimits.retiredMembers)
   expect([retired.has(idOf(1)), successors(cluster)]).toEqual([false, []])
-})
-
-test('[FL22] a node of release 0.3 is neither successor nor witness, because it may be diskless', () => {
-  const cluster = new TestCluster()
-  cluster.legacyNodes.add(1)
-  const [leaving] = [cluster.add(), cluster.add(), cluster.add()]
-  set(cluster, 0, 'k', 1)
-  cluster.advanceMs(2_000)
-  expect([successors(cluster), leaving.successors.witnesses(lastRound)]).toEqual([[idOf(2)], [idOf(2)]])
 })
 
 test.each([

@@ -7,13 +7,13 @@
  * itself retired overrides the record, as it would refute a suspicion. See docs/internals/decisions/leaving.md.
  */
 import type { RowReader } from '../../base/row-interfaces.ts'
-import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
-const rowKey = localKey('retired')
+export const retiredKey: Uint8Array = localKey('retired')
 
 interface RetiredMembersConfig {
   readonly self: NodeId
@@ -32,7 +32,7 @@ export class RetiredMembers {
 
   constructor(config: RetiredMembersConfig) {
     this.#config = config
-    const row = config.rows.get(rowKey)
+    const row = config.rows.get(retiredKey)
     // An unreadable row must not prevent startup. The peers send its content again.
     const [frame] = row === undefined ? [] : decodePacket(row).frames
     if (frame?.kind === 'retired') for (const standing of frame.members) this.#standings.set(standing.node, standing)
@@ -88,7 +88,7 @@ export class RetiredMembers {
 
   /** Returns the changes since the last call, which the caller must send to all peers. */
   takeUnsent(): readonly MemberStanding[] {
-    const standings = [...this.#unsent.values()].slice(-limits.retiredMembers)
+    const standings = [...this.#unsent.values()].slice(-wireLimits.retiredMembers)
     this.#unsent.clear()
     return standings
   }
@@ -100,7 +100,7 @@ export class RetiredMembers {
     if (evicted !== undefined) this.#standings.delete(evicted.node)
     this.#standings.set(node, standing)
     this.#unsent.set(node, standing)
-    this.#config.putLocal(rowKey, () => encodePacket([{ kind: 'retired', members: this.all, uniqueName: '' }]))
+    this.#config.putLocal(retiredKey, () => encodePacket([{ kind: 'retired', members: this.all, uniqueName: '' }]))
     if (isRetired !== wasRetired) this.#config.changed(node, isRetired)
   }
 
@@ -111,7 +111,7 @@ export class RetiredMembers {
 
   /** Returns the oldest record about another node if the table is full. */
   #nextEviction(): MemberStanding | undefined {
-    if (this.#standings.size < limits.retiredMembers) return undefined
+    if (this.#standings.size < wireLimits.retiredMembers) return undefined
     const others = this.all.filter(({ node }) => node !== this.#config.self)
     return others.reduce((oldest, standing) => (standing.version < oldest.version ? standing : oldest))
   }

@@ -1,4 +1,5 @@
 /** Derives metrics from what reconcilers record in this node's spaces. */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isField } from '../../conflicts/rules/delta-edits.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -15,7 +16,7 @@ import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
-import { parseTask, taskName, taskPrefix } from '../../tasks/task-record.ts'
+import { parseTask, taskName } from '../../tasks/task-record.ts'
 
 export interface DriftObserver {
   /** A reconciler connected to this node was the first to detect these differences. */
@@ -84,7 +85,7 @@ export class DriftMetrics implements NodeHooks {
     if (!name.endsWith(repairSuffix)) return
     const task = parseTask(record.read(space.entry(key).cells(record.id)))
     const phase = task && phaseOf(task)
-    const repair = decodeRepair(task?.inputs[0])
+    const repair = decodeRepair({ input: task?.inputs[0], context: task?.settings.context })
     if (phase?.kind !== 'done' || repair === undefined || asFields(phase.result)['did'] === 'nothing') return
     this.#node.observer.driftRepaired?.(name.slice(0, -repairSuffix.length), {
       ...repair,

@@ -1,19 +1,32 @@
 /**
  * Backs up a whole data directory to one file while the node keeps writing, and restores it. Like any node, a restored
- * one starts a new epoch when it opens, so it never reuses a dot issued after the backup.
+ * one starts a new epoch when it opens, so it never reuses a dot issued after the backup. It links to no
+ * peer until it is told to join: see restored-row.ts.
  */
 import { nodeKey } from '../storage/node-id-row.ts'
+import { restoredKey } from '../storage/restored-row.ts'
+import { firstCatchUpKey } from '../fleet/first-catch-up.ts'
+import { peersKey } from '../fleet/peer-status.ts'
+import { retiredKey } from '../machine/retired-members.ts'
 import { randomBytes } from 'node:crypto'
 import { link, mkdtemp, open, readFile, rename, rm, type FileHandle } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { binaryString, equalBytes } from '../../base/encoding/bytes.ts'
+import { binaryString } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { checkOptions } from '../../base/check-options.ts'
-import { advanceHashChain, backupBytes, chunkBytes, trailerBytes, backupHeader } from '../storage/backup-stream.ts'
+import {
+  advanceHashChain,
+  backupBytes,
+  backupChunkBytes,
+  trailerBytes,
+  backupHeader,
+} from '../storage/backup-stream.ts'
 import type { SkeinNode } from '../node.ts'
 import { restoreIdentity } from '../security/identity.ts'
 import { pathExists, syncDirectory } from '../../store/data-directory-layout.ts'
+import { checkFormatVersion } from '../../store/format-version.ts'
 
+const maxHeaderBytes = 32
 const maxKeyBytes = 64 * 1024
 const maxValueBytes = 64 * 1024 * 1024
 
@@ -44,7 +57,7 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
     // Give the file its final name with a hard link, which, unlike a rename, never replaces a file that was created
     // meanwhile. Fall back to a rename on file systems without links, such as FAT.
     await link(partial, file).catch(async (error: NodeJS.ErrnoException) => {
-      if (error.code === 'EEXIST') throw new SkeinError('target_exists', `${file} already exists`)
+      if (error.code === 'EEXIST') throw new SkeinError('invalid_argument', `${file} already exists: choose a new path`)
       await mustNotExist(file)
       await rename(partial, file)
     })
@@ -60,7 +73,7 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
   }
 }
 
-/** Reads a whole backup, and throws if it is truncated or corrupt. */
+/** Reads a whole backup, and throws if it is truncated, corrupt or of another format version. */
 async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupReport> {
   let report: BackupReport | undefined
   for await (const _ of readBackup(file, (checked) => (report = checked))) signal?.throwIfAborted()
@@ -69,7 +82,7 @@ async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupRe
 }
 
 async function mustNotExist(path: string): Promise<void> {
-  if (await pathExists(path)) throw new SkeinError('target_exists', `${path} already exists`)
+  if (await pathExists(path)) throw new SkeinError('invalid_argument', `${path} already exists: choose a new path`)
 }
 
 export interface RestoreOptions {
@@ -85,7 +98,10 @@ export interface RestoreOptions {
   readonly onProgress?: (rows: number, of: number) => void
 }
 
-/** Creates the directory `to`, which must not exist, from a backup. The whole file is checked first. */
+/**
+ * Creates the directory `to`, which must not exist, from a backup. The whole file is checked first. The restored node
+ * dials no peer and accepts none until it is opened with `join`.
+ */
 export async function restore(file: string, to: string, options: RestoreOptions = {}): Promise<BackupReport> {
   const { identity, signal, onProgress } = checkOptions(options, ['identity', 'signal', 'onProgress'])
   const dir = resolve(to)
@@ -107,15 +123,19 @@ export async function restore(file: string, to: string, options: RestoreOptions 
       for await (const rows of readBackup(file, (checked) => (report = checked))) {
         signal?.throwIfAborted()
         const batch = store.batch()
-        // Restore the row with the node's id only if the caller supplied the node's identity key. The id is unusable
-        // without that key, and backups do not contain the key.
-        for (const [name, value] of rows) if (key !== undefined || !equalBytes(name, nodeKey)) batch.put(name, value)
+        for (const [name, value] of rows) batch.put(name, value)
         await store.write(batch, 'os')
         written += rows.length
         onProgress?.(written, report.rows)
       }
+      const last = store.batch()
+      last.put(restoredKey, new Uint8Array(0))
+      // The fleet has moved on since the backup, so the node must join before it can say that an entry is absent.
+      last.del(firstCatchUpKey)
+      // Without the identity key, which backups do not contain, this is a new node, and has met no member yet.
+      if (key === undefined) for (const name of [nodeKey, peersKey, retiredKey]) last.del(name)
       // A final synced write makes all earlier ones durable too.
-      await store.write(store.batch(), 'disk')
+      await store.write(last, 'disk')
       owner = store.get(nodeKey)
     } finally {
       await store.close()
@@ -146,13 +166,15 @@ async function* readBackup(
   onVerified: (report: BackupReport) => void,
 ): AsyncGenerator<(readonly [Uint8Array, Uint8Array])[], void, void> {
   const handle = await open(file, 'r').catch((error: unknown) => {
-    throw new SkeinError('backup_invalid', `${file} cannot be read`, {}, error)
+    throw new SkeinError('file_failed', `${file} cannot be read`, {}, error)
   })
   try {
     const { size } = await handle.stat()
     const last = size - trailerBytes
-    const head = await read(handle, 0, backupHeader.length)
-    if (!head.equals(backupHeader)) throw invalid('the header is missing')
+    const head = await read(handle, 0, maxHeaderBytes)
+    const [, version] = /^skein-backup ([1-9]\d*)\n/.exec(binaryString(head)) ?? []
+    if (version === undefined) throw invalid('the header is missing')
+    checkFormatVersion('backup', file, Number(version))
     if (last < backupHeader.length) throw invalid('the file ends before the trailer')
     const end = await read(handle, last, trailerBytes)
     if (end.readBigUInt64BE(0) !== 0n) throw invalid('the file does not end with a trailer')
@@ -160,11 +182,11 @@ async function* readBackup(
     let count = 0
     for (let at = backupHeader.length; at < last;) {
       // Read up to twice the chunk size. A chunk ends on a record boundary, so it is usually somewhat larger than
-      // `chunkBytes`.
-      let bytes = await read(handle, at, Math.min(2 * chunkBytes, last - at))
+      // `backupChunkBytes`.
+      let bytes = await read(handle, at, Math.min(2 * backupChunkBytes, last - at))
       const rows: (readonly [Uint8Array, Uint8Array])[] = []
       let length = 0
-      while (length < chunkBytes && at + length < last) {
+      while (length < backupChunkBytes && at + length < last) {
         const key = length + 8
         const keyLength = key > bytes.length ? 0 : bytes.readUInt32BE(length)
         const valueLength = key > bytes.length ? 0 : bytes.readUInt32BE(length + 4)
@@ -194,11 +216,11 @@ async function* readBackup(
 
 async function read(handle: FileHandle, at: number, length: number): Promise<Buffer> {
   const { bytesRead, buffer } = await handle.read(Buffer.alloc(length), 0, length, at).catch((error: unknown) => {
-    throw new SkeinError('backup_invalid', 'the backup cannot be read', {}, error)
+    throw new SkeinError('file_failed', 'the backup cannot be read', {}, error)
   })
   return buffer.subarray(0, bytesRead)
 }
 
 function invalid(reason: string): SkeinError {
-  return new SkeinError('backup_invalid', `backup is truncated or corrupt: ${reason}`)
+  return new SkeinError('malformed', `backup is truncated or corrupt: ${reason}`)
 }

@@ -1,5 +1,6 @@
 /** Opens a node in this process. Only this file and the command line choose the store and the transports. */
 import { readNodeId } from '../storage/node-id-row.ts'
+import { isRestored } from '../storage/restored-row.ts'
 import type { Observer } from '../metrics/observer-interface.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import { createHash, randomBytes } from 'node:crypto'
@@ -11,12 +12,11 @@ import { anything, check, listOf as arrayOf, number, object, oneOf, string, bool
 import type { Schema } from '../../base/schema.ts'
 import type { Retention } from '../../replica/log-pruning.ts'
 import { SkeinNode } from '../node.ts'
-import { matchesSpacePattern, type NetworkConfig } from '../config.ts'
+import type { NetworkConfig } from '../config.ts'
+import { matchesSpacePattern } from '../fleet/space-patterns.ts'
 import type { ArbiterSource } from '../arbiter/verified-arbiter.ts'
-import { RegisteredRules, type CustomRule } from '../conflicts/custom-rules.ts'
 import { removeOwner, writeOwner, readOwner } from '../storage/data-dir-files.ts'
-import { isLoopback } from '../../base/loopback.ts'
-import { parseFleetKeys } from '../security/fleet-key.ts'
+import { parseFleetKey } from '../security/fleet-key.ts'
 import { Keyring } from '../security/keyring.ts'
 import { ephemeralIdentity, openIdentity } from '../security/identity.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
@@ -27,17 +27,13 @@ import type { NodePlugin } from '../plugin.ts'
 import { limits } from '../../base/limits.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store-interface.ts'
-import { isDnsAddress, withDnsAddresses } from '../../transport/dns.ts'
+import { countNodesAt, isDnsAddress, withDnsAddresses } from '../../transport/dns.ts'
 import { parseWsAddress } from '../../transport/ws-address.ts'
 import type { Libp2pNode, Libp2pTransportOptions } from '../../transport/libp2p-options.ts'
 import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../transport/multiaddress.ts'
 import type { Identity, Transport, TransportEvent } from '../../transport/transport-interface.ts'
 import type { Arbiter } from '../arbiter/arbiter-interface.ts'
 import { openExternalArbiter, parseArbiterUrl } from '../arbiter/url.ts'
-import { storageArbiter } from '../arbiter/object-store-arbiter.ts'
-import { bucketAt, parseBucketUrl, storageAt, type Variables } from '../../object-store/url.ts'
-import type { BucketStoreOptions } from '../../transport/bucket/request-executor.ts'
-import type { BucketTransport, BucketTransportOptions } from '../../transport/bucket/transport.ts'
 import type { WsTls } from '../../transport/ws.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 
@@ -85,36 +81,23 @@ export interface OpenOptions {
    */
   readonly advertise?: string | readonly string[]
   /**
-   * A bucket through which this node exchanges changes with all other nodes that use it: `s3://bucket/prefix`, or
-   * `git:origin` for a remote of the clone in which the application runs. Without a `dir`, it implies `memory: true`.
-   */
-  readonly bucket?: string
-  /**
-   * Returns the bucket's credentials. By default they are found as the AWS SDK finds them: in environment variables, a
-   * profile, or the role of the pod, task or instance.
-   */
-  readonly credentials?: () => Promise<Credentials> | Credentials
-  /**
    * Nodes to contact first, such as `host-a:7400`. This node learns of the other members from them, and remembers their
-   * addresses.
+   * addresses. A directory that was restored from a backup links to no peer until it has been opened with `join` once.
    */
   readonly join?: string | readonly string[]
   /**
-   * Waits until this node and the live members have each other's changes, for this many
-   * milliseconds, or 10 s if `true`. On timeout, `openNode` closes the node and rejects with `replication_timeout`.
-   * Requires `join` or `bucket`.
+   * How long `openNode` waits until a node that has never joined its fleet has the fleet's data: 30,000 by default. It
+   * then closes the node, and rejects with `replication_timeout` and the reason. With 0, it returns a node that is still
+   * joining, whose requests fail with `catching_up` until it has joined.
    */
-  readonly synced?: boolean | number
-  /** The name of the fleet, which must be the same on all its nodes. Nodes of other fleets are rejected. */
+  readonly joinTimeoutMs?: number
+  /** @internal The name of the fleet. Tests use it to make a peer reject a node. */
   readonly fleet?: string
   /**
-   * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. If there
-   * are several, all are accepted and the first is preferred. After `node.keys.rotate()`, the key in `dir` takes
-   * precedence over the one that it replaced.
+   * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. After
+   * `node.keys.rotate()`, the key in `dir` takes precedence over the one that it replaced.
    */
-  readonly fleetKey?: string | readonly string[]
-  /** With `false`, this node refuses to start a key rotation. Set it if the application distributes the key itself. */
-  readonly keyRotation?: boolean
+  readonly fleetKey?: string | undefined
   /** Certificates for `wss:` addresses, as PEM. */
   readonly tls?: WsTls
   /**
@@ -154,11 +137,6 @@ export interface OpenOptions {
    */
   readonly spaces?: 'all' | readonly string[]
   /**
-   * The members for which logs are retained until they have caught up: `auto` for every member with a disk that has
-   * connected, `manual` for those that an operator adds.
-   */
-  readonly roster?: 'auto' | 'manual'
-  /**
    * Optional features, such as `libp2pPlugin` of `skein-libp2p` or `memoryPlugin()` of `skein/memory`. The default is
    * none.
    */
@@ -171,34 +149,16 @@ export interface OpenOptions {
    */
   readonly conflicts?: ConflictEndpointOptions
   /**
-   * Decides which node may run an exclusive task: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database`,
-   * `node:` followed by a node id, or storage of your own. All nodes of the fleet must use the same one. The default is
-   * the `bucket`, if there is one.
+   * Decides which node may run an exclusive task: `postgres://user@host/database`, `node:` followed by a node id, or
+   * storage of your own. All nodes of the fleet must use the same one.
    */
   readonly arbiter?: string | Arbiter
-  /**
-   * A file with the arbiter's credentials, as lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they
-   * come from the environment, or for a bucket from an AWS profile or role.
-   */
+  /** A file with the arbiter's password, in a line `PGPASSWORD=…`. By default it comes from the environment. */
   readonly arbiterKeyFile?: string
-  /**
-   * How long an unreachable node keeps its exclusive tasks: 60,000 by default, or 600,000 with a git remote. Must be
-   * the same on all nodes.
-   */
+  /** @internal How long an unreachable node keeps its exclusive tasks. Tests shorten it, on all nodes alike. */
   readonly arbiterSessionMs?: number
-  /** The functions of rules of kind `custom`. A rule refers to one by name and version. */
-  readonly customRules?: readonly CustomRule[]
   /** Callbacks for logs and metrics, or a function that returns them for the id of the node. */
   readonly observer?: Observer | ((node: string) => Observer)
-  /** Called when a connection between nodes is rejected or ends with an error. */
-  readonly onTransportEvent?: (event: TransportEvent) => void
-}
-
-/** Credentials in the shape that the AWS SDK returns. */
-interface Credentials {
-  readonly accessKeyId: string
-  readonly secretAccessKey: string
-  readonly sessionToken?: string
 }
 
 /**
@@ -224,13 +184,10 @@ export const openOptionsSchema = object({
   'onCorruption?': oneOf(['fail', 'quarantine']),
   'listen?': anything,
   'advertise?': anything,
-  'bucket?': string,
-  'credentials?': anything,
   'join?': anything,
-  'synced?': anything,
+  'joinTimeoutMs?': amount,
   'fleet?': string,
-  'fleetKey?': anything,
-  'keyRotation?': boolean,
+  'fleetKey?': string,
   'tls?': anything,
   'transport?': oneOf(['ws', 'libp2p']),
   'libp2p?': object({ 'node?': anything, 'relay?': boolean, 'discover?': boolean }),
@@ -238,46 +195,28 @@ export const openOptionsSchema = object({
   'uniqueName?': boolean,
   'zone?': string,
   'spaces?': anything,
-  'roster?': oneOf(['auto', 'manual']),
   'plugins?': arrayOf(anything),
   'transports?': arrayOf(anything),
   'conflicts?': anything,
   'arbiter?': anything,
   'arbiterKeyFile?': string,
   'arbiterSessionMs?': { ...number, minimum: minSessionMs },
-  'customRules?': arrayOf(anything),
   'observer?': anything,
-  'onTransportEvent?': anything,
 } satisfies Record<`${keyof OpenOptions}?`, Schema>)
 
 const dayMs = 24 * 60 * 60 * 1000
 
-/**
- * The default `arbiterSessionMs` if the arbiter is a git remote. It is long because a node that holds exclusive tasks
- * writes to the arbiter four times in this period, and a git remote accepts only a low rate of pushes.
- */
-const remoteSessionMs = 600_000
-/** Maximum length of a node's name. It fits a host name label, which has at most 63 bytes. Untuned. */
-const maxNameBytes = 64
+/** Untuned: enough for a host that dozens of nodes join at once. */
+const defaultJoinTimeoutMs = 30_000
 
 /**
  * Opens a node in this process. With `listen` or `join`, it joins a fleet. Open it once, share it, and close it on
- * exit.
+ * exit. The first start of a node with seeds resolves once the node has the data of its fleet.
  */
 export async function openNode(options: OpenOptions): Promise<SkeinNode> {
   const node = await open(options)
-  const { synced = false, observer } = options
-  if (synced === false) {
-    if (observer === undefined) warnIfIsolated(node)
-    return node
-  }
-  try {
-    await node.synced({ peers: 'alive', ...(synced !== true && { timeoutMs: synced }) })
-    return node
-  } catch (error) {
-    await node.close()
-    throw error
-  }
+  if (options.observer === undefined) warnIfIsolated(node)
+  return node
 }
 
 /**
@@ -310,12 +249,12 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     throw invalid('options must be an object with dir or memory: true')
   check(openOptionsSchema, options, 'openNode')
   const {
-    bucket,
     dir: named,
-    memory = named === undefined && bucket !== undefined,
+    memory = false,
     agent,
     onCorruption = 'fail',
     cacheBytes = 32 * 1024 * 1024,
+    joinTimeoutMs = defaultJoinTimeoutMs,
   } = options
   if ((named === undefined) === !memory) throw invalid('exactly one of dir and memory: true must be set')
   // Resolve the path now, because the application may change its working directory while the node is open.
@@ -326,23 +265,11 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   if (memory && durability !== 'memory')
     throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
   const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024, ...options.log }
-  const fleetKeys = parseFleetKeys(listOf('fleetKey', options.fleetKey))
-  const keyring = fleetKeys.length === 0 ? undefined : new Keyring(fleetKeys)
-  const bucketStore = bucketOf(options, keyring?.bucketKeys ?? [])
-  const networking = networkingOf(options, keyring, bucketStore)
-  const { synced = false, join = [] } = options
-  if (typeof synced !== 'boolean' && !(typeof synced === 'number' && synced > 0)) {
-    throw invalid('synced must be true or a positive number of milliseconds')
-  }
-  if (synced !== false && join.length === 0 && bucket === undefined) {
-    throw invalid('synced requires join or bucket')
-  }
+  const keyring = options.fleetKey === undefined ? undefined : new Keyring(parseFleetKey(options.fleetKey))
+  const networking = networkingOf(options, keyring)
   const conflictEndpoints = options.conflicts && endpointsOf(options.conflicts)
-  const { observer, customRules = [] } = options
-  const arbiter = arbiterOf(options, bucketStore)
-  const isRemote = arbiter?.name.startsWith('git:') === true
-  const { arbiterSessionMs: sessionMs = isRemote ? remoteSessionMs : undefined } = options
-  const custom = new RegisteredRules(customRules)
+  const { arbiterSessionMs: sessionMs } = options
+  const arbiter = arbiterOf(options)
   const plugins = checkPlugins(options.plugins ?? [])
   const hooks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHooks?.() ?? []))
   let opened: SkeinNode | undefined
@@ -353,19 +280,28 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     // an identity key there.
     const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, readNodeId(store))
     if (dir !== undefined) await keyring?.load(dir)
-    const network = await networking?.(identity, {
+    const isDetached = isRestored(store) && listOf('join', options.join).length === 0
+    const discovery: DiscoveryHooks = {
       // The transports start before the node does, so a discovery may have to wait for it.
       found: (node, address) =>
         void whenOpened.promise.then(({ driver }) =>
           driver.feed({ kind: 'discovered', node: node as NodeId, address }),
         ),
       isAlive: (node) => opened?.machine.membership.member(node as NodeId)?.state === 'alive',
+    }
+    const id = identity.node
+    const observer =
+      options.observer &&
+      isolateObserver(typeof options.observer === 'function' ? options.observer(id) : options.observer)
+    const network = await networking?.({
+      identity,
+      discovery: isDetached ? undefined : discovery,
+      onEvent: observer?.transportEvent?.bind(observer),
     })
-    const id = network?.name ?? identity.node
     opened = await SkeinNode.open({
       store,
       node: id,
-      agent: agent ?? (networking === undefined ? 'local' : `local-${identity.node}`),
+      agent: agent ?? (networking === undefined ? 'local' : `local-${id}`),
       durability,
       retention,
       ...(auditMs !== undefined && { auditMs }),
@@ -377,7 +313,6 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       // original.
       randomId: () => randomBytes(8).toString('hex'),
       now: Date.now,
-      custom,
       ...(options.name !== undefined && { name: checkNodeName(options.name) }),
       release: ownVersion(),
       ...(network && { network }),
@@ -386,57 +321,31 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       hooks,
       ...(arbiter && { arbiter }),
       ...(sessionMs !== undefined && { sessionMs }),
-      ...(observer && { observer: isolateObserver(typeof observer === 'function' ? observer(id) : observer) }),
+      ...(observer && { observer }),
     })
     whenOpened.resolve(opened)
-    if (network?.name !== undefined) await resumeInheritedOrigin(opened, network.name)
-    else if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
+    if (joinTimeoutMs > 0) await opened.firstCatchUp.whenJoined(joinTimeoutMs)
+    if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
     if (dir !== undefined) writeOwner(dir, { pid: process.pid, since: new Date().toISOString() })
     return opened
   } catch (error) {
-    await store.close()
+    await (opened ?? store).close().catch(() => undefined)
     throw error
   }
 }
 
-/**
- * A node that syncs only through a bucket may take over the id of an earlier node. This is how long it then waits to
- * download that node's deltas; see `resumeInheritedOrigin`. Untuned: long enough to receive a gigabyte.
- */
-const historyMs = 60_000
-
-/**
- * Lets this node continue writing under the origin of an earlier node, whose id it has inherited through a bucket. This
- * avoids adding another origin to the version vector of each space. The node switches to that origin only after it has
- * received all deltas written under it.
- */
-async function resumeInheritedOrigin(node: SkeinNode, name: string): Promise<void> {
-  const isSynced = await node.synced({ peers: 'alive', timeoutMs: historyMs }).then(
-    () => true,
-    () => false,
-  )
-  if (isSynced) node.driver.feed({ kind: 'epoch', epoch: name })
-}
-
-/** How long a diskless node waits for its first peer, and then for a writer name and its history. Untuned. */
-const firstPeerWaitMs = 1_000
+/** How long a diskless node waits for a writer name and its history. Untuned. */
 const nameWaitMs = 3_000
 const pollIntervalMs = 5
 
 /**
  * Gives a diskless node the time to lease a writer name from a host. If the application writes before the node has one,
- * the node adds an origin of its own to the space. The wait ends early if no join address responds.
+ * the node adds an origin of its own to the space.
  */
-async function awaitWriterName({ machine, driver }: SkeinNode): Promise<void> {
-  const waitWhile = async (isWaiting: () => boolean, maxMs: number): Promise<void> => {
-    for (let pollsLeft = maxMs / pollIntervalMs; pollsLeft > 0 && isWaiting(); pollsLeft--) await sleep(pollIntervalMs)
-  }
-  const { links, names } = machine
-  await waitWhile(
-    () => !links.hasPeerAnnouncement && (driver.lastConnectError === undefined || links.count > 0),
-    firstPeerWaitMs,
-  )
-  await waitWhile(() => names.borrower?.isPending === true, nameWaitMs)
+async function awaitWriterName({ machine }: SkeinNode): Promise<void> {
+  const isPending = (): boolean => machine.names.borrower?.isPending === true
+  for (let pollsLeft = nameWaitMs / pollIntervalMs; pollsLeft > 0 && isPending(); pollsLeft--)
+    await sleep(pollIntervalMs)
 }
 
 /**
@@ -489,15 +398,8 @@ function isolateObserver(observer: Observer): Observer {
   })
 }
 
-function arbiterOf(
-  { arbiter, arbiterKeyFile: keyFile }: OpenOptions,
-  bucket: BucketStoreOptions | undefined,
-): ArbiterSource | undefined {
-  if (arbiter === undefined) {
-    if (bucket === undefined) return undefined
-    const { name, storage } = bucket
-    return { name, isFleetBucket: true, open: () => storageArbiter(storage, 'arbiter/') }
-  }
+function arbiterOf({ arbiter, arbiterKeyFile: keyFile }: OpenOptions): ArbiterSource | undefined {
+  if (arbiter === undefined) return undefined
   if (typeof arbiter !== 'string') {
     const isArbiter = typeof arbiter?.read === 'function' && typeof arbiter.write === 'function'
     if (!isArbiter) throw invalid('arbiter must be a URL, or an object with read and write methods')
@@ -514,20 +416,12 @@ function arbiterOf(
 
 function checkNodeName(name: string): string {
   const isName = name !== '' && name.isWellFormed() && !/\p{Cc}/u.test(name)
-  if (!isName || utf8Length(name) > maxNameBytes)
-    throw invalid(`name must be a string of 1 to ${maxNameBytes} bytes without control characters`)
+  if (!isName || utf8Length(name) > limits.nodeNameBytes)
+    throw invalid(`name must be a string of 1 to ${limits.nodeNameBytes} bytes without control characters`)
   return name
 }
 
 type DiscoveryHooks = Omit<NonNullable<Libp2pTransportOptions['discover']>, 'name'>
-
-interface Networking extends NetworkConfig {
-  /**
-   * Set if this node connects only through a bucket and has inherited the id of an earlier node that did the same. The
-   * inherited id serves as both the node id and the epoch.
-   */
-  readonly name?: string | undefined
-}
 
 /**
  * Returns a function that opens the network once the node's identity is known. Undefined for a node without a network.
@@ -535,8 +429,7 @@ interface Networking extends NetworkConfig {
 function networkingOf(
   options: OpenOptions,
   keyring: Keyring | undefined,
-  bucket: BucketStoreOptions | undefined,
-): ((identity: Identity & { readonly node: string }, discovery: DiscoveryHooks) => Promise<Networking>) | undefined {
+): ((owner: TransportOwner) => Promise<NetworkConfig>) | undefined {
   const fleetKeys = keyring?.linkKeys ?? []
   // Custom transports define their own address syntax.
   const join = listOf('join', options.join).map((at) =>
@@ -549,7 +442,7 @@ function networkingOf(
       isPlain(at) ? plainAddress(at, options.transport, options.tls?.cert !== undefined) : at,
     )
   const advertise = addresses('advertise')
-  const { fleet = 'default', zone = '', spaces = 'all', roster = 'auto', transports, transport = 'ws' } = options
+  const { fleet = 'default', zone = '', spaces = 'all', transports, transport = 'ws' } = options
   const isMounted = options.libp2p?.node !== undefined
   // Validate the addresses now. An invalid address would otherwise be retried forever without an error, by this node or
   // by the members that learn the address from it.
@@ -573,37 +466,26 @@ function networkingOf(
   const needsLibp2p = isMounted || options.libp2p?.discover === true
   // The node has no network only if none of the network options is set. `listen: []` counts as set: such a node does
   // not listen, but still dials the peers that it remembers.
-  if (options.listen === undefined && join.length === 0 && transports === undefined && !needsLibp2p && !bucket) {
+  if (options.listen === undefined && join.length === 0 && transports === undefined && !needsLibp2p) {
     return undefined
   }
   const holds = (space: string): boolean => matchesSpacePattern(names, space)
   const base = {
     zone,
     fleet: fleetIdOf(fleet),
-    roster,
     holds,
     spaces: names,
+    countNodesAt,
     isDiskless: options.dir === undefined,
     hasUniqueName: options.uniqueName === true,
     // Custom transports do not use the node's keys.
     keyring: transports === undefined ? keyring : undefined,
-    keyRotation: options.keyRotation,
   }
-  const { dir, onTransportEvent: onEvent } = options
-  const common = { fleet: base.fleet, holds, isHost: dir !== undefined, ...(onEvent && { onEvent }) }
-  const hasOnlyBucket =
-    dir === undefined && transports === undefined && listen.length + join.length === 0 && !needsLibp2p
-  return async (identity, discovery) => {
-    if (bucket !== undefined && hasOnlyBucket) {
-      const bucketTransport = await openBucket({ ...common, ...bucket, member: { id: identity.node as NodeId } })
-      return { ...base, transports: [bucketTransport], join: [bucket.name], name: await bucketTransport.takeName() }
-    }
-    const networkTransports =
-      transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, discovery }, options))
-    if (bucket === undefined) return { ...base, transports: networkTransports, join }
-    const bucketTransport = await openBucket({ ...common, ...bucket })
-    return { ...base, transports: [...networkTransports, bucketTransport], join: [...join, bucket.name] }
-  }
+  return async (owner) => ({
+    ...base,
+    join,
+    transports: transports ?? (await openTransports({ listen, join, advertise, fleetKeys, ...owner }, options)),
+  })
 }
 
 /** Rejects the options that only apply to a libp2p node that Skein creates. */
@@ -629,30 +511,6 @@ function checkPlugins(plugins: readonly NodePlugin[]): readonly NodePlugin[] {
   return plugins
 }
 
-function bucketOf(
-  { bucket, credentials }: OpenOptions,
-  fleetKeys: readonly Uint8Array[],
-): BucketStoreOptions | undefined {
-  if (bucket === undefined) return undefined
-  const missing = (message: string): SkeinError => new SkeinError('bucket_rejected', message)
-  const keysIn = async (): Promise<Variables> => {
-    if (credentials === undefined) return process.env
-    const { accessKeyId, secretAccessKey, sessionToken } = await credentials()
-    return { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey, AWS_SESSION_TOKEN: sessionToken }
-  }
-  try {
-    const location = parseBucketUrl(bucket)
-    const keys = { environment: process.env, keysIn, missing }
-    const isLocal = location.remote === undefined && isLoopback(new URL(bucketAt(location, keys).url).hostname)
-    if (fleetKeys.length === 0 && !isLocal) {
-      throw new TypeError('a fleetKey is required, or anyone who can read the bucket could read all spaces')
-    }
-    return { name: location.name, storage: storageAt(location, keys), fleetKeys }
-  } catch (error) {
-    throw invalid(`bucket: ${(error as Error).message}`)
-  }
-}
-
 /** Reports whether an address is a bare `host:port`, as the command line accepts. */
 function isPlain(address: string): boolean {
   return /^(?:\[[^\]]+\]|[^/:[\]]+):\d{1,5}$/.test(address)
@@ -665,13 +523,19 @@ function plainAddress(address: string, transport: TransportKind | undefined, use
   return `${usesTls ? 'wss' : 'ws'}://${address}`
 }
 
-interface TransportSetup {
+/** What a transport needs of the node that it serves. */
+interface TransportOwner {
+  readonly identity: Identity
+  /** Undefined if the node must not look for members. */
+  readonly discovery: DiscoveryHooks | undefined
+  readonly onEvent: ((event: TransportEvent) => void) | undefined
+}
+
+interface TransportSetup extends TransportOwner {
   readonly listen: readonly string[]
   readonly join: readonly string[]
   readonly advertise: readonly string[]
   readonly fleetKeys: readonly Uint8Array[]
-  readonly identity: Identity
-  readonly discovery: DiscoveryHooks
 }
 
 type TransportKind = NonNullable<OpenOptions['transport']>
@@ -712,14 +576,9 @@ async function openTransports(
   return opened
 }
 
-async function openBucket(options: BucketTransportOptions): Promise<BucketTransport> {
-  const { openBucketTransport } = await import('../../transport/bucket/transport.ts')
-  return openBucketTransport(options)
-}
-
 async function openWs(
-  { listen, advertise, fleetKeys, identity }: TransportSetup,
-  { tls, onTransportEvent: onEvent }: OpenOptions,
+  { listen, advertise, fleetKeys, identity, onEvent }: TransportSetup,
+  { tls }: OpenOptions,
 ): Promise<Transport> {
   const { openWsTransport } = await import('../../transport/ws.ts')
   return openWsTransport({
@@ -732,15 +591,15 @@ async function openWs(
 }
 
 async function openLibp2p(
-  { listen, join, advertise, fleetKeys, identity, discovery }: TransportSetup,
-  { plugins = [], libp2p = {}, fleet = 'default', onTransportEvent: onEvent }: OpenOptions,
+  { listen, join, advertise, fleetKeys, identity, discovery, onEvent }: TransportSetup,
+  { plugins = [], libp2p = {}, fleet = 'default' }: OpenOptions,
 ): Promise<Transport> {
   const plugin = plugins.find((candidate) => candidate.openLibp2p !== undefined)
   if (plugin?.openLibp2p === undefined) {
     const message =
       `libp2p requires its plugin. Run: ${libp2pInstallCommand()}\n` +
       "Then add `import { libp2pPlugin } from 'skein-libp2p'`, and pass `plugins: [libp2pPlugin]` to openNode"
-    throw new SkeinError('transport_missing', message, { transport: 'libp2p' })
+    throw new SkeinError('misconfigured', message, { transport: 'libp2p' })
   }
   const { node, relay = false, discover = node !== undefined } = libp2p
   return plugin.openLibp2p({
@@ -751,7 +610,7 @@ async function openLibp2p(
     fleetKeys,
     identity,
     relay,
-    ...(discover && { discover: { name: `_skein-${fleetIdOf(fleet)}._udp.local`, ...discovery } }),
+    ...(discover && discovery && { discover: { name: `_skein-${fleetIdOf(fleet)}._udp.local`, ...discovery } }),
     ...(onEvent && { onEvent }),
   })
 }

@@ -26,6 +26,7 @@ import { IndexBuilder } from '../conflicts/secondary-index-builder.ts'
 import type { SkeinNode } from '../node.ts'
 import { openNode } from '../open/open.ts'
 import { isRowTooLarge, readRow } from './queries.ts'
+import { chunkBytes } from '../../replica/entry-chunks.ts'
 
 const patient = { timeout: 60_000 }
 const byStatus = { prefix: 'order/', fields: ['status', 'at'] }
@@ -178,7 +179,7 @@ test('the deletion of a space removes the rows of its indexes', async () => {
   await expect.poll(() => indexRows(node), patient).toBe('')
 })
 
-test('[M70] an index is rebuilt if a version without indexes has written in between', async () => {
+test('[M70] an index is rebuilt if writes have bypassed it', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-queries-'))
   onTestFinished(() => rm(dir, { recursive: true, force: true }))
   const open = (): Promise<SkeinNode> => openNode({ dir, durability: 'os' })
@@ -188,7 +189,7 @@ test('[M70] an index is rebuilt if a version without indexes has written in betw
     addOrders(space, 10)
   }
   {
-    // Like version 0.3, this run leaves all index rows as they are, including the catalog.
+    // This run leaves all index rows as they are, including the catalog.
     using _ = vi.spyOn(SpaceIndexes.prototype, 'flush').mockReturnValue()
     await using node = await open()
     const space = node.space('shop')
@@ -271,6 +272,6 @@ test('a filter and a selection load only the chunks of a large record that they 
   const where = { items: { exists: true }, 'items.item-3-7': 7 }
   expect(await rows({ where, orderBy: 'items', select: ['items.item-9-5'] })).toEqual([{ items: { 'item-9-5': 5 } }])
   expect(await rows({ where })).toEqual(['too large'])
-  expect(Math.max(...loaded)).toBeLessThan(10 * limits.chunkBytes)
+  expect(Math.max(...loaded)).toBeLessThan(10 * chunkBytes)
   expect(await rows({ where, select: ['items'] })).toEqual(['too large'])
 })

@@ -2,6 +2,7 @@
  * Answers queries over the records of a space, and declares its indexes. An index changes how long a query takes, but
  * never its rows, their order or its cursors.
  */
+import { selectsKey } from '../../base/reserved-keys.ts'
 import { utf8Binary } from '../../base/encoding/bytes.ts'
 import { decodeCursor, encodeCursor } from '../../base/encoding/json.ts'
 import { roughSize } from '../../base/encoding/value.ts'
@@ -31,6 +32,7 @@ import type { NodeCore } from '../node-core-interface.ts'
 import { MissingFields } from './missing-fields.ts'
 import { planIndex, type IndexPlan } from './query-plan.ts'
 import { RecordFilter } from './record-filter.ts'
+import { chunkBytes } from '../../replica/entry-chunks.ts'
 
 interface QueriesHost extends Pick<
   NodeCore,
@@ -179,7 +181,7 @@ export function readRow(entry: StoredEntry, select: CheckedQuery['select']): Que
  * no more than those limits allow.
  */
 export function isRowTooLarge(entry: StoredEntry, select: CheckedQuery['select']): boolean {
-  if (!entry.isChunked && entry.sizeBytes <= limits.chunkBytes) return false
+  if (!entry.isChunked && entry.sizeBytes <= chunkBytes) return false
   const cells = entry.cells(record.id)
   if (select === undefined && (cells.count ?? 0) > limits.readCells) return true
   let count = 0
@@ -207,7 +209,7 @@ function chooseSource(
 ): Source {
   const conditions = conditionsOf(where)
   const candidates = fieldIndexesOf(space)
-    .filter(({ definition }) => prefix.startsWith(definition.prefix))
+    .filter(({ definition }) => selectsKey(definition.prefix, prefix))
     .map((candidate) => ({ ...candidate, plan: planIndex(candidate.definition.fields, conditions, orderBy) }))
     .filter(({ plan }) => plan.score > 0)
     .sort((a, b) => b.plan.score - a.plan.score || b.definition.prefix.length - a.definition.prefix.length)
@@ -223,7 +225,7 @@ function chooseSource(
     index: undefined,
     fields: [],
     head: '',
-    ranges: [view.keys],
+    ranges: view.keys,
     isSorted,
     isExact: false,
     report: { index: null, ...building },

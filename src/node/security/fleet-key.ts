@@ -1,7 +1,6 @@
 /** Fleet keys: 32 random bytes that only the nodes of a fleet know. */
 import { createHash, randomBytes } from 'node:crypto'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { parseSecretText, secretBytes, secretText } from './secret-encoding.ts'
 
 /** Stands for "Skein fleet key, format 1". */
@@ -15,19 +14,11 @@ export function fleetKeyText(key: Uint8Array): string {
   return secretText(prefix, key)
 }
 
-/** Throws `fleet_key_invalid`. The error never contains the key. */
+/** Throws `invalid_argument`. The error never contains the key. */
 export function parseFleetKey(text: string): Uint8Array {
   const key = parseSecretText(prefix, text)
-  if (typeof key === 'string') throw new SkeinError('fleet_key_invalid', `invalid fleet key: ${key}`)
+  if (typeof key === 'string') throw new SkeinError('invalid_argument', `invalid fleet key: ${key}`)
   return key
-}
-
-/** The keys that a node accepts, the preferred one first. */
-export function parseFleetKeys(texts: readonly string[]): readonly Uint8Array[] {
-  if (texts.length > limits.fleetKeys) {
-    throw new SkeinError('invalid_argument', `at most ${limits.fleetKeys} fleet keys are allowed, got ${texts.length}`)
-  }
-  return texts.map(parseFleetKey)
 }
 
 /** Returns a short fingerprint of a key, for logs and display. It does not reveal the key. */

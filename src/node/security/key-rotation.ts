@@ -11,6 +11,7 @@ import { compareBytes, concatBytes, equalBytes, toHex } from '../../base/encodin
 import { limits } from '../../base/limits.ts'
 import { maxKeyGeneration } from '../../wire/fleet-key-frames.ts'
 import type { FleetKeysFrame, NodeId, PreviousKey, Rotation, RotationMember } from '../../wire/frame-types.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 /** It always has at least one rotation. */
 export type RotationState = Omit<FleetKeysFrame, 'kind'>
@@ -56,13 +57,13 @@ export function membersOf({ rotations: [first, ...others] }: RotationState): Map
 }
 
 export function evictedBy({ rotations }: RotationState): NodeId[] {
-  return [...new Set(rotations.flatMap(({ evicted }) => evicted))].slice(0, limits.retiredMembers)
+  return [...new Set(rotations.flatMap(({ evicted }) => evicted))].slice(0, wireLimits.retiredMembers)
 }
 
 /** Returns the first state of a fleet. `configured` are the keys that its nodes have accepted so far. */
-export function firstRotation(configured: readonly Uint8Array[], request: RotationRequest): RotationState {
+export function firstRotation(configured: Uint8Array, request: RotationRequest): RotationState {
   const members = request.members.map((member) => ({ ...member, minGeneration: 0 }))
-  const previous = configured.filter((key) => !equalBytes(key, request.key)).map((key) => ({ key, generation: 0 }))
+  const previous = [{ key: configured, generation: 0 }]
   return { rotations: [{ ...request, generation: 1, members }], previous, confirmed: [] }
 }
 
@@ -122,7 +123,7 @@ export function mergeStates(ours: RotationState | undefined, theirs: RotationSta
  */
 export function needsFreshKey(state: RotationState, self: NodeId): boolean {
   const { rotations } = state
-  if (rotations.length > limits.concurrentRotations) return true
+  if (rotations.length > wireLimits.concurrentRotations) return true
   const { size } = membersOf(state)
   const isExposed = rotations.length > 1 && rotations.some(({ members }) => members.length > size)
   return isExposed && rotations.some(({ node }) => node === self)

@@ -7,8 +7,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
-import { covers, type Dot } from '../../crdt/version-vector.ts'
-import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
 import { purgeKey, purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/purge-record.ts'
 import { caseKey, queueKey, rescuedPrefix } from '../../conflicts/system-keys.ts'
 import { hasRescued, hasUndecidedValues, isDeletedSpace } from '../../conflicts/record/deleted-space-writes.ts'
@@ -17,11 +16,9 @@ import { beginPurge, purgeLog, recordPurgesDone } from '../../replica/purge.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
-import type { NodeId } from '../../wire/frame-types.ts'
 import { nextTurn } from '../driver/group-commit.ts'
 import type { ReachOptions } from '../fleet/replication-progress.ts'
 import type { NodeCore } from '../node-core-interface.ts'
-import type { Driver } from '../driver/driver.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { NodeConflicts } from '../conflicts/conflicts-api.ts'
 import { removeDroppedIndexes } from '../conflicts/secondary-index-builder.ts'
@@ -44,7 +41,6 @@ interface PurgeHost extends Pick<
   NodeCore,
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'now' | 'checkWritable' | 'requestCommit' | 'flush'
 > {
-  readonly driver: Pick<Driver, 'transports'>
   readonly scans: Pick<EntryScans, 'entries'>
   readonly conflicts: Pick<NodeConflicts, 'list'> & { purged(space: Space, purge: Purge): void }
 }
@@ -58,7 +54,6 @@ export class Purges implements NodeHooks {
   readonly #waiting = new Map<Space, Set<string>>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
-  #isPurgingBuckets = false
 
   constructor(node: PurgeHost) {
     this.#node = node
@@ -77,7 +72,7 @@ export class Purges implements NodeHooks {
   /** An applied delta may contain a purge, or a node's report that it has executed one. */
   applied({ space, delta }: AppliedDelta): void {
     for (const { key } of delta.writes) {
-      if (key.charCodeAt(0) === 0 && key.startsWith(purgePrefix)) this.#enqueue(space, [key])
+      if (key.startsWith(purgePrefix)) this.#enqueue(space, [key])
     }
   }
 
@@ -121,7 +116,7 @@ export class Purges implements NodeHooks {
     const { purges, done } = this.#read(space, record)
     // If the entry was never purged, report no members at all.
     if (purges.length === 0) return { done: [], waiting: [] }
-    const members = [this.#node.id, ...this.#replicas(space)]
+    const members = [this.#node.id, ...this.#node.machine.replicaSets.of(space).map(({ node }) => node)]
     const isDone = (node: string): boolean => this.#isDoneBy(space, record, node)
     return {
       done: [...new Set([...members, ...done.keys()])].filter(isDone).sort(),
@@ -218,7 +213,7 @@ export class Purges implements NodeHooks {
     const isOpen = (record: string): boolean =>
       !this.#isDoneBy(space, record, node.id) || this.#read(space, record).purges.some(isDue)
     const open = [...records].filter(isOpen)
-    if (open.length === 0) return void this.#purgeBuckets(space, [...records])
+    if (open.length === 0) return
     // Postpone the purge during a snapshot transfer. The incoming snapshot is staged in separate rows, which are
     // removed only once it has been merged.
     if (space.catchingUp || space.staging !== undefined) return this.#retryLater(space, open)
@@ -233,7 +228,6 @@ export class Purges implements NodeHooks {
       // Remove the purged values from the conflicts only after the log has been purged. Until then, a newly detected
       // conflict could copy the values from the log again.
       node.conflicts.purged(space, purge)
-      this.#purgeJournal(space, purge)
     }
     const { replica, store, id } = node
     // A dropped index is no longer updated, so its rows may still contain the purged values.
@@ -253,55 +247,6 @@ export class Purges implements NodeHooks {
       )
     }
     await node.flush()
-  }
-
-  /** Purges the edit journal of a text if a purge left it out, as one that a node of version 0.3 began does. */
-  #purgeJournal(space: Space, { keys, upTo }: Purge): void {
-    const node = this.#node
-    const key = journalKey(keys[0] ?? '')
-    if (keys.includes(key) || !space.mayHold(key)) return
-    const siblings = [...space.entry(key).cells(journalType.id).all()].flatMap(([, all]) => all)
-    if (!siblings.some((sibling) => covers(upTo, sibling))) return
-    node.requestCommit(
-      beginPurge(node.replica, space, key, [], { nowMs: node.now(), agent: 'skein', reason: undefined }).batch,
-      'os',
-    )
-  }
-
-  /**
-   * Erases the purged values from the buckets, once all members have executed the purge. If this were done earlier, a
-   * member could write the values back to a bucket in a snapshot. Called again whenever a member reports that it is
-   * done.
-   */
-  async #purgeBuckets(space: Space, records: readonly string[]): Promise<void> {
-    const node = this.#node
-    const { replica } = node
-    const { buckets } = node.machine.replicaSets
-    const members = this.#replicas(space).filter((member) => !buckets.has(member))
-    const due = records.filter(
-      (record) =>
-        members.every((member) => this.#isDoneBy(space, record, member)) &&
-        [...buckets.keys()].some((bucket) => !this.#isDoneBy(space, record, bucket)),
-    )
-    if (due.length === 0 || this.#isPurgingBuckets) return
-    this.#isPurgingBuckets = true
-    const isDone = await Promise.all(node.driver.transports.map(async (transport) => transport.purge?.())).then(
-      () => true,
-      () => false,
-    )
-    this.#isPurgingBuckets = false
-    if (!node.isOpen || space.deleted) return
-    if (!isDone) return this.#retryLater(space, due)
-    const done = due.map((record) => ({ record, dots: this.#read(space, record).purges.map(({ dot }) => dot) }))
-    for (const bucket of buckets.keys())
-      node.requestCommit(recordPurgesDone(replica, space, bucket, done, node.now()).batch, 'os')
-    // More purges may have been requested meanwhile.
-    await this.#scanRecords(space)
-  }
-
-  /** Returns the space's live replicas other than this node, and this node's buckets. */
-  #replicas(space: Space): readonly NodeId[] {
-    return this.#node.machine.replicaSets.withBuckets(space).map((replica) => replica.node)
   }
 
   async #flush(): Promise<void> {

@@ -61,7 +61,8 @@ async function pair(sessionMs = 60_000): Promise<Pair> {
   const heal = (): void => ['memory:ann', 'memory:bob'].forEach((item) => network.thaw(item))
   onTestFinished(async () => {
     heal()
-    await Promise.all([ann.close(), bob.close()])
+    await bob.close()
+    await ann.close()
   })
   return {
     ann,
@@ -223,7 +224,7 @@ test('[TA34] the lock is released after a failed attempt', async () => {
 test('[TA36] without an arbiter, an exclusive task is rejected', async () => {
   await using node = await openNode({ memory: true })
   await expect(tasksOf(node).add('job/1', { input: 1, exclusive: true })).rejects.toMatchObject({
-    code: 'arbiter_missing',
+    code: 'misconfigured',
   })
   expect(await tasksOf(node).get('job/1')).toBeUndefined()
 })

@@ -13,7 +13,7 @@ import { createInterface } from 'node:readline'
 import { openNode } from '${new URL('../open/open.ts', import.meta.url).href}'
 
 const [agent, join] = process.argv.slice(1)
-const node = await openNode({ memory: true, agent, join, listen: 'ws://127.0.0.1:0', synced: true })
+const node = await openNode({ memory: true, agent, join, listen: 'ws://127.0.0.1:0' })
 const { tasks } = node.space('fleet')
 const task = await tasks.next(['review'], { waitMs: 20_000, leaseMs: 2_000 })
 await tasks.heartbeat(task.id, task.attempt, 'half')
@@ -90,4 +90,20 @@ test('[TA16] a node that was offline does not assign a task that was done in the
   await tasks.finish('review/1', taken?.attempt ?? '', { result: 1 })
   await using after = await open()
   expect(await after.space('fleet').tasks.next(['review'])).toBeUndefined()
+})
+
+test('the late result of an effect is recorded, and its worker is told that its writes are not', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const { tasks } = space
+  await tasks.add('pay/1', { input: 1, effect: { idempotencyWindowMs: 86_400_000 } })
+  const late = await tasks.next(['pay'], { leaseMs: 1_000 })
+  const next = await tasks.next(['pay'], { waitMs: 30_000 })
+  const finish = (attempt = ''): Promise<void> =>
+    tasks.finish('pay/1', attempt, { result: 1, receipt: 're_1' }, (tx) => tx.counter('paid').incr())
+  await finish(next?.attempt)
+  await finish(next?.attempt)
+  await expect(finish(late?.attempt)).rejects.toMatchObject({ code: 'stale_fence' })
+  expect(space.counter('paid').get().value).toBe(1)
+  expect((await tasks.get('pay/1'))?.attempts).toMatchObject([{ end: 'done' }, { end: 'done' }])
 })

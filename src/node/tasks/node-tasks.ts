@@ -1,11 +1,11 @@
 /** The tasks of all spaces on a node. A space's tasks are loaded on first use. */
+import { taskPrefix } from '../../base/reserved-keys.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Observer } from '../metrics/observer-interface.ts'
-import { taskPrefix } from '../../tasks/task-record.ts'
 import type { TaskQueue } from '../../tasks/task-operations.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
 import type { Transaction } from '../api/transaction.ts'
@@ -16,7 +16,6 @@ import { SpaceTasks, type SpaceTasksHost } from './dispatcher-driver.ts'
 const defaultRetentionMs = 30 * 86_400_000
 
 interface TasksHost extends SpaceTasksHost, Pick<NodeCore, 'checkReadable'> {
-  readonly isPointInTime: boolean
   readonly driver: { wrote(): void }
 }
 
@@ -45,7 +44,7 @@ export class NodeTasks {
     if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted`)
     const existing = this.inUse.get(space)
     if (existing !== undefined) return existing
-    if (!node.isPointInTime && node.machine.conflicts.of(space).indexTasks()) queueMicrotask(() => node.driver.wrote())
+    if (node.machine.conflicts.of(space).indexTasks()) queueMicrotask(() => node.driver.wrote())
     const tasks = new SpaceTasks(node, space, this.#observer)
     this.inUse.set(space, tasks)
     return tasks

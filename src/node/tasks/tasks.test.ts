@@ -29,6 +29,7 @@ test('an input with a secret is not stored, and an oversized input is rejected b
   const { tasks } = node.space('work')
   const secret = `sk_live_${'a'.repeat(24)}`
   await expect(tasks.add('pay/1', { input: { secret } })).rejects.toThrow('looks like a Stripe key')
+  await expect(tasks.add('pay/1', { input: null, context: secret })).rejects.toThrow('context looks like')
   expect(await tasks.get('pay/1')).toBeUndefined()
   const large = [secret, 'a'.repeat(300_000)]
   await expect(tasks.add('pay/1', { input: large })).rejects.toMatchObject({ code: 'too_large' })
@@ -37,7 +38,7 @@ test('an input with a secret is not stored, and an oversized input is rejected b
 test('[TA16] a node whose process stalled catches up with a peer before it writes for an attempt', async () => {
   const other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   onTestFinished(() => other.close())
-  const node = await openNode({ memory: true, agent: 'ann', join: other.status().addresses, synced: true })
+  const node = await openNode({ memory: true, agent: 'ann', join: other.status().addresses })
   onTestFinished(() => node.close())
   const { tasks } = node.space('fleet')
   await tasks.add('review/40', { input: 1 })
@@ -98,7 +99,8 @@ test('[TA20] a task whose record cannot be written does not block the others', a
     Array.from({ length: 3_000 }, (_, at) => [`${at + 1}-x`, { start: [{ by: 'eve' }], end: [{ kind: 'later' }] }]),
   )
   space
-    .record('task/review/bad')
+    .as({ allowReserved: true })
+    .record('.skein/task/review/bad')
     .set({ input: [1], priority: 0, attempts: { ...attempts, [`${'9'.repeat(400)}-x`]: {} } })
   await space.tasks.add('review/good', { input: 1 })
   const taken = [await space.tasks.next(['review']), await space.tasks.next(['review'])]
@@ -111,7 +113,10 @@ test('[TA14] a reservation named like an `Object.prototype` property does not bl
   const space = node.space('work')
   const spend = { budget: 'money', amount: 1 }
   const start = [{ by: 'bob', reserved: 'constructor', spend }]
-  space.record('task/pay/1').set({ input: [1], options: [{ spend }], attempts: { '1-a': { start } } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/task/pay/1')
+    .set({ input: [1], options: [{ spend }], attempts: { '1-a': { start } } })
   await space.tasks.add('review/40', { input: 1 })
   expect(await space.tasks.next(['review'])).toMatchObject({ id: 'review/40' })
 })

@@ -2,14 +2,14 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
 import { find, type FindResponse } from './substring-search.ts'
-import { Idempotency } from '../dedup/idempotency.ts'
+import { Sessions } from '../dedup/sessions.ts'
 import { Service } from '../service.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 test('exact keys come first, then other keys, then values; a token finds only what it may read', async () => {
   const node = await openNodeWithPlugins({ memory: true })
   onTestFinished(() => node.close())
-  const service = new Service(node, await Idempotency.open(node))
+  const service = new Service(node, await Sessions.open(node))
   const shop = node.space('shop')
   shop.record('eu/note').set({ order: 4417, by: 'Günther' })
   shop.register('eu/o-4417-b').set(1)
@@ -24,7 +24,7 @@ test('exact keys come first, then other keys, then values; a token finds only wh
     const { entries, tasks }: FindResponse = await find(service, caller, { text, limit })
     return [...entries, ...tasks].map(({ key }) => key)
   }
-  expect(await keys('4417')).toEqual(['4417', 'eu/o-4417-b', 'eu/note', 'eu/\u202e<b>', 'task/ticket/4417'])
+  expect(await keys('4417')).toEqual(['4417', 'eu/o-4417-b', 'eu/note', 'eu/\u202e<b>', '.skein/task/ticket/4417'])
   expect(await keys('GÜNTHER')).toEqual(['eu/note'])
   const grants = [{ space: 'shop', prefix: 'eu/', permissions: ['read'] }] as const
   expect(await keys('4417', 20, { id: 'token:t', agent: 'ann', grants })).toEqual(['eu/o-4417-b', 'eu/note'])

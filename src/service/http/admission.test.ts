@@ -1,7 +1,6 @@
 /**
  * Admission control: hosts, origins, tokens and their permissions, and the socket in the data directory. Also shutdown.
  */
-import { hash } from 'node:crypto'
 import http, { request, type Server } from 'node:http'
 import { connect } from 'node:net'
 import { chmod, readFile, stat, writeFile } from 'node:fs/promises'
@@ -69,7 +68,7 @@ test('requests are served only if their Host header names this host', async () =
     'a@localhost',
     '10.0.0.1',
   ]) {
-    expect((await rawRequest({ port }, '/v1/spaces', { host })).status, `${host}`).toBe(421)
+    expect((await rawRequest({ port }, '/v1/spaces', { host })).status, `${host}`).toBe(403)
   }
 })
 
@@ -82,7 +81,7 @@ test('a server on all interfaces accepts the address of the connection as its na
   await using server = await createHttp({ node, host: '0.0.0.0', port: 0, tokens })
   const statusAs = async (host: string): Promise<number | undefined> =>
     (await rawRequest({ host: '127.0.0.2', port: server.port }, '/healthz', { host: `${host}:${server.port}` })).status
-  expect([await statusAs('127.0.0.2'), await statusAs('127.0.0.3')]).toEqual([200, 421])
+  expect([await statusAs('127.0.0.2'), await statusAs('127.0.0.3')]).toEqual([200, 403])
 })
 
 test('a request with two Host headers is rejected', async () => {
@@ -158,7 +157,7 @@ test('a page from the node itself is served, but not under a rebound host name',
   const as = (host: string) => ({ host, origin: `http://${host}`, 'sec-fetch-site': 'same-origin' })
   const own = await rawRequest({ port }, '/v1/me', as(`localhost:${port}`))
   expect([own.status, own.headers['access-control-allow-origin']]).toEqual([200, undefined])
-  expect((await rawRequest({ port }, '/v1/me', as(`evil.example:${port}`))).status).toBe(421)
+  expect((await rawRequest({ port }, '/v1/me', as(`evil.example:${port}`))).status).toBe(403)
   await using stream = await StreamClient.open(it.server.url, { origin: it.server.url })
   expect(await stream.request({ do: 'me' })).toMatchObject({ ok: { id: 'local', grants: [{ space: '*' }] } })
   await expect(StreamClient.open(it.server.url, { origin: 'https://evil.example' })).rejects.toThrow('403')
@@ -306,7 +305,7 @@ test('rules that are rejected because of their agent do not create a space', asy
   const body = { rules: [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }] }
   const long = { 'skein-agent': 'x'.repeat(limits.agentBytes + 1) }
   expect(await it.request('PUT', '/v1/spaces/s', { body, headers: long })).toMatchObject({
-    body: { code: 'invalid_key' },
+    body: { code: 'invalid_argument' },
   })
   const { token } = tokens.create({ agent: 'agent-7', grants: [{ permissions: ['admin'] }] })
   const headers = { authorization: `Bearer ${token}`, 'skein-agent': 'agent-8' }
@@ -475,22 +474,6 @@ test('the token file contains only hashes, and other processes see its changes',
   expect(() => new TokenStore(path)).toThrow('not a valid token file')
 })
 
-test('the token file keeps the format of version 0.3', async () => {
-  await using folder = await temporaryDir()
-  const path = folder.path('tokens.json')
-  const token = `skt1_${'A'.repeat(43)}`
-  const grants = [{ space: 's', prefix: 'a-', rights: ['read', 'write'] }]
-  const stored = { id: '0123456789ab', agent: 'ann', grants, createdMs: 1, hash: hash('sha256', token) }
-  await writeFile(path, JSON.stringify({ version: 1, tokens: [stored] }), { mode: 0o600 })
-  const tokens = new TokenStore(path)
-  expect(tokens.find(token)?.grants).toEqual([{ space: 's', prefix: 'a-', permissions: ['read', 'write'] }])
-
-  tokens.create({ agent: 'bob', grants: [{ permissions: ['admin'] }] })
-  const file = JSON.parse(await readFile(path, 'utf8')) as { readonly tokens: readonly { readonly grants: unknown }[] }
-  expect(file.tokens[0]).toEqual(stored)
-  expect(file.tokens[1]?.grants).toEqual([{ space: '*', prefix: '', rights: ['admin'] }])
-})
-
 test('the socket in the data directory grants all permissions, and only its owner can open it', async () => {
   await using folder = await temporaryDir()
   const socketPath = folder.path('admin.sock')
@@ -549,7 +532,7 @@ test('only an admitted request learns which methods a path allows', async () => 
     return [response.status, response.headers['allow']]
   }
   expect(await answerTo({})).toEqual([401, undefined])
-  expect(await answerTo({ authorization, host: 'evil.example' })).toEqual([421, undefined])
+  expect(await answerTo({ authorization, host: 'evil.example' })).toEqual([403, undefined])
   expect(await answerTo({ authorization, origin: 'https://evil.example' })).toEqual([403, undefined])
   expect(await answerTo({ authorization })).toEqual([405, 'GET'])
 })

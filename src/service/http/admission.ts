@@ -20,6 +20,9 @@ import type { TokenStore } from '../auth/tokens.ts'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
 import { TokenBuckets } from '../token-buckets.ts'
 
+/** Addresses tracked for sending invalid tokens. The oldest is evicted first. Untuned. */
+const maxInvalidTokenAddresses = 1024
+
 interface AdmissionOptions extends Required<Pick<HttpOptions, 'auth' | 'names' | 'origins' | 'requestsPerSecond'>> {
   readonly tokens: TokenStore | undefined
   readonly signedTokens?: SignedTokens | undefined
@@ -53,7 +56,7 @@ export class RequestAdmission {
     this.#authFailures = new TokenBuckets(
       'invalid tokens',
       limits.invalidTokensPerSecond,
-      limits.invalidTokenAddresses,
+      maxInvalidTokenAddresses,
       now,
     )
   }
@@ -74,8 +77,8 @@ export class RequestAdmission {
       // interfaces has several. This is safe because DNS rebinding needs a host name, and cannot use an address.
       if (!this.#names.has(name) && name !== plainAddress(socket.localAddress)) {
         throw new SkeinError(
-          'host_rejected',
-          `host ${JSON.stringify(host ?? '')} is not a configured name of this node`,
+          'forbidden',
+          `host ${JSON.stringify(host ?? '')} is not a configured name of this node: use a loopback name, or add it to \`httpNames\``,
         )
       }
       this.#lastHost = host
@@ -85,7 +88,7 @@ export class RequestAdmission {
       // was validated above, so no other site can have this origin.
       if (origin === `${'encrypted' in socket ? 'https' : 'http'}://${host}`) return undefined
       if (this.#origins.has(origin)) return origin
-      throw new SkeinError('origin_rejected', `origin ${JSON.stringify(origin)} is not allowed`)
+      throw new SkeinError('forbidden', `origin ${JSON.stringify(origin)} is not allowed: add it to \`httpOrigins\``)
     }
     // Reject cross-site requests that have no Origin header. Browsers omit that header when they load images and
     // scripts, but Sec-Fetch-Site still marks those requests as cross-site. A link from another site that opens the
@@ -93,7 +96,7 @@ export class RequestAdmission {
     const site = headers['sec-fetch-site']
     const isNavigation = url === '/' && headers['sec-fetch-dest'] === 'document'
     if (site !== undefined && site !== 'same-origin' && site !== 'none' && !isNavigation) {
-      throw new SkeinError('origin_rejected', 'cross-site requests are not allowed')
+      throw new SkeinError('forbidden', 'cross-site requests are not allowed')
     }
     return undefined
   }

@@ -127,6 +127,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   'POST /v1/memory/{space}/embed': { path: '/v1/memory/s/embed', init: { body: {} } },
   'GET /v1/drift/{space}': { path: '/v1/drift/s?all=true&limit=5' },
   'GET /v1/drift/{space}/{kind}/{id}': { path: '/v1/drift/s/vm/vm-1' },
+  'GET /v1/activity': { path: '/v1/activity?state=working&name=a&limit=5' },
   'GET /v1/agents': { path: '/v1/agents?state=working&name=a&limit=5' },
   'POST /v1/agents/{space}': {
     path: '/v1/agents/s',
@@ -163,8 +164,6 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
     path: '/v1/peers/0123456789abcdef/address',
     init: { body: { address: 'ws://127.0.0.1:1' } },
   },
-  'GET /v1/spaces/{space}/assignments': { path: '/v1/spaces/s/assignments' },
-  'POST /v1/telemetry/metrics': { path: '/v1/telemetry/metrics', init: { body: { resourceMetrics: [] } } },
   'PUT /v1/spaces/{space}/presence/{agent}': {
     path: '/v1/spaces/s/presence/agent-a',
     init: { body: { value: { doing: 't-1' }, ttlMs: 1000 } },
@@ -202,7 +201,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   'POST /v1/evictions': { path: '/v1/evictions', init: { body: { nodes: ['00000000000000bb'] } } },
   'POST /v1/leave': { path: '/v1/leave' },
   'POST /v1/arbiter/check': { path: '/v1/arbiter/check' },
-  'POST /v1/arbiter/accept': { path: '/v1/arbiter/accept', init: { body: { force: true } } },
+  'POST /v1/arbiter/accept': { path: '/v1/arbiter/accept?force=true' },
   'GET /v1/backup': { path: '/v1/backup' },
   'GET /healthz': { path: '/healthz' },
   'GET /readyz': { path: '/readyz?gaps=0&lag=0&queue=10000000' },

@@ -1,18 +1,18 @@
 /** Key rotation and eviction. */
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { listOf, object, string } from '../../base/schema.ts'
 import { keyStatus, type RotateOptions } from '../../node/fleet/fleet-keys.ts'
 import type { Caller } from '../auth/authorize.ts'
-import { timeoutMs } from '../common-parameters.ts'
+import { force, timeoutMs } from '../common-parameters.ts'
 import { operation } from '../operation.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 
 const rotateParameters = {
   'key?': { ...string, description: "The new key. By default the node creates one. Only on the node's socket." },
   'timeoutMs?': timeoutMs,
 }
 
-const rotateCodes = ['invalid_argument', 'fleet_key_required', 'fleet_key_invalid', 'peer_outdated'] as const
+const rotateCodes = ['invalid_argument', 'misconfigured'] as const
 
 export const fleetKeyOperations = [
   operation({
@@ -22,7 +22,7 @@ export const fleetKeyOperations = [
     permission: 'admin',
     parameters: object({}),
     response: keyStatus,
-    codes: ['fleet_key_required'],
+    codes: ['misconfigured'],
     run: ({ node }) => node.keys.status(),
   }),
   operation({
@@ -39,14 +39,14 @@ export const fleetKeyOperations = [
   operation({
     name: 'exportKey',
     http: 'POST /v1/fleet-key/export',
-    summary: "Returns the keys that a new node needs. Only on the node's socket.",
+    summary: "Returns the key that a new node needs. Only on the node's socket.",
     permission: 'admin',
     parameters: object({}),
-    response: object({ keys: listOf(string) }),
-    codes: ['fleet_key_required'],
+    response: object({ key: string }),
+    codes: ['misconfigured'],
     run({ node }, caller) {
       requireSocket(caller)
-      return { keys: node.keys.export() }
+      return { key: node.keys.export() }
     },
   }),
   operation({
@@ -56,12 +56,14 @@ export const fleetKeyOperations = [
     summary: 'Replaces the fleet key on all members but these, closes their links, and retires them.',
     permission: 'admin',
     parameters: object({
-      nodes: { ...listOf(string), maxItems: limits.retiredMembers, description: 'Node ids or names.' },
+      nodes: { ...listOf(string), maxItems: wireLimits.retiredMembers, description: 'Node ids or names.' },
+      'force?': force,
       ...rotateParameters,
     }),
     response: keyStatus,
-    codes: [...rotateCodes, 'not_found'],
-    run: ({ node }, caller, { nodes, ...args }) => node.peers.evict(nodes, rotateOptions(caller, args)),
+    codes: [...rotateCodes, 'not_found', 'last_copy'],
+    run: ({ node }, caller, { nodes, force = false, ...args }) =>
+      node.peers.evict(nodes, { ...rotateOptions(caller, args), force }),
   }),
 ]
 

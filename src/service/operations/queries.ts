@@ -44,8 +44,14 @@ const indexParameters = object({
   'agent?': authorship['agent?'],
 })
 
-const readCodes: readonly ErrorCode[] = ['invalid_key', 'not_found', 'too_large', 'invalid_token', 'replica_behind']
-const writeCodes: readonly ErrorCode[] = ['invalid_key', 'too_large', 'busy', 'store_full', 'store_failed']
+const readCodes: readonly ErrorCode[] = [
+  'invalid_argument',
+  'not_found',
+  'too_large',
+  'invalid_token',
+  'replica_behind',
+]
+const writeCodes: readonly ErrorCode[] = ['invalid_argument', 'too_large', 'busy', 'store_full', 'store_failed']
 
 /** Omits a value that is too large for a response. The caller can select fewer fields instead. */
 function readResponseRow(entry: StoredEntry, select: CheckedQuery['select']): QueryRow & { readonly isLarge?: true } {
@@ -67,8 +73,10 @@ async function declare(
   const existing = node.replica.find(name)
   // Declaring an index that exists needs no `admin` permission, so that all applications of a space can share one
   // definition.
-  if (action === 'drop' || existing === undefined || !isDeclared(existing, index))
+  if (action === 'drop' || existing === undefined || !isDeclared(existing, index)) {
+    node.firstCatchUp.check(name)
     requirePermission(caller, 'admin', name)
+  }
   const by = agentOf(caller, agent)
   if (by !== undefined) checkName(by, 'agent name', limits.agentBytes)
   if (action === 'create') node.space(name)
@@ -106,7 +114,6 @@ export const queryOperations = [
       'cursor?': { ...string, description: 'Where the next page begins. Absent on the last page.' },
       ...planReport,
     }),
-    asOfPrefix: '',
     codes: readCodes,
     isLarge: true,
     // A scan can take seconds, and must end when its caller disconnects.
@@ -125,7 +132,6 @@ export const queryOperations = [
     permission: 'read',
     parameters: object(filter),
     response: object({ count: integer, ...planReport }),
-    asOfPrefix: '',
     codes: readCodes,
     isLarge: true,
     waits: () => 1,
@@ -152,9 +158,9 @@ export const queryOperations = [
         }),
       ),
     }),
-    codes: ['invalid_key', 'not_found'],
+    codes: ['invalid_argument', 'not_found'],
     run: (service, _caller, { space }) => ({
-      indexes: service.node.queries.indexes(service.queriedSpace(space, { local: true })),
+      indexes: service.node.queries.indexes(service.queriedSpace(space, {})),
     }),
   }),
   operation({

@@ -21,7 +21,6 @@ import { balanceCharges, reserveOnce } from './budget-charges.ts'
 import { addStep } from '../decisions.ts'
 import { holderOf, phaseOf, unfinishedAttempt } from '../task-state.ts'
 import { rejectSecrets } from '../secret-detection.ts'
-import { encodeAttemptEnd } from '../stored-field-names.ts'
 import { TaskIndex, type Clocks, type ExpiredLease, type UntakenTasks } from '../task-index.ts'
 import type { BeginOptions, NextOptions, Outcome, TakenTask } from '../task-operations.ts'
 import {
@@ -49,15 +48,12 @@ import { Settlement } from './charges-and-compensation.ts'
 import { openTaskEntry } from './open-task-record.ts'
 import type { NewTask } from '../task-spec.ts'
 
-/** Errors that concern the whole node, so that every other task would fail in the same way. */
-const nodeWideErrors: readonly ErrorCode[] = [
-  'closed',
-  'space_deleted',
-  'store_full',
-  'store_failed',
-  'busy',
-  'invalid_argument',
-]
+const nodeWideCodes: readonly ErrorCode[] = ['closed', 'space_deleted', 'store_full', 'store_failed', 'busy']
+
+/** Whether an error concerns the whole node, so that every other task would fail in the same way. */
+function isNodeWide({ code, details }: SkeinError): boolean {
+  return nodeWideCodes.includes(code) || 'durability' in details
+}
 
 /**
  * If this much time passes between two calls into the dispatcher, the process or its host is assumed to have been
@@ -246,6 +242,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     // Scan for secrets after the write, which has already rejected an oversized input that would be slow to scan. A
     // secret aborts the transaction.
     rejectSecrets(task.input)
+    rejectSecrets(task.context ?? null, 'context')
     return isNew
   }
 
@@ -327,16 +324,23 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     // external state, so it is recorded even if the lock was lost.
     if (this.#host.read(key)?.settings.effect === undefined) yield* this.#checkLock(key, attempt)
     const writer = { agent: space.agent, nowMs: this.#clocks.wallMs }
+    let isWorkSkipped = false
     const write = space.transact((tx) => {
       const entry = openTaskEntry(tx, key)
       const { end, isFirst } = finishAttempt(entry, attempt, outcome, writer)
       balanceCharges(tx, entry, this.#node)
       if (isFirst) work?.(tx)
+      else isWorkSkipped = work !== undefined
       return end
     })
     if (write.changed) this.#recordOutcome(space, key, attempt, write.result, outcome)
     yield* waitFor({ kind: 'stored', write })
     if (this.#isExclusive(key)) this.#host.start(this.exclusive.ended(key, write))
+    // If nothing changed, the call repeats one whose response was lost.
+    if (isWorkSkipped && write.changed) {
+      const message = `attempt ${attempt} no longer holds ${key}: its outcome is recorded, but its writes were not applied`
+      throw new SkeinError('stale_fence', message, { key })
+    }
   }
 
   /**
@@ -357,11 +361,6 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   *release(id: string, from: string): DispatcherOperation<void> {
     const key = requireTaskKey(id)
     const task = this.#host.read(key)
-    if (task?.permit !== undefined && task.permit === from) {
-      const write = this.#host.space.transact((tx) => openTaskEntry(tx, key).unset([['permit']]))
-      yield* waitFor({ kind: 'stored', write })
-      return
-    }
     if (task?.settings.exclusive !== true) {
       const reason = task === undefined ? 'task not found' : 'the task is not exclusive, so there is no lock to release'
       throw new SkeinError('not_found', `${id}: ${reason}`, { id })
@@ -546,7 +545,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       if (!write.changed) this.index.postpone(key, this.#clocks)
       return undefined
     } catch (error) {
-      if (!(error instanceof SkeinError) || nodeWideErrors.includes(error.code)) return failed(error)
+      if (!(error instanceof SkeinError) || isNodeWide(error)) return failed(error)
       // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
       // it, its budget is short, or its record cannot be written.
       this.#postpone(key, error)
@@ -601,7 +600,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     // task's record, and ended it.
     if (recorded?.end !== undefined) return
     if (this.breakers.requeued(key, taskName(key))) this.index.refresh(taskName(key))
-    const end = [encodeAttemptEnd({ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 })]
+    const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 }]
     if (recorded !== undefined)
       this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
   }
@@ -685,7 +684,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const isTolerant = this.#host.read(key)?.settings.effect !== undefined || isSystemTaskId(idOfTask(key))
     const failure = { key, error: end.error, isTolerant }
     if (!this.breakers.failed(agent, name, this.#clocks.monotonicMs, failure)) return
-    this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { asks: true } } }))
+    this.#host.space.transact((tx) =>
+      openTaskEntry(tx, key).set({ attempts: { [attempt]: { requestsEscalation: true } } }),
+    )
   }
 
   /**

@@ -16,12 +16,8 @@ describeWithFleet('data', (stage) => {
     expect(await history.count()).toBe(3)
     expect(await history.last().textContent()).toContain('due = 7 March')
     expect(await entry.getByText('concurrently with the value above').count()).toBe(1)
-    await page.keyboard.press('ArrowLeft')
-    await page.keyboard.press('ArrowLeft')
-    await entry.getByRole('definition').filter({ hasText: '7 March' }).waitFor()
-    expect(page.url()).toMatch(/at=\d+/)
     const folders = page.getByRole('navigation', { name: 'Spaces' })
-    expect(await folders.getByRole('listitem').allTextContents()).toEqual(['fleet', 'shop', 'task/9'])
+    expect(await folders.getByRole('listitem').allTextContents()).toEqual(['fleet', 'shop'])
     expect(tab.errors).toEqual([])
   })
 

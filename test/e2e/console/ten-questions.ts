@@ -4,13 +4,9 @@
  * `node test/e2e/console/ten-questions.ts [PORT]` prints the URL, and finally the score.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import {
-  createWorker,
-  stripeSubscriptions,
-  type ObservedResource,
-  type ResourceAdapter,
-} from '../../../packages/worker/index.ts'
-import { fakeStripe } from '../../../packages/testing/fakes/stripe.ts'
+import { createWorker, type ObservedResource, type ResourceAdapter } from '../../../packages/worker/index.ts'
+import { stripeSubscriptions } from '../../../packages/agents/adapters/index.ts'
+import { fakeStripe } from '../../../packages/agents/fakes/stripe.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
@@ -160,7 +156,7 @@ export async function openTenQuestions(port = 0): Promise<TenQuestions> {
       for await (const { what, details } of node.conflicts.audit({ space })) {
         const { task, value } = details as { readonly task?: string; readonly value?: unknown }
         // The first decision on the refund is part of the setup.
-        if (what === 'settled' && task !== undefined && typeof value === 'string') decisions.set(task, value)
+        if (what === 'closed' && task !== undefined && typeof value === 'string') decisions.set(task, value)
       }
       if (decisions.get('refund/o-4417') === 'repeat') decisions.delete('refund/o-4417')
       const ids = [...decisions.keys()]

@@ -18,8 +18,8 @@ import { parseArgs } from 'node:util'
 import { parse } from 'yaml'
 import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { fakeStripe, type FakeSubscription } from '../../../packages/testing/index.ts'
-import { daemon, skein, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
+import { fakeStripe, type FakeSubscription } from '../../../packages/agents/fakes/index.ts'
+import { agentsDaemon, skein, skeinAgents, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { portOf } from '../../../packages/testing/cluster/network.ts'
 import { Proxies } from '../../../packages/testing/cluster/proxies.ts'
@@ -75,7 +75,7 @@ const emailsTo = (name: string): readonly Mail[] =>
 
 // ---- Two hosts, configured from the guide.
 
-const guide = readFileSync(join(root, 'docs/guide/subscriptions.md'), 'utf8')
+const guide = readFileSync(join(root, 'docs/agents/subscriptions.md'), 'utf8')
 const files = Object.fromEntries(
   [...guide.matchAll(/^`([\w.]+)`:\n\n```\w+\n([\s\S]*?)^```$/gm)].map(([, name = '', text = '']) => [name, text]),
 )
@@ -99,8 +99,10 @@ const hosts = await Promise.all(
     }
     const { customAdapters: _printed, ...kept } = agents as { customAdapters?: string }
     writeFileSync(join(cwd, 'skein.yaml'), JSON.stringify({ agents: { ...kept, host: name, adapters } }))
-    const plan = local(files['pro.yaml']).replace('hire:', 'hire:\n  keepData: 12s')
+    // The customer who cancels must have time to resubscribe before the data is deleted, even on a busy host.
+    const plan = local(files['pro.yaml']).replace('hire:', 'hire:\n  keepData: 60s')
     writeFileSync(join(cwd, 'pro.yaml'), plan)
+    writeFileSync(join(cwd, 'brief.yaml'), plan.replace('keepData: 60s', 'keepData: 1s'))
     writeFileSync(
       join(cwd, 'team.yaml'),
       plan.replace('plan: pro', 'plan: team').replace('price: price_pro', 'price: price_team'),
@@ -134,7 +136,7 @@ async function start(host: Host): Promise<void> {
     SKEIN_FLEET_KEY: fleetKey,
   }
   const words = ['--dir', 'data', '--listen', host.listen, '--advertise', own, '--join', other]
-  host.node = await daemon(words, { cwd: host.cwd, environment })
+  host.node = await agentsDaemon(words, { cwd: host.cwd, environment })
 }
 
 function kill(pid: number): void {
@@ -187,9 +189,9 @@ async function die(host: Host): Promise<void> {
   await host.node?.ended
 }
 
-/** Runs a CLI command on this host. */
+/** Runs a command of `skein-agents` on this host. */
 function at({ cwd, node }: Host, ...words: readonly string[]): Promise<CliResult> {
-  return skein(words, { cwd, environment: { SKEIN_NODE: node?.ready.http ?? '', STRIPE_KEY: 'rk_test_1' } })
+  return skeinAgents(words, { cwd, environment: { SKEIN_NODE: node?.ready.http ?? '', STRIPE_KEY: 'rk_test_1' } })
 }
 
 const ask = async (path: string): Promise<Readonly<Record<string, unknown>>> =>
@@ -251,7 +253,11 @@ async function pay(name: string, link = `${stripe.url}/buy/price_pro`): Promise<
   return stripe.state.subscriptions.find((subscription) => subscription.id === id) as FakeSubscription
 }
 const agentOf = ({ id }: FakeSubscription): string => `a-${id.slice(-10)}`
-const answer = (question: string, text: string): Promise<CliResult> => at(a, 'tasks', 'decide', 'cloud', question, text)
+/** Counts the processes of one customer's agent. Other agents may still be restarting after an earlier scenario. */
+const processCountOf = (subscription: FakeSubscription): number =>
+  running().filter((agent) => agent === agentOf(subscription)).length
+const answer = (question: string, text: string): Promise<CliResult> =>
+  skein(['tasks', 'decide', 'cloud', question, text], { environment: { SKEIN_NODE: a.node?.ready.http ?? '' } })
 async function escalationAbout(id: string): Promise<string> {
   const find = async (): Promise<string | undefined> => (await escalations()).find((task) => task.includes(id))
   await until(`the escalation about ${id}`, find)
@@ -390,15 +396,14 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     isDelivering = true
   },
   async partition() {
-    const before = agentPids(a).length + agentPids(b).length
     proxies.set(0, 1, { partition: 'blackhole' })
     proxies.set(1, 0, { partition: 'blackhole' })
-    await pay('hal')
+    const subscription = await pay('hal')
     await welcomed('hal')
     await sleep(25_000)
-    const during = agentPids(a).length + agentPids(b).length - before
+    const during = processCountOf(subscription)
     proxies.clear()
-    const converged = await until('a single process', () => agentPids(a).length + agentPids(b).length === before + 1)
+    const converged = await until('a single process', () => processCountOf(subscription) === 1)
     await sleep(10_000)
     log(
       `both nodes get the event during a partition: ${during} processes, and one ${converged} after it heals; ${emailsTo('hal').length} welcome message, ${(await escalations()).length} escalations`,
@@ -428,15 +433,16 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
   async cancellation() {
     const subscription = await pay('gus')
     await welcomed('gus')
-    const before = agentPids(a).length + agentPids(b).length
     subscription.status = 'canceled'
     await until('the farewell email', () => emailsTo('gus').length === 2)
-    await until('the end', () => agentPids(a).length + agentPids(b).length === before - 1)
+    await until('the end', () => processCountOf(subscription) === 0)
     const [back] = /http\S+/.exec(emailsTo('gus')[1]?.text ?? '') ?? []
     const again = await pay('gus', back)
     await until('the welcome', () => emailsTo('gus').length === 3)
     log(`the customer cancels, and resubscribes through the link in the farewell email: "${emailsTo('gus')[2]?.text}"`)
-    await sleep(13_000)
+    const offboarding = `/v1/tasks/cloud/${encodeURIComponent(`skein:leave/${subscription.id}/${agentOf(subscription)}`)}`
+    await until('the retention period to pass', async () => (await ask(offboarding))['result'] === 'resubscribed')
+    await at(a, 'apply', 'brief.yaml')
     again.status = 'canceled'
     await until('the data', () => emailsTo('gus').length === 5)
     const agent = `a-${subscription.id.slice(-10)}`

@@ -8,7 +8,7 @@ import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
 import type { createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinClient, connect } from '../../../packages/client/index.ts'
 import type { TestMember } from '../../cluster/member.ts'
-import { nameIn, translateTo, type Requester } from './api.ts'
+import type { Requester } from './api.ts'
 import type { Version } from './versions.ts'
 
 const space = 'shop'
@@ -67,7 +67,7 @@ class Application {
     const modules = (await Promise.all(version.libraries.map((path) => import(path)))) as readonly object[]
     const library = Object.assign({}, ...modules) as Readonly<Record<string, unknown>>
     const client = await (library['connect'] as typeof connect)({ node: `unix:${member.socket}`, agent: name })
-    const openWorker = library[nameIn(version, 'createWorker')] as typeof createWorker
+    const openWorker = library['createWorker'] as typeof createWorker
     return new Application(name, version, client, openWorker, provider)
   }
 
@@ -88,7 +88,7 @@ class Application {
       key,
       leaseMs,
       run: (order, { idempotencyKey }) => provider.act(`refund/${order}`, idempotencyKey),
-      once: { receipt, ...translateTo(version, { idempotencyWindowMs: 3_600_000 }) },
+      once: { receipt, idempotencyWindowMs: 3_600_000 },
       spend: () => ({ budget: money, amount: 1 }),
     })
     const mail = worker.task<string, Resource>('mail', {
@@ -98,14 +98,14 @@ class Application {
       once: {
         receipt,
         find: (order) => provider.find(`mail/${order}`),
-        ...translateTo(version, { visibilityDelayMs: 100 }),
+        visibilityDelayMs: 100,
       },
     })
     const { signal } = this.#closed
     const failed = (error: unknown): void => {
       if (!signal.aborted) this.errors.push(String(error))
     }
-    worker.work({ ...translateTo(version, { concurrency: 4 }), signal }).catch(failed)
+    worker.work({ concurrency: 4, signal }).catch(failed)
     this.#writing = this.#write([(order) => refund.add(order), (order) => mail.add(order)]).catch(failed)
   }
 
@@ -202,7 +202,7 @@ export class Applications {
 
   /** Starts an application on each node, and an MCP agent on the first. `request` reaches any node. */
   async open(version: Version, request: Requester): Promise<void> {
-    const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }]
+    const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }]
     await request('PUT', '/v1/spaces/orders', { version: 1, rules })
     await request('POST', `/v1/spaces/${space}/entries/${money}/ops`, { type: 'budget', op: 'grant', amount: 10_000 })
     for (const member of this.#members) await this.start(member, version)
@@ -278,7 +278,11 @@ export class Applications {
       ...this.#agents.flatMap(({ added }, at) => (added.length === 0 ? [`MCP agent ${at} added no task`] : [])),
     ]
     for (const [node, request] of requesters.entries()) {
-      const entries = new Map([...(await allEntries(request, space)), ...(await allEntries(request, notes))])
+      const entries = new Map([
+        ...(await allEntries(request, space)),
+        ...(await allEntries(request, space, '.skein/task/')),
+        ...(await allEntries(request, notes)),
+      ])
       for (const { name, written } of this.#all) {
         for (const [key, values] of written) {
           const text = JSON.stringify(entries.get(key) ?? null)
@@ -287,11 +291,11 @@ export class Applications {
         }
       }
       for (const task of this.#agents.flatMap(({ added }) => added))
-        if (!entries.has(`task/${task}`)) findings.push(`node ${node} is missing ${task}`)
+        if (!entries.has(`.skein/task/${task}`)) findings.push(`node ${node} is missing ${task}`)
       for (const [key, value] of entries) {
-        if (!/^task\/(?:refund|mail)\//.test(key)) continue
+        if (!/^\.skein\/task\/(?:refund|mail)\//.test(key)) continue
         const isDone = JSON.stringify(value).includes('"kind":"done"')
-        if (!isDone || !receipts.has(key.slice('task/'.length)))
+        if (!isDone || !receipts.has(key.slice('.skein/task/'.length)))
           findings.push(`node ${node}: ${key} is not done: ${JSON.stringify(value)}`)
       }
       const { spent, held, overspent } = entries.get(money) as Readonly<Record<string, number>>
@@ -324,10 +328,14 @@ export class Applications {
   }
 }
 
-async function allEntries(request: Requester, from: string): Promise<readonly (readonly [string, unknown])[]> {
+async function allEntries(
+  request: Requester,
+  from: string,
+  prefix = '',
+): Promise<readonly (readonly [string, unknown])[]> {
   const entries: (readonly [string, unknown])[] = []
   for (let cursor = ''; ;) {
-    const page = await request('GET', `/v1/spaces/${from}/entries?limit=500${cursor}`)
+    const page = await request('GET', `/v1/spaces/${from}/entries?limit=500${prefix && `&prefix=${prefix}`}${cursor}`)
     entries.push(
       ...(page['entries'] as readonly { key: string; value: unknown }[]).map(({ key, value }) => [key, value] as const),
     )

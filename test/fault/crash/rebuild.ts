@@ -231,7 +231,6 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
           spaceOf(at.short()).expiries.add(latin1(at.rest()))
           break
         case tables.local: {
-          // A row of the journal has a time in its name.
           const name = latin1(at.rest())
           if (!/^(?:(?:budget|journal|audit-page)\/|audit-chain$)/.test(name))
             findings.add('rows', `an unexpected row of the node's own: ${name}`)
@@ -280,12 +279,11 @@ function readSpace(number: number, value: Uint8Array): RawSpace {
   const name = reader.string()
   const generation = reader.uint()
   const deleted = reader.uint() === 1
-  const places = reader.uint()
-  // A tombstone ends with the vector of its deleter, if that is known, in place of the count and the root.
-  const hasDeletion = deleted && [0xc4, 0xc5, 0xc6].includes(value[reader.at] ?? 0)
-  if (hasDeletion) reader.bin()
-  const entryCount = hasDeletion ? 0 : reader.uint()
-  const root = hasDeletion ? new Uint32Array(5) : readSum(reader)
+  // A tombstone ends with the vector of its deleter, if that is known, and has none of the other fields.
+  if (deleted && !reader.done) reader.bin()
+  const places = deleted ? 0 : reader.uint()
+  const entryCount = deleted ? 0 : reader.uint()
+  const root = deleted ? new Uint32Array(5) : readSum(reader)
   reader.finish()
   return {
     number,

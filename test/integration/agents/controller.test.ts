@@ -9,7 +9,7 @@ import type { KindReport } from '../../../packages/worker/reconciler/drift-repor
 import { conditions, openFleet, soon } from '../../support/controller.test-kit.ts'
 import { test } from 'vitest'
 import { isDeepStrictEqual } from 'node:util'
-import { fakeDocker, fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
+import { fakeDocker, fakeModels, fakeStripe, fakeTelegram } from '../../../packages/agents/fakes/index.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { writeFile } from 'node:fs/promises'
 
@@ -63,6 +63,11 @@ function plan(space: SpaceHandle, fields: object = {}): void {
   space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'] }, ...fields })
 }
 
+async function sweepTelegram({ tasks }: SpaceHandle, request: string): Promise<void> {
+  await tasks.add(`skein:telegram:look/${request}`, { input: { request } })
+  await tasks.get(`skein:telegram:look/${request}`, { waitMs: 30_000 })
+}
+
 test.concurrent('an agent is started, restarted when its process exits, and escalated at the third exit within a day', async ({
   expect,
 }) => {
@@ -89,7 +94,7 @@ test.concurrent('an agent is started, restarted when its process exits, and esca
   const changes: unknown[] = []
   const stop = new AbortController()
   void (async () => {
-    for await (const event of space.watchKey('seen/agent/ada', { signal: stop.signal })) changes.push(event)
+    for await (const event of space.watchKey('.skein/seen/agent/ada', { signal: stop.signal })) changes.push(event)
   })().catch(() => undefined)
   await controller.kill()
   await fleet.start('a', { runtime })
@@ -150,10 +155,10 @@ test.concurrent('during the observe-only period, only agents applied with --now 
   apply(space, 'ada')
   apply(space, 'bea', { now: true })
   await expect.poll(() => runtime.calls, soon).toEqual(['create bea'])
-  await expect.poll(() => space.record('seen/runtime-a/ada').get().exists, soon).toBe(true)
+  await expect.poll(() => space.record('.skein/seen/runtime-a/ada').get().exists, soon).toBe(true)
   expect(runtime.calls).toEqual(['create bea'])
   apply(space, 'cyd')
-  await expect.poll(() => space.record('seen/runtime-a/cyd').get().exists, soon).toBe(true)
+  await expect.poll(() => space.record('.skein/seen/runtime-a/cyd').get().exists, soon).toBe(true)
   apply(space, 'cyd', { now: true })
   await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd'])
   space.record('hold/repairs').set({ until: 0 })
@@ -172,8 +177,11 @@ test.concurrent('a revision that cannot start is rolled back to the previous one
   await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('yes')
   const worked = () => {
     // Pretend that it has been running for a long time.
-    space.record('seen/agent/ada').set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
-    return space.record('history/ran/ada').get().value
+    space
+      .as({ allowReserved: true })
+      .record('.skein/seen/agent/ada')
+      .set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
+    return space.record('.skein/history/ran/ada').get().value
   }
   await expect.poll(worked, soon).toMatchObject({ worked: [{ command: ['agent'] }] })
   plan(space, { runtime: { command: ['broken'] } })
@@ -267,7 +275,10 @@ test.concurrent('the agents of a lost host stay until an operator moves them, an
   await lost.kill()
   await expect.poll(() => conditions(space, 'ada')['Running']?.reason, soon).toBe('host_gone')
   const since = Date.now() - 600_001
-  space.record('seen/agent/ada').set({ Running: { is: 'unknown', reason: 'host_gone', says: 'a is away', since } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent/ada')
+    .set({ Running: { is: 'unknown', reason: 'host_gone', says: 'a is away', since } })
   await expect.poll(async () => (await space.tasks.get(`skein:lost-host/a/${since}`))?.state, soon).toBe('escalated')
   expect(b.resources.size).toBe(0)
   const why = async () => ((await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body as { cause: unknown }).cause
@@ -307,7 +318,10 @@ test.concurrent('an agent moved off a dead host starts on the new one, even if t
   // The host was not yet known to be dead when bea was moved.
   await expect.poll(() => conditions(space, 'bea')['Running'], soon).toMatchObject({ reason: 'moving' })
   const since = Date.now() - 600_001
-  space.record('seen/agent/bea').set({ Running: { is: 'unknown', reason: 'moving', says: 'a is away', since } })
+  space
+    .as({ allowReserved: true })
+    .record('.skein/seen/agent/bea')
+    .set({ Running: { is: 'unknown', reason: 'moving', says: 'a is away', since } })
   apply(space, 'bea', { tenant: 'zeta' }) // Wake the controller before its next resync.
   await expect.poll(running, soon).toEqual(['ada', 'bea'])
   a.step = async () => undefined
@@ -385,9 +399,37 @@ test.concurrent('an agent starts once it is paid for and has a model key, and an
   expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
   // The customer leaves, having already deleted the bot.
   delete telegram.state.bots['7:secret']
+  await sweepTelegram(space, 'revoked')
   space.record('want/agent/ada').set({ deleting: { at: Date.now(), by: 'ann' } })
   await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
   expect(runtime.resources.size).toBe(0)
+})
+
+test.concurrent("a deleted agent's webhook is removed even if Telegram briefly rejects its token", async ({
+  expect,
+}) => {
+  await using fleet = await openFleet()
+  await using folder = await temporaryDir()
+  await using telegram = await fakeTelegram('7:secret')
+  await writeFile(folder.path('bot'), '7:secret')
+  const settings = { repair: 'now', secrets: folder.dir, adapters: { telegram: { url: telegram.url } } }
+  const controller = await fleet.start('a', { runtime: new FakeAdapter() }, settings)
+  const { space } = fleet
+  plan(space)
+  apply(space, 'ada', { channels: { telegram: { secret: 'bot', webhook: 'https://agents.example/ada' } } })
+  await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
+  telegram.fail('unauthorized', { times: Infinity })
+  space.record('want/agent/ada').set({ deleting: { at: Date.now(), by: 'ann' } })
+  await expect.poll(() => space.record('want/telegram/ada').get().exists, soon).toBe(false)
+  await space.tasks.add('skein:telegram:look/ada/rejected', { input: { id: 'ada', request: 'ada/rejected' } })
+  await space.tasks.get('skein:telegram:look/ada/rejected', { waitMs: 30_000 })
+  // The next controller knows only the bots that are on record.
+  await controller.kill()
+  telegram.clearFaults()
+  await fleet.start('a', { runtime: new FakeAdapter() }, settings)
+  await sweepTelegram(space, 'recovered')
+  await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
+  expect(telegram.state.bots['7:secret']?.url).toBe('')
 })
 
 test.concurrent("a process that predates its agent's record stays on its host, even while the payment cannot be observed", async ({
@@ -422,10 +464,10 @@ test.concurrent('records of other kinds are left alone, and a second controller 
   own.set({ every: 'day' })
   plan(space)
   apply(space, 'ada')
-  const elsewhere = space.as({ agent: 'keeper@other' })
-  elsewhere.presence.set({ keeper: { host: 'a', kind: 'docker', since: 1 } }, { ttlMs: 3_600_000 })
+  const elsewhere = space.as({ agent: 'controller@other' })
+  elsewhere.presence.set({ controller: { host: 'a', kind: 'docker', since: 1 } }, { ttlMs: 3_600_000 })
   // An agent can publish any presence, so it must not count as a controller.
-  space.as({ agent: 'ada' }).presence.set({ keeper: { host: '0', kind: 'docker', since: 1 } })
+  space.as({ agent: 'ada' }).presence.set({ controller: { host: '0', kind: 'docker', since: 1 } })
   const runtime = new FakeAdapter()
   const second = await fleet.start('a', { runtime })
   await expect(second.ended).rejects.toThrow('another controller already uses the host name a')

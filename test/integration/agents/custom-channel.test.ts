@@ -2,7 +2,7 @@
 import { writeFile } from 'node:fs/promises'
 import { describe, expect, test } from 'vitest'
 import { adapters, discord, discordFromSecrets } from '../../../examples/channel-adapter/discord.ts'
-import { Fake, type FakeApi } from '../../../packages/testing/fakes/fake-server.ts'
+import { Fake, type FakeApi } from '../../../packages/agents/fakes/fake-server.ts'
 import { adapterSuite } from '../../../packages/testing/index.ts'
 import type { ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
@@ -76,7 +76,7 @@ function memoryRuntime(): ResourceAdapter {
   }
 }
 
-/** Stores a plan and an agent as version 0.3 did, when the channel was built in. */
+/** Stores a plan and an agent that uses the channel. */
 function storeManifests(space: SpaceHandle, channel: string): void {
   space.record('want/plan/free').set({ plan: 'free', runtime: { command: ['agent'] } })
   const channels = { [channel]: { secret: `ada-${channel}`, webhook } }

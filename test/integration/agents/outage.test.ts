@@ -4,15 +4,16 @@ import { writeFile } from 'node:fs/promises'
 import { get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { fakeStripe } from '../../../packages/testing/index.ts'
+import { agentsPlugin } from '../../../packages/agents/plugin.ts'
+import { fakeStripe } from '../../../packages/agents/fakes/index.ts'
 import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { getHealthReport } from '../../../packages/health/health-report.ts'
 import { encodeSweep } from '../../../src/entry-points/tasks.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
-import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Service } from '../../../src/service/service.ts'
-import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
+import { agentsDaemon, skein, skeinAgents } from '../../support/cli/cli.test-kit.ts'
 import { openFleet, soon } from '../../support/controller.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
@@ -31,28 +32,31 @@ test('without a controller, agents are unknown to every command, and the control
   await writeFile(folder.path('shop.yaml'), JSON.stringify({ agents: { adapters } }))
   const socketPath = folder.path('data/node.sock')
   const SKEIN_NODE = `unix:${socketPath}`
-  const run = (...words: string[]) =>
-    skein(words, { cwd: folder.dir, environment: { SKEIN_NODE, STRIPE_KEY: 'rk_test_1' } })
+  const there = { cwd: folder.dir, environment: { SKEIN_NODE, STRIPE_KEY: 'rk_test_1' } }
+  const run = (...words: string[]) => (['health', 'drift'].includes(words[0] ?? '') ? skein : skeinAgents)(words, there)
   const reconcile = ['reconcile', 'customers', '--with', 'stripe', '--config', 'shop.yaml']
   {
-    await using before = await daemon(['--dir', folder.path('data')])
-    const client = await connect({ node: SKEIN_NODE, agent: 'keeper@a' })
+    await using before = await agentsDaemon(['--dir', folder.path('data')])
+    const client = await connect({ node: SKEIN_NODE, agent: 'controller@a' })
     const space = client.space('cloud')
     space.record('want/plan/pro').set({ plan: 'pro', price: 'price_pro' })
     space.record('want/agent/ada').set({ ...ada, billing: { customer, subscription: id } })
     const payment = { customer, price: 'price_pro', cents: 4900, currency: 'eur', status: 'active', since: 1 }
-    space.record(`pays/${id}`).set({ ...payment, agent: 'ada' })
-    space.record('seen/agent').set(sweep)
-    await space.record('seen/agent/ada').set(ready).durable
-    await client.call('setPresence', { space: 'cloud', value: { keeper: { host: 'a' } }, ttlMs: 600_000 })
-    for (const words of [['agents'], ['customers'], ['health'], ['drift', 'cloud'], reconcile])
+    space
+      .as({ allowReserved: true })
+      .record(`.skein/pays/${id}`)
+      .set({ ...payment, agent: 'ada' })
+    space.as({ allowReserved: true }).record('.skein/seen/agent').set(sweep)
+    await space.as({ allowReserved: true }).record('.skein/seen/agent/ada').set(ready).durable
+    await client.call('setPresence', { space: 'cloud', value: { controller: { host: 'a' } }, ttlMs: 600_000 })
+    for (const words of [['list'], ['customers'], ['health'], ['drift', 'cloud'], reconcile])
       expect(await run(...words), words[0]).toMatchObject({ code: 0 })
     await before.stop('SIGKILL')
     await client.close({ timeoutMs: 0 })
   }
-  await using _after = await daemon(['--dir', folder.path('data')])
+  await using _after = await agentsDaemon(['--dir', folder.path('data')])
   const failure = (pattern: RegExp): object => ({ code: 1, out: expect.stringMatching(pattern) as string })
-  expect(await run('agents')).toMatchObject(failure(/ada\s+acme\s+pro\s+unknown\s+No controller is running/))
+  expect(await run('list')).toMatchObject(failure(/ada\s+acme\s+pro\s+unknown\s+No controller is running/))
   expect(await run('customers')).toMatchObject(failure(/unknown: no controller reports on the agent/))
   expect(await run(...reconcile)).toMatchObject(failure(/unknown whether the agent is running/))
   expect(await run('drift', 'cloud')).toMatchObject({
@@ -61,11 +65,11 @@ test('without a controller, agents are unknown to every command, and the control
   })
   expect(await run('drift', 'show', 'cloud', 'ada')).toMatchObject(failure(/unknown.*\n +no controller is running/))
   expect(await run('health')).toMatchObject(failure(/^No controller is running for space cloud/))
-  const { conditions } = JSON.parse((await run('agents', 'why', 'ada', '--json')).out) as { conditions: typeof ready }
+  const { conditions } = JSON.parse((await run('why', 'ada', '--json')).out) as { conditions: typeof ready }
   expect(new Set(Object.values(conditions).map(({ is }) => is))).toEqual(new Set(['unknown']))
-  // The console counts the customers that are not affected as served.
+  // The console shows the highlights, which count the customers that are served.
   const report: unknown = JSON.parse((await run('health', '--json')).out)
-  expect(report).toMatchObject({ customers: 1, affected: 1, problems: [{ kind: 'controller' }] })
+  expect(report).toMatchObject({ highlights: [], problems: [{ kind: 'controller' }] })
   const metrics = await text((await once(get({ socketPath, path: '/metrics' }), 'response'))[0] as IncomingMessage)
   expect(metrics).toContain('skein_health_problems{kind="controller"} 1')
 })
@@ -73,8 +77,8 @@ test('without a controller, agents are unknown to every command, and the control
 test("an agent is unknown while its host's controller is absent, even before another controller has recorded that", async () => {
   await using fleet = await openFleet()
   fleet.space.record('want/agent/ada').set(ada)
-  fleet.space.record('seen/agent/ada').set(ready)
-  fleet.space.as({ agent: 'keeper@b' }).presence.set({ keeper: { host: 'b' } })
+  fleet.space.as({ allowReserved: true }).record('.skein/seen/agent/ada').set(ready)
+  fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   expect((await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body).toMatchObject({
     phase: 'unknown',
     cause: { reason: 'host_gone' },
@@ -91,9 +95,10 @@ test('a shop without customers reports its missing controller too', async () => 
 
 test('the drift of a host without a controller is unknown, unless the host has been retired', async () => {
   await using fleet = await openFleet()
-  for (const host of ['a', 'b', 'retired']) fleet.space.record(`seen/runtime-${host}`).set(sweep)
+  for (const host of ['a', 'b', 'retired'])
+    fleet.space.as({ allowReserved: true }).record(`.skein/seen/runtime-${host}`).set(sweep)
   for (const key of ['want/runtime-a/ada', 'want/runtime-b/bob']) fleet.space.record(key).set({ command: ['agent'] })
-  fleet.space.as({ agent: 'keeper@b' }).presence.set({ keeper: { host: 'b' } })
+  fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   const { kinds } = (await fleet.ask('GET', '/v1/drift/cloud')).body as { kinds: { stale?: string }[] }
   expect(kinds.map(({ stale }) => stale)).toEqual(['no controller is running on host a', undefined, undefined])
   expect((await fleet.ask('GET', '/v1/drift/cloud/runtime-a/ada')).body).toMatchObject({ state: 'unknown' })
@@ -108,21 +113,21 @@ test('the canary of a changed plan is an agent that is ready now, and an outage 
   await change('assistant:1')
   for (const agent of [ada, { ...ada, agent: 'bob', host: 'b' }]) {
     fleet.space.record(`want/agent/${agent.agent}`).set(agent)
-    fleet.space.record(`seen/agent/${agent.agent}`).set(ready)
+    fleet.space.as({ allowReserved: true }).record(`.skein/seen/agent/${agent.agent}`).set(ready)
   }
   expect(await change('assistant:2')).toMatchObject([{ effect: expect.stringContaining('ada first') as string }])
-  fleet.space.as({ agent: 'keeper@b' }).presence.set({ keeper: { host: 'b' } })
+  fleet.space.as({ agent: 'controller@b' }).presence.set({ controller: { host: 'b' } })
   expect(await change('assistant:3')).toMatchObject([{ effect: expect.stringContaining('bob first') as string }])
 })
 
 test('an isolated node reports that it reaches no controller', async () => {
-  await using fleet = await cluster(2)
+  await using fleet = await cluster(2, { node: () => ({ plugins: [agentsPlugin] }) })
   const [node] = fleet.nodes
   node.space('cloud').record('want/agent/ada').set(ada)
-  await node.space('cloud').record('seen/agent/ada').set(ready).durable
+  await node.space('cloud').as({ allowReserved: true }).record('.skein/seen/agent/ada').set(ready).durable
   await fleet.converged()
   await fleet.partition([0], [1])
-  const service = new Service(node, await Idempotency.open(node), {})
+  const service = new Service(node, await Sessions.open(node), {})
   await expect
     .poll(() => getHealthReport(service, trustedCaller('local')), soon)
     .toMatchObject({

@@ -2,14 +2,14 @@
 import { createHash } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { expect, test, vi } from 'vitest'
-import type { FakeSubscription } from '../../../packages/testing/index.ts'
+import type { FakeSubscription } from '../../../packages/agents/fakes/index.ts'
 import { welcomed, emailsTo, openShop, signatureOf, type Shop } from '../../support/provisioning.test-kit.ts'
 import { RejectedError } from '../../../packages/worker/effect.ts'
 import { keyOfTask } from '../../../src/tasks/task-record.ts'
 import { verifyEvent } from '../../../packages/agents/provisioning/stripe-webhooks.ts'
 import { parseAgent } from '../../../packages/agents/manifest.ts'
 import { soon } from '../../support/controller.test-kit.ts'
-import { skein } from '../../support/cli/cli.test-kit.ts'
+import { skeinAgents } from '../../support/cli/cli.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
 /** The last subscription of `NAME@shop.example`. */
@@ -192,7 +192,9 @@ test.concurrent('refunds and disputes of older charges are each detected once, e
   const escalated = async (): Promise<readonly string[]> =>
     (await shop.space.tasks.list({ state: 'escalated' })).tasks.map(({ id }) => id)
   await expect.poll(async () => (await shop.deliverEvents(), await refunded()), soon).toBe(1)
-  await expect.poll(escalated, soon).toEqual([`skein:question/skein:dispute/${bob?.id}/dispute`])
+  await expect
+    .poll(escalated, soon)
+    .toEqual([`skein:question/skein:dispute/${bob?.id}/${agentOf(bob?.invoice.subscription ?? '')}/dispute`])
   // While no controller runs, the events age out of the polling window.
   await controller.kill()
   Object.assign(cyd ?? {}, { disputed: true, amount_refunded: 4900 })
@@ -219,7 +221,7 @@ test.concurrent('a plan with exclusive provisioning provisions nothing without a
   await welcomed(shop, 'ada@shop.example')
 })
 
-test.concurrent("`skein reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds", async ({
+test.concurrent("`skein-agents reconcile customers` compares Stripe's subscriptions with their agents, emails and promised refunds", async ({
   expect,
 }) => {
   await using shop = await openShop()
@@ -229,7 +231,7 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
   const environment = { SKEIN_NODE: shop.fleet.url, STRIPE_KEY: 'rk_test_1' }
   const compare = async (): Promise<object> => {
     const words = ['reconcile', 'customers', '--with', 'stripe', '--json']
-    const { code, out, err } = await skein(words, { cwd: folder.dir, environment })
+    const { code, out, err } = await skeinAgents(words, { cwd: folder.dir, environment })
     const { customers = [] } = JSON.parse(out || '{}') as {
       customers?: { subscription: string; differences: string[] }[]
     }
@@ -278,23 +280,21 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
       [dan, 'no welcome message was sent'],
     ],
   })
-  shop.space.as({ agent: 'keeper@a' }).presence.set({ keeper: { host: 'a' } })
+  shop.space.as({ agent: 'controller@a' }).presence.set({ controller: { host: 'a' } })
   expect(await compare()).toMatchObject({
     found: expect.arrayContaining([[bob, 'not paying, but the agent is running']]) as unknown,
   })
 })
 
-test.concurrent('a leftover task for a chat link email from version 0.3 is cancelled, and sends nothing', async ({
-  expect,
-}) => {
+test.concurrent('a task for an unknown kind of email is cancelled, and sends nothing', async ({ expect }) => {
   await using shop = await openShop()
-  shop.plan({ hire: { greet: 'Say hello.', chat: { address: 'https://chat.acme.example' } } })
+  shop.plan({ hire: { greet: 'Say hello.' } })
   await shop.start()
   const id = await shop.buy('ada@shop.example')
   await welcomed(shop, 'ada@shop.example')
   expect(shop.emails[0]?.text).toBe(`${agentOf(id)}: Say hello.`)
   const task = `skein:letter/${id}/link`
-  await shop.space.tasks.add(task, { input: { id, agent: agentOf(id), about: 'link' }, effect: {} })
+  await shop.space.tasks.add(task, { input: { id, about: 'link' }, effect: {} })
   await expect.poll(async () => (await shop.space.tasks.get(task))?.state, soon).toBe('cancelled')
   expect(emailsTo(shop, 'ada@shop.example')).toEqual(['hello'])
 })
@@ -306,7 +306,7 @@ test.concurrent('only customers who still pay are told that provisioning is dela
     const id = await shop.buy(`${name}@shop.example`)
     const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { subscription: id } }
     shop.space.record(`want/agent/${name}`).set(file)
-    const input = { id, about: 'slow', agent: name }
+    const input = { id, about: 'slow' }
     await shop.space.tasks.add(`skein:letter/${id}/slow`, { input, effect: { idempotencyWindowMs: 86_400_000 } })
   }
   stateOf(shop, 'bob').status = 'canceled'
@@ -331,20 +331,20 @@ test.concurrent('a customer who cancels receives their entries and tasks, which 
   await shop.space.tasks.add(`${agent}/message-1`, { input: 'my PIN is 4711' })
   await shop.space.tasks.add(`${agent}-2/message-1`, { input: 'another customer' })
   await shop.space.tasks.get(`${agent}/message-1`, { waitMs: soon.timeout })
-  // As version 0.3 stored it.
-  shop.space.record(`chat/${agent}`).set({ link: 'hash' })
   stateOf(shop, 'ada').status = 'canceled'
   await expectEmails(shop, 'ada', ['hello', 'goodbye', 'data'])
   const [file] = shop.emails.at(-1)?.attachments ?? []
   expect(JSON.parse(file?.content ?? '')).toEqual({
     [`agent/${agent}/notes`]: { likes: 'tea' },
-    [`task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
-    [`task/${agent}/message-1`]: { input: 'my PIN is 4711', state: 'done', result: `${agent}: my PIN is 4711` },
+    [`.skein/task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
+    [`.skein/task/${agent}/message-1`]: { input: 'my PIN is 4711', state: 'done', result: `${agent}: my PIN is 4711` },
   })
-  await expect.poll(async () => (await shop.space.tasks.get(`skein:leave/${id}`))?.result, soon).toBe('offboarded')
+  await expect
+    .poll(async () => (await shop.space.tasks.get(`skein:leave/${id}/${agent}`))?.result, soon)
+    .toBe('offboarded')
   expect((await shop.space.tasks.list({ name: agent })).tasks).toEqual([])
   expect(await shop.space.tasks.get(`${agent}-2/message-1`)).toBeDefined()
-  for (const key of [`task/${agent}/message-1`, `agent/${agent}/notes`]) {
+  for (const key of [`.skein/task/${agent}/message-1`, `agent/${agent}/notes`]) {
     const { status, body } = await shop.fleet.ask('GET', `/v1/spaces/cloud/entries/${encodeURIComponent(key)}/history`)
     expect([status, /PIN|"tea"/.test(JSON.stringify(body))]).toEqual([200, false])
   }
@@ -367,8 +367,8 @@ test.concurrent('the link in the farewell email restores the same agent, even wi
   await expect.poll(() => shop.agents.running.size, soon).toBe(0)
   const [, back] = /price_pro(\?\S+)/.exec(shop.emails.at(-1)?.text ?? '') ?? []
   const secret = back?.split('=')[1] ?? ''
-  const { body: stored } = await shop.fleet.ask('GET', '/v1/spaces/cloud/entries?limit=1000')
-  expect(JSON.stringify(stored)).toContain(`skein:link/${createHash('sha256').update(secret).digest('hex')}`)
+  const stored = await Promise.all(['', '.skein/'].map((prefix) => Array.fromAsync(shop.space.entries(prefix))))
+  expect(JSON.stringify(stored)).toContain(`.skein/link/${createHash('sha256').update(secret).digest('hex')}`)
   expect(JSON.stringify(stored)).not.toContain(secret)
   // The stored hash keeps the link valid under another link secret.
   await shop.controller?.kill()
@@ -376,7 +376,9 @@ test.concurrent('the link in the farewell email restores the same agent, even wi
   await shop.buy('ada.new@shop.example', { back: back ?? '' })
   await welcomed(shop, 'ada.new@shop.example')
   expect(shop.emails.at(-1)?.text).toMatch(`${agentOf(first)}: Your customer was away, and is back.`)
-  await expect.poll(async () => (await shop.space.tasks.get(`skein:leave/${first}`))?.result, soon).toBe('resubscribed')
+  await expect
+    .poll(async () => (await shop.space.tasks.get(`skein:leave/${first}/${agentOf(first)}`))?.result, soon)
+    .toBe('resubscribed')
   expect([...shop.agents.running.keys()]).toEqual([agentOf(first)])
   expect(emailsTo(shop, 'ada@shop.example')).toEqual(['hello', 'goodbye'])
 })
@@ -465,7 +467,6 @@ test.concurrent('a customer with two agents and another product pays for both ag
   for (const name of ['ada', 'bob', 'newsletter']) await shop.buy(`${name}@shop.example`)
   const { customer } = stateOf(shop, 'ada')
   for (const name of ['ada', 'bob']) {
-    // As version 0.2 created them.
     Object.assign(stateOf(shop, name), { customer, metadata: { skein: name } })
     const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { customer } }
     shop.space.record(`want/agent/${name}`).set(file)
@@ -523,7 +524,7 @@ test.concurrent("a customer's address is never stored, even if the mail provider
   await shop.start()
   const summaries = async (): Promise<unknown> => (await shop.customers()).map((row) => row['summary'])
   await expect.poll(summaries, soon).toEqual(['email undeliverable: 550 <the address> is rejected'])
-  const entries = await Array.fromAsync(shop.space.entries(''))
+  const entries = await Promise.all(['', '.skein/'].map((prefix) => Array.fromAsync(shop.space.entries(prefix))))
   expect(JSON.stringify(entries)).toContain('550 <the address>')
   expect(JSON.stringify(entries)).not.toContain('ada@')
 })
@@ -542,7 +543,7 @@ test.concurrent('duplicate, reordered and forged events have no further effect',
   // Finished tasks are deleted after 30 days, but a subscription may not end for a year.
   const { tasks } = await shop.space.tasks.list({ name: 'skein:letter' })
   const until = tasks.find(({ id }) => id.includes('/until'))?.id ?? ''
-  await shop.space.transact((tx) => tx.delete(keyOfTask(until))).durable
+  await shop.space.transact((tx) => tx.delete(keyOfTask(until)), { allowReserved: true }).durable
   await shop.deliverEvents('again')
   expect(await shop.space.tasks.get(until)).toBe(undefined)
   // A 503 makes the provider retry later.
@@ -620,7 +621,7 @@ test.concurrent.for(['hello', 'goodbye', 'data'])(
   },
 )
 
-test('a record with a removed option of version 0.2 is still read', () => {
+test('a record with an unknown option is still read', () => {
   const record = { agent: 'ada', tenant: 'acme', plan: 'pro', onDelete: { subscription: 'now', keepVolume: '1d' } }
   expect(parseAgent(record)).toEqual({ ...record, onDelete: { keepVolume: '1d' } })
 })

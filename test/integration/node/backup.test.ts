@@ -46,11 +46,11 @@ test('[B2] existing files are not overwritten or removed, and a failure leaves n
   await writeFile(join(dir, 'two.partial'), 'mine')
   await restore(join(dir, 'one'), join(dir, 'again'))
   expect(await readFile(join(dir, 'again.partial', 'thesis.txt'), 'utf8')).toBe('mine')
-  await expect(restore(join(dir, 'one'), join(dir, 'again'))).rejects.toMatchObject({ code: 'target_exists' })
+  await expect(restore(join(dir, 'one'), join(dir, 'again'))).rejects.toMatchObject({ code: 'invalid_argument' })
   await using node = await openNode({ dir: join(dir, 'data') })
   const both = await Promise.allSettled([backup(node, join(dir, 'two')), backup(node, join(dir, 'two'))])
   expect(both.map(({ status }) => status).toSorted()).toEqual(['fulfilled', 'rejected'])
-  expect(both.find(({ status }) => status === 'rejected')).toMatchObject({ reason: { code: 'target_exists' } })
+  expect(both.find(({ status }) => status === 'rejected')).toMatchObject({ reason: { code: 'invalid_argument' } })
   await expect(backup(node, join(dir, 'no', 'such', 'place'))).rejects.toMatchObject({ code: 'file_failed' })
   expect(await readFile(join(dir, 'two.partial'), 'utf8')).toBe('mine')
   expect((await readdir(dir)).toSorted()).toEqual(['again', 'again.partial', 'data', 'one', 'two', 'two.partial'])
@@ -77,17 +77,54 @@ test('[B3] a truncated, corrupt or foreign file is rejected before anything is c
     const bad = Buffer.from(good)
     if (i % 2 === 0) bad[Math.floor((i / 40) * bad.length)]! ^= 1
     await writeFile(join(dir, 'bad'), i % 2 === 0 ? bad : bad.subarray(0, Math.floor((i / 40) * bad.length)))
-    await expect(restore(join(dir, 'bad'), join(dir, 'made'))).rejects.toMatchObject({ code: 'backup_invalid' })
+    await expect(restore(join(dir, 'bad'), join(dir, 'made'))).rejects.toMatchObject({ code: 'malformed' })
   }
   expect(await readdir(dir)).not.toContain('made')
 })
+
+test.for(['a new identity', 'its old identity'])(
+  '[B4] a node restored with %s neither dials nor accepts its former fleet until it is told to join',
+  { timeout: 120_000 },
+  async (identity) => {
+    const patience = { timeout: 40_000 }
+    const original = await openNode({ dir: join(dir, 'data'), listen: 'ws://127.0.0.1:0' })
+    const [listen = ''] = original.status().addresses
+    await using peer = await openNode({ dir: join(dir, 'peer'), join: listen })
+    await original.space('s').register('k').set(1).reached({ peers: 1, timeoutMs: patience.timeout })
+    await backup(original, join(dir, 'one'))
+    await original.close()
+    await peer.deleteSpace('s')
+
+    const restored = join(dir, 'again')
+    const isSameNode = identity === 'its old identity'
+    await restore(join(dir, 'one'), restored, isSameNode ? { identity: join(dir, 'data', 'identity.key') } : {})
+    {
+      // The node listens where the peer keeps dialling.
+      await using node = await openNode({ dir: restored, listen })
+      await expect.poll(() => peer.status().unreachableSeeds[0]?.reason, patience).toMatch(/restored from a backup/)
+      expect(node.space('s').register('k').get().value).toBe(1)
+      expect(node.peers.hasConnected).toBe(false)
+      expect(node.peers.roster).toEqual(isSameNode ? [peer.id] : [])
+      expect(peer.peers.list().map(({ node }) => node)).toEqual([original.id])
+    }
+    if (!isSameNode) {
+      // It has not joined the fleet as it is now, and knows no member that it could dial instead of its seed.
+      const options = { dir: restored, join: 'ws://127.0.0.1:9', joinTimeoutMs: 200, observer: {} }
+      await expect(openNode(options)).rejects.toThrow('could not join')
+    }
+    // Its own address tells it to join, and one start with it is enough.
+    await (await openNode({ dir: restored, listen, join: listen })).close()
+    await using node = await openNode({ dir: restored, listen })
+    await expect.poll(() => node.peers.hasConnected, patience).toBe(true)
+  },
+)
 
 test('the identity of another node is rejected, and nothing is created', async () => {
   await filled()
   await (await openNode({ dir: join(dir, 'other') })).close()
   const identity = join(dir, 'other', 'identity.key')
   await expect(restore(join(dir, 'one'), join(dir, 'again'), { identity })).rejects.toMatchObject({
-    code: 'identity_corrupt',
+    code: 'store_corrupt',
   })
   expect((await readdir(dir)).toSorted()).toEqual(['data', 'one', 'other'])
 })

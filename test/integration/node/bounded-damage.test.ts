@@ -9,10 +9,8 @@ import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import { newFleetKey, openNode, type NodePlugin, type SkeinNode } from '../../../src/index.ts'
 import { Purges } from '../../../src/node/storage/purges.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
-import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
+import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Service } from '../../../src/service/service.ts'
-import { WsConnection } from '../../../src/transport/ws-connection.ts'
-import { dialAsRawPeer } from '../../support/transport/raw-peer.ts'
 
 const until = (check: () => unknown): Promise<unknown> => vi.waitFor(check, { timeout: 60_000, interval: 20 })
 const hourMs = 3_600_000
@@ -122,8 +120,8 @@ test('repeated tampering on a link changes no data, and is a health problem', as
   onTestFinished(() => void proxy.close())
   await once(proxy, 'listening')
   const join = `ws://127.0.0.1:${(proxy.address() as AddressInfo).port}`
-  await using b = await openNode({ memory: true, fleetKey, name: 'b', join, synced: 60_000 })
-  const service = new Service(a, await Idempotency.open(a))
+  await using b = await openNode({ memory: true, fleetKey, name: 'b', join, joinTimeoutMs: 60_000 })
+  const service = new Service(a, await Sessions.open(a))
   const problems = async (): Promise<string[]> =>
     (await getHealthReport(service, trustedCaller('local'))).problems.map(({ summary }) => summary)
   for (const round of ['1', '2', '3']) {
@@ -136,20 +134,4 @@ test('repeated tampering on a link changes no data, and is a health problem', as
   }
   expect(await problems()).toContain('Traffic between a and b is being altered')
   expect(a.driver.tampering.report(a.now() + hourMs)).toBeUndefined()
-})
-
-test('[K22] a node sends key updates only to peers whose version understands them', async () => {
-  const enable = vi.spyOn(WsConnection.prototype, 'enableKeyUpdates')
-  onTestFinished(() => enable.mockRestore())
-  const fleetKey = newFleetKey()
-  await using node = await openNode({ memory: true, fleetKey, listen: 'ws://127.0.0.1:0' })
-  for (const [minor, calls] of [
-    [2, 0],
-    [3, 1],
-  ] as const) {
-    await using peer = await dialAsRawPeer(node.status().listening[0] as string, fleetKey)
-    peer.hello(minor)
-    await until(() => expect(peer.received).toContain('spaces'))
-    expect(enable).toHaveBeenCalledTimes(calls)
-  }
 })

@@ -93,10 +93,8 @@ test('[K16] the old key admits neither a new identity, nor a link held in reserv
   await using fresh = await dialAsRawPeer(addressOf(b), fleet.fleetKey)
   await using same = await dialAsRawPeer(addressOf(b), fleet.fleetKey, await identityOf(3))
   await using oldDiskImage = await dialAsRawPeer(addressOf(a), fleet.fleetKey, await identityOf(1))
-  await using outdated = await dialAsRawPeer(addressOf(a), fleet.fleetKey, await identityOf(2))
   for (const peer of [fresh, same, oldDiskImage]) peer.hello()
-  outdated.hello(2)
-  for (const peer of [reserve, fresh, same, oldDiskImage, outdated]) {
+  for (const peer of [reserve, fresh, same, oldDiskImage]) {
     await until(() => expect(peer.received.length).toBeGreaterThan(1))
     expect(peer.received).toEqual(['hello', 'reject'])
   }
@@ -171,9 +169,9 @@ test('[K19] the new key is stored only in a private file, and not in the store, 
   const events: unknown[] = []
   await using a = await open({ dir: folder.path('a'), fleetKey })
   const observer = { event: (event: unknown) => events.push(event) }
-  await using b = await open({ dir: folder.path('b'), fleetKey, join: addressOf(a), synced: 60_000, observer })
+  await using b = await open({ dir: folder.path('b'), fleetKey, join: addressOf(a), joinTimeoutMs: 60_000, observer })
   await a.keys.rotate({ key, ...wait })
-  expect(b.keys.export()).toEqual([key])
+  expect(b.keys.export()).toBe(key)
   await backup(b, folder.path('backup'))
   const raw = Buffer.from(parseFleetKey(key))
   const files = readdirSync(folder.dir, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
@@ -188,14 +186,14 @@ test('[K19] the new key is stored only in a private file, and not in the store, 
   const path = folder.path('b/fleet-keys')
   await b.close()
   writeFileSync(path, readFileSync(path, 'utf8').replace(/\n.{20}/, `\n${'A'.repeat(20)}`))
-  await expect(open({ dir: folder.path('b'), fleetKey })).rejects.toMatchObject({ code: 'fleet_key_invalid' })
+  await expect(open({ dir: folder.path('b'), fleetKey })).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
 test('a running diskless node follows a rotation, and the exported key admits new and evicted nodes', async () => {
   await using folder = await temporaryDir()
   const fleetKey = newFleetKey()
   await using a = await open({ dir: folder.path('a'), fleetKey })
-  const joining = { join: addressOf(a), synced: 60_000 }
+  const joining = { join: addressOf(a), joinTimeoutMs: 60_000 }
   await using job = await open({ memory: true, fleetKey, ...joining })
   await using b = await open({ dir: folder.path('b'), fleetKey, ...joining })
   await a.keys.rotate(wait)
@@ -204,7 +202,7 @@ test('a running diskless node follows a rotation, and the exported key admits ne
   await b.space('s').register('k').set('while evicted').durable
   await b.close()
 
-  await using staleJob = await open({ memory: true, fleetKey, join: addressOf(a) })
+  await using staleJob = await open({ memory: true, fleetKey, join: addressOf(a), joinTimeoutMs: 0 })
   expect(await rejectionOf(staleJob)).toContain('different fleet key')
   await using readmitted = await open({ dir: folder.path('b'), fleetKey: a.keys.export(), ...joining })
   await until(() => expect(a.space('s').register('k').get().value).toBe('while evicted'))
@@ -234,28 +232,25 @@ test('a stored key outlives a configuration that is older than all the keys that
   const fleetKey = newFleetKey()
   await using node = await open({ dir: folder.dir, fleetKey })
   for (let round = 0; round < 15; round++) await node.keys.rotate()
-  const keyring = new Keyring([parseFleetKey(fleetKey)])
+  const keyring = new Keyring(parseFleetKey(fleetKey))
   await keyring.load(folder.dir)
-  expect(keyring.linkKeys).toEqual(node.keys.export().map(parseFleetKey))
+  expect(keyring.linkKeys).toEqual([parseFleetKey(node.keys.export())])
 })
 
-test('a rotation is refused while a member runs 0.3, but that member can be evicted', async () => {
+test('a refused eviction changes nothing, and an evicted peer loses its link without getting the new key', async () => {
   const fleetKey = newFleetKey()
   await using node = await open({ memory: true, fleetKey, name: 'here' })
-  await using old = await dialAsRawPeer(addressOf(node), fleetKey)
-  old.hello(2)
-  await until(() => expect(isLinked(node, old.node)).toBe(true))
-  await expect(node.keys.rotate()).rejects.toMatchObject({ code: 'peer_outdated', details: { nodes: [old.node] } })
+  await using peer = await dialAsRawPeer(addressOf(node), fleetKey)
+  peer.hello()
+  await until(() => expect(isLinked(node, peer.node)).toBe(true))
   await expect(node.peers.evict('here')).rejects.toMatchObject({ code: 'invalid_argument' })
   await expect(node.peers.evict('00000000000000bb')).rejects.toMatchObject({ code: 'not_found' })
-  await expect(node.peers.evict(old.node, { key: fleetKey })).rejects.toMatchObject({ code: 'fleet_key_invalid' })
+  await expect(node.peers.evict(peer.node, { key: fleetKey })).rejects.toMatchObject({ code: 'invalid_argument' })
   expect(node.keys.status().generation).toBe(0)
-  await node.peers.evict(old.node)
-  await until(() => expect(old.isClosed).toBe(true))
-  expect(old.received).not.toContain('fleet-keys')
+  await node.peers.evict(peer.node)
+  await until(() => expect(peer.isClosed).toBe(true))
+  expect(peer.received).not.toContain('fleet-keys')
 
-  await using unmanaged = await open({ memory: true, fleetKey, keyRotation: false })
-  await expect(unmanaged.keys.rotate()).rejects.toThrow('skein init --new-key')
   await using keyless = await open({ memory: true })
-  await expect(keyless.keys.rotate()).rejects.toMatchObject({ code: 'fleet_key_required' })
+  await expect(keyless.keys.rotate()).rejects.toMatchObject({ code: 'misconfigured' })
 })

@@ -62,13 +62,13 @@ test('[FL9] over libp2p, a node with another fleet key is rejected', async () =>
   const one = await open({
     listen: '/ip4/127.0.0.1/tcp/0',
     fleetKey,
-    onTransportEvent: (event) => rejections.push(event.kind === 'rejected' ? event.reason : event.code),
+    observer: { transportEvent: (event) => rejections.push(event.kind === 'rejected' ? event.reason : event.code) },
   })
   const join = one.status().addresses
   const member = await open({ transport: 'libp2p', join, fleetKey })
   await until(() => linked(member) === 1)
   expect(member.peers.list().map(({ node }) => node)).toEqual([one.id])
-  await open({ transport: 'libp2p', join, fleetKey: newFleetKey() })
+  await open({ transport: 'libp2p', join, fleetKey: newFleetKey(), joinTimeoutMs: 0 })
   await until(() => rejections.includes('proof'))
   expect(linked(one)).toBe(1)
 })
@@ -91,7 +91,7 @@ test('[FL10] an embedded node over ws loads neither libp2p nor the code of the H
   expect(output).toBe('0 of true')
 })
 
-test('[FL10] libp2p without its plugin fails with transport_missing', async () => {
+test('[FL10] libp2p without its plugin fails with misconfigured', async () => {
   const opening = openNode({ memory: true, transport: 'libp2p', listen: '/ip4/127.0.0.1/tcp/0' })
-  await expect(opening).rejects.toMatchObject({ code: 'transport_missing' })
+  await expect(opening).rejects.toMatchObject({ code: 'misconfigured' })
 })

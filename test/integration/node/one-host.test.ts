@@ -1,7 +1,7 @@
 /** Several processes share one data directory. The first starts the node, which runs as a separate process. */
 import { fork, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync, readlinkSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
@@ -165,13 +165,7 @@ test('ten concurrent clients start one node process, and a client with different
   const warned = once(process, 'warning') as Promise<[Error]>
   await using other = await openOrConnect({ dir, zone: 'b' })
   expect((await warned)[0].message).toMatch(/was started by .* with different options: zone/)
-  // The next client makes its SSH agent available to a node that was started from another login.
-  const agent = join(folder.dir, 'agent')
-  writeFileSync(agent, '')
-  vi.stubEnv('SSH_AUTH_SOCK', agent)
-  await using later = await openOrConnect({ dir })
-  vi.unstubAllEnvs()
-  expect([other.node, later.node, readlinkSync(join(dir, 'ssh-agent'))]).toEqual([other.node, other.node, agent])
+  expect(other.node).toBe(clients[0]?.node)
   await Promise.all(clients.map((client) => client.close()))
 })
 
@@ -184,7 +178,7 @@ test('a newer version replaces the running node, and no write is lost', async ()
   const before = readOwner(dir)
   writeFileSync(join(dir, 'owner.json'), JSON.stringify({ ...before, startedBy: '0.0.1' }))
   const writes = Array.from({ length: 500 }, () => client.space('s').counter('n').incr().durable)
-  expect((await skein(['get', 's', 'n'], { environment: { SKEIN_DIR: dir } })).code).toBe(0)
+  expect((await skein(['mcp', '--dir', dir])).code).toBe(0)
   await Promise.all(writes)
   expect((await client.space('s').counter('n').get()).value).toBe(500)
   expect(readOwner(dir)).toMatchObject({ startedBy: ownVersion() })
@@ -201,8 +195,10 @@ test('a node that cannot start reports the reason', async () => {
   await expect(openOrConnect({ dir: join(folder.dir, 'a'), colour: 'red' } as never)).rejects.toThrow(
     /colour is not a known field/,
   )
-  const customRules = [{ name: 'f', version: 1, decide: () => undefined }] as never
-  await expect(openOrConnect({ dir: join(folder.dir, 'b'), customRules })).rejects.toThrow(/must not contain functions/)
+  const conflicts = { targets: [{ name: 'team', notify: () => undefined }] }
+  await expect(openOrConnect({ dir: join(folder.dir, 'b'), conflicts } as never)).rejects.toThrow(
+    /must not contain functions/,
+  )
   writeFileSync(join(folder.dir, 'file'), '')
   await expect(openOrConnect({ dir: join(folder.dir, 'file') })).rejects.toMatchObject({
     code: 'store_permission',

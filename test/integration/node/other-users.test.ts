@@ -1,9 +1,8 @@
 /** What a second user of a host can do to the nodes of the first. Both are real accounts, so this requires root. */
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, test } from 'vitest'
-import { costPort, costRoute, costSettingsPath, costUrl } from '../../../packages/coding-agents/cost-metrics.ts'
 import { checkout, cli, sharedHost, whyNoSharedHost, type User } from '../../support/shared-host.test-kit.ts'
 
 const obstacle = whyNoSharedHost()
@@ -51,6 +50,7 @@ connect(${JSON.stringify(node) ?? ''}).space('notes').write('n', {'type': 'count
 test('a background node has no port, and another user gets a node and a compile cache of their own', async () => {
   await using host = await sharedHost()
   const { ann, ben } = host
+  for (const user of [ann, ben]) await user.skein(['mcp'])
   expect((await ann.skein(['set', 'notes', 'diary', 'text=private'])).out).toBe('written\n')
   expect(host.listeningPorts()).toEqual([])
   expect(await statusFor(ben, { socketPath: join(ann.home, '.skein/node.sock'), path: '/v1/backup' })).toBe('EACCES')
@@ -66,12 +66,12 @@ test('a listener on the default port receives nothing from clients that name no 
   await using host = await sharedHost()
   const { ann, ben } = host
   const listener = await ben.start(impostor)
+  const input = `${JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'ping' })}\n`
+  expect((await ann.skein(['mcp'], { input })).code).toBe(0)
   const withToken = await ann.skein(['incr', 'notes', 'n'], { environment: { SKEIN_TOKEN: 'skt1_of-ann' } })
   expect(withToken.err).toMatch(/^unauthenticated/)
   const writes = libraryWrites()
   for (const command of writes) expect(await ann.run(command)).toMatchObject({ code: 0, err: '' })
-  const input = `${JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'ping' })}\n`
-  expect((await ann.skein(['mcp'], { input })).code).toBe(0)
   expect((await ann.skein(['get', 'notes', 'n'])).out).toBe(`${writes.length}\n`)
   expect(listener.out()).toBe('listening\n')
 })
@@ -105,6 +105,37 @@ test('the port of `skein up` rejects another user, while its own user needs no t
   expect(listener.out()).not.toMatch(/authorization|private/i)
 })
 
+test('while the default node is down, no client starts a node or uses another, and a waiting client finds it', async () => {
+  await using host = await sharedHost()
+  const { ann } = host
+  // Two nodes that could take its place: one that `skein mcp` started earlier, and the second node of the README.
+  await ann.skein(['mcp'])
+  const startFirst = () => ann.start([...cli, 'up', '--dir', 'first'])
+  const first = await startFirst()
+  const second = ['--listen', '127.0.0.1:7500', '--http', '127.0.0.1:7501', '--join', 'ws://127.0.0.1:7400']
+  await ann.start([...cli, 'up', '--dir', 'second', ...second])
+  expect((await ann.skein(['incr', 'notes', 'n'])).out).toBe('1\n')
+  await first.kill()
+
+  const advice = expect.stringContaining(`skein up --dir ${join(ann.home, 'first')}`) as string
+  const commands = [['incr', 'notes', 'n'], ['get', 'notes', 'n'], ['status']].map((words) => ann.skein(words))
+  const programs = libraryWrites().map((command) => ann.run(command))
+  for (const result of await Promise.all(commands)) expect(result).toEqual({ code: 3, out: '', err: advice })
+  for (const result of await Promise.all(programs)) expect(result).toEqual({ code: 1, out: '', err: advice })
+
+  const waiting = ann.run(
+    script(`
+      import { connect } from ${JSON.stringify(join(checkout, 'packages/client/local/index.ts'))}
+      await using client = await connect({ timeoutMs: 60_000 })
+      await client.space('notes').counter('n').incr().durable`),
+  )
+  await startFirst()
+  expect(await waiting).toMatchObject({ code: 0, err: '' })
+  expect((await ann.skein(['get', 'notes', 'n', '--node', './first'])).out).toBe('2\n')
+  for (const command of libraryWrites()) expect(await ann.run(command)).toMatchObject({ code: 0, err: '' })
+  expect((await ann.skein(['get', 'notes', 'n', '--node', './.skein'])).out).toBe('notes has no entry n\n')
+}, 180_000)
+
 test('another user who recreates the deleted directory of a registered node receives nothing', async () => {
   await using host = await sharedHost()
   const { ann, ben, tempDir } = host
@@ -132,23 +163,6 @@ print(prefer_own_socket('${url}'))`
   expect(listener.out()).toBe('listening\n')
 })
 
-test("a repository's node has no port, and another user cannot redirect commands with a .git directory", async () => {
-  await using host = await sharedHost()
-  const { ann, ben, tempDir } = host
-  const cwd = join(ann.home, 'secret')
-  await ann.run(['sh', '-c', 'git init -q secret && git -C secret remote add origin /nowhere/secret.git'])
-  expect((await ann.skein(['init', '--local'], { cwd })).code).toBe(0)
-  expect((await ann.skein(['issue', 'client X was hacked'], { cwd })).code).toBe(0)
-  expect(host.listeningPorts()).toEqual([])
-
-  const trap = join(tempDir, 'trap')
-  await ben.run(['sh', '-c', `mkdir .git && echo ${trap} > .git/skein`], { cwd: tempDir })
-  const below = join(tempDir, 'work')
-  mkdirSync(below)
-  const { out } = await ann.skein(['down', '--json'], { cwd: below })
-  expect(JSON.parse(out)).toMatchObject({ dir: join(ann.home, '.skein') })
-})
-
 test('[K30] without a fleet key, nodes of different users do not link in either direction', async () => {
   await using host = await sharedHost()
   const { ann, ben } = host
@@ -173,22 +187,6 @@ test('[K30] without a fleet key, nodes of different users do not link in either 
   expect(annListens.out()).toMatch(/^listening\n.*different users need a fleet key\n$/)
 
   await ben.start(listener('ws://[::1]:7500'))
-  expect((await ann.start(dialler('ws://[::1]:7500'))).out()).toBe('peer_unauthenticated\n')
+  expect((await ann.start(dialler('ws://[::1]:7500'))).out()).toBe('peer_rejected\n')
   expect((await ben.start(dialler('ws://[::1]:7500'))).out()).toBe('linked\n')
-})
-
-test('the cost receiver accepts reports only from its own user', async () => {
-  await using host = await sharedHost()
-  const { ann, ben } = host
-  mkdirSync(join(ann.home, '.claude'))
-  writeFileSync(join(ann.home, costSettingsPath), JSON.stringify({ costUrl }))
-  await ann.start(
-    script(`
-      import { startOtlpReceiver } from ${JSON.stringify(join(checkout, 'packages/coding-agents/otlp-receiver.ts'))}
-      startOtlpReceiver()
-      setInterval(() => console.log('running'), 100)`),
-  )
-  const headers = { 'content-type': 'application/json' }
-  const report = { host: '127.0.0.1', port: costPort, method: 'POST', path: costRoute, headers }
-  expect([await statusFor(ann, report), await statusFor(ben, report)]).toEqual(['200', 'ECONNRESET'])
 })

@@ -104,7 +104,7 @@ describe('a space that is not held', () => {
     await full.synced()
     await using holder = await serve(full)
     await using main = await serve(other)
-    await using client = await connect({ node: main.url, otherNodes: ['http://127.0.0.1:9', main.url, holder.url] })
+    await using client = await connect({ node: [main.url, 'http://127.0.0.1:9', holder.url] })
 
     const orders = client.space('orders')
     const watch = orders.watch({ prefix: 'events' })
@@ -124,7 +124,7 @@ describe('a space that is not held', () => {
     await client.synced()
     await expect(client.space('nowhere').counter('n').get()).rejects.toMatchObject({ code: 'not_held' })
 
-    const closing = await connect({ node: main.url, otherNodes: [holder.url] })
+    const closing = await connect({ node: [main.url, holder.url] })
     closing.space('orders').counter('n').incr()
     await closing.close()
     expect(full.space('orders').counter('n').get().value).toBe(2)
@@ -134,7 +134,7 @@ describe('a space that is not held', () => {
     const program = `
 try: s.connect("${main.url}").space("orders").get("o-1")
 except s.SkeinError as error: print(error.code, error.details["holders"][0]["name"])
-orders = s.connect("${main.url}", other_nodes={"http://127.0.0.1:9": None, "${holder.url}": None}).space("orders")
+orders = s.connect(["${main.url}", "http://127.0.0.1:9", "${holder.url}"]).space("orders")
 orders.set("o-1", {"status": "sent"})
 print(orders.get("o-1", local=True)["value"])`
     expect(await python(program)).toBe("not_held node-0\n{'status': 'sent'}\n")
@@ -148,11 +148,16 @@ describe('a first catch-up', () => {
     first.space('orders').record('o-1').set({ status: 'paid' })
     first.space('orders').claim('lock').acquire(600_000)
     await first.space('orders').tasks.add('ship/1', { input: 1 })
-    const options = { dir: folder.path('data'), join: first.status().addresses, agent: 'late' }
+    const options = { dir: folder.path('data'), join: first.status().addresses, agent: 'late', joinTimeoutMs: 0 }
     const resume = stallReplication()
     // The catch-up is interrupted by a restart, and continues afterwards.
-    await (await openNode(options)).close()
-    await using node = await openNodeWithPlugins(options)
+    // With `joinTimeoutMs: 0`, a node may open before it has found its fleet, and it accepts no write until then.
+    const fetching = async (opened: SkeinNode): Promise<SkeinNode> => {
+      await expect.poll(() => opened.status().joining).toBe('it is still fetching 1 space')
+      return opened
+    }
+    await (await fetching(await openNode(options))).close()
+    await using node = await fetching(await openNodeWithPlugins(options))
 
     const orders = node.space('orders')
     expect(() => orders.record('o-1').get()).toThrow(withCode('catching_up'))
@@ -177,8 +182,8 @@ describe('a first catch-up', () => {
       '/v1/budgets?space=orders',
       '/v1/budgets/orders/eur',
       '/v1/conflicts?space=orders',
+      '/v1/activity?space=orders',
       '/v1/agents?space=orders',
-      `${path}?at=${node.now() - 1}`,
     ]
     for (const report of reports) expect.soft(await http.request('GET', report), report).toMatchObject(catchingUp)
     const counts = await http.request('POST', '/v1/call/taskCounts', { body: { space: 'orders' } })
@@ -223,7 +228,7 @@ describe('a first catch-up', () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
     const resume = stallReplication()
-    await using node = await openNode({ memory: true, join: first.status().addresses })
+    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
     await using http = await serve(node)
     await using client = await connect({ node: http.url })
     const orders = client.space('orders')
@@ -246,8 +251,8 @@ describe('a first catch-up', () => {
   test('[S6] does not hold up a client behind a write that it has aborted', async () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
-    stallReplication()
-    await using node = await openNode({ memory: true, join: first.status().addresses })
+    const resume = stallReplication()
+    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
     await using http = await serve(node)
     await using client = await connect({ node: http.url })
     const stop = new AbortController()
@@ -255,19 +260,23 @@ describe('a first catch-up', () => {
     const later = client.space('orders').counter('n').incr().durable
     await client.space('other').counter('n').incr().durable
     stop.abort()
-    await expect(aborted).rejects.toMatchObject({ code: 'outcome_unknown' })
+    // The outcome is known if the abort falls between two attempts.
+    await expect(aborted).rejects.toMatchObject({
+      code: expect.stringMatching(/^(aborted|outcome_unknown)$/) as string,
+    })
     await later
+    resume()
   }, 60_000)
 
   test('[S5] does not end by syncing with another node that has just joined', async () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
     stallReplication()
-    const open = () => openNode({ memory: true, listen, join: first.status().addresses })
+    const open = () => openNode({ memory: true, listen, join: first.status().addresses, joinTimeoutMs: 0 })
     const nodes = await Promise.all([open(), open()])
     await using node = nodes[0]
     await using _other = nodes[1]
-    await node.synced({ peers: 1, timeoutMs: 30_000 })
+    await expect(node.synced({ peers: 1, timeoutMs: 2_000 })).rejects.toThrow('still fetching 1 space')
     expect(() => node.space('orders').has('o-1')).toThrow(withCode('catching_up'))
   }, 60_000)
 
@@ -275,18 +284,15 @@ describe('a first catch-up', () => {
     await using first = await openNode({ memory: true, listen })
     const answered = Promise.withResolvers<void>()
     vi.spyOn(Fleet.prototype, 'discover').mockReturnValue(answered.promise)
-    vi.spyOn(Fleet.prototype, 'synced').mockReturnValue(answered.promise)
-    await using node = await openNode({ memory: true, join: first.status().addresses })
+    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
     await using http = await serve(node)
-    expect((await http.request('GET', '/v1/spaces')).body).toMatchObject({ code: 'catching_up' })
+    for (const path of ['/v1/spaces', '/v1/conflicts', '/v1/conflicts/c1', '/v1/find?text=o-1'])
+      expect((await http.request('GET', path)).body, path).toMatchObject({ code: 'catching_up' })
     answered.resolve()
     expect((await http.request('GET', '/v1/spaces')).status).toBe(200)
   }, 60_000)
 
-  test('[S6] does not stop a node that reaches no peer, or a write right after joining', async () => {
-    await using lost = await openNode({ memory: true, join: 'ws://127.0.0.1:9', observer: {} })
-    expect(lost.space('orders').record('o-1').get().exists).toBe(false)
-
+  test('[S6] does not stop a write right after joining', async () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
     await using joined = await openNode({ memory: true, join: first.status().addresses })
@@ -347,11 +353,11 @@ describe('dropping a space', () => {
       expect(await node.spaceNames()).toEqual([])
     }
     {
-      await using node = await openNode({ ...options, synced: true })
+      await using node = await openNode({ ...options })
       expect(() => node.space('orders')).toThrow('held by keeper')
       expect(node.replica.tombstones.size).toBe(0)
     }
-    await using node = await openNode({ ...options, spaces: ['*', 'orders'], synced: true })
+    await using node = await openNode({ ...options, spaces: ['*', 'orders'] })
     expect(origins).not.toContain(node.replica.origin)
     await node.space('orders').counter('n').incr().reached()
     expect(keeper.space('orders').counter('n').get().value).toBe(6)

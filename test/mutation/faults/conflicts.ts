@@ -2,6 +2,7 @@
 import type { Fault } from '../fault.ts'
 
 const tests = ['src/conflicts/conflicts', 'src/conflicts/snapshot-conflicts', 'src/conflicts/record/case-events']
+const reserved = ['src/conflicts/conflicts-reserved.test.ts']
 const laterWrites = ['src/conflicts/conflicts-later-writes']
 
 export const conflictFaults: readonly Fault[] = [
@@ -36,16 +37,9 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: a window that is full of unseen deltas is cleared repeatedly',
     file: 'src/conflicts/detect/delta-window.ts',
-    find: 'return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > limits.windowBytes',
-    replace: 'return this.#size > slackDeltas + 0 || this.#sizeBytes > limits.windowBytes',
+    find: 'return this.#size > slackDeltas + slackFactor * this.#maxLag || this.#sizeBytes > maxWindowBytes',
+    replace: 'return this.#size > slackDeltas + 0 || this.#sizeBytes > maxWindowBytes',
     tests: ['src/conflicts/detect/delta-window'],
-  },
-  {
-    name: 'conflicts: findings that are already in a case are raised again after a restart',
-    file: 'src/conflicts/record/pending-findings.ts',
-    find: 'this.#dropped.get(number)?.includes(position) === true',
-    replace: 'position < 0',
-    tests: ['src/conflicts/record/pending-findings'],
   },
   {
     name: 'conflicts: purged values stay in the rows of findings',
@@ -153,18 +147,53 @@ export const conflictFaults: readonly Fault[] = [
     tests,
   },
   {
-    name: 'conflicts: a pick writes a live value again',
+    name: "conflicts: a pick removes the loser's other fields",
     file: 'src/conflicts/resolve/apply-pick.ts',
-    find: 'if (others.length < disputed.length) return this.#replace(cell, others, undefined)',
-    replace: 'if (others.length > disputed.length) return',
+    find: 'this.#remove(this.#live.overlapping(kept).filter(isRival))',
+    replace: 'this.#remove(this.#values.filter(({ sibling }) => this.#isOpposing(sibling)))',
     tests: laterWrites,
   },
   {
-    name: "conflicts: a pick does not roll back the loser's other fields",
+    name: 'conflicts: a pick ignores the other writes of its side',
     file: 'src/conflicts/resolve/apply-pick.ts',
-    find: 'if (related.length === 0) return this.#rollBack(cell, live)',
-    replace: 'if (related.length === 0) return',
+    find: 'this.#isInvariant ? [picked] : conflict.branches.filter(isSameWriter)',
+    replace: '[picked]',
     tests: laterWrites,
+  },
+  {
+    name: 'conflicts: opposite picks restore only the values of the picked branches',
+    file: 'src/conflicts/resolve/decision-race-repairs.ts',
+    find: 'return delta === undefined || new DeltaCells(delta, true).changes(value)',
+    replace: 'return false',
+    tests: laterWrites,
+  },
+  {
+    name: 'conflicts: a policy acts on an entry that another rule reserves for a person',
+    file: 'src/conflicts/resolve/space-cases.ts',
+    find: "if (this.#reservingRule(conflict) !== undefined) return { kind: 'nothing' }",
+    replace: '',
+    tests: reserved,
+  },
+  {
+    name: "conflicts: a policy's pick in a partition closes a person's conflict",
+    file: 'src/conflicts/resolve/space-cases.ts',
+    find: '&& this.#wasPreempted(conflict)',
+    replace: '&& false',
+    tests: reserved,
+  },
+  {
+    name: 'conflicts: a withdrawn rule holds its entries',
+    file: 'src/conflicts/replica-conflict-manager.ts',
+    find: '&& !cases.isWithdrawn(conflict)',
+    replace: '',
+    tests: reserved,
+  },
+  {
+    name: 'conflicts: the cases of a withdrawn rule stay open',
+    file: 'src/conflicts/resolve/space-cases.ts',
+    find: "if (this.isWithdrawn(conflict)) return 'its rule was withdrawn'",
+    replace: '',
+    tests: reserved,
   },
   {
     name: 'conflicts: the revision ignores the entries',
@@ -288,15 +317,15 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: writes to an entry that is held by a conflict are accepted',
     file: 'src/conflicts/record/held-entries.ts',
-    find: "if (conflict?.safe !== 'hold' || conflict.state === 'closed') return none",
-    replace: "if (conflict?.safe !== 'keep-first' || conflict.state === 'closed') return none",
+    find: "return safe === 'hold' || decides === 'person'",
+    replace: "return decides === 'person'",
     tests,
   },
   {
     name: 'conflicts: an entry stays held after its conflict is closed',
     file: 'src/conflicts/record/held-entries.ts',
-    find: "if (conflict?.safe !== 'hold' || conflict.state === 'closed') return none",
-    replace: "if (conflict?.safe !== 'hold') return none",
+    find: " || conflict.state === 'closed') return none",
+    replace: ') return none',
     tests,
   },
   {
@@ -312,34 +341,6 @@ export const conflictFaults: readonly Fault[] = [
     find: 'if (hasChanged && isSystemKey(entry.key)) observer.mergedSystem?.(entry.key)',
     replace: '',
     tests,
-  },
-  {
-    name: 'conflicts: a custom rule that failed is called again',
-    file: 'src/conflicts/active-rules.ts',
-    find: 'this.#suspended.add(rule.name)',
-    replace: '',
-    tests: ['src/node/conflicts/custom-rules'],
-  },
-  {
-    name: 'conflicts: a custom rule has no time limit',
-    file: 'src/node/conflicts/rule-sandbox.ts',
-    find: 'if (call % 2 === 1 && tookMs',
-    replace: 'if (call % 2 === 2 && tookMs',
-    tests: ['src/node/conflicts/custom-rules'],
-  },
-  {
-    name: 'conflicts: the rule sandbox keeps the process alive',
-    file: 'src/node/conflicts/rule-sandbox.ts',
-    find: 'worker.unref()',
-    replace: '',
-    tests: ['src/node/conflicts/custom-rules'],
-  },
-  {
-    name: 'conflicts: a node that lacks the function of a rule reports nothing',
-    file: 'src/conflicts/active-rules.ts',
-    find: ' || !this.#hasFunction(rule))\n    return [',
-    replace: ')\n    return [',
-    tests: ['src/node/conflicts/custom-rules'],
   },
   {
     name: 'invariants: a snapshot is not indexed',
@@ -363,7 +364,7 @@ export const conflictFaults: readonly Fault[] = [
     tests: ['src/node/query'],
   },
   {
-    name: 'invariants: writes of an earlier version go unnoticed',
+    name: 'invariants: writes that bypassed the indexes go unnoticed',
     file: 'src/replica/space-indexes.ts',
     find: 'equalBytes(root, this.#root())',
     replace: 'root.length > 0',

@@ -145,27 +145,17 @@ export const layers: readonly Layer[] = [
       'Conflicts that merging cannot resolve: the rules that detect them, their replicated records, and their resolution.',
   },
   { path: 'src/store/store-interface.ts', purpose: 'The store interface.' },
+  { path: 'src/store/format-version.ts', purpose: 'The version of the stored format.' },
   {
     path: 'src/store/',
     packages: [{ name: 'level', reason: 'the default store' }],
     purpose: 'The storage engine: the store interface, and its adapters for LevelDB and for memory.',
   },
-  {
-    path: 'src/object-store/',
-    packages: [{ name: '@aws-sdk/credential-provider-node', reason: 'finds AWS profiles and roles, loaded on demand' }],
-    purpose: 'Object storage with conditional writes: S3 buckets and git remotes.',
-  },
   { path: 'src/transport/transport-interface.ts', purpose: 'The transport interface.' },
-  {
-    path: 'src/transport/bucket/peer/',
-    pure: true,
-    purpose: "The state machine that acts as a peer on behalf of a bucket, and the layout of the bucket's objects.",
-  },
   {
     path: 'src/transport/',
     packages: [ws],
-    purpose:
-      'Connections between nodes: the transport interface, its adapters for WebSocket and buckets, and the handshake.',
+    purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and the handshake.',
   },
   {
     path: 'src/node/machine/',
@@ -191,12 +181,7 @@ export const layers: readonly Layer[] = [
   {
     path: 'src/service/views/',
     pure: true,
-    runtimeImports: [
-      'src/base/',
-      'src/conflicts/format.ts',
-      'src/tasks/drift/repair-approval.ts',
-      'src/tasks/drift/stored-field-names.ts',
-    ],
+    runtimeImports: ['src/base/', 'src/conflicts/format.ts', 'src/tasks/drift/repair-approval.ts'],
     upwardTypeImports: ['src/service/operation-types.ts'],
     purpose: 'Presentation models for responses, shared by the command line and the console.',
   },
@@ -254,7 +239,7 @@ export const layers: readonly Layer[] = [
   {
     path: 'packages/worker/',
     purpose:
-      'The worker library: typed tasks, effects, workflows, and reconcilers that detect and repair drift in providers such as Stripe and Docker.',
+      'The worker library: typed tasks, effects, workflows, and reconcilers that detect and repair drift in external resources.',
   },
   {
     path: 'packages/memory/',
@@ -272,21 +257,9 @@ export const layers: readonly Layer[] = [
       'The state of agent frameworks in a space. `skein/ai`, `skein/claude`, `skein/langgraph` and `skein/openai` are exported from here.',
   },
   {
-    path: 'packages/agents/',
-    packages: [yaml],
-    purpose:
-      'Managed agents: the manifest schemas, the child resources derived from a manifest, and the controller that reconciles them.',
-  },
-  {
-    path: 'packages/coding-agents/',
-    packages: [{ name: 'jsonc-parser', reason: 'edits the configuration of other tools and preserves its formatting' }],
-    purpose:
-      'Coordination of coding agents in a git repository: issue assignment, overlapping edits, and the hooks of their clients.',
-  },
-  {
     path: 'packages/health/',
     purpose:
-      'The health report (current problems, their impact and remedies), the timeline of recent events, and budget forecasts.',
+      'The health report (current problems, their impact and remedies), the timeline of recent events, budget reports, and the activity of agents.',
   },
   {
     path: 'packages/testing/sim/',
@@ -301,20 +274,6 @@ export const layers: readonly Layer[] = [
     path: 'packages/testing/',
     purpose:
       'The exports of `skein/testing`, with which users test their agents in real clusters and in simulated fleets.',
-  },
-  {
-    path: 'packages/console/',
-    runtimeImports: [
-      ...browserSafe,
-      'src/crdt/handles/describe-entry-history.ts',
-      'src/crdt/handles/where-text.ts',
-      'src/entry-points/views.ts',
-      'packages/client/session-entry-point.ts',
-      'packages/health/event-text-and-forecasts.ts',
-      'packages/memory/memory-type-and-subjects.ts',
-    ],
-    packages: preact,
-    purpose: 'The web console. It runs in a browser, and uses only the public API of a node.',
   },
   {
     path: 'packages/cli/telemetry/',
@@ -348,7 +307,32 @@ export const layers: readonly Layer[] = [
   },
   { path: 'packages/cli/demo/', purpose: 'The demos behind `skein demo`.' },
   { path: 'packages/cli/commands/all-commands.ts', purpose: 'The list of all commands.' },
+  {
+    path: 'packages/cli/program-entry-point.ts',
+    purpose: 'The parts from which another package builds a command line.',
+  },
   { path: 'packages/cli/main.ts', purpose: 'The entry point of the command line.' },
+  // It builds on the command line, so neither `skein` nor its daemon can import it.
+  {
+    path: 'packages/agents/',
+    packages: [yaml],
+    purpose:
+      'Managed agents and their command, `skein-agents`: manifests, the controller that reconciles them, subscriptions, and the adapters for providers.',
+  },
+  {
+    path: 'packages/console/',
+    runtimeImports: [
+      ...browserSafe,
+      'src/crdt/handles/describe-entry-history.ts',
+      'src/crdt/handles/where-text.ts',
+      'src/entry-points/views.ts',
+      'packages/client/session-entry-point.ts',
+      'packages/health/event-text.ts',
+      'packages/memory/memory-type-and-subjects.ts',
+    ],
+    packages: preact,
+    purpose: 'The web console. It runs in a browser, and uses only the public API of a node.',
+  },
 ]
 
 /**

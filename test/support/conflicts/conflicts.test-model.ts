@@ -54,12 +54,12 @@ function actOf({ delta, seen }: Written): Act {
   for (const { key, type, path, value } of delta.writes) {
     const raw = pathValue(path)
     const held = value && decodeValue(value)
-    if (key.startsWith('\u0000case/') && (raw as Value[])[0] === 'd') {
+    if (key.startsWith('.skein/system/case/') && (raw as Value[])[0] === 'd') {
       const { kind, branch, value: written, action } = held as { [name: string]: Value }
-      decides.set(key.slice('\u0000case/'.length), JSON.stringify([kind, branch, written, action]))
+      decides.set(key.slice('.skein/system/case/'.length), JSON.stringify([kind, branch, written, action]))
     }
     // Repairs only complete a decision.
-    if (key.startsWith('\u0000') || ['policy:evidence', 'policy:restore'].includes(delta.agent)) continue
+    if (key.startsWith('.skein/system/') || ['policy:evidence', 'policy:restore'].includes(delta.agent)) continue
     keys.add(key)
     const names = Array.isArray(raw) ? (raw as string[]) : []
     facts.push({ key, type, names, raw, value: held })
@@ -317,13 +317,6 @@ const evaluators: Record<string, Evaluator> = {
         .map((at) => [key, ...(JSON.parse(at) as string[])])
     })
   },
-  // Models only the function `both-doing`: both deltas set a status to `doing`.
-  custom: (a, b, rule) => {
-    const keys = rule['keys'] as string[]
-    const isDoing = ({ facts }: Act): boolean =>
-      facts.some(({ key, names, value }) => keys.includes(key) && same(names, ['status']) && value === 'doing')
-    return isDoing(a) && isDoing(b) ? [keys] : []
-  },
   types: (a, b) => pairs(a, b).flatMap(([x, y]) => (x.key === y.key && x.type !== y.type ? [[x.key]] : [])),
 }
 
@@ -450,7 +443,8 @@ function describeDelta({ origin, seq, writes, clears }: Delta): string {
 function withoutSystemWrites(delta: Delta): Delta {
   const writes = delta.writes.filter(
     ({ key, path }) =>
-      !key.startsWith('\u0000') || (key.startsWith('\u0000case') && (pathValue(path) as Value[])[0] === 'd'),
+      !key.startsWith('.skein/system/') ||
+      (key.startsWith('.skein/system/case') && (pathValue(path) as Value[])[0] === 'd'),
   )
   return { ...delta, writes }
 }

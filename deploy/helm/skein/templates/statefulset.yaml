@@ -51,6 +51,9 @@ spec:
       containers:
         - name: skein
           {{- include "skein.container" . | nindent 10 }}
+          {{- if .Values.managedAgents }}
+          command: [skein-agents, up]
+          {{- end }}
           env:
             - name: SKEIN_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

@@ -41,6 +41,10 @@ export const probeRoutes: readonly Route[] = [
     }),
     response: object({
       ready: boolean,
+      node: {
+        ...string,
+        description: 'The id of the node, by which a client notices that an address leads to another.',
+      },
       state: string,
       gaps: integer,
       lagMs: number,
@@ -49,7 +53,7 @@ export const probeRoutes: readonly Route[] = [
       failed: {
         ...listOf(string),
         description:
-          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the initial sync is incomplete) and `clock` (the clock is wrong).',
+          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the node has not joined its fleet, or is catching up after a restart) and `clock` (the clock is wrong).',
       },
       message: { ...string, description: "A human-readable description of this node's problems." },
     }),
@@ -71,6 +75,7 @@ export const probeRoutes: readonly Route[] = [
       if (failed.length > 0) reply.code(503)
       return {
         ready: failed.length === 0,
+        node: node.id,
         state,
         gaps,
         lagMs,

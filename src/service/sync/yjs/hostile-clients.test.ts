@@ -13,6 +13,9 @@ import { limits } from '../../../base/limits.ts'
 import { maxTypeDepth } from '../../../crdt/types/yjs-apply-updates.ts'
 import { openNode } from '../../../node/open/open.ts'
 import type { HttpOptions } from '../../http/create-http-api.ts'
+import { maxSyncUnauthenticatedBytes } from '../client-socket.ts'
+import { maxSyncTotalBufferBytes } from '../sync-sockets.ts'
+import { maxSyncAwarenessClients } from './awareness.ts'
 
 const path = '/v1/yjs/docs/notes'
 const emptyVector = Uint8Array.of(0)
@@ -54,8 +57,8 @@ async function served({ socket, received }: BareSocket, prefix: readonly string[
 const [first = emptyUpdate, second = emptyUpdate] = typed('one', 'two')
 
 test.each([
-  ['a truncated update', message(0, 2, first.subarray(0, -2)), '4400 document_invalid'],
-  ['an update with trailing bytes', message(0, 2, Uint8Array.of(...first, 0)), '4400 document_invalid'],
+  ['a truncated update', message(0, 2, first.subarray(0, -2)), '4400 invalid_argument'],
+  ['an update with trailing bytes', message(0, 2, Uint8Array.of(...first, 0)), '4400 invalid_argument'],
   ['a truncated message', message(0, 2, first).subarray(0, -1), '4400 invalid_argument'],
   ['an empty message', new Uint8Array(0), '4400 invalid_argument'],
   ['an unknown sync step', message(0, 3, first), '4400 invalid_argument'],
@@ -116,7 +119,7 @@ test("a client cannot move or remove another's cursor, and has a bounded number 
   for (let client = 1; client <= 100; client++) eve.socket.send(awareness(client, 1, '{"name":"eve"}'))
   eve.socket.send(message(0, 2, first))
   await until(() => expect(bob.text.toString()).toContain('one'))
-  expect(bob.others()).toEqual(['ada', ...Array<string>(limits.syncAwarenessClients).fill('eve')])
+  expect(bob.others()).toEqual(['ada', ...Array<string>(maxSyncAwarenessClients).fill('eve')])
 })
 
 test('a flood of awareness states does not reach the other editors', async () => {
@@ -159,7 +162,7 @@ test('the state vectors that the node keeps count against the limit on memory', 
   eve.socket.send(message('notes', 2, 0, ''))
   await served(eve, ['notes'])
   const padded = new Uint8Array(limits.syncMessageBytes - 100)
-  for (let at = 0; at <= limits.syncTotalBufferBytes / padded.length; at++) {
+  for (let at = 0; at <= maxSyncTotalBufferBytes / padded.length; at++) {
     eve.socket.send(message(`notes\0${at}`, 2, 0, ''))
     eve.socket.send(message(`notes\0${at}`, 0, 0, padded))
   }
@@ -168,7 +171,7 @@ test('the state vectors that the node keeps count against the limit on memory', 
 })
 
 test.each([
-  ['nests types too deeply', '4400 document_invalid', nestDeeply],
+  ['nests types too deeply', '4400 invalid_argument', nestDeeply],
   ['has a huge value', '4413 too_large', (map: Y.Map<unknown>) => void map.set('image', new Uint8Array(1_000_000))],
 ])('an update of several deltas changes nothing if its last part %s', async (_, closing, spoil) => {
   await using it = await serve()
@@ -210,7 +213,7 @@ test('a socket has a bounded number of documents', async () => {
 test('a client without a token cannot make the node buffer a large message', async () => {
   await using it = await serveNode(await openNode({ memory: true }), { auth: 'token' })
   using eve = await connectBare(it.server.url, '/v1/hocuspocus/docs')
-  eve.socket.send(message('notes', 0, 2, new Uint8Array(4 * limits.syncUnauthenticatedBytes)))
+  eve.socket.send(message('notes', 0, 2, new Uint8Array(4 * maxSyncUnauthenticatedBytes)))
   eve.socket.send(message('notes', 2, 0, 'token'))
   await eve.closed
   expect(eve.received).toEqual([])
@@ -225,8 +228,9 @@ test('a page of another origin connects only if that origin is configured', asyn
 
 test.each([
   ['/v1/yjs/docs/notes?wait=none', '4400 invalid_argument'],
-  ['/v1/yjs/docs', '4400 invalid_key'],
-  ['/v1/yjs/docs/%00rules', '4400 invalid_key'],
+  ['/v1/yjs/docs', '4400 invalid_argument'],
+  ['/v1/yjs/docs/.skein%2Fsystem%2Frules', '4400 invalid_argument'],
+  ['/v1/yjs/docs/.skein%2Fnotes', '4400 invalid_argument'],
   ['/v1/yjs/docs/counter', '4409 type_mismatch'],
   ['/v1/hocuspocus/docs/notes', '4404 not_found'],
 ])('%s is closed with %s', async (url, closing) => {

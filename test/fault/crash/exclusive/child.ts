@@ -31,7 +31,7 @@ export interface Commands {
   /** Starts or stops the worker. */
   work(does: boolean): Promise<void>
   /** Does what `skein arbiter accept` does. After either error, an operator would retry the command. */
-  accept(): Promise<'accepted' | 'arbiter_unreachable' | 'replication_timeout'>
+  accept(): Promise<'accepted' | 'dependency_failed' | 'replication_timeout'>
 }
 
 interface Input {
@@ -52,6 +52,8 @@ async function serve(config: ChildConfig): Promise<Commands> {
     listen: 'ws://127.0.0.1:0',
     advertise,
     join,
+    // The peers can dial this node only once it has reported its port.
+    joinTimeoutMs: 0,
     arbiter,
     arbiterSessionMs: sessionMs,
   })
@@ -110,7 +112,7 @@ async function serve(config: ChildConfig): Promise<Commands> {
         () => 'accepted',
         (error: unknown) => {
           const code = error instanceof SkeinError ? error.code : undefined
-          if (code === 'arbiter_unreachable' || code === 'replication_timeout') return code
+          if (code === 'dependency_failed' || code === 'replication_timeout') return code
           throw error
         },
       ),
