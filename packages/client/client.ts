@@ -130,6 +130,7 @@ export class SkeinClient implements AsyncDisposable {
     for (const request of requests) {
       this.#session.send({ ...request, space: name, ...agent }, 'idempotent', (outcome) => {
         if (outcome.kind === 'failed') this.#onDeclarationFailed(name, definition, outcome.error)
+        else this.#session.unawaited.delete(definition)
       })
     }
   }
@@ -138,6 +139,8 @@ export class SkeinClient implements AsyncDisposable {
     const { rules } = definition
     // Newer rules stay in force, as on an embedded node, so that old and new agents can run side by side.
     if (error.code === 'rules_superseded' && Number(error.details['version']) > (rules?.version ?? 0)) return
+    // The client declares again by itself in these cases. Until that has succeeded, `flush` and `close` throw.
+    if (this.state === 'disconnected' || error.code === 'catching_up') this.#session.unawaited.add(definition, error)
     if (this.state === 'disconnected') {
       this.#isDeclarationDue = true
       return

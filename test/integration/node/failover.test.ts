@@ -269,7 +269,7 @@ test('rules and indexes are declared once the node has joined its fleet, and not
     's',
     defineSpace({ rules: [{ rule: 'unique', field: 'mail' }], indexes: [{ prefix: 'user/', fields: ['mail'] }] }),
   )
-  await client.flush()
+  expect(await errorCode(client.flush())).toBe('catching_up')
   expect(late.node.replica.spaces).toEqual([])
   await using host = await openNode({ memory: true, listen })
   const declared = async (): Promise<unknown> => [
