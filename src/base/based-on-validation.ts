@@ -2,10 +2,16 @@
 import { SkeinError } from './errors.ts'
 import { limits } from './limits.ts'
 
+/** Entry versions by key. */
+export type Versions = Readonly<Record<string, string>>
+
 /**
- * The entry version that a write is based on. A transaction that writes several entries maps each key to its version.
+ * The versions on which a write is based. A write to one entry may give just that entry's version. `''` stands for an
+ * entry that does not exist, and `'*'` for any version of one that does.
  */
-export type BasedOn = string | Readonly<Record<string, string>>
+export type BasedOn = string | Versions
+
+export const anyVersion = '*'
 
 /** The digest of an entry that does not exist. */
 export const emptyDigest: string = '0'.repeat(14)
@@ -32,9 +38,6 @@ export function splitBasedOn(version: unknown): { readonly dots: string; readonl
   if (origins.size < parts.length || !parts.every((dot) => dotPattern.test(dot))) throw invalidVersion(version)
   if (digest === undefined) throw invalidVersion(version, 'it names a write, not a state of the entry')
   if (rest !== undefined || !digestPattern.test(digest)) throw invalidVersion(version)
-  if (dots === '' && digest !== emptyDigest) {
-    throw invalidVersion(version, 'it is a shortened ETag; use `version` from the body of the response')
-  }
   return { dots, digest }
 }
 
@@ -47,21 +50,18 @@ function invalidVersion(version: unknown, reason?: string): SkeinError {
 /** Validates the `basedOn` option, and returns a copy that the caller cannot change. */
 export function checkBasedOn(basedOn: unknown): BasedOn {
   if (Object.prototype.toString.call(basedOn) !== '[object Object]') {
-    splitBasedOn(basedOn)
+    if (basedOn !== anyVersion) splitBasedOn(basedOn)
     return basedOn as string
   }
   const versions = Object.entries(basedOn as Readonly<Record<string, string>>)
-  for (const [, version] of versions) splitBasedOn(version)
+  for (const [, version] of versions) if (version !== anyVersion) splitBasedOn(version)
   return Object.fromEntries(versions)
 }
 
-export function versionFor(basedOn: BasedOn, key: string): string | undefined {
-  if (typeof basedOn === 'string') return basedOn
-  return Object.hasOwn(basedOn, key) ? basedOn[key] : undefined
-}
-
-/** Returns the error for a transaction that writes several entries but gives only a single version as `basedOn`. */
-export function ambiguousBasedOn(first: string, second: string): SkeinError {
-  const message = `basedOn must map keys to versions, because the transaction writes both ${first} and ${second}`
-  return new SkeinError('invalid_argument', message, { argument: 'basedOn' })
+/** Returns the versions by key. `key` is the entry that the write changes, or undefined for a transaction. */
+export function versionsOf(basedOn: BasedOn, key: string | undefined): Versions {
+  if (typeof basedOn !== 'string') return basedOn
+  if (key !== undefined) return { [key]: basedOn }
+  const message = 'basedOn must map keys to versions in a transaction, such as { [key]: version }'
+  throw new SkeinError('invalid_argument', message, { argument: 'basedOn' })
 }

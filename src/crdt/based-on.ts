@@ -1,154 +1,149 @@
 /**
- * Implements the `basedOn` write option: the version of an entry that the writer read before deciding what to write.
- * Changes that other agents made after that read count as concurrent with the write, even though the node already has
- * them.
+ * The precondition of a write: `basedOn` names the versions of the entries that the writer read. The write is rejected
+ * if this node knows that one of them has changed.
+ *
+ * Otherwise the write leaves a note in the entry, because a change that this node has not received can only be seen
+ * after a merge. The note lists the write's *premises*, which are the entries that it read but did not write.
  */
+import { anyVersion, splitBasedOn, type Versions } from '../base/based-on-validation.ts'
+import { none } from '../base/collections/short-lists.ts'
+import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
+import { jsonOf } from '../base/encoding/json.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { asList, type Value } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import type { Entry } from './change-set.ts'
-import type { Delta } from './delta.ts'
-import { covers, type Dot, type ReadonlyVector } from './version-vector.ts'
-import { ambiguousBasedOn, splitBasedOn, versionFor, type BasedOn } from '../base/based-on-validation.ts'
-import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
-import { dotsOf } from './entry-version.ts'
+import { isReservedKey } from '../base/reserved-keys.ts'
+import { hasDot, type Path, type Sibling, type TypeId } from './cell-model-and-merge.ts'
+import type { ChangeSet, Entry } from './change-set.ts'
+import { notesTypeId } from './crdt-type-interface.ts'
+import type { CellWrite } from './delta.ts'
+import { listNotes, notePath, writeNote } from './entry-notes.ts'
+import { summarizeEntry } from './entry-summary.ts'
+import { dotsOf, versionOf } from './entry-version.ts'
+import { typeOf } from './types/all-types.ts'
+import { covers, type ReadonlyVector } from './version-vector.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 
-/** The state of an entry at the time of a read, as decoded from the `version` that the read returned. */
-export interface ReadState {
-  /** For each origin that had a live sibling, the highest sequence number among its siblings. */
-  readonly heads: ReadonlyVector
-  /** A hash of the entry's live siblings at the time of the read. See `SiblingSummary`. */
-  readonly digest: string
-}
+/** Conditional writes that one entry keeps notes of, and the cells that a note names. Untuned. */
+const maxNotes = 16
+const maxNotedCells = 8
+/** Encoded bytes of the current value that a rejection carries. The caller reads a larger entry itself. */
+const maxReportedBytes = 16_384
 
-/** Maximum number of overwrites of one cell that are traced back through the log. Untuned. */
-const maxAncestorSteps = 64
-
-/** The part of a space that `Basis` needs: its version vector and its delta log. */
-interface Log {
-  readonly vector: ReadonlyVector
-  /** Returns undefined if the delta has been pruned from the log. */
-  delta(dot: Dot): Delta | undefined
-}
-
-/** What a writer that uses `basedOn` knows of one entry: the state that it read, and its own writes. */
-export class Basis implements ReadState {
+export interface Premise {
   readonly key: string
-  readonly heads: ReadonlyVector
-  readonly digest: string
-  readonly #agent: string
-  readonly #log: Log
+  /** For each origin, the newest of its values that the entry had when it was read. */
+  readonly read: ReadonlyVector
+}
 
-  constructor(key: string, { heads, digest }: ReadState, agent: string, log: Log) {
-    this.key = key
-    this.heads = heads
-    this.digest = digest
-    this.#agent = agent
-    this.#log = log
+export interface ConditionalWrite {
+  readonly path: Path
+  /** The note, whose dot, time and agent are those of the write. */
+  readonly note: Sibling
+  /** The cells that still hold a value of the write. */
+  readonly cells: readonly { readonly type: TypeId; readonly path: Path }[]
+  readonly premises: readonly Premise[]
+}
+
+/**
+ * Throws `version_mismatch` unless the entry has this version. Throws `replica_behind` if the version includes writes
+ * that `vector` lacks, because the writer's read is then newer than this replica.
+ */
+export function checkVersion(entry: Entry, expected: string, vector: ReadonlyVector): void {
+  const { key } = entry
+  const exists = entry.types().length > 0
+  const { heads, digest } = summarizeEntry(entry)
+  const read = expected === anyVersion ? undefined : splitBasedOn(expected)
+  if (read === undefined ? exists : read.digest === digest) return
+  if (dotsOf(read?.dots ?? '')?.some((dot) => !covers(vector, dot)) === true) {
+    const message = `the version of ${key} names writes that this node has not received; retry later`
+    throw new SkeinError('replica_behind', message, { key })
   }
+  const problem = exists ? 'has changed since it was read' : 'does not exist'
+  const details = { key, version: `${versionOf(heads)}~${digest}`, exists, ...reportedValue(entry) }
+  throw new SkeinError('version_mismatch', `${key} ${problem}`, details)
+}
 
-  /**
-   * Reports whether the writer had seen `write`. That is the case if the writer's own agent made `write`, or if the
-   * version that the writer read includes its dot.
-   *
-   * The answer is exact only for writes that are still live. A version lists only the origins that had live values, so
-   * a write that was overwritten before the read may be reported as unseen.
-   */
-  knows(write: Dot & { readonly agent: string }): boolean {
-    return write.agent === this.#agent || covers(this.heads, write)
+function reportedValue(entry: Entry): { readonly value?: Value } {
+  const type = typeOf(entry.types().at(-1) ?? 0)
+  if (type === undefined) return {}
+  const cells = entry.cells(type.id)
+  let sizeBytes = 0
+  for (const [path, siblings] of cells.all()) {
+    for (const { value } of siblings) sizeBytes += path.length + value.length
+    if (sizeBytes > maxReportedBytes) return {}
   }
+  const { value, failure } = type.read(cells)
+  return failure === undefined && value !== undefined ? { value: jsonOf(value) as Value } : {}
+}
 
-  /**
-   * Reports whether the writer has seen any value of the entry, even a value that has since been overwritten. If the
-   * writer has seen none, a deletion by this writer has nothing to remove.
-   */
-  knowsAnyOf(entry: Entry): boolean {
-    if (this.heads.size > 0) return entry.types().length > 0
-    return listSiblings(entry).some((sibling) => this.knows(sibling))
+/**
+ * Stages the notes of a transaction whose `versions` have been checked. Each written entry that has a version gets
+ * one. The premises go to one written entry only, so that one stale decision is one conflict.
+ */
+export function noteConditionalWrites(change: ChangeSet, versions: Versions, entryOf: (key: string) => Entry): void {
+  const changed = new Set<string>()
+  const written: { readonly entry: Entry; readonly puts: readonly CellWrite[] }[] = []
+  change.eachChanged((entry, writes) => {
+    changed.add(entry.key)
+    const puts = writes.filter(({ value }) => value !== undefined)
+    if (puts.length > 0 && !isReservedKey(entry.key)) written.push({ entry, puts })
+  })
+  const premises = Object.keys(versions)
+    .filter((key) => !changed.has(key) && versions[key] !== anyVersion)
+    .map((key): Value => [key, versionOf(summarizeEntry(entryOf(key)).heads)])
+  if (premises.length > limits.premises) {
+    const message = `basedOn must name at most ${limits.premises} entries that the transaction does not write`
+    throw new SkeinError('too_large', message, { limit: limits.premises })
   }
-
-  /** Returns the dots of the live writes that the writer has not seen. A deletion by this writer must keep them. */
-  unknownIn(entry: Entry): readonly Dot[] {
-    const unknown = listSiblings(entry).filter((sibling) => !this.knows(sibling))
-    return [...new Map(unknown.map((dot) => [`${dot.origin} ${dot.seq}`, dot])).values()]
-  }
-
-  /**
-   * Returns the dots that a write with `basedOn` supersedes in a cell. Normally these are the live siblings that the
-   * writer had seen. The other siblings stay live, as if a partition had hidden them from the writer.
-   *
-   * If other agents have already overwritten everything that the writer had seen, this method searches the delta log
-   * for the overwritten values and returns their dots. Superseding those dots removes nothing, but has two purposes:
-   * - The dots identify the common ancestor of the conflicting writes.
-   * - A removal must supersede at least one dot, or it is omitted from the delta.
-   */
-  superseded(type: TypeId, path: Path, siblings: Siblings): readonly Dot[] {
-    const seenDots = new Map<string, Dot>()
-    const unknown: Dot[] = []
-    const add = ({ origin, seq }: Dot): void => void seenDots.set(`${origin} ${seq}`, { origin, seq })
-    for (const sibling of siblings) {
-      if (this.knows(sibling)) add(sibling)
-      else unknown.push(sibling)
-    }
-    if (unknown.length >= limits.unseenValues) {
-      const message = `basedOn: ${this.key} has ${unknown.length} concurrent values that this write has not seen; read it again`
-      throw new SkeinError('too_large', message, { key: this.key })
-    }
-    if (seenDots.size > 0) return [...seenDots.values()]
-    for (let step = 0; step < Math.min(unknown.length, maxAncestorSteps); step++) {
-      const dot = unknown[step] as Dot
-      const delta = covers(this.heads, dot) ? undefined : this.#log.delta(dot)
-      if (covers(this.heads, dot) || delta?.agent === this.#agent) add(dot)
-      else {
-        const write = delta?.writes.find((cell) => cell.key === this.key && cell.type === type && cell.path === path)
-        unknown.push(...(write?.supersedes.slice(0, maxAncestorSteps) ?? []))
-      }
-    }
-    return [...seenDots.values()]
+  const overwriting = written.filter(({ puts }) => puts.some(({ type }) => typeOf(type)?.overwrites === true))
+  const bearer = premises.length === 0 ? undefined : (overwriting[0] ?? written[0])
+  for (const each of written) {
+    const isConditional = (versions[each.entry.key] ?? anyVersion) !== anyVersion && overwriting.includes(each)
+    if (each === bearer || isConditional) noteWrite(change, each.entry, each.puts, each === bearer ? premises : none)
   }
 }
 
-function listSiblings(entry: Entry): readonly Sibling[] {
-  return entry.types().flatMap((type) => [...entry.cells(type).all()].flatMap(([, siblings]) => siblings))
+function noteWrite(change: ChangeSet, entry: Entry, puts: readonly CellWrite[], premises: readonly Value[]): void {
+  const staged = { cells: (id: TypeId) => change.cells(entry, { id }) }
+  const retained = new Set(
+    conditionalWrites(staged)
+      .slice(1 - maxNotes)
+      .map(({ path }) => path),
+  )
+  for (const [path] of listNotes(staged.cells(notesTypeId), 'basedOn'))
+    if (!retained.has(path)) writeNote(change, entry, path, undefined)
+  const cells = puts.slice(0, maxNotedCells).map(({ type, path }) => [type, fromBinaryString(path)])
+  const expires = puts.some((put) => put.expires === 0) ? 0 : Math.max(...puts.map((put) => put.expires))
+  writeNote(change, entry, notePath('basedOn', change.time), encodeValue([cells, premises]), expires)
 }
 
-/** For each entry that a transaction writes with `basedOn`, the `Basis` that says what the writer had seen of it. */
-export class Bases {
-  readonly #basedOn: BasedOn
-  readonly #agent: string
-  readonly #log: Log
-  readonly #byKey = new Map<string, Basis>()
+/** Returns the conditional writes that still have a live value in the entry, oldest first. Skips malformed notes. */
+export function conditionalWrites(entry: Pick<Entry, 'cells'>): ConditionalWrite[] {
+  const writes = listNotes(entry.cells(notesTypeId), 'basedOn').flatMap(([path, notes]) =>
+    notes.flatMap((note) => {
+      const [written, premises] = asList(tryDecodeValue(note.value))
+      const cells = asList(written)
+        .slice(0, maxNotedCells)
+        .flatMap(parseCell)
+        .filter((cell) => hasDot(entry.cells(cell.type).get(cell.path), note))
+      if (cells.length === 0) return []
+      return [{ path, note, cells, premises: asList(premises).slice(0, limits.premises).flatMap(parsePremise) }]
+    }),
+  )
+  return writes.sort((a, b) => a.note.time - b.note.time)
+}
 
-  constructor(basedOn: BasedOn, agent: string, log: Log) {
-    this.#basedOn = basedOn
-    this.#agent = agent
-    this.#log = log
-  }
+function parseCell(value: Value): ConditionalWrite['cells'] {
+  const [type, path] = asList(value)
+  const isValid = typeof type === 'number' && typeOf(type) !== undefined && path instanceof Uint8Array
+  return isValid ? [{ type, path: binaryString(path) }] : []
+}
 
-  /**
-   * Returns what the writer had seen of an entry, or undefined if `basedOn` has no version for the entry. Call this
-   * before writing to the entry.
-   *
-   * Throws `replica_behind` if the version includes writes that the local node has not received yet. The local node may
-   * then still hold values that those writes replaced, and would mistake these old values for concurrent changes.
-   */
-  use(key: string): Basis | undefined {
-    const version = versionFor(this.#basedOn, key)
-    if (version === undefined || this.#byKey.has(key)) return this.#byKey.get(key)
-    const [other] = this.#byKey.keys()
-    if (other !== undefined && typeof this.#basedOn === 'string') throw ambiguousBasedOn(other, key)
-    const { dots, digest } = splitBasedOn(version)
-    const heads = new Map(dotsOf(dots)?.map(({ origin, seq }) => [origin, seq]))
-    for (const [origin, seq] of heads) {
-      if (covers(this.#log.vector, { origin, seq })) continue
-      const message = `basedOn: the version of ${key} names writes that this node has not received; retry later`
-      throw new SkeinError('replica_behind', message, { key })
-    }
-    const basis = new Basis(key, { heads, digest }, this.#agent, this.#log)
-    this.#byKey.set(key, basis)
-    return basis
-  }
-
-  get used(): Iterable<Basis> {
-    return this.#byKey.values()
-  }
+function parsePremise(value: Value): Premise[] {
+  const [key, version] = asList(value)
+  const dots = typeof version === 'string' ? dotsOf(version) : undefined
+  if (typeof key !== 'string' || key === '' || key.length > limits.keyBytes || dots === undefined) return []
+  return [{ key, read: new Map(dots.map(({ origin, seq }) => [origin, seq])) }]
 }

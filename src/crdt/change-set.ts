@@ -5,7 +5,6 @@
  * Staging does not modify the entries' cells. Its only side effect is that CRDT types may update their per-entry caches
  * (`Cells.memo`). A rollback therefore only has to drop those caches, which `abandon` does.
  */
-import type { Bases, Basis } from './based-on.ts'
 import { CellMap } from './cell-map.ts'
 import { assert } from '../base/assert.ts'
 import { equalBytes, interned } from '../base/encoding/bytes.ts'
@@ -26,7 +25,14 @@ import {
 } from './cell-model-and-merge.ts'
 import type { CellWrite, ClearEntry } from './delta.ts'
 import type { Dot, OriginId } from './version-vector.ts'
-import type { Cells, Change, CrdtType, OpenSidecar, TypeOperation } from './crdt-type-interface.ts'
+import {
+  notesTypeId,
+  type Cells,
+  type Change,
+  type CrdtType,
+  type OpenSidecar,
+  type TypeOperation,
+} from './crdt-type-interface.ts'
 
 let versions = 0
 
@@ -42,14 +48,13 @@ export function nextVersion(): number {
 export interface Entry {
   readonly key: string
   cells(type: TypeId): Cells
-  /** The ids of the CRDT types that have live cells in the entry, in ascending order. */
+  /** The ids of the CRDT types that have live values in the entry, in ascending order. Empty if it does not exist. */
   types(): readonly TypeId[]
 }
 
 interface Stamp extends Pick<Change, 'origin' | 'seq' | 'time' | 'nowMs' | 'agent' | 'retired'> {
   unchangedMs(key: string, write: Dot): number
   unconfirmedRights?(key: string, received: () => number): number
-  readonly bases?: Bases | undefined
   readonly reason?: string | undefined
   /** Returns another entry of the same space. */
   entry?(key: string): Entry
@@ -148,11 +153,6 @@ class StagedEntry {
   clearedAt = 0
   /** The estimated memory of the entry's Yjs or Automerge document, or 0 if the entry is not a document. */
   memoryBytes = 0
-  /**
-   * What the writer had seen of the entry, according to `basedOn`. If undefined, the writer is assumed to have seen
-   * everything.
-   */
-  basis: Basis | undefined = undefined
   readonly #stamp: Stamp
 
   constructor(entry: Entry, stamp: Stamp) {
@@ -203,7 +203,7 @@ class StagedEntry {
   types(): readonly TypeId[] {
     if (!this.touched) return this.entry.types()
     const candidates = new Set(this.entry.types())
-    for (const cell of this.pending.items) candidates.add(cell.type)
+    for (const { type } of this.pending.items) if (type !== notesTypeId) candidates.add(type)
     return [...candidates].filter((type) => !new StagedCells(this, type).empty).sort((a, b) => a - b)
   }
 
@@ -358,6 +358,10 @@ export class ChangeSet {
     return this.#stamp.nowMs
   }
 
+  get time(): number {
+    return this.#stamp.time
+  }
+
   nextIndex(): number {
     return this.#nextIndex++
   }
@@ -408,7 +412,6 @@ export class ChangeSet {
     if (ttlMs > 0 && type.expiring !== true) {
       throw new SkeinError('invalid_argument', `ttlMs: a ${type.name} does not expire`, { type: type.name })
     }
-    if (type.delete === undefined) staged.basis = this.#stamp.bases?.use(entry.key)
     const expires = ttlMs > 0 ? this.#stamp.nowMs + ttlMs : 0
     const before = this.#writeCount
     const change = new EntryChange(this, this.#stamp, staged, type, expires)
@@ -423,7 +426,7 @@ export class ChangeSet {
   }
 
   /** The cells of an entry as this change would leave them. */
-  cells(entry: Entry, type: CrdtType): Cells {
+  cells(entry: Entry, type: Pick<CrdtType, 'id'>): Cells {
     return this.#cells(this.#stage(entry), type.id)
   }
 
@@ -434,7 +437,6 @@ export class ChangeSet {
   /** Deletes the entry under all its types. `typeOf` looks up each type, which may have its own `delete` method. */
   delete(entry: Entry, typeOf: (id: TypeId) => CrdtType | undefined): void {
     const staged = this.#stage(entry)
-    staged.basis = this.#stamp.bases?.use(entry.key)
     for (const id of staged.types()) {
       const key = typeOf(id)?.sidecar?.keyOf(entry.key)
       const sidecar = key === undefined ? undefined : this.#stamp.entry?.(key)
@@ -446,6 +448,8 @@ export class ChangeSet {
   #delete(staged: StagedEntry, typeOf: (id: TypeId) => CrdtType | undefined): void {
     const { entry } = staged
     const live = staged.types()
+    const hasNotes = !entry.cells(notesTypeId).empty
+    if (live.length === 0 && hasNotes) return this.clear(staged, 0, none)
     if (live.length === 0) return
     const hooks: (readonly [CrdtType, Cells])[] = []
     for (const id of live) {
@@ -454,20 +458,18 @@ export class ChangeSet {
     }
     if (hooks.length < live.length) {
       const hookedTypes = new Set(hooks.map(([type]) => type.id))
-      const unknown = staged.basis?.unknownIn(entry) ?? none
       if (hookedTypes.size === 0) {
         this.#writeCount++
         staged.dropMemos()
         this.#pendingCells -= staged.pending.items.length
         staged.pending.clear()
         staged.pendingTypes.clear()
-        const isKnown = staged.basis?.knowsAnyOf(entry) ?? entry.types().length > 0
-        staged.cleared = isKnown ? new Map([[0, unknown]]) : undefined
+        staged.cleared = entry.types().length > 0 || hasNotes ? new Map([[0, none]]) : undefined
         staged.version = staged.clearedAt = nextVersion()
       } else {
         for (const id of live) {
           if (hookedTypes.has(id)) continue
-          this.clear(staged, id, unknown)
+          this.clear(staged, id, none)
           // Discard the values that this transaction has staged for the deleted entry. `clear` alone would keep them.
           for (const cell of staged.pending.items) if (cell.type === id) cell.value = cell.encode = undefined
         }
@@ -495,6 +497,17 @@ export class ChangeSet {
    */
   repair(entry: Entry, name: string, disputed: Siblings, value: Uint8Array | undefined, expires: number): void {
     this.put(this.#stage(entry), name.charCodeAt(0), name.slice(1), value, disputed, expires)
+  }
+
+  /** Reports whether the transaction has staged a write or removal of this cell. */
+  wrote(entry: Entry, type: TypeId, path: Path): boolean {
+    return this.#stage(entry).pending.get(cellKey(type, path)) !== undefined
+  }
+
+  /** A cheaper `touched`, for work that every transaction does. */
+  eachChanged(visit: (entry: Entry, writes: readonly CellWrite[], isCleared: boolean) => void): void {
+    for (const { touched, entry, pending, cleared } of this.#staged.items)
+      if (touched) visit(entry, pending.items, cleared !== undefined)
   }
 
   /** Every entry that this change would alter, with the types that would be live in it. */
@@ -586,7 +599,7 @@ export class ChangeSet {
     // The transaction has already written this cell. Merge the two writes into one that supersedes the dots of both.
     // `writeCell` is called without the first write's value, to avoid encoding that value when only dots are needed.
     for (const sibling of supersedes ?? writeCell(cell.base, cell.supersedes, undefined)) {
-      if (this.#isOwnDot(sibling) || hasDot(dots, sibling)) continue
+      if (this.isOwn(sibling) || hasDot(dots, sibling)) continue
       dots.push({ origin: sibling.origin, seq: sibling.seq })
     }
     cell.value = value
@@ -632,7 +645,8 @@ export class ChangeSet {
     staged.memoryBytes = memoryBytes
   }
 
-  #isOwnDot(dot: Dot): boolean {
+  /** Reports whether a sibling of the staged cells was written by this transaction. */
+  isOwn(dot: Dot): boolean {
     return dot.seq === this.#stamp.seq && dot.origin === this.#stamp.origin
   }
 
@@ -715,7 +729,7 @@ class EntryChange implements Change {
   putBytes(path: Path, value: Uint8Array, supersedes?: Siblings): void {
     if (value.length > limits.valueBytes) throw tooLarge('value', value.length, limits.valueBytes)
     if (path.length > limits.pathBytes) throw tooLarge('field path or element', path.length, limits.pathBytes)
-    this.#set.put(this.#staged, this.#type.id, path, value, this.#superseded(path, supersedes), this.expires)
+    this.#set.put(this.#staged, this.#type.id, path, value, supersedes, this.expires)
   }
 
   putLater(path: Path, encode: () => Uint8Array): void {
@@ -727,18 +741,7 @@ class EntryChange implements Change {
   }
 
   remove(path: Path, supersedes?: Siblings): void {
-    this.#set.put(this.#staged, this.#type.id, path, undefined, this.#superseded(path, supersedes), 0)
-  }
-
-  /**
-   * Returns the dots that a write supersedes. Normally these are the given `siblings`. If the write uses `basedOn` and
-   * its CRDT type sets `overwrites`, the write supersedes only the values that the writer had seen. The other values
-   * stay live as concurrent siblings.
-   */
-  #superseded(path: Path, siblings: Siblings | undefined): readonly Dot[] | undefined {
-    const { basis } = this.#staged
-    if (basis === undefined || this.#type.overwrites !== true) return siblings
-    return basis.superseded(this.#type.id, path, siblings ?? this.#staged.get(this.#type.id, path))
+    this.#set.put(this.#staged, this.#type.id, path, undefined, supersedes, 0)
   }
 
   clear(keep: readonly Dot[] = []): void {

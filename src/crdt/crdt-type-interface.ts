@@ -13,6 +13,9 @@ import { timeToMs } from './hybrid-clock.ts'
 import type { Dot, OriginId } from './version-vector.ts'
 import type { SiblingSummary } from './sibling-summary.ts'
 
+/** The type of the cells that are not values; see `entry-notes.ts`. `Entry.types` does not list it. */
+export const notesTypeId: TypeId = 213
+
 /** The value that a CRDT type caches in `Cells.memo`. */
 export interface MemoValue {
   /** The approximate size in bytes, which counts against the cache's size limit. */
@@ -213,11 +216,13 @@ export interface CrdtType<T = unknown> {
   readonly sendsAfterDurable?: true
   /** Set if repeating an operation has no further effect, that is, if the operations are idempotent. */
   readonly repeatable?: true
-  /**
-   * Set if a write replaces the values in its cell. A write with `basedOn` then replaces only the values that its
-   * writer had seen.
-   */
+  /** Set if a write replaces the values in its cell, so that a read hides one of two concurrent writes. */
   readonly overwrites?: true
+  /**
+   * Set if an update that survives a concurrent deletion is only a fragment of the entry. Such an entry has a note of
+   * its existence; see `entry-notes.ts`.
+   */
+  readonly notesExistence?: true
   /** Set for document types, whose value depends on every write ever made and not only on the live siblings. */
   readonly isDocument?: true
   /**

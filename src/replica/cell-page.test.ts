@@ -123,7 +123,7 @@ test('[R5] a page holds the cells that were written to it, in order, also after 
         const cells = held.map((each) => twin.get(each) ?? [])
         expect(page.names()).toEqual(held)
         expect(plain(page.from('', numbers))).toEqual(plain(cells))
-        expect(page.single).toBe(cells.flat().length === 1)
+        expect(page.hasSingleValues).toBe(cells.every((cell) => cell.length <= 1))
         expect(plain([page.cell(name, numbers)])).toEqual(plain([inOrder]))
         const later = held.filter((each) => each >= name && each.charCodeAt(0) === name.charCodeAt(0))
         expect(plain(page.from(name, numbers))).toEqual(plain(later.map((each) => twin.get(each) ?? [])))

@@ -84,7 +84,12 @@ function allocate(sizeBytes: number, slab: Writer): Writer {
 const emptyBytes: Uint8Array = new Uint8Array(0)
 const noTypes: readonly TypeId[] = []
 /** A shared one-element list for each type, since nearly every entry has cells of only one type. */
-const onlyType: (readonly TypeId[])[] = []
+const singleTypeLists: (readonly TypeId[])[] = []
+
+/** Returns a shared list of one type, which spares most entries a list of their own. */
+export function onlyType(type: TypeId): readonly TypeId[] {
+  return (singleTypeLists[type] ??= [type])
+}
 
 /**
  * Upper bound on the encoded size of a sibling without its value. It also bounds the overhead of a cell: its type,
@@ -171,9 +176,13 @@ export class CellPage {
     written.close()
   }
 
-  get single(): boolean {
-    if (this.#from === this.#to) return false
-    return cellEnd(this.#bytes, this.#from) === this.#to && Math.abs(siblingCount) === 1
+  /** Whether every cell has exactly one sibling. Decodes nothing. */
+  get hasSingleValues(): boolean {
+    for (let at = this.#from; at < this.#to;) {
+      at = cellEnd(this.#bytes, at)
+      if (Math.abs(siblingCount) !== 1) return false
+    }
+    return true
   }
 
   /** Reports whether the cell exists. Sets `cellFrom` and `cellTo` to its bounds, or to its insertion point. */
@@ -218,13 +227,14 @@ export class CellPage {
     return false
   }
 
-  /** Implements `Cells.everyValue`, without creating siblings. Also returns false at a cell of another type. */
+  /** Implements `Cells.everyValue`, without creating siblings. Also returns false at a cell of a lower type. */
   everyValue(type: TypeId, visit: (path: Path, value: Value) => boolean): boolean {
     const bytes = this.#bytes
     const reader = new Reader(bytes, this.#from, this.#to)
     try {
       while (!reader.done) {
-        if (reader.number() !== type) return false
+        const found = reader.number()
+        if (found !== type) return found > type
         const pathFrom = reader.at
         const pathTo = (reader.at = skipValue(bytes, pathFrom))
         const count = reader.number()
@@ -348,7 +358,7 @@ export class CellPage {
     for (let at = this.#from; at < this.#to; at = cellEnd(this.#bytes, at)) {
       const type = typeAt(this.#bytes, at)
       if (type === latest) continue
-      types = types.length === 0 ? (onlyType[type] ??= [type]) : [...types, type]
+      types = types.length === 0 ? onlyType(type) : [...types, type]
       latest = type
     }
     return types

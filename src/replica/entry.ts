@@ -9,11 +9,11 @@ import { cellKey, nextVersion, type Entry } from '../crdt/change-set.ts'
 import type { Path, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
-import type { Cells } from '../crdt/crdt-type-interface.ts'
+import { notesTypeId, type Cells } from '../crdt/crdt-type-interface.ts'
 import type { Ring } from './entry-cache.ts'
-import { chunkBytes, Chunks } from './entry-chunks.ts'
+import { Chunks, chunkBytes } from './entry-chunks.ts'
 import { Memos } from './entry-memos.ts'
-import { CellPage, type StoredSibling } from './cell-page.ts'
+import { CellPage, onlyType, type StoredSibling } from './cell-page.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
 import type { SpaceBase } from './space-base.ts'
 
@@ -108,12 +108,18 @@ export class StoredEntry extends CellPage implements Entry {
     return this.hash >>> 16
   }
 
+  /** Whether the entry has a value. An entry that has only notes is not `empty`, but does not exist. */
+  get exists(): boolean {
+    return this.types().length > 0
+  }
+
   get empty(): boolean {
     return this.#chunks === undefined ? this.sizeBytes === 0 : this.#chunks.types.length === 0
   }
 
-  override get single(): boolean {
-    return this.#chunks === undefined && super.single
+  /** Like `CellPage.hasSingleValues`, but false for an entry with chunks, which would have to be read. */
+  override get hasSingleValues(): boolean {
+    return this.#chunks === undefined && super.hasSingleValues
   }
 
   get weight(): number {
@@ -131,6 +137,14 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   types(): readonly TypeId[] {
+    const types = this.storedTypes
+    if (!types.includes(notesTypeId)) return types
+    const [first] = types as [TypeId]
+    return types.length === 2 && first !== notesTypeId ? onlyType(first) : types.filter((type) => type !== notesTypeId)
+  }
+
+  /** The types of all cells, including notes. */
+  get storedTypes(): readonly TypeId[] {
     return this.#chunks === undefined ? (this.#types ??= this.cellTypes()) : this.#chunks.types
   }
 
@@ -359,6 +373,6 @@ class EntryCells implements Cells {
   }
 
   get empty(): boolean {
-    return !this.#entry.types().includes(this.#type)
+    return !this.#entry.storedTypes.includes(this.#type)
   }
 }

@@ -75,7 +75,7 @@ type Catalog = readonly [
 ]
 
 interface ChangedEntry {
-  readonly wasEmpty: boolean
+  readonly existed: boolean
   /** The cells that changed. Undefined if the space has only sorted indexes, which do not need them. */
   readonly cells: Set<string> | undefined
   /** The sort keys of the entry before the change, for each index in `sorted`. */
@@ -218,7 +218,7 @@ export class SpaceIndexes {
     if (changed !== undefined) return void changed.cells?.add(cell)
     const sortKeys = this.guarded(() => this.#sorted.map((index) => index.sortKeys(entry))) ?? none
     const cells = this.#indexes.length > this.#sorted.length ? new Set([cell]) : undefined
-    this.#changed.set(entry, { wasEmpty: entry.empty, cells, sortKeys })
+    this.#changed.set(entry, { existed: entry.exists, cells, sortKeys })
   }
 
   /** Like `cellChanging`, for all cells of a page. */
@@ -229,11 +229,11 @@ export class SpaceIndexes {
   update(): void {
     if (this.#changed.size === 0) return
     this.guarded(() => {
-      for (const [entry, { wasEmpty, cells, sortKeys }] of this.#changed) {
+      for (const [entry, { existed, cells, sortKeys }] of this.#changed) {
         this.#sorted.forEach((index, at) => index.update(entry, sortKeys[at] ?? none))
         if (cells === undefined) continue
         for (const index of this.#indexes) if (index instanceof SecondaryIndex) this.#index(index, entry, cells, false)
-        if (entry.empty !== wasEmpty) this.#observer?.existenceChanged(entry.key)
+        if (entry.exists !== existed) this.#observer?.existenceChanged(entry.key)
       }
     })
     this.#changed.clear()

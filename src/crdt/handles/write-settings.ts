@@ -16,9 +16,9 @@ export interface WriteSettings {
   /** Delete the written value after this time, unless it has been overwritten by then. */
   readonly ttlMs?: number
   /**
-   * The `version` returned by the read on which this write is based. For a transaction over several entries, give the
-   * versions by key. Changes that other agents made after that read count as concurrent with this write: they are not
-   * overwritten, and conflict rules apply.
+   * The `version` that a read returned, or such versions by key, which may include entries that the write only read.
+   * The write fails with `version_mismatch` if this node knows that one of them has changed. A change that only a later
+   * merge reveals is a conflict.
    */
   readonly basedOn?: BasedOn
   /**

@@ -97,6 +97,7 @@ export const doc: CrdtType<Value> = {
   name: 'doc',
   merge: 'as in Automerge: all edits of maps, lists and texts are kept; of concurrently set values, one is shown',
   isDocument: true,
+  notesExistence: true,
   mergesWithin: true,
   repeatable: true,
   operations: {

@@ -95,6 +95,10 @@ function depthOf(path: Path): number {
 
 const noPaths: readonly Path[] = []
 
+export function hasNestedFields(cells: Cells): boolean {
+  return hasAny(cells.all(nestedPaths))
+}
+
 function hasAny(cells: Iterable<unknown>): boolean {
   for (const _ of cells) return true
   return false
@@ -145,7 +149,7 @@ class RecordEdit {
   }
 
   #below(path: Path): readonly Path[] {
-    this.#isNested ??= !this.#cells.empty && hasAny(this.#cells.all(nestedPaths))
+    this.#isNested ??= !this.#cells.empty && hasNestedFields(this.#cells)
     return this.#isNested ? [...pathsBelow(this.#cells, path)] : noPaths
   }
 
@@ -367,7 +371,7 @@ function fieldAt(cells: Cells, names: readonly string[], needsSubfields: boolean
   const path = descend(cells, names)
   const depth = depthOf(path)
   const siblings = cells.get(path)
-  if (siblings.length <= 1 && !(hasAny(cells.all(nestedPaths)) && hasAny(pathsBelow(cells, path)))) {
+  if (siblings.length <= 1 && !(hasNestedFields(cells) && hasAny(pathsBelow(cells, path)))) {
     const value = siblings[0] && valueOf(siblings[0])
     return depth === names.length ? value : valueAt(value, names.slice(depth))
   }
@@ -397,7 +401,7 @@ class Uncontested implements MemoValue {
  * things: the cell has a single value, all enclosing fields are objects, and the value is an object or has no fields
  * below it.
  */
-function isUncontested(cells: Cells, path: Path): boolean {
+export function isUncontested(cells: Cells, path: Path): boolean {
   const [only, ...others] = cells.get(path)
   if (only === undefined) return true
   if (others.length > 0) return false
@@ -417,6 +421,7 @@ export const record: CrdtType<Fields> = {
   expiring: true,
   repeatable: true,
   overwrites: true,
+  notesExistence: true,
   operations: {
     set: {
       parameters: ['fields'],

@@ -671,6 +671,7 @@ export const text: CrdtType<string> = {
   name: 'text',
   merge: 'as in Yjs: all edits are kept, and the runs of different writers do not interleave',
   isDocument: true,
+  notesExistence: true,
   sidecar: { type: journalType, keyOf: journalKey },
   operations: {
     insert: {

@@ -2,6 +2,7 @@
 import { decodeValue } from '../../base/encoding/msgpack.ts'
 import { pathValue } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { decodeDelta } from '../../crdt/delta.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
@@ -73,7 +74,7 @@ export async function historyOf(
 /** The changes that a delta made to an entry. */
 function itemOf({ origin, seq, body, isPurged }: LoggedDelta, key: string): HistoryItem | undefined {
   const delta = decodeDelta(origin, seq, body)
-  const writes = delta.writes.filter((write) => write.key === key)
+  const writes = delta.writes.filter((write) => write.key === key && write.type !== notesTypeId)
   const cleared = delta.clears.some((clear) => clear.key === key)
   if (writes.length === 0 && !cleared) return undefined
   return {

@@ -100,7 +100,7 @@ export class SortedView {
     const { index, ranges, isReversed = false, expectedRows } = options
     const head = index?.rowPrefix ?? binaryString(spaceRange(table.entry, this.#parts.space.number).gte)
     const unstored = [...this.#unstored.values()]
-      .filter((entry) => !entry.empty && selectsKey(this.#parts.prefix, entry.key))
+      .filter((entry) => entry.exists && selectsKey(this.#parts.prefix, entry.key))
       .flatMap((entry) => {
         const rowKeys = index?.rowKeys(entry) ?? [fromBinaryString(head + utf8Binary(entry.key))]
         return rowKeys.map((rowKey): UnstoredRow => ({ rowKey, entry }))

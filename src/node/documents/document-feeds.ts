@@ -71,7 +71,7 @@ export class DocumentFeeds implements NodeHooks {
     await firstCatchUp.wait(name, undefined, signal)
     firstCatchUp.check(name)
     const space = replica.find(name)
-    if (space !== undefined && !replica.read(space).entry(key).empty) return
+    if (space !== undefined && replica.read(space).entry(key).exists) return
     await firstCatchUp.whileDialling()
     firstCatchUp.checkComplete(name, key)
     // A running fetch may have asked the replicas before the entry was created, so share only the next one.

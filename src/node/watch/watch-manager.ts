@@ -9,7 +9,7 @@ import { appended, none } from '../../base/collections/short-lists.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
-import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
+import { notesTypeId, type CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { emptiedBy, type AppliedDelta } from '../../replica/replica.ts'
@@ -19,9 +19,10 @@ import type { WatchOptions } from '../../crdt/handles/access-interface.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
 import { WatcherIndex, type Interest } from './watcher-index.ts'
-import { keyPrefilter, LogKeys, LogMergeReader } from './log-replay.ts'
+import { LogKeys, LogMergeReader, keyPrefilter } from './log-replay.ts'
 import { ChangeBuffer, type BufferedChange } from './change-buffer.ts'
 import { Watch, WatchQueue, type EntryChanged, type WatchEvent } from './watch.ts'
+import { hasNestedFields, record } from '../../crdt/types/record.ts'
 
 /** Maximum watchers served per event loop tick. Serving that many takes less than a millisecond. Untuned. */
 const maxServedPerTick = 32
@@ -330,7 +331,9 @@ function changedKeys({ clears, writes }: Delta, interest: Interest): readonly st
  * delta only removed values, returns the entry's remaining type with the highest id.
  */
 function typeAfter(space: Space, { writes }: Delta, key: string): CrdtType | undefined {
-  const written = writes.findLast((write) => write.key === key && write.value !== undefined)
+  const written = writes.findLast(
+    (write) => write.key === key && write.value !== undefined && write.type !== notesTypeId,
+  )
   return typeOf(written?.type ?? space.entry(key).types().at(-1) ?? 0)
 }
 
@@ -343,9 +346,8 @@ function inlineValue(entry: StoredEntry, type: CrdtType): { readonly value?: unk
 }
 
 function hasConcurrent(entry: StoredEntry, type: CrdtType): boolean {
-  // An entry with a single sibling has no concurrent writes, unless it is a document: Yjs and Automerge keep concurrent
-  // changes inside that one sibling.
-  if (entry.single && type.mergesWithin !== true) return false
   const cells = entry.cells(type.id)
+  // Two kinds of concurrent writes do not share a cell: those inside a document, and a field beside its subfields.
+  if (entry.hasSingleValues && type.mergesWithin !== true && !(type === record && hasNestedFields(cells))) return false
   return type.isContested?.(cells) ?? type.read(cells).concurrent.length > 0
 }

@@ -1,0 +1,125 @@
+/**
+ * Notes are cells that Skein keeps in an entry beside its values, so that the merged state shows what the values alone
+ * cannot. They replicate and are deleted like other cells. No read, version or history includes them, and an entry that
+ * has only notes does not exist.
+ *
+ * | path | note |
+ * | --- | --- |
+ * | nil | the entry exists. Its creation writes this note and updates leave it, so a concurrent deletion removes it |
+ * | `[1, time]` | the write at that time was conditional; see `based-on.ts` |
+ * | `[2, digest]` | the values that a pick kept; see `conflicts/resolve/pick.ts` |
+ */
+import { isReservedKey } from '../base/reserved-keys.ts'
+import { pathOf, rootPath, type Path, type Sibling, type Siblings, type TypeId } from './cell-model-and-merge.ts'
+import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
+import { notesTypeId, type Cells, type CrdtType } from './crdt-type-interface.ts'
+import type { CellWrite } from './delta.ts'
+import { typeOf } from './types/all-types.ts'
+
+export const notesType: CrdtType<undefined> = {
+  id: notesTypeId,
+  name: 'notes',
+  merge: 'concurrent notes are kept',
+  operations: {},
+  read: () => ({ value: undefined, concurrent: [] }),
+}
+
+const noteKinds = { basedOn: 1, kept: 2 } as const
+type NoteKind = keyof typeof noteKinds
+
+const encodedTrue = new Uint8Array([0xc3])
+
+export function notePath(kind: NoteKind, name: string | number): Path {
+  return pathOf([noteKinds[kind], name])
+}
+
+export function isNoteOf(kind: NoteKind, path: Path): boolean {
+  return path.charCodeAt(0) === 0x92 && path.charCodeAt(1) === noteKinds[kind]
+}
+
+export function listNotes(notes: Cells, kind: NoteKind): (readonly [Path, Siblings])[] {
+  return [...notes.all()].filter(([path]) => isNoteOf(kind, path))
+}
+
+/** Stages a note, or its removal if `value` is undefined. Either supersedes what the cell holds. */
+export function writeNote(
+  change: ChangeSet,
+  entry: Entry,
+  path: Path,
+  value: Uint8Array | undefined,
+  expires: number = 0,
+): void {
+  change.repair(entry, cellKey(notesTypeId, path), change.cells(entry, notesType).get(path), value, expires)
+}
+
+export function noteExistence(change: ChangeSet, entry: Entry): void {
+  writeNote(change, entry, rootPath, encodedTrue)
+}
+
+export function hasExistenceNote(entry: Entry): boolean {
+  return entry.cells(notesTypeId).get(rootPath).length > 0
+}
+
+/**
+ * Reports whether the entry was deleted concurrently with an update: the update's values are live, but the note of the
+ * entry's creation is gone. Values with a time to live do not count, because the note would have to expire with them.
+ */
+export function isDeletedAndUpdated(entry: Entry): boolean {
+  if (isReservedKey(entry.key) || !entry.types().some(notesExistence) || hasExistenceNote(entry)) return false
+  return hasLastingValue(entry.types(), (type) => entry.cells(type))
+}
+
+export function notesExistence(type: TypeId): boolean {
+  return typeOf(type)?.notesExistence === true
+}
+
+function hasLastingValue(
+  types: readonly TypeId[],
+  cellsOf: (type: TypeId) => Cells,
+  matches: (sibling: Sibling) => boolean = () => true,
+): boolean {
+  for (const type of types.filter(notesExistence)) {
+    for (const [, siblings] of cellsOf(type).all())
+      if (siblings.some((sibling) => sibling.expires === 0 && matches(sibling))) return true
+  }
+  return false
+}
+
+/** Brings the notes of the entries that a transaction changes up to date. Call it after the last operation. */
+export function updateNotes(change: ChangeSet): void {
+  change.eachChanged((entry, writes, isCleared) => {
+    if (isReservedKey(entry.key)) return
+    if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes)
+    if (!writes.some(isLastingWrite) || change.cells(entry, notesType).get(rootPath).length > 0) return
+    // An entry that still has values from before a concurrent deletion stays without the note.
+    const isOlder = (sibling: Sibling): boolean => !change.isOwn(sibling)
+    const isCreated = entry.types().length === 0 || !hasLastingValue(entry.types(), stagedCells(change, entry), isOlder)
+    if (isCreated) noteExistence(change, entry)
+  })
+}
+
+function isLastingWrite({ type, value, expires }: CellWrite): boolean {
+  return value !== undefined && expires === 0 && notesExistence(type)
+}
+
+function isRemovalOrExpiring({ type, value, expires }: CellWrite): boolean {
+  return type !== notesTypeId && (value === undefined || expires !== 0)
+}
+
+function stagedCells(change: ChangeSet, entry: Entry): (type: TypeId) => Cells {
+  return (id) => change.cells(entry, { id })
+}
+
+function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly CellWrite[]): void {
+  if (entry.cells(notesTypeId).empty) return
+  const cellsOf = stagedCells(change, entry)
+  const types = change.types(entry)
+  const isEmptied = ({ type, path }: CellWrite): boolean => type !== notesTypeId && cellsOf(type).get(path).length === 0
+  const isObsolete = (path: Path): boolean => {
+    if (types.length === 0) return true
+    if (path === rootPath) return !hasLastingValue(types, cellsOf)
+    // A kept value must not be restored after its field was removed.
+    return isNoteOf('kept', path) && writes.some(isEmptied) && !change.wrote(entry, notesTypeId, path)
+  }
+  for (const [path] of [...cellsOf(notesTypeId).all()]) if (isObsolete(path)) writeNote(change, entry, path, undefined)
+}
