@@ -13,7 +13,7 @@ import { isReservedKey } from '../base/reserved-keys.ts'
 import { pathOf, rootPath, type Path, type Sibling, type Siblings, type TypeId } from './cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type CrdtType } from './crdt-type-interface.ts'
-import type { CellWrite } from './delta.ts'
+import { bytesToWrite, type CellWrite } from './delta.ts'
 import { typeOf } from './types/all-types.ts'
 
 export const notesType: CrdtType<undefined> = {
@@ -96,6 +96,16 @@ export function updateNotes(change: ChangeSet): void {
     const isCreated = entry.types().length === 0 || !hasLastingValue(entry.types(), stagedCells(change, entry), isOlder)
     if (isCreated) noteExistence(change, entry)
   })
+}
+
+/** Upper bounds on what `updateNotes` adds to a delta that changes this entry, for callers that fill deltas. */
+export function maxNoteUpdates(entry: Entry): { readonly writes: number; readonly sizeBytes: number } {
+  let [writes, sizeBytes] = [1, bytesToWrite(entry.key, cellKey(notesTypeId, rootPath), encodedTrue, 0)]
+  for (const [path, siblings] of entry.cells(notesTypeId).all()) {
+    writes++
+    sizeBytes += bytesToWrite(entry.key, cellKey(notesTypeId, path), undefined, siblings.length)
+  }
+  return { writes, sizeBytes }
 }
 
 function isLastingWrite({ type, value, expires }: CellWrite): boolean {

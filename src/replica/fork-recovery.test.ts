@@ -1,6 +1,11 @@
 /** What a replica keeps when a snapshot replaces its content. */
 import { expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
+import type { ChangeSet } from '../crdt/change-set.ts'
+import { hasExistenceNote } from '../crdt/entry-notes.ts'
+import { requireOperation } from '../crdt/types/all-types.ts'
+import { record } from '../crdt/types/record.ts'
+import type { Space } from './space.ts'
 import { originId, type Dot } from '../crdt/version-vector.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
@@ -62,19 +67,18 @@ test('[R18] nothing remains of a longer losing history: neither its context nor 
   expect(inside(here)).toContainEqual([stays.origin, 3])
 })
 
-/** The elements that one of two clones added to a set in these steps, after it merged the snapshot of the other. */
-function rescued(steps: readonly (readonly string[])[], waitingBytes: number, origins: number): number {
+type Step = (change: ChangeSet, space: Space) => unknown
+
+/** The space of a replica that received these steps from one of two clones, and then the snapshot of the other. */
+function rescued(steps: readonly Step[], keys: readonly string[], waitingBytes = 0, origins = 0): Space {
   const epoch = '6'.repeat(16)
   const rows = new MapRows()
   const here = openReplica(rows, 'c'.repeat(16))
   const there = openReplica(new MapRows(), 'd'.repeat(16))
   const [lost, stays] = [1, 2].map(() => openReplica(new MapRows(), 'a'.repeat(16), { epoch })) as [Replica, Replica]
-  const add = set.operations['add'] as NonNullable<(typeof set.operations)['add']>
-  for (const values of steps) {
+  for (const step of steps) {
     const from = lost.open('s')
-    const { dot } = lost.transact(from, { nowMs, agent: 'a', reason: undefined }, (change) =>
-      change.run(from.entry('names'), set, add, { values }),
-    )
+    const { dot } = lost.transact(from, { nowMs, agent: 'a', reason: undefined }, (change) => step(change, from))
     give(dot as Dot, lost, here)
     commit(lost, new MapRows())
     commit(here, rows)
@@ -85,11 +89,11 @@ function rescued(steps: readonly (readonly string[])[], waitingBytes: number, or
   const { positions } = there.open('s').state()
   const space = here.open('s')
   space.staging = new SnapshotStaging(space.number)
-  const snapshot = { positions, ranges: new LeafRanges(new Uint8Array(0)), lastKeys: [], keys: new Set(['names']) }
+  const snapshot = { positions, ranges: new LeafRanges(new Uint8Array(0)), lastKeys: [], keys: new Set(keys) }
   here.putLocal(localKey('waits'), new Uint8Array(waitingBytes))
   for (let at = 0; at < origins; at++) space.vector.set(originId(at.toString(16).padStart(32, 'f')), 1)
   recoverFromFork(here, space, snapshot, nowMs)
-  return set.read(space.entry('names').cells(set.id)).value.length
+  return space
 }
 
 test.each([
@@ -97,8 +101,21 @@ test.each([
   ['while more bytes wait for the disk than programs may write', limits.uncommittedBytes - 100_000, 0],
   ['in a space with very many origins', 0, limits.spaceOrigins],
 ])('data that would be lost is rewritten, %s', (_, waitingBytes, origins) => {
-  const steps = [1, 2].map((step) => Array.from({ length: 600 }, (__, i) => `${step}-${i}${'x'.repeat(900)}`))
-  expect(rescued(steps, waitingBytes, origins)).toBe(1200)
+  const steps = [1, 2].map((step): Step => {
+    const values = Array.from({ length: 600 }, (__, i) => `${step}-${i}${'x'.repeat(900)}`)
+    return (change, space) => change.run(space.entry('names'), set, requireOperation(set, 'add'), { values })
+  })
+  const names = rescued(steps, ['names'], waitingBytes, origins).entry('names')
+  expect(set.read(names.cells(set.id)).value).toHaveLength(1200)
+})
+
+test('rewritten records fit into deltas together with the notes of their existence', () => {
+  const keys = Array.from({ length: 6_000 }, (_, at) => `${at}`)
+  const steps = [keys.slice(0, 3_000), keys.slice(3_000)].map((some): Step => (change, space) => {
+    for (const key of some) change.run(space.entry(key), record, requireOperation(record, 'set'), { fields: { x: 1 } })
+  })
+  const space = rescued(steps, keys)
+  expect(keys.filter((key) => space.entry(key).exists && hasExistenceNote(space.entry(key)))).toHaveLength(6_000)
 })
 
 test('a delta that depends on the abandoned part of a closed origin is applied without waiting for it', () => {

@@ -23,6 +23,7 @@ import { limits } from '../base/limits.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import { hasDot, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
 import { bytesToWrite, decodeDelta, type Delta } from '../crdt/delta.ts'
+import { maxNoteUpdates } from '../crdt/entry-notes.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
 import { winningSibling, typeOf } from '../crdt/types/all-types.ts'
 import type { ChainHead } from '../wire/frame-types.ts'
@@ -292,6 +293,7 @@ function rescue(
   }
   let batch: typeof cells extends Map<string, infer Cell> ? Cell[] : never = []
   let sizeBytes = 0
+  let noteWrites = 0
   const write = (): void => {
     if (batch.length === 0) return
     replica.transact(space, { nowMs, agent: 'skein', reason: 'rescued', rescues: true }, (change) => {
@@ -300,7 +302,7 @@ function rescue(
       }
     })
     batch = []
-    sizeBytes = 0
+    sizeBytes = noteWrites = 0
   }
   const all = [...cells.values()]
   const sizeOf = ({ key, name, value, removed }: (typeof all)[number]): number =>
@@ -313,9 +315,14 @@ function rescue(
     write()
   }
   for (const cell of all) {
+    if (batch.at(-1)?.key !== cell.key) {
+      const notes = maxNoteUpdates(space.entry(cell.key))
+      noteWrites += notes.writes
+      sizeBytes += notes.sizeBytes
+    }
     batch.push(cell)
     sizeBytes += sizeOf(cell)
-    if (sizeBytes > rescueBytes || batch.length >= limits.deltaWrites / 2) write()
+    if (sizeBytes > rescueBytes || batch.length + noteWrites >= limits.deltaWrites / 2) write()
   }
   write()
 }

@@ -6,7 +6,9 @@
 import { limits } from '../base/limits.ts'
 import type { Sibling } from '../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../crdt/hybrid-clock.ts'
+import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import { bytesToWrite, decodeDelta } from '../crdt/delta.ts'
+import { maxNoteUpdates } from '../crdt/entry-notes.ts'
 import { nodeOf } from '../crdt/version-vector.ts'
 import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
@@ -62,6 +64,8 @@ export function migrateToGeneration(
     if (key.startsWith(systemKeys.pinningPrefix)) return false
     if (isSystemKey(key) && !systemKeys.moved.includes(key)) continue
     for (const sibling of space.entry(key).siblings()) {
+      // Notes refer to the dots of the old generation. The writes below note the existence of their entries anew.
+      if (sibling.name.charCodeAt(0) === notesTypeId) continue
       const item = { key, sibling }
       moving.push(item)
       remainingBytes -= sizeOf(item)
@@ -84,8 +88,10 @@ export function migrateToGeneration(
       sizeBytes = 0
     }
     for (const item of items) {
+      if (batch.at(-1)?.key !== item.key) sizeBytes += maxNoteUpdates(next.entry(item.key)).sizeBytes
       batch.push(item)
       sizeBytes += sizeOf(item)
+      // Each value may add one note, so a batch has at most half of a delta's writes.
       if (sizeBytes > limits.deltaBytes / 2 || batch.length >= limits.deltaWrites / 2) write()
     }
     if (batch.length > 0) write()

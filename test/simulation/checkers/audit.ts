@@ -38,7 +38,7 @@ function cellsOf(disk: SimDisk, space: Space): AuditedCell[] {
   for (const [rowKey, row] of disk.list(spaceRange(table.entry, space.number))) {
     const key = entryKeyOf(rowKey)
     const entry = space.entries.fromRow(key, row, disk)
-    for (const type of entry.types()) {
+    for (const type of entry.storedTypes) {
       for (const [path, siblings] of entry.cells(type).all()) cells.push([key, type, path, siblings])
     }
   }

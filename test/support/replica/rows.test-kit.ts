@@ -80,7 +80,7 @@ export function cellsOf(rows: MapRows, space: Space): (readonly [string, TypeId,
   for (const [rowKey, row] of rows.list(spaceRange(table.entry, space.number))) {
     const key = entryKeyOf(rowKey)
     const entry = space.entries.fromRow(key, row)
-    for (const type of entry.types()) {
+    for (const type of entry.storedTypes) {
       for (const [path, siblings] of entry.cells(type).all()) cells.push([key, type, path, siblings])
     }
   }
