@@ -1,4 +1,3 @@
 /** The entry point `@skein/core/mcp`: the MCP server over standard input and output. */
-export { ReadVersions } from '../service/mcp/last-read-versions.ts'
 export { serveJsonLines } from '../service/mcp/stdio.ts'
 export { loadToolSets } from '../service/mcp/tool-sets.ts'

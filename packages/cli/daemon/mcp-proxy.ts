@@ -145,14 +145,12 @@ function createConnector(call: Call, suffix: string, plugins: readonly Plugin[])
  * than a failure at startup.
  */
 async function startFallbackServer(call: Call, plugins: readonly Plugin[], cause: Error): Promise<Duplex> {
-  const [{ duplexPair }, { serveJsonLines }, { loadToolSets }, { defaultPlugins }, { ReadVersions }] =
-    await Promise.all([
-      import('node:stream'),
-      import('@skein/core/mcp'),
-      import('@skein/core/mcp'),
-      import('./plugins.ts'),
-      import('@skein/core/mcp'),
-    ])
+  const [{ duplexPair }, { serveJsonLines }, { loadToolSets }, { defaultPlugins }] = await Promise.all([
+    import('node:stream'),
+    import('@skein/core/mcp'),
+    import('@skein/core/mcp'),
+    import('./plugins.ts'),
+  ])
   const [near, far] = duplexPair()
   const reject = (): never => {
     const { code = '' } = cause as { readonly code?: string }
@@ -160,9 +158,8 @@ async function startFallbackServer(call: Call, plugins: readonly Plugin[], cause
   }
   const sets = await loadToolSets([...defaultPlugins(), ...plugins], call.text('tools'))
   const options = { input: far, output: far, maxBufferSize: limits.requestBytes * 2, sets, space: undefined }
-  const reads = { versions: new ReadVersions(), caller: '' }
-  void serveJsonLines({ ...options, reads, agentOf: () => undefined, call: async () => reject(), watch: reject }).then(
-    () => far.end(),
+  void serveJsonLines({ ...options, agentOf: () => undefined, call: async () => reject(), watch: reject }).then(() =>
+    far.end(),
   )
   return near.on('error', () => undefined)
 }

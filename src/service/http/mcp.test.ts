@@ -5,7 +5,6 @@ import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { afterEach, expect, test, vi } from 'vitest'
-import { defineSpace } from '../../node/api/define-space.ts'
 import { clash } from '../../../test/support/node/conflicts/clash.test-kit.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { serveNode, temporaryDir, type ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
@@ -62,27 +61,27 @@ test.each([
 test.each([
   ['2025', {}],
   ['2026', pinned],
-])('[M37] edits by a client of the %s protocol are based on what it has read', async (_, options) => {
+])('[M37] an edit by a client of the %s protocol depends on its quote, or on `basedOn`', async (_, options) => {
   const it = await node()
-  const docs = it.node.space('docs', defineSpace({ rules: [{ rule: 'text' }] })).as({ agent: 'bob' })
+  const plan = it.node.space('docs').as({ agent: 'bob' }).text('plan')
   const client = await agent(it, { path: '/mcp?tools=docs', options })
-  const other = await agent(it, { path: '/mcp?tools=docs', options, headers: { 'skein-agent': 'other' } })
-  const keys = ['by-tool', 'by-resource', 'read-again', 'unread']
-  for (const key of keys) docs.text(key).insert(0, 'Intro. Deploy on Friday. Outro.')
-  for (const key of ['by-tool', 'read-again']) await call(client, 'read_document', { key })
-  await client.readResource({ uri: 'skein://entries/docs/by-resource' })
-  for (const key of keys) docs.text(key).replace('Friday', 'Monday')
-  await call(client, 'read_document', { key: 'read-again' })
-  for (const key of keys) {
-    // Neither another agent's read nor an own edit elsewhere shows this agent what Bob wrote.
-    await call(other, 'read_document', { key })
-    await call(client, 'edit_document', { key, find: 'Intro', replace: 'Summary' })
-    expect(docs.text(key).get().conflicts).toBeUndefined()
-    expect(await call(client, 'edit_document', { key, find: 'on Mon', replace: 'by Sun' })).toEqual({ edited: true })
-  }
-  await vi.waitFor(() => {
-    expect(keys.filter((key) => docs.text(key).get().conflicts?.length === 1)).toEqual(['by-tool', 'by-resource'])
-  }, 60_000)
+  const edit = (find: string, replace: string, basedOn?: unknown) =>
+    call(client, 'edit_document', { key: 'plan', find, replace, basedOn }) as Promise<{ readonly version?: string }>
+  plan.insert(0, 'Intro. Deploy on Friday.')
+  const read = (await call(client, 'read_document', { key: 'plan' })) as { readonly version: string }
+  plan.replace('Friday', 'Monday')
+
+  expect(await edit('Friday', 'Sunday')).toMatchObject({ error: 'invalid_argument' })
+  expect(await edit('Intro', 'Summary')).toEqual({ edited: true })
+  const { value, version } = plan.get()
+  expect(await edit('Summary', 'Approved', read.version)).toMatchObject({
+    error: 'version_mismatch',
+    action: expect.stringContaining('Reconsider') as string,
+    details: { value, version },
+  })
+  const approved = await edit('Summary', 'Approved', version)
+  expect(await edit('Deploy', 'Ship', approved.version)).toMatchObject({ edited: true })
+  expect(plan.get().value).toBe('Approved. Ship on Monday.')
 })
 
 /** Clients do not cope with a server that forgets their session, after an idle night or a restart. */

@@ -6,7 +6,6 @@ import type { FastifyRequest } from 'fastify'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { McpHandler, McpRequest } from '../mcp/http-handler.ts'
-import { ReadVersions } from '../mcp/last-read-versions.ts'
 import type { mcpServer } from '../mcp/server.ts'
 import { loadToolSets } from '../mcp/tool-sets.ts'
 import { whileAuthorized } from '../auth/authorization-timer.ts'
@@ -35,7 +34,6 @@ export class McpRoute {
   readonly #service: Service
   readonly #streams: Slots
   readonly #createServer: typeof mcpServer | undefined
-  readonly #versions = new ReadVersions()
   #handler: Promise<McpHandler> | undefined = undefined
 
   /** `createServer` overrides Skein's MCP server, for tests. */
@@ -82,7 +80,6 @@ export class McpRoute {
       sets,
       space: (query as { readonly space?: string }).space,
       agentOf: (client = userAgent) => (caller.agent === undefined ? (agent ?? client) : undefined),
-      reads: { versions: this.#versions, caller: caller.id },
       ...this.#operations(() => caller, call.recheck),
     })
   }
@@ -115,7 +112,6 @@ export class McpRoute {
       sets,
       space,
       agentOf: (client = 'mcp') => agent ?? (caller.agent === undefined ? `${client}-${suffix}` : undefined),
-      reads: { versions: this.#versions, caller: caller.id, session: suffix },
       ...this.#operations(
         () => admit(1),
         () => admit(0),

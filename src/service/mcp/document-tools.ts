@@ -1,6 +1,7 @@
 /**
  * Tools for documents that agents and people edit together. Edits quote the text to replace rather than an offset,
- * because models count poorly.
+ * because models count poorly. The quote is also the edit's precondition, so typing elsewhere in the document does not
+ * reject it. An agent whose edit depends on the whole document passes `basedOn`.
  */
 import { invalid, object, string } from '../../base/schema.ts'
 import { tool, type Tool } from './tool.ts'
@@ -22,8 +23,15 @@ export const documentTools: readonly Tool[] = [
     isIdempotent: false,
     description:
       'Replace a passage of a document, keeping its formatting. `find` must occur exactly once; without it, the text is appended. To start a document for Tiptap, pass `fragment: "default"`.',
-    input: object({ key: string, 'find?': string, replace: string, 'fragment?': string, 'space?': string }),
-    async run(context, { key, find = '', replace, fragment, space = defaultSpace }) {
+    input: object({
+      key: string,
+      'find?': string,
+      replace: string,
+      'fragment?': string,
+      'basedOn?': { ...string, description: 'The version you read, to fail if anything changed since' },
+      'space?': string,
+    }),
+    async run(context, { key, find = '', replace, fragment, basedOn, space = defaultSpace }) {
       const operation = {
         type: 'text',
         op: 'replace',
@@ -31,8 +39,13 @@ export const documentTools: readonly Tool[] = [
         text: replace,
         ...(fragment !== undefined && { fragment }),
       }
-      await context.write('op', { space, key, operation, idempotencyKey: crypto.randomUUID() })
-      return { edited: true }
+      const write = { space, key, operation, idempotencyKey: crypto.randomUUID() }
+      if (basedOn === undefined) {
+        await context.write('op', write)
+        return { edited: true }
+      }
+      // Return the version only here. Otherwise it could cover changes that the agent has not read.
+      return { edited: true, version: (await context.write('op', { ...write, basedOn })).version }
     },
   }),
   tool({

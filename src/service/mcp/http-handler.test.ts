@@ -3,7 +3,6 @@ import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import { workTools } from './work-tools.ts'
 import { McpHandler } from './http-handler.ts'
-import { ReadVersions } from './last-read-versions.ts'
 
 test('the oldest session is evicted for a new one, and its client is still served', async () => {
   const closing = new AbortController()
@@ -18,7 +17,6 @@ test('the oldest session is evicted for a new one, and its client is still serve
       request: new Request('http://localhost/mcp', { method, headers }),
       body,
       caller: 'local',
-      reads: { versions: new ReadVersions(), caller: 'local' },
       sets: [{ tools: workTools }],
       call: async () => ({}),
       agentOf: () => 'codex',

@@ -62,7 +62,7 @@ export class McpHandler {
   async #openSession({ request, body, caller, watch, ...options }: McpRequest): Promise<Response> {
     const tasks = new AgentTasks(options.call)
     const session = randomUUID()
-    const server = this.#createServer({ ...options, call: tasks.call, reads: { ...options.reads, session } })
+    const server = this.#createServer({ ...options, call: tasks.call })
     const end = (): void => void server.close()
     const slot = this.#quota.hold(caller, end)
     if (this.#quota.size > limits.mcpSessions) this.#quota.oldestOfLargest()?.item()
