@@ -156,7 +156,16 @@ export type { KeyStatus, RotateOptions } from './node/fleet/fleet-keys.ts'
 export { newFleetKey } from './node/security/fleet-key.ts'
 
 // Tasks, claims, and JSON Lines export
-export type { NextOptions, Outcome, TakenTask, TaskQueue, TaskPage, TaskQuery } from './tasks/task-operations.ts'
+export type { BasedOn, Versions } from './base/based-on-validation.ts'
+export type {
+  AttemptWriteOptions,
+  NextOptions,
+  Outcome,
+  TakenTask,
+  TaskQueue,
+  TaskPage,
+  TaskQuery,
+} from './tasks/task-operations.ts'
 export type { AttemptView, TaskView } from './tasks/task-view.ts'
 export type { NewTask } from './tasks/task-spec.ts'
 export type { Held, HoldOptions, Work } from './crdt/handles/with-claim.ts'

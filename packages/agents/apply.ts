@@ -18,14 +18,13 @@ import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import { beginRollout } from './plan-rollout.ts'
 import { isEqual, rejectSecrets, recordedStatePrefix } from '@skein/core/tasks'
 import type { SpaceHandle } from '@skein/core'
+import type { Versions } from '@skein/core/util'
 import {
   agentOf,
-  checkConditions,
   requirePermission,
   type Caller,
   type KeyedOperation,
   type Service,
-  type VersionConditions,
   type WriteRequest,
 } from '@skein/core/plugin'
 import {
@@ -42,7 +41,8 @@ import type { ValueOf } from '@skein/core/schema'
 
 export type ApplyResponse = ValueOf<typeof applied>
 export type ManifestChange = ApplyResponse['changes'][number]
-type ApplyQuery = ValueOf<typeof applyArguments> & Pick<VersionConditions, 'ifMatch'>
+/** `basedOn` is the version of the record, in a request with one manifest. */
+type ApplyQuery = ValueOf<typeof applyArguments> & { readonly basedOn?: string }
 
 /** The space that a change is written to, and the author and reason to record with the change. */
 export interface Authored extends Pick<WriteRequest, 'agent' | 'reason'> {
@@ -84,7 +84,10 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
   // Nothing is awaited from here until all writes are applied, so no other write can change the records in between.
   const author = authorOf(service, caller, query)
   const planner = new ApplyPlanner(handle, query, author)
-  if (handle !== undefined) for (const key of manifests.keys()) checkConditions(handle, key, query)
+  const [firstKey = ''] = manifests.keys()
+  const basedOn = query.basedOn === undefined ? undefined : { [firstKey]: query.basedOn }
+  // Check the precondition now, so that it also applies to a dry run and to a manifest that changes nothing.
+  if (basedOn !== undefined) handle?.transact(() => undefined, { basedOn })
   const changes = [...manifests.values()]
     .sort((a, b) => (a.kind === b.kind ? 0 : a.kind === 'plan' ? -1 : 1))
     .map(({ kind, id, file, at }) =>
@@ -112,7 +115,7 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
   // Protect the space from its first manifest on, so that no records can be planted before a controller starts.
   const marker = { key: controllerMarkerKey, type: 'record', op: 'set', fields: controllerMarker }
   const needsMarker = writes.length > 0 && handle?.has(controllerMarkerKey) !== true
-  await writeAll(service, caller, query, needsMarker ? [marker, ...writes] : writes)
+  await writeAll(service, caller, query, needsMarker ? [marker, ...writes] : writes, basedOn)
   return response
 }
 
@@ -150,8 +153,10 @@ export async function writeAll(
   caller: Caller,
   { space, agent, reason }: Authored,
   operations: readonly KeyedOperation[],
+  basedOn?: Versions,
 ): Promise<void> {
   const writing = {
+    ...(basedOn !== undefined && { basedOn }),
     allowReserved: true,
     ...(agent !== undefined && { agent }),
     ...(reason !== undefined && { reason }),

@@ -17,7 +17,7 @@ import {
 } from './agent-lifecycle.ts'
 import { listAgents } from './list-agents.ts'
 import { listCustomers } from './list-customers.ts'
-import { authorship, operation, versionConditions as versions } from '@skein/core/plugin'
+import { authorship, basedOnVersion, operation } from '@skein/core/plugin'
 import { activityFields, agentPageFields, agentQuerySchema } from '@skein/health/activity'
 import {
   anything,
@@ -95,6 +95,8 @@ export const applied = object({
 const applyCodes = [
   'not_found',
   'version_mismatch',
+  'invalid_token',
+  'replica_behind',
   'too_large',
   'invalid_argument',
   'store_full',
@@ -161,7 +163,7 @@ export const agentOperations = [
     ...ofAgent,
     body: 'manifest',
     summary: 'Applies the manifest of one agent.',
-    parameters: object({ ...inSpace, manifest: ownManifest, 'ifMatch?': versions['ifMatch?'], ...applying }),
+    parameters: object({ ...inSpace, manifest: ownManifest, 'basedOn?': basedOnVersion, ...applying }),
     response: applied,
     codes: applyCodes,
     run(service, caller, { manifest, name, ...query }) {

@@ -3,7 +3,7 @@ import { uptime } from 'node:os'
 import { SkeinError, type Value } from '@skein/core/common'
 import { maxTimerMs, monotonicClock, runOperation, sleep } from '@skein/core/util'
 import { AttemptProtocol, type WorkStep } from './attempt-machine.ts'
-import type { AttemptView, Outcome, TakenTask, TaskQueue } from '@skein/core'
+import type { AttemptView, AttemptWriteOptions, Outcome, TakenTask, TaskQueue } from '@skein/core'
 import { failureOf } from './effect.ts'
 import type { AddOptions, AnswerOptions, Callable, TaskDefinition } from './task-definition.ts'
 
@@ -111,8 +111,8 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   /**
    * Writes to the space in one transaction, which fails with `stale_fence` if another attempt has taken over the task.
    */
-  async write(write: (tx: Tx) => unknown): Promise<void> {
-    await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write))
+  async write(write: (tx: Tx) => unknown, options?: AttemptWriteOptions): Promise<void> {
+    await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write, undefined, options))
   }
 
   /**
@@ -145,11 +145,11 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
    * Completes the task. `write` runs in the same transaction. If another attempt has completed the task, this fails with
    * `stale_fence` and does not run `write`, although the result of an effect is still recorded.
    */
-  async finish(result: Result, write?: (tx: Tx) => unknown): Promise<void> {
+  async finish(result: Result, write?: (tx: Tx) => unknown, options?: AttemptWriteOptions): Promise<void> {
     const outcome = this.#outcomeOf(result)
     // If the provider has accepted the call but not completed it, skip `write`. The provider is polled later, and
     // `write` must only be recorded with a final result.
-    await this.end(outcome, 'result' in outcome ? write : undefined)
+    await ('result' in outcome ? this.end(outcome, write, options) : this.end(outcome))
   }
 
   /**
@@ -174,8 +174,8 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   }
 
   /** @internal */
-  async end(outcome: Outcome, write?: (tx: Tx) => unknown): Promise<void> {
-    await this.#whileHeld(() => this.#tasks.finish(this.id, this.taken.attempt, outcome, write))
+  async end(outcome: Outcome, write?: (tx: Tx) => unknown, options?: AttemptWriteOptions): Promise<void> {
+    await this.#whileHeld(() => this.#tasks.finish(this.id, this.taken.attempt, outcome, write, options))
     this.#markOver()
   }
 

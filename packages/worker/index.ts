@@ -37,5 +37,6 @@ export type {
   TaskPage,
   TaskQuery,
   TaskQueue,
+  AttemptWriteOptions,
   TaskView,
 } from '@skein/core'

@@ -65,3 +65,20 @@ export function versionsOf(basedOn: BasedOn, key: string | undefined): Versions 
   const message = 'basedOn must map keys to versions in a transaction, such as { [key]: version }'
   throw new SkeinError('invalid_argument', message, { argument: 'basedOn' })
 }
+
+/**
+ * Returns the keys that `versions` names although no operation of the request writes them. Throws `too_large` if there
+ * are more than `limits.premises`.
+ */
+export function premiseKeys(versions: Versions, operations: readonly { readonly key: string }[]): string[] {
+  const written = new Set(operations.map(({ key }) => key))
+  const keys = Object.keys(versions).filter((key) => !written.has(key))
+  checkPremiseCount(keys.length)
+  return keys
+}
+
+export function checkPremiseCount(count: number): void {
+  if (count <= limits.premises) return
+  const message = `basedOn must name at most ${limits.premises} entries that the transaction does not write`
+  throw new SkeinError('too_large', message, { limit: limits.premises })
+}

@@ -56,8 +56,9 @@ const everyApplication = {
 
 const rejectedWrites = {
   version_mismatch: {
-    meaning: 'A precondition failed: the entry or the conflict has changed since the caller read it.',
-    action: 'Read it again and reconsider the write. The details have the current `version` or `revision`.',
+    meaning: 'An entry named in `basedOn`, or the conflict being decided, has changed since the caller read it.',
+    action:
+      'Reconsider the write in view of the current state. The details have the `version` of the entry and, unless it is large, its `value`; or the `revision` of the conflict.',
   },
   claim_held: {
     meaning: 'Another agent holds the claim and it has not expired.',

@@ -5,7 +5,7 @@
  * Otherwise the write leaves a note in the entry, because a change that this node has not received can only be seen
  * after a merge. The note lists the write's *premises*, which are the entries that it read but did not write.
  */
-import { anyVersion, splitBasedOn, type Versions } from '../base/based-on-validation.ts'
+import { anyVersion, checkPremiseCount, splitBasedOn, type Versions } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
 import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -93,10 +93,7 @@ export function noteConditionalWrites(change: ChangeSet, versions: Versions, ent
   const premises = Object.keys(versions)
     .filter((key) => !changed.has(key) && versions[key] !== anyVersion)
     .map((key): Value => [key, versionOf(summarizeEntry(entryOf(key)).heads)])
-  if (premises.length > limits.premises) {
-    const message = `basedOn must name at most ${limits.premises} entries that the transaction does not write`
-    throw new SkeinError('too_large', message, { limit: limits.premises })
-  }
+  checkPremiseCount(premises.length)
   const overwriting = written.filter(({ puts }) => puts.some(({ type }) => typeOf(type)?.overwrites === true))
   const bearer = premises.length === 0 ? undefined : (overwriting[0] ?? written[0])
   for (const each of written) {

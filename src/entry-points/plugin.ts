@@ -46,16 +46,14 @@ export type { EventHead, EventRow } from '../service/entries/encode-event-rows.t
 export type { FoundEntry } from '../service/entries/substring-search.ts'
 export { maxKeySuffix } from '../service/entries/prefixes.ts'
 export type { GroupResponse, GroupRow } from '../service/entries/write-groups.ts'
-export {
-  checkConditions,
-  type AppliedWrite,
-  type KeyedOperation,
-  type TransactResult,
-  type TypedOperation,
-  type VersionConditions,
-  type WriteOutcome,
-  type WriteRequest,
-  type SessionResponses,
+export type {
+  AppliedWrite,
+  KeyedOperation,
+  TransactResult,
+  TypedOperation,
+  WriteOutcome,
+  WriteRequest,
+  SessionResponses,
 } from '../service/entries/writes.ts'
 export type { PeerView, VerifiedSpace } from '../service/fleet-view.ts'
 export { pickFields, tool, type Tool, type ToolContext, type ToolInput } from '../service/mcp/tool.ts'
@@ -73,7 +71,7 @@ export type {
 } from '../service/operation-types.ts'
 export { operation, type OperationTypes } from '../service/operation.ts'
 export { writeResponseFields } from '../service/operations/common-response-schemas.ts'
-export { authorship, paging, versionConditions, writeParameters, writeStatuses } from '../service/common-parameters.ts'
+export { authorship, paging, basedOnVersion, writeParameters, writeStatuses } from '../service/common-parameters.ts'
 export type { HealthChecks, HealthFindings, HealthScope, Plugin, PluginProblem, Symptom } from '../service/plugin.ts'
 export type { Deadlines, EntryResponse, NodeView, Page, Paging, Service } from '../service/service.ts'
 export { existingTasksOf } from '../service/existing-tasks-lookup.ts'

@@ -1,8 +1,10 @@
 /** Parameters that several operations share. */
+import type { BasedOn, Versions } from '../base/based-on-validation.ts'
 import { limits } from '../base/limits.ts'
 import {
   count,
   listOf,
+  mapOf,
   object,
   oneOf,
   string,
@@ -13,7 +15,7 @@ import {
 } from '../base/schema.ts'
 import type { Paging } from './service.ts'
 import { defaultTimeoutMs, waitPattern } from './entries/write-concern.ts'
-import type { VersionConditions, WriteRequest } from './entries/writes.ts'
+import type { WriteRequest } from './entries/writes.ts'
 
 export const paging: FieldsOf<Paging> = {
   'limit?': {
@@ -111,12 +113,25 @@ export const writeParameters: FieldsOf<WriteRequest> = {
   },
 }
 
-export const versionConditions: FieldsOf<VersionConditions> = {
-  'ifMatch?': { ...string, description: 'Only if the entry has this version on this node; `*`: only if it exists.' },
-  'ifNoneMatch?': {
-    ...string,
-    description: 'Only if the entry has a different version; `*`: only if it does not exist.',
-  },
+const versionMeaning = 'Empty for an entry that must not exist, and `*` for one that must.'
+
+/** The precondition of a write to one entry, without premises. */
+export const basedOnVersion: Schema<string> = {
+  ...string,
+  description: `The \`version\` that was read. The write fails with \`version_mismatch\` if the entry has changed. ${versionMeaning}`,
+}
+
+/** The precondition of a transaction. */
+export const basedOnVersions: Schema<Versions> = mapOf(
+  string,
+  `The versions that were read, by key, also of entries that are not written. The write fails with \`version_mismatch\` if one has changed. ${versionMeaning}`,
+)
+
+/** The precondition of a write to one entry. */
+export const basedOn: Schema<BasedOn> = {
+  type: ['string', 'object'],
+  additionalProperties: string,
+  description: `${String(basedOnVersion['description'])} To name other entries too, give the versions by key.`,
 }
 
 export const writeStatuses: Readonly<Record<number, string>> = {

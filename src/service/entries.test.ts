@@ -94,7 +94,7 @@ test('a rejected write does not create its space', async () => {
   const release = { key: 'c', type: 'claim', op: 'release', fence: 1 }
   expect([
     await errorCodeOf('entries/k', 'DELETE', {}),
-    await errorCodeOf('entries/k/ops', 'POST', { body: { type: 'flag', op: 'on' }, headers: { 'if-match': '*' } }),
+    await errorCodeOf('entries/k/ops', 'POST', { body: { type: 'flag', op: 'enable' }, headers: { 'if-match': '*' } }),
     await errorCodeOf('transact', 'POST', {
       body: { operations: [{ key: 'k', type: 'counter', op: 'incr', by: 1 }, release] },
     }),
@@ -171,8 +171,10 @@ test('a conditional write succeeds only at that version of the entry', async () 
   expect(await write({ type: 'set', op: 'add', values: ['d'] }, { 'if-match': `"${old}"` })).toMatchObject({
     status: 412,
   })
-  const operations = [{ key: 'tags', type: 'set', op: 'add', values: ['d'], ifMatch: version }]
-  expect(await request('POST', '/v1/spaces/s/transact', { body: { operations } })).toMatchObject({ status: 412 })
+  const operations = [{ key: 'tags', type: 'set', op: 'add', values: ['d'] }]
+  expect(
+    await request('POST', '/v1/spaces/s/transact', { body: { operations, basedOn: { tags: version } } }),
+  ).toMatchObject({ status: 412 })
   const gone = await request('DELETE', path, { headers: { 'if-match': etag } })
   expect(gone.status).toBe(412)
 })

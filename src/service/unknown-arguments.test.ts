@@ -9,12 +9,11 @@ const entry = '/v1/spaces/s/entries/card'
 const transact = (operation: object): object => ({ operations: [{ key: 'card', ...operation }] })
 
 test.each([
-  ['ifMatch', 'POST', `${entry}/ops`, { ...set, ifMatch: '~00000000000000' }],
   ['ttlMs', 'POST', `${entry}/ops`, { ...set, ttlMs: 1_000 }],
   ['basedOn', 'POST', `${entry}/ops`, { ...set, basedOn: '' }],
-  ['ifNoneMatch', 'POST', '/v1/spaces/s/transact', transact({ ...set, ifNoneMatch: '*' })],
+  ['basedOn', 'POST', '/v1/spaces/s/transact', transact({ ...set, basedOn: '' })],
   ['fields', 'POST', '/v1/spaces/s/transact', transact({ op: 'delete', fields: ['owner'] })],
-  ['ifMatch', 'DELETE', entry, { ifMatch: '~00000000000000' }],
+  ['basedOn', 'DELETE', entry, { basedOn: '' }],
   ['dryRun', 'DELETE', '/v1/spaces/s', { dryRun: true }],
 ])('%s in the body of %s %s is rejected', async (argument, method, path, body) => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
@@ -57,22 +56,4 @@ test('an Idempotency-Key is rejected where it would not prevent a second executi
   const body = { space: 's', key: 'n', operation: { type: 'counter', op: 'incr', by: 1 } }
   const response = await it.request('POST', '/v1/call/op', { body, headers: { 'idempotency-key': 'k' } })
   expect(response.body).toMatchObject({ code: 'invalid_argument', details: { argument: 'Idempotency-Key' } })
-})
-
-test.each(['write', 'finish'])('ifMatch guards the operations of a task: %s', async (route) => {
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const card = it.node.space('s').record('card')
-  const versionOfCard = async (): Promise<unknown> => (await it.request('GET', entry)).body['version']
-  await card.set({ owner: null }).durable
-  const stale = await versionOfCard()
-  await card.set({ owner: 'ada' }).durable
-  const begun = await it.request('POST', '/v1/tasks/s/begin', { body: { task: 'take/1', input: null } })
-  const { attempt } = begun.body['task'] as { readonly attempt: string }
-  const take = (ifMatch: unknown) =>
-    it.request('POST', `/v1/tasks/s/${route}`, { body: { task: 'take/1', attempt, ...transact({ ...set, ifMatch }) } })
-
-  expect((await take(stale)).body).toMatchObject({ code: 'version_mismatch' })
-  expect(card.get().value).toEqual({ owner: 'ada' })
-  expect((await take(await versionOfCard())).status).toBe(200)
-  expect(card.get().value).toEqual({ owner: 'bob' })
 })

@@ -1,4 +1,5 @@
 /** The task operations of a space, shared by embedded nodes and remote clients. */
+import type { Versions as EntryVersions } from '../base/based-on-validation.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { Versions } from './task-index.ts'
 import { jsonValue, listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../base/schema.ts'
@@ -145,6 +146,15 @@ export interface TaskPage {
   readonly next?: string
 }
 
+/** The options of a write on behalf of an attempt. */
+export interface AttemptWriteOptions {
+  /**
+   * The versions that were read, by key, as in `transact`. After `version_mismatch`, nothing is written and the attempt
+   * continues.
+   */
+  readonly basedOn?: EntryVersions | undefined
+}
+
 export interface TaskQueue<Tx> {
   /** Adds a task, and resolves once it is durable. Resolves to false if it already exists with the same input. */
   add(id: string, task: NewTask, options?: Pick<BeginOptions, 'for'>): Promise<boolean>
@@ -157,9 +167,21 @@ export interface TaskQueue<Tx> {
    * Ends the attempt. Writes made by `write` are part of the same transaction. Throws `stale_fence` if the attempt does
    * not hold the task.
    */
-  finish(id: string, attempt: string, outcome: Outcome, write?: (tx: Tx) => unknown): Promise<void>
+  finish(
+    id: string,
+    attempt: string,
+    outcome: Outcome,
+    write?: (tx: Tx) => unknown,
+    options?: AttemptWriteOptions,
+  ): Promise<void>
   /** Writes on behalf of the attempt, once for each `request`. Throws `stale_fence` if the attempt does not hold the task. */
-  write(id: string, attempt: string, write: (tx: Tx) => unknown, request?: string): Promise<void>
+  write(
+    id: string,
+    attempt: string,
+    write: (tx: Tx) => unknown,
+    request?: string,
+    options?: AttemptWriteOptions,
+  ): Promise<void>
   /**
    * Decides an escalated task with one of its options. Any other task can be retried with `retry`, cancelled with
    * `drop`, or compensated with `undo`.

@@ -1,9 +1,11 @@
 /** The task queue of a space, for the embedding application or for one of the node's callers. */
+import { checkBasedOn, versionsOf } from '../../base/based-on-validation.ts'
+import { checkOptions } from '../../base/check-options.ts'
 import type { DispatcherOperation } from '../../tasks/dispatcher/input-output.ts'
 import type { TaskDispatcher } from '../../tasks/dispatcher/task-dispatcher.ts'
-import type { NextOptions, TakenTask, TaskQueue } from '../../tasks/task-operations.ts'
+import type { AttemptWriteOptions, NextOptions, TakenTask, TaskQueue } from '../../tasks/task-operations.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
-import { forApplication, type Transaction } from '../api/transaction.ts'
+import { forApplication, requireVersions, type Transaction } from '../api/transaction.ts'
 import type { SpaceTasks } from './dispatcher-driver.ts'
 
 /**
@@ -25,10 +27,14 @@ export function embeddedTasks(currentTasks: () => SpaceTasks, space: SpaceHandle
     next: (names, options = {}) => take(options, (dispatcher) => dispatcher.next(space, names, options)),
     begin: (id, task, options = {}) => take(options, (dispatcher) => dispatcher.begin(space, id, task, options)),
     heartbeat: (id, attempt, note) => run((dispatcher) => dispatcher.heartbeat(space, id, attempt, note)),
-    write: (id, attempt, work, request) =>
-      run((dispatcher) => dispatcher.write(space, id, attempt, restricted(work), request)),
-    finish: (id, attempt, outcome, work) =>
-      run((dispatcher) => dispatcher.finish(space, id, attempt, outcome, work && restricted(work))),
+    write: (id, attempt, work, request, options) =>
+      run((dispatcher) => dispatcher.write(space, id, attempt, restricted(work, options), request)),
+    finish: (id, attempt, outcome, work, options) => {
+      const isPlain = work === undefined && options?.basedOn === undefined
+      return run((dispatcher) =>
+        dispatcher.finish(space, id, attempt, outcome, isPlain ? undefined : restricted(work, options)),
+      )
+    },
     release: (id, from) => run((dispatcher) => dispatcher.release(id, from)),
     decide: async (...decision) => currentTasks().decide(space, ...decision),
     compensate: async (id, workflow) => currentTasks().compensate(space, id, workflow),
@@ -37,7 +43,18 @@ export function embeddedTasks(currentTasks: () => SpaceTasks, space: SpaceHandle
   }
 }
 
-/** An attempt's own writes share a transaction with the task's record, but must not write such records themselves. */
-function restricted(work: (tx: Transaction) => unknown): (tx: Transaction) => unknown {
-  return (tx) => work(forApplication(tx))
+/**
+ * An attempt's own writes share a transaction with the task's record, but must not write such records themselves.
+ * `basedOn` is checked only if the writes run, so that the retry of a request that succeeded is not rejected.
+ */
+function restricted(
+  work: ((tx: Transaction) => unknown) | undefined,
+  options: AttemptWriteOptions = {},
+): (tx: Transaction) => unknown {
+  const { basedOn } = checkOptions(options, ['basedOn'])
+  const versions = basedOn === undefined ? undefined : versionsOf(checkBasedOn(basedOn), undefined)
+  return (tx) => {
+    if (versions !== undefined) requireVersions(tx, versions)
+    return work?.(forApplication(tx))
+  }
 }

@@ -1,5 +1,6 @@
 /** Callers and their permissions. `authorize` checks them before an operation runs. */
 import { taskPrefix } from '../../base/reserved-keys.ts'
+import { premiseKeys, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { idOfTask, isSystemTaskId, taskName } from '../../tasks/task-record.ts'
 import { protectionOf } from './controller-records.ts'
@@ -143,12 +144,29 @@ export function requirePermission(
 }
 
 /**
- * Removes from an error the details that this caller may not see. Only a `constraint_violation` is affected, because it
- * names other entries and their values. The caller gets the full error if it may read every key under the common prefix
- * of those entries. Otherwise the error names only the rule and the key that the caller wrote.
+ * Removes from an error the details that this caller may not see. `space` is the space of the request. Without it, no
+ * current value is revealed.
  */
-export function redactError(caller: Caller, error: unknown): unknown {
-  if (!(error instanceof SkeinError) || error.code !== 'constraint_violation') return error
+export function redactError(caller: Caller, error: unknown, space?: string): unknown {
+  if (!(error instanceof SkeinError)) return error
+  if (error.code === 'version_mismatch') return redactMismatch(caller, error, space)
+  return error.code === 'constraint_violation' ? redactViolation(caller, error) : error
+}
+
+/** The current value and version of an entry are only for a caller that may read it. */
+function redactMismatch(caller: Caller, error: SkeinError, space: string | undefined): SkeinError {
+  const { value: _value, version, ...details } = error.details
+  const { key } = details
+  if (version === undefined) return error
+  if (space !== undefined && typeof key === 'string' && hasPermission(caller, 'read', space, key)) return error
+  return new SkeinError(error.code, error.message, details)
+}
+
+/**
+ * A violation names other entries and their values. The caller gets the full error if it may read every key under the
+ * common prefix of those entries. Otherwise the error names only the rule and the key that the caller wrote.
+ */
+function redactViolation(caller: Caller, error: SkeinError): SkeinError {
   const { rule, key, space, prefix } = error.details as Readonly<Record<string, string | undefined>>
   if (space !== undefined && hasPermission(caller, 'read', space, prefix, true)) return error
   const message = `the write violates rule ${rule}; the details require permission to read the entries involved`
@@ -197,17 +215,23 @@ export function requireWritePermission(
 
 /**
  * Throws unless the caller has the required permission on whatever the arguments name: operations, a key, a prefix, a
- * space, or the node.
+ * space, or the node. Whatever `need` is, the caller must be permitted to read the premises in `basedOn`.
  */
 export function authorize(caller: Caller, need: RequiredPermission, args: Readonly<Record<string, unknown>>): void {
-  if (caller.grants === undefined || need === 'checked-inside') return
-  const { space, key, prefix, operation, operations } = args as {
+  if (caller.grants === undefined) return
+  const { space, key, prefix, operation, operations, basedOn } = args as {
+    readonly basedOn?: BasedOn
     readonly space?: string
     readonly key?: string
     readonly prefix?: string
     readonly operation?: Omit<WriteTarget, 'key'>
     readonly operations?: readonly WriteTarget[]
   }
+  if (space !== undefined && typeof basedOn === 'object') {
+    for (const premise of premiseKeys(basedOn, operations ?? (key === undefined ? [] : [{ key }])))
+      requirePermission(caller, 'read', space, premise)
+  }
+  if (need === 'checked-inside') return
   if (space === undefined) {
     const isAllowed =
       need === 'any'
@@ -216,6 +240,7 @@ export function authorize(caller: Caller, need: RequiredPermission, args: Readon
     const permission = need === 'any' ? 'read' : need
     if (!isAllowed) throw forbidden(caller, permission, 'the node', { permission })
   } else if (need === 'any') requireSpaceVisible(caller, space)
+  else if (operations?.length === 0) requirePermissionInSpace(caller, need, space)
   else if (operations !== undefined) for (const write of operations) requireWritePermission(caller, need, space, write)
   else if (key !== undefined)
     requireWritePermission(caller, need, space, { ...(operation?.type === 'budget' && operation), key })

@@ -60,16 +60,16 @@ export function etagOf(version: string): string {
   return `"${version.length <= maxEtagLength ? version : version.slice(version.indexOf('~'))}"`
 }
 
-/** Whether an entry at this version satisfies an If-Match header, which lists versions or is `*` for any. */
-export function matchesVersion(header: string, version: string, exists: boolean): boolean {
-  if (header.trim() === '*') return exists
+/** Whether an existing entry at this version matches the If-None-Match header of a read: versions, or `*` for any. */
+export function matchesVersion(header: string, version: string): boolean {
+  if (header.trim() === '*') return true
   const digest = version.slice(version.indexOf('~') + 1)
   return header.split(',').some((part) => {
     const parsed = parseVersion(unquoted(part.trim()))
     if (parsed.digest === undefined) {
       throw new SkeinError(
         'invalid_token',
-        'a precondition must be the version of an entry, as returned by reading or writing that entry; this version identifies only a write',
+        'If-None-Match must be the version of an entry, as returned by reading or writing that entry; this version identifies only a write',
       )
     }
     return parsed.digest === digest

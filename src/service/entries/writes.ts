@@ -1,7 +1,5 @@
-/**
- * Executes client writes. The preconditions of a write are checked in the same synchronous step as the write itself, so
- * no other write on this node can intervene.
- */
+/** Executes client writes, deduplicates their retries, and waits for their write concerns. */
+import { versionsOf } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
@@ -18,7 +16,7 @@ import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
 import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
 import { newTask } from '../../tasks/task-spec.ts'
 import { check, object } from '../../base/schema.ts'
-import { matchesVersion, versionAfter } from './client-versions-and-etags.ts'
+import { versionAfter } from './client-versions-and-etags.ts'
 import { problemOf } from '../http/problem-details.ts'
 import {
   awaitWriteConcern,
@@ -51,12 +49,6 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn'> {
   readonly timeoutMs?: number
 }
 
-/** Preconditions on the entry's version, with the meaning of the HTTP headers If-Match and If-None-Match. */
-export interface VersionConditions {
-  readonly ifMatch?: string | undefined
-  readonly ifNoneMatch?: string | undefined
-}
-
 type BasedWriteRequest = WriteRequest & Pick<WriteSettings, 'basedOn'>
 
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
@@ -66,7 +58,6 @@ export type KeyedOperation = Readonly<Record<string, unknown>> & {
   /** Absent only if the operation deletes the whole entry. */
   readonly type?: string
   readonly op: string
-  readonly ifMatch?: string
 }
 
 /** The part of the response that is known as soon as the write has been applied. */
@@ -109,10 +100,9 @@ export class Writes {
     space: string,
     key: string,
     operation: TypedOperation,
-    request: BasedWriteRequest & VersionConditions,
+    request: BasedWriteRequest,
   ): Promise<WriteOutcome> {
     return this.write(caller, space, [key], ['op', operation], request, (handle) => {
-      checkConditions(handle, key, request)
       const { type, op, ...args } = operation
       rejectUnknownArguments(type, op, args)
       return appliedTo(handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
@@ -189,16 +179,12 @@ export class Writes {
     return { others, durable: await resolvesWithin(whenStored, timeoutMs) }
   }
 
-  remove(
-    caller: Caller,
-    space: string,
-    key: string,
-    request: BasedWriteRequest & VersionConditions,
-  ): Promise<WriteOutcome> {
+  remove(caller: Caller, space: string, key: string, request: BasedWriteRequest): Promise<WriteOutcome> {
     return this.write(caller, space, [key], ['delete'], request, (handle) => {
-      checkConditions(handle, key, request)
-      if (!handle.has(key)) throw new SkeinError('not_found', `space ${space} has no entry ${key}`, { key })
-      return appliedTo(handle, key, handle.delete(key))
+      if (handle.has(key)) return appliedTo(handle, key, handle.delete(key))
+      // A failed precondition takes precedence, so check it with an empty transaction.
+      if (request.basedOn !== undefined) handle.transact(() => undefined, { basedOn: versionsOf(request.basedOn, key) })
+      throw new SkeinError('not_found', `space ${space} has no entry ${key}`, { key })
     })
   }
 
@@ -211,7 +197,6 @@ export class Writes {
     const keys = [...new Set(operations.map(({ key }) => key))]
     return this.write(caller, space, keys, ['transact', operations], request, (handle) => {
       checkCost(operations)
-      for (const { key, ifMatch } of operations) checkConditions(handle, key, { ifMatch })
       const receipt = handle.transact((tx) => operations.map((operation) => runInTransaction(tx, operation)))
       const applied = {
         version: receipt.version,
@@ -232,7 +217,7 @@ export class Writes {
     space: string,
     keys: readonly string[],
     content: readonly unknown[],
-    request: BasedWriteRequest & VersionConditions,
+    request: BasedWriteRequest,
     write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
   ): Promise<WriteOutcome<Result>> {
     const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved } = request
@@ -240,20 +225,10 @@ export class Writes {
     checkName(space, 'space name', limits.spaceNameBytes)
     for (const key of keys) checkKey(key)
     const agent = agentOf(caller, request.agent)
-    const { ifMatch, ifNoneMatch } = request
     const once =
       idempotencyKey === undefined
         ? request.once
-        : this.#onceByKey(caller, agent, idempotencyKey, [
-            space,
-            keys,
-            content,
-            reason,
-            ttlMs,
-            ifMatch,
-            ifNoneMatch,
-            basedOn,
-          ])
+        : this.#onceByKey(caller, agent, idempotencyKey, [space, keys, content, reason, ttlMs, basedOn])
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
@@ -356,18 +331,6 @@ function mayRetry(error: unknown): boolean {
   return error instanceof SkeinError && error.retryable
 }
 
-export function checkConditions(handle: SpaceHandle, key: string, { ifMatch, ifNoneMatch }: VersionConditions): void {
-  if (ifMatch === undefined && ifNoneMatch === undefined) return
-  const version = handle.version(key)
-  const exists = handle.has(key)
-  const met =
-    (ifMatch === undefined || matchesVersion(ifMatch, version, exists)) &&
-    (ifNoneMatch === undefined || !matchesVersion(ifNoneMatch, version, exists))
-  if (met) return
-  const problem = exists ? 'is at a different version' : 'does not exist'
-  throw new SkeinError('version_mismatch', `${key} ${problem}`, { key, version, exists })
-}
-
 type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable' | 'isPending'>
 
 /**
@@ -403,7 +366,7 @@ function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt:
 }
 
 export function runInTransaction(tx: Transaction, operation: KeyedOperation): unknown {
-  const { key, type, op, ifMatch: _condition, ...args } = operation
+  const { key, type, op, ...args } = operation
   if (type === undefined && op !== 'delete')
     throw new SkeinError('invalid_argument', `${key}: type is missing`, { argument: 'type', key })
   try {

@@ -2,17 +2,22 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { SkeinError } from '../../base/errors.ts'
 import type { EndpointSpec } from '../operation.ts'
-import { invalid, type Schema } from '../../base/schema.ts'
+import { invalid, oneOf, string, type Schema } from '../../base/schema.ts'
 import { etagOf } from '../entries/client-versions-and-etags.ts'
 
 /** Header names of the arguments that are passed in headers. */
 export const headers: Readonly<Record<string, string>> = {
   agent: 'Skein-Agent',
   reason: 'Skein-Reason',
-  ifMatch: 'If-Match',
   ifNoneMatch: 'If-None-Match',
   idempotencyKey: 'Idempotency-Key',
   lastEventId: 'Last-Event-ID',
+}
+
+/** The header forms of `basedOn`, for a write to one entry. */
+const conditionHeaders: Readonly<Record<string, Schema>> = {
+  'If-Match': { ...string, description: 'The same as `basedOn`: one ETag, or `*`.' },
+  'If-None-Match': oneOf(['*'], 'The same as an empty `basedOn`: the entry must not exist.'),
 }
 
 /** The location of one argument in a request. */
@@ -50,6 +55,13 @@ export function argumentLocations(route: EndpointSpec): ArgumentLocation[] {
     const inBody = [body].flat().includes(argument) ? [locate('body', argument)] : []
     const header = headers[argument]
     if (header !== undefined) return [locate('header', header), ...inBody]
+    if (argument === 'basedOn' && inBody.length === 0) {
+      const inHeaders = Object.entries(conditionHeaders).map(([field, own]) => ({
+        ...locate('header', field),
+        schema: own,
+      }))
+      return [{ ...locate('query', name), schema: { ...string, description: schema['description'] } }, ...inHeaders]
+    }
     return inBody.length > 0 ? inBody : [locate('query', name)]
   })
 }
@@ -65,24 +77,26 @@ export function argumentReader(route: EndpointSpec): (request: FastifyRequest) =
   const inBody = new Set(locations.filter((location) => location.in === 'body').map(({ argument }) => argument))
   const lacksHeader = (name: string): boolean =>
     methodOf(route) !== 'GET' && !inHeaders.some(({ argument }) => argument === name)
-  const [isUnconditional, isUnkeyed] = [lacksHeader('ifMatch'), lacksHeader('idempotencyKey')]
+  const [isUnconditional, isUnkeyed] = [lacksHeader('basedOn'), lacksHeader('idempotencyKey')]
   return ({ params, query, body, raw }) => {
     const args: Record<string, unknown> = {}
     for (const { argument, name } of inPath) args[argument] = (params as Record<string, unknown>)[name]
     for (const name in query as object) {
       const location = inQuery.get(name)
       if (location === undefined) throw invalid(name, 'is not a parameter of this route')
-      args[location.argument] = fromQuery((query as Record<string, unknown>)[name], location.schema)
+      const value = (query as Record<string, unknown>)[name]
+      args[location.argument] = name === 'basedOn' ? basedOnFromQuery(value) : fromQuery(value, location.schema)
     }
     for (const { argument, name } of inHeaders) {
       const value = raw.headers[name.toLowerCase()]
-      if (value !== undefined)
-        args[argument] = name.startsWith('Skein-') ? decodeHeader(value, name) || undefined : value
+      if (value === undefined) continue
+      if (argument === 'basedOn') args[argument] = basedOnFromHeader(name, value, args[argument])
+      else args[argument] = name.startsWith('Skein-') ? decodeHeader(value, name) || undefined : value
     }
     if (isUnconditional && (raw.headers['if-match'] ?? raw.headers['if-none-match']) !== undefined) {
       throw new SkeinError(
         'invalid_argument',
-        'this request does not support If-Match; in `transact`, set ifMatch on each operation',
+        'this request does not support If-Match; a transaction takes basedOn in its body',
       )
     }
     if (isUnkeyed && raw.headers['idempotency-key'] !== undefined)
@@ -97,6 +111,24 @@ export function argumentReader(route: EndpointSpec): (request: FastifyRequest) =
     }
     return args
   }
+}
+
+/** A query gives one version as it is, and versions by key as a JSON object. */
+function basedOnFromQuery(value: unknown): unknown {
+  if (typeof value !== 'string' || !value.startsWith('{')) return value
+  try {
+    return JSON.parse(value)
+  } catch {
+    throw invalid('basedOn', 'must be a version, or a JSON object of versions by key')
+  }
+}
+
+function basedOnFromHeader(name: string, value: unknown, earlier: unknown): unknown {
+  if (earlier !== undefined)
+    throw invalid(name, 'must be the only precondition: use basedOn, If-Match or If-None-Match')
+  if (name === 'If-Match') return value
+  if (value === '*') return ''
+  throw invalid(name, 'must be * in a write')
 }
 
 /**
