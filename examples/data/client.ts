@@ -29,10 +29,7 @@ for await (const event of events) {
 // Compare-and-swap: write only if the entry has not changed since it was read.
 const { version } = await tasks.record('t-1').get()
 tasks.record('t-1').set({ status: 'blocked' })
-const conditional = tasks.transact((tx) => {
-  tx.record('t-1').set({ status: 'done' })
-  tx.expect('t-1', version)
-})
+const conditional = tasks.as({ basedOn: version }).record('t-1').set({ status: 'done' })
 await conditional.catch((error: { readonly code: string }) => console.log('refused:', error.code))
 
 // prints:

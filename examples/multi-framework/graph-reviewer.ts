@@ -1,6 +1,6 @@
 /** A graph of LangGraph.js that reviews the notes. Its state is kept by the fleet, so any host can continue it. */
 import { Annotation, END, START, StateGraph } from '@langchain/langgraph'
-import { connect } from 'skein/client'
+import { connect, SkeinError } from 'skein/client'
 import { SkeinSaver } from 'skein/langgraph'
 import { createWorker } from 'skein/worker'
 import { ask } from './chat.ts'
@@ -39,14 +39,27 @@ world.task('review', {
     const { next } = await graph.getState(thread)
     if (next.length > 0) console.log(`continues the graph at "${next.join()}"`)
     // Null continues a graph that another process has begun.
-    const { version, verdict, title } = await graph.invoke(next.length > 0 ? null : {}, thread)
+    let state = await graph.invoke(next.length > 0 ? null : {}, thread)
     await space.budget('lines').spend(1, { waitMs: 10_000 })
-    await attempt.write((tx) => {
-      tx.text('notes').insert(0, `# ${title}\n`)
-      tx.record('review/notes').set({ verdict, basedOn: { notes: version } })
-    })
-    console.log(`approves the notes, and calls them "${title}"`)
-    return verdict
+    for (;;) {
+      const { version, verdict, title } = state
+      try {
+        // The approval applies only to the version of the notes that was reviewed.
+        await attempt.write(
+          (tx) => {
+            tx.text('notes').insert(0, `# ${title}\n`)
+            tx.record('review/notes').set({ verdict })
+          },
+          { basedOn: { notes: version } },
+        )
+        console.log(`approves the notes, and calls them "${title}"`)
+        return verdict
+      } catch (error) {
+        if (!(error instanceof SkeinError && error.code === 'version_mismatch')) throw error
+        console.log(`is rejected, and reviews again: ${error.message}`)
+        state = await graph.invoke({}, thread)
+      }
+    }
   },
 })
 await world.work()

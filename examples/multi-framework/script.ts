@@ -5,9 +5,6 @@ type Call = readonly [tool: string, args: object]
 
 interface Answer {
   readonly task?: { readonly id: string; readonly attempt: string; readonly input: string }
-  readonly conflicts?: readonly [{ readonly id: string }]
-  readonly id?: string
-  readonly revision?: string
   readonly isRetryable?: boolean
 }
 
@@ -20,12 +17,6 @@ const steps: Readonly<Record<string, (answer: Answer, task: NonNullable<Answer['
   spend_budget: (_, { input }) => ['edit_document', { space: 'fleet', key: 'notes', replace: `- ${lineFor(input)}\n` }],
   edit_document: (_, { id, attempt, input }) => ['finish_task', { task: id, attempt, result: lineFor(input) }],
   finish_task: () => take,
-  list_conflicts: ({ conflicts }) => ['show_conflict', { conflict: conflicts?.[0].id }],
-  show_conflict: ({ id, revision }) => {
-    const reason = 'the new line is right as well'
-    return ['resolve_conflict', { conflict: id, revision, choice: { kind: 'keep-both' }, reason }]
-  },
-  resolve_conflict: () => 'The conflict is settled.',
 }
 
 function lineFor(change: string): string {
@@ -48,7 +39,6 @@ export function play(messages: readonly Message[]): Message {
 
 /** The answer to a person, or to one of the programs. */
 function replyTo(question: string): Call | string {
-  if (question.includes('conflict')) return ['list_conflicts', {}]
   if (question.includes('Take tasks')) return take
   if (question.includes('title')) return 'Orders Made Easier'
   if (question.includes('wrong')) return 'Nothing, they are clear.'

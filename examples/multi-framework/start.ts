@@ -1,11 +1,9 @@
 /**
  * Three agents from three worlds write release notes: a client of MCP, a worker in Python, and a graph of LangGraph.js. Each has a host of its own.
- * They share tasks, a document and a budget. One host is killed, and one conflict is settled.
+ * They share tasks, a document and a budget. One host is killed, and one outdated approval is rejected.
  *
  * `npx node examples/multi-framework/start.ts` starts it. The model is a script, unless CHAT_URL=https://…/v1/chat/completions CHAT_KEY=… CHAT_MODEL=… names a real one.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
-import { defineSpace } from 'skein'
 import { connect } from 'skein/client'
 import { createWorker } from 'skein/worker'
 import { Host } from './host.ts'
@@ -25,9 +23,7 @@ console.log('1. Three hosts write release notes: oslo, lima and cairo. Each has 
 const oslo = await Host.open('oslo')
 const [lima, cairo] = await Promise.all([Host.open('lima', oslo), Host.open('cairo', oslo)])
 const client = await connect({ node: oslo.address, agent: 'editor' })
-// A review says which version of the notes it is about. If they have changed since then, that is a conflict.
-const rules = [{ rule: 'stale', prefix: 'review/', field: 'basedOn' }] as const
-const space = client.space('fleet', defineSpace({ rules }))
+const space = client.space('fleet')
 await space.budget('lines').grant(8)
 const world = createWorker(space)
 // Exclusive, so that two writers never add the same line, even if a node stalls.
@@ -49,24 +45,16 @@ await killed.promise
 console.log('   cairo           is killed (kill -9), while the reviewer waits for a title')
 
 console.log('\n3. One more change is described. Then a reviewer at lima continues what the dead one had begun.')
+console.log('   The notes have changed since they were read, so its first approval is rejected.')
 await describe('search for orders by phone number')
 void lima.run('graph-reviewer.ts', model.url)
 await review('notes')
 
-console.log('\n4. It has approved notes that have changed since they were read. So the fleet raises a conflict:')
-while ((await Array.fromAsync(client.conflicts.list())).length === 0) await sleep(50)
-for await (const conflict of client.conflicts.list()) console.log(`   ${conflict.summary}`)
-const dispute = 'Settle the open conflict. The notes are the document notes in the space fleet.'
-await oslo.run('mcp-writer.ts', model.url, dispute)
-
-console.log('\n5. The record of the fleet:')
+console.log('\n4. The record of the fleet:')
 console.log((await space.text('notes').get()).value.trim().replaceAll(/^/gm, '   | '))
 const { tasks } = await space.tasks.list()
 const doneOnce = tasks.filter(({ attempts }) => attempts.filter(({ end }) => end === 'done').length === 1)
 console.log(`   ${doneOnce.length} of ${tasks.length} tasks were done once`)
 const { spent, granted } = (await space.budget('lines').get()).value
 console.log(`   ${spent} of ${granted} lines were spent`)
-for await (const { decisions } of client.conflicts.list({ state: 'closed' })) {
-  for (const { agent, reason } of decisions) console.log(`   the conflict was settled by ${agent}: ${reason}`)
-}
 process.exit()

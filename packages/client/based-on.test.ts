@@ -1,68 +1,123 @@
-/** `basedOn` through the client and over HTTP. src/node/conflicts/based-on.test.ts has its semantics. */
+/** `basedOn` has the same outcome in every interface. src/node/api/based-on.test.ts has its semantics. */
 import { expect, test } from 'vitest'
-import { defineSpace } from '../../src/index.ts'
+import type { AnySpace, SkeinError } from '../../src/index.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { connect } from './index.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-test('[M35] single writes, batched writes and transactions of a client are based on their reads', async () => {
+async function rejectionOf(write: () => unknown): Promise<unknown> {
+  try {
+    await write()
+    return 'written'
+  } catch (error) {
+    const { code, message, details } = error as SkeinError
+    return { code, message, details }
+  }
+}
+
+test('[M35] a stale write gets the same rejection from a node, a client, HTTP and MCP', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url, agent: 'ada' })
-  const bob = it.node.space('s', defineSpace({ rules: [{ rule: 'field' }] })).as({ agent: 'bob' })
-  const space = client.space('s')
-  const keys = ['single', 'missing', 'mapped', 'plain', 'tx-1', 'tx-2', 'tx-3', 'deleted']
-  const read: Record<string, string> = {}
-  for (const key of keys) {
-    if (key !== 'missing') bob.register(key).set('old')
-    if (key !== 'plain') read[key] = (await space.register(key).get()).version
-    bob.register(key).set('unseen')
+  const bob = it.node.space('docs').as({ agent: 'bob' })
+  bob.text('k').insert(0, 'Deploy on Friday.')
+  const read = bob.version('k')
+  bob.text('k').replace('Friday', 'Monday')
+  const details = { key: 'k', exists: true, value: 'Deploy on Monday.', version: bob.version('k') }
+  const [code, message] = ['version_mismatch', 'k has changed since it was read']
+
+  const basedOn = { k: read }
+  for (const space of [it.node.space('docs'), client.space('docs')] as AnySpace[]) {
+    for (const write of [
+      () => space.as({ basedOn: read }).text('k').replace('Deploy', 'Ship'),
+      () => space.as({ basedOn: read }).delete('k'),
+      () => space.as({ basedOn }).register('other').set(1),
+      () => space.as({ basedOn }).delete('other'),
+      () => space.transact((tx) => tx.register('other').set(1), { basedOn }),
+      () => space.transact(() => undefined, { basedOn }),
+    ])
+      expect(await rejectionOf(write)).toEqual({ code, message, details })
+    expect(() => space.transact(() => undefined, { basedOn: read })).toThrow('basedOn must map keys to versions')
+    const ahead = space.as({ basedOn: `${'a'.repeat(32)}-1~${'b'.repeat(14)}` })
+    expect(await rejectionOf(() => ahead.register('k').set(1))).toMatchObject({ code: 'replica_behind' })
   }
-  const basedOn = (key: string): typeof space => space.as({ basedOn: read[key] as string })
-  const mapped = space.as({ basedOn: read })
-  const receipts = [
-    basedOn('single').register('single').set('new'),
-    basedOn('missing').register('missing').set('new'),
-    mapped.register('mapped').set('new'),
-    mapped.register('plain').set('new'),
-    mapped.transact((tx) => ['tx-1', 'tx-2'].map((key) => tx.register(key).set('new'))),
-    basedOn('tx-3').transact((tx) => tx.register('tx-3').set('new')),
-    basedOn('deleted').delete('deleted'),
-  ]
-  await Promise.all(receipts.map(({ durable }) => durable))
-  const contested = keys.filter((key) => bob.register(key).get().concurrent[0]?.value === 'unseen')
-  expect(contested).toEqual(['single', 'missing', 'mapped', 'tx-1', 'tx-2', 'tx-3'])
-  expect(bob.register('deleted').get().value).toBe('unseen')
-  await expect.poll(() => Array.fromAsync(it.node.conflicts.list())).toHaveLength(6)
 
-  expect(() => space.as({ basedOn: 'yesterday' })).toThrow('basedOn must be the version of a read, not "yesterday"')
-  expect(() => basedOn('single').transact((tx) => ['a', 'b'].map((key) => tx.register(key).set(1)))).toThrow(
-    'basedOn must map keys to versions',
-  )
-  const ahead = space.as({ basedOn: `${'a'.repeat(32)}-1~${'b'.repeat(14)}` })
-  expect(await errorCode(ahead.register('single').set(1).durable)).toBe('replica_behind')
+  const body = { type: 'text', op: 'replace', find: 'Deploy', text: 'Ship' }
+  const path = '/v1/spaces/docs/entries'
+  for (const response of [
+    await it.request('POST', `${path}/k/ops`, { body, headers: { 'if-match': `"${read}"` } }),
+    await it.request('POST', `${path}/k/ops`, { body, headers: { 'if-none-match': '*' } }),
+    await it.request('POST', `${path}/k/ops?basedOn=${read}`, { body }),
+    await it.request('DELETE', `${path}/other?basedOn=${encodeURIComponent(JSON.stringify(basedOn))}`),
+    await it.request('POST', '/v1/spaces/docs/transact', { body: { operations: [{ ...body, key: 'k' }], basedOn } }),
+  ])
+    expect(response).toMatchObject({ status: 412, body: { code, detail: message, details } })
+
+  const params = { name: 'edit_document', arguments: { key: 'k', find: 'Deploy', replace: 'Ship', basedOn: read } }
+  const mcp = await fetch(`${it.server.url}/mcp?tools=docs`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', accept: 'application/json, text/event-stream' },
+    body: JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'tools/call', params }),
+  })
+  const { result } = JSON.parse(/\{.*\}/.exec(await mcp.text())?.[0] ?? '') as {
+    result: { content: [{ text: string }] }
+  }
+  expect(JSON.parse(result.content[0].text)).toMatchObject({ error: code, message, details })
+  expect([bob.version('k'), bob.has('other')]).toEqual([details.version, false])
 })
 
-test('[M35] over HTTP, basedOn accepts an ETag, and is part of the idempotency fingerprint', async () => {
+test("[M35] the version in a write's response is the next basedOn", async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const bob = it.node.space('s').as({ agent: 'bob' })
-  bob.register('k').set('old')
-  const etag = (await it.request('GET', '/v1/spaces/s/entries/k')).headers.get('etag') ?? ''
-  bob.register('k').set('unseen')
-  const body = { type: 'register', op: 'set', value: 'new' }
-  const post = (basedOn: string, key: string): ReturnType<typeof it.request> =>
-    it.request('POST', `/v1/spaces/s/entries/k/ops?basedOn=${encodeURIComponent(basedOn)}`, {
-      body,
-      headers: { 'idempotency-key': key },
-    })
-  expect((await post(etag, 'first')).status).toBe(200)
-  expect(bob.register('k').get()).toMatchObject({ value: 'new', concurrent: [{ value: 'unseen' }] })
-  expect((await post(etag, 'first')).body).toMatchObject({ replayed: true })
-  expect((await post('', 'first')).body).toMatchObject({ code: 'idempotency_conflict' })
-  const shortened = await post(`"${etag.slice(etag.indexOf('~'))}`, 'second')
-  expect(shortened).toMatchObject({ status: 400, body: { code: 'invalid_token' } })
-  expect(JSON.stringify(shortened.body)).toContain('shortened ETag')
-  const operations = [{ ...body, key: 'k', basedOn: etag }]
-  const misplaced = await it.request('POST', '/v1/spaces/s/transact', { body: { operations } })
-  expect(misplaced.body).toMatchObject({ code: 'invalid_argument' })
+  await using client = await connect({ node: it.server.url })
+  const space = client.space('s')
+  const [grouped] = [space.record('k').set({ a: 1, b: 1 }), space.record('other').set({ a: 1 })]
+  const unset = space
+    .as({ basedOn: await grouped.version })
+    .record('k')
+    .unset('b')
+  const unchanged = space
+    .as({ basedOn: await unset.version })
+    .record('k')
+    .set({ a: 1 })
+  const transaction = space.transact((tx) => tx.record('k').set({ a: 2 }), { basedOn: { k: await unchanged.version } })
+  const [{ version } = { version: '' }] = await transaction.entries
+  const deletion = space.as({ basedOn: version }).delete('k')
+  await space
+    .as({ basedOn: await deletion.version })
+    .record('k')
+    .set({ a: 3 })
+  expect(
+    await errorCode(
+      space
+        .as({ basedOn: await deletion.version })
+        .record('k')
+        .set({ a: 4 }).durable,
+    ),
+  ).toBe('version_mismatch')
+  expect((await space.record('k').get()).value).toEqual({ a: 3 })
 })
+
+test.each(['node', 'client'])(
+  '[M35] basedOn guards the writes of an attempt, but not their retries: %s',
+  async (kind) => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    await using client = await connect({ node: it.server.url })
+    const space = it.node.space('s')
+    const { tasks } = kind === 'node' ? space : client.space('s')
+    const { attempt = '' } = (await tasks.begin('count/1', { input: null })) ?? {}
+    const increment = (tx: { counter(key: string): { incr(): unknown } }): unknown => tx.counter('n').incr()
+    const missing = { basedOn: { n: '' } }
+    await tasks.write('count/1', attempt, increment, 'first', missing)
+    await tasks.write('count/1', attempt, increment, 'first', missing)
+    for (const write of [
+      () => tasks.write('count/1', attempt, increment, 'second', missing),
+      () => tasks.finish('count/1', attempt, { result: 1 }, increment, missing),
+      () => tasks.finish('count/1', attempt, { result: 1 }, undefined, missing),
+    ])
+      expect(await rejectionOf(write)).toMatchObject({ code: 'version_mismatch', details: { value: 1 } })
+    const current = { basedOn: { n: space.version('n') } }
+    await tasks.finish('count/1', attempt, { result: 2 }, increment, current)
+    await tasks.finish('count/1', attempt, { result: 2 }, increment, current)
+    expect([space.counter('n').get().value, (await tasks.get('count/1'))?.result]).toEqual([2, 2])
+  },
+)

@@ -4,6 +4,7 @@
  */
 import type * as Automerge from '@automerge/automerge'
 import { SkeinError, type Value } from '@skein/core/common'
+import { anyVersion, versionsOf } from '@skein/core/util'
 import { AnyDoc, changeOnce, type ChangeFunction } from '@skein/core/handles'
 import type { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
@@ -56,7 +57,8 @@ export class ClientDoc<T = Value> extends AnyDoc<Remote, T> {
       if (bytes === undefined) return write.endUnchanged()
       // If the entry has been deleted since it was fetched, the change would wait forever for its dependencies.
       const operation = { type: 'doc', op: 'change', change: access.bytes(bytes) }
-      access.sendToEntry(write, key, { do: 'op', operation, ...(exists && { ifMatch: '*' }) })
+      const basedOn = exists && { [key]: anyVersion, ...versionsOf(access.settings.basedOn ?? {}, key) }
+      access.send(write, { do: 'op', key, operation, ...(basedOn && { basedOn }) })
       await write.responseTo(0)
     } catch (error) {
       // The node may lack this change, so the next one must neither depend on it nor use its actor.

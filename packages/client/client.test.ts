@@ -202,8 +202,7 @@ test('a transaction is one change, and can have preconditions', async () => {
   expect((await receipt.entries).map(({ key }) => key)).toEqual(['t', 'n', 'c'])
   const { version } = await space.record('t').get()
   const step = (status: string) =>
-    space.transact((tx) => {
-      tx.expect('t', version)
+    space.as({ basedOn: { t: version } }).transact((tx) => {
       tx.record('t').set({ status })
       tx.counter('n').incr()
     })
@@ -214,8 +213,6 @@ test('a transaction is one change, and can have preconditions', async () => {
   const idle = space.transact(() => undefined)
   expect([await idle.changed, await idle.version, await idle.result, await idle.reached()]).toEqual([false, '', [], []])
   await idle.durable
-  const elsewhere = () => space.transact((tx) => [tx.expect('t', version), tx.counter('n').incr()])
-  expect(elsewhere).toThrow(/expect: t must also be written/)
   // Otherwise each would write a value derived from a promise.
   const misused: readonly ((tx: ClientTransaction) => unknown)[] = [
     (tx) => tx.counter('n').get(),

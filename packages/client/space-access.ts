@@ -10,7 +10,7 @@ import type {
 } from '@skein/core/plugin'
 import { binaryString } from '@skein/core/bytes'
 import { limits, SkeinError } from '@skein/core/common'
-import { ambiguousBasedOn, checkOptions, monotonicClock, versionFor, type BasedOn } from '@skein/core/util'
+import { checkOptions, monotonicClock } from '@skein/core/util'
 import { checkOperation, type Access } from '@skein/core/handles'
 import type {
   AuthoredText,
@@ -177,20 +177,18 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return new ClientWatch(this.session, { space: this.space, key }, options)
   }
 
-  run(key: string, type: string, op: string, args: Arguments, condition?: object): ClientReceipt<unknown> {
+  run(key: string, type: string, op: string, args: Arguments): ClientReceipt<unknown> {
     checkJson(args)
     if (this.schemas !== undefined) checkOperation(this.schemas, key, type, op, args)
-    // A write cannot join a group if it has a condition, a signal or a `basedOn` version, because all writes of a group
-    // share the same settings. An operation on a claim is conditional too: it may have to be retried on its own after
-    // `catching_up`.
-    const isConditional = condition !== undefined || type === 'claim'
-    if (!isConditional && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
+    // A write cannot join a group if it has a signal or `basedOn`, because all writes of a group share the same
+    // settings. Nor can an operation on a claim, which may have to be retried on its own after `catching_up`.
+    if (type !== 'claim' && this.settings.signal === undefined && this.settings.basedOn === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
       const { session } = this
       if (row.length <= maxRowCharacters)
         return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.#head, id, write))
     }
-    return this.#write({ do: 'op', operation: { ...args, type, op }, ...condition }, key)
+    return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
   }
 
   remove(key: string): ClientReceipt {
@@ -199,28 +197,8 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   #write<Result>(message: Arguments, key: string): ClientReceipt<Result> {
     const write = this.pending()
-    this.sendToEntry(write, key, message)
+    this.send(write, { ...message, key })
     return new ClientReceipt<Result>(write)
-  }
-
-  /** Sends a write of one entry, with the version that it is based on. */
-  sendToEntry(write: PendingWrite, key: string, message: Arguments): void {
-    const basedOn = this.#versionOf(key)
-    this.send(write, basedOn === undefined ? { ...message, key } : { ...message, key, basedOn })
-  }
-
-  #versionOf(key: string): string | undefined {
-    const { basedOn } = this.settings
-    return basedOn === undefined ? undefined : versionFor(basedOn, key)
-  }
-
-  /** Returns the `basedOn` parameter for a transaction that writes these entries. */
-  versionsOf(operations: readonly { readonly key: string }[]): { readonly basedOn?: BasedOn } {
-    const { basedOn } = this.settings
-    if (typeof basedOn !== 'string') return basedOn === undefined ? {} : { basedOn }
-    const [first = '', second] = new Set(operations.map(({ key }) => key))
-    if (second !== undefined) throw ambiguousBasedOn(first, second)
-    return { basedOn: { [first]: basedOn } }
   }
 
   /** Creates a write that has not been sent yet. */
@@ -228,9 +206,10 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return new PendingWrite(this.session, this.space)
   }
 
+  /** Sends a write with this object's settings. Fields of `message` take precedence. */
   send(write: PendingWrite, message: Arguments): void {
-    const { signal, basedOn: _basedOn, ...rest } = this.settings
-    write.send({ space: this.space, ...message, ...rest }, signal)
+    const { signal, ...rest } = this.settings
+    write.send({ space: this.space, ...rest, ...message }, signal)
   }
 
   until(signal: AbortSignal): RemoteSpaceAccess {

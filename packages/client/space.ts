@@ -1,6 +1,6 @@
 /** A space over a connection: handles for its entries, transactions, listings and watches. */
 import { limits, SkeinError, type Value } from '@skein/core/common'
-import { checkOptions } from '@skein/core/util'
+import { checkOptions, versionsOf } from '@skein/core/util'
 import type {
   CountQuery,
   CountResult,
@@ -104,10 +104,13 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   ): ClientReceipt<readonly unknown[]> {
     if (typeof work !== 'function') throw invalidOption('transact requires a function')
     const { access } = settings === undefined ? this : this.as(settings)
+    const { basedOn } = access.settings
+    // Reject a single version now, as an embedded node does.
+    if (basedOn !== undefined) versionsOf(basedOn, undefined)
     const write = access.pending()
     const operations = stageOperations(work, write, access.schemas)
-    if (operations.length === 0) write.endUnchanged()
-    else access.send(write, { do: 'transact', operations, ...access.versionsOf(operations) })
+    if (operations.length === 0 && basedOn === undefined) write.endUnchanged()
+    else access.send(write, { do: 'transact', operations })
     return new ClientReceipt(write, 0, ({ results }) => results ?? [])
   }
 

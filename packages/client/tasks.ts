@@ -1,7 +1,17 @@
 /** The tasks of a space, at the node that the client is connected to. */
 import type { Value } from '@skein/core/common'
 import { checkOptions, randomId } from '@skein/core/util'
-import type { NewTask, NextOptions, Outcome, TakenTask, TaskPage, TaskQuery, TaskQueue, TaskView } from '@skein/core'
+import type {
+  AttemptWriteOptions,
+  NewTask,
+  NextOptions,
+  Outcome,
+  TakenTask,
+  TaskPage,
+  TaskQuery,
+  TaskQueue,
+  TaskView,
+} from '@skein/core'
 import type { BeginOptions } from '@skein/core/tasks'
 import type { CallInput, CallName, KeyedOperation, ResponseOf } from '@skein/core/plugin'
 import { call } from './typed-requests.ts'
@@ -47,8 +57,10 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     attempt: string,
     write: (tx: ClientTransaction) => unknown,
     request: string = randomId(),
+    options: AttemptWriteOptions = {},
   ): Promise<void> {
-    await this.#request('writeForTask', { task: id, attempt, operations: this.#staged(write), request })
+    const { basedOn } = checkOptions(options, ['basedOn'])
+    await this.#request('writeForTask', { task: id, attempt, operations: this.#staged(write), basedOn, request })
   }
 
   async finish(
@@ -56,9 +68,17 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     attempt: string,
     outcome: Outcome,
     write?: (tx: ClientTransaction) => unknown,
+    options: AttemptWriteOptions = {},
   ): Promise<void> {
+    const { basedOn } = checkOptions(options, ['basedOn'])
     const operations = write === undefined ? [] : this.#staged(write)
-    await this.#request('finishTask', { task: id, attempt, ...outcome, ...(operations.length > 0 && { operations }) })
+    await this.#request('finishTask', {
+      task: id,
+      attempt,
+      ...outcome,
+      basedOn,
+      ...(operations.length > 0 && { operations }),
+    })
   }
 
   async decide(id: string, choice: string, reason?: string): Promise<void> {

@@ -10,27 +10,13 @@ import { base64Of } from './space-access.ts'
 
 /** The `tx` argument that `transact` passes to its function. Its handles can write but cannot read. */
 export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {
-  declare protected readonly access: StagedAccess
-
   /** @internal */
   constructor(access: StagedAccess) {
     super(access)
   }
-
-  /**
-   * Makes the whole transaction conditional: it fails with `version_mismatch` unless the entry is still at this
-   * version. The version comes from a read or write of the entry; `*` matches any version of an existing entry. The
-   * transaction must also write the entry.
-   */
-  expect(key: string, version: string): void {
-    this.access.expected.set(key, version)
-  }
 }
 
-/**
- * Runs a transaction's function and returns the operations that it staged. Each version passed to `tx.expect` becomes
- * the `ifMatch` condition of the first operation on that entry.
- */
+/** Runs a transaction's function and returns the operations that it staged. */
 export function stageOperations<Schemas extends SpaceSchemas>(
   work: (tx: ClientTransaction<Schemas>) => unknown,
   write: PendingWrite,
@@ -47,13 +33,7 @@ export function stageOperations<Schemas extends SpaceSchemas>(
     result.catch(() => undefined)
     throw invalidOption('the function passed to transact must be synchronous, but it returned a promise')
   }
-  const { operations, expected } = access
-  for (const [key, ifMatch] of expected) {
-    const index = operations.findIndex((operation) => operation.key === key)
-    if (index < 0) throw invalidOption(`expect: ${key} must also be written by this transaction`)
-    operations[index] = { ...(operations[index] as KeyedOperation), ifMatch }
-  }
-  return operations
+  return access.operations
 }
 
 function unsupported(feature: string): never {
@@ -62,8 +42,6 @@ function unsupported(feature: string): never {
 
 class StagedAccess implements Access<Remote> {
   readonly operations: KeyedOperation[] = []
-  /** Expected versions by key. */
-  readonly expected: Map<string, string> = new Map()
   hasEnded = false
   readonly #write: PendingWrite
   readonly #schemas: SpaceSchemas | undefined

@@ -86,11 +86,11 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
   // deletion below.
   const stillReferenced = piecesOf(await readThread(space, path))
   for (const batch of batchesOf(due.filter(({ piece }) => !stillReferenced.has(piece)))) {
-    const deletion = space.transact((tx) => {
+    const basedOn = Object.fromEntries(batch.map(({ key, version }) => [key, version]))
+    const deletion = space.as({ basedOn }).transact((tx) => {
       check(tx)
-      for (const { key, version, piece } of batch) {
+      for (const { key, piece } of batch) {
         tx.delete(key)
-        tx.expect(key, version)
         tx.delete(parts + piece)
       }
     })

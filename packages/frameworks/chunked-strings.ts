@@ -5,6 +5,7 @@
  */
 import { toHex, utf8 } from '@skein/core/bytes'
 import { SkeinError } from '@skein/core/common'
+import type { Versions } from '@skein/core/util'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 
 /** The string itself, or the digests of its pieces. */
@@ -40,14 +41,20 @@ const maxDeletesPerTransaction = 500
 /** Maximum length of an encoded name in a key, such that a key of five names stays below `limits.keyBytes`. */
 const maxNameCharacters = 80
 
-/** The version of any entry that does not exist. */
-export const missingVersion = '~00000000000000'
-
 /** The key `<prefix>~unused-<digest>` marks the piece `<prefix><digest>` for deletion. See checkpoint-pruning.ts. */
 export const unusedMark = '~unused-'
 
 /** A guard that is added to every transaction, and can make it fail. */
 export type TransactionGuard = (tx: ClientTransaction) => void
+
+/** What can make the transactions of `LongTexts.write` fail. */
+interface WriteConditions {
+  readonly check?: TransactionGuard
+  /** Returns the keys of the entries that must exist. It is called before each transaction. */
+  readonly requiredKeys?: () => readonly string[]
+  /** The precondition of the last transaction, which writes the entries. */
+  readonly basedOn?: Versions
+}
 
 /**
  * Splits the long strings of one write into content-addressed pieces, and stores the pieces along with the entries that
@@ -87,9 +94,12 @@ export class LongTexts {
 
   /**
    * Writes the pieces, and in the last transaction the entries that refer to them, so that a reader finds either the
-   * whole string or nothing. `check` is added to every transaction, and can make it fail.
+   * whole string or nothing.
    */
-  async write(entries: (tx: ClientTransaction) => unknown, check: TransactionGuard = () => undefined): Promise<void> {
+  async write(
+    entries: (tx: ClientTransaction) => unknown,
+    { check, requiredKeys, basedOn }: WriteConditions = {},
+  ): Promise<void> {
     const batches: (readonly [digest: string, piece: string])[][] = [[]]
     let characters = 0
     for (const [digest, piece] of this.#pieces) {
@@ -101,8 +111,11 @@ export class LongTexts {
       batches.at(-1)?.push([digest, piece])
     }
     for (const batch of batches) {
-      await this.#space.transact((tx) => {
-        check(tx)
+      const isLast = batch === batches.at(-1)
+      const required = Object.fromEntries((requiredKeys?.() ?? []).map((key) => [key, '*']))
+      const space = this.#space.as({ basedOn: { ...required, ...(isLast && basedOn) } })
+      await space.transact((tx) => {
+        check?.(tx)
         for (const [digest, piece] of batch) {
           // Protect the piece from a concurrent pruning: remove its deletion mark, and write the piece again. A new
           // write survives a concurrent deletion, whereas the old write would not. The piece must be deleted before it
@@ -111,7 +124,7 @@ export class LongTexts {
           tx.delete(this.#prefix + digest)
           tx.register(this.#prefix + digest).set(piece)
         }
-        if (batch === batches.at(-1)) entries(tx)
+        if (isLast) entries(tx)
       }).durable
     }
   }

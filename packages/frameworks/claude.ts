@@ -116,10 +116,7 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
         if (file === undefined) throw missing(path)
         const { at, inserted } = planInsertion(file.value, line, text)
         try {
-          await space.transact((tx) => {
-            tx.expect(key, file.version)
-            tx.text(key).insert(at, inserted)
-          }).durable
+          await space.as({ basedOn: file.version }).text(key).insert(at, inserted).durable
           return `The file ${path} has been edited.`
         } catch (error) {
           // Retry after a version mismatch. It means that another agent edited the file first, so the line's offset

@@ -5,15 +5,7 @@
  */
 import { SkeinError } from '@skein/core/common'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
-import {
-  LongTexts,
-  deleteAll,
-  sha256Of,
-  missingVersion,
-  keyPath,
-  readText,
-  type StoredText,
-} from './chunked-strings.ts'
+import { LongTexts, deleteAll, sha256Of, keyPath, readText, type StoredText } from './chunked-strings.ts'
 import { beginTurn, type IfBusy, type Turn } from './turn.ts'
 
 /**
@@ -93,7 +85,8 @@ export class Log<Item = unknown> {
     const framework = this.#framework
     for (let tries = 1; ; tries++) {
       const texts = new LongTexts(this.#space, `${prefix}parts/`)
-      const rows = new Map<string, { readonly row: Row | undefined; readonly version?: string }>()
+      const rows = new Map<string, Row | undefined>()
+      const basedOn: Record<string, string> = marker === undefined ? {} : { [`${prefix}once/${marker}`]: '' }
       const removed: Item[] = []
       for await (const last of removes > 0 || this.#lastSeen === undefined ? this.read(Math.max(removes, 1)) : []) {
         const remaining = last.items.slice(0, Math.max(0, last.items.length + removed.length - removes))
@@ -108,7 +101,8 @@ export class Log<Item = unknown> {
                 ...(after && { after }),
                 ...(framework && { framework }),
               }
-        rows.set(`${prefix}items/${name}`, { row, version })
+        rows.set(`${prefix}items/${name}`, row)
+        basedOn[`${prefix}items/${name}`] = version
       }
       if (decide !== undefined && !(await decide(removed))) return undefined
       const after = this.#lastSeen
@@ -120,23 +114,22 @@ export class Log<Item = unknown> {
       if (items.length > 0) {
         const stored = await texts.add(JSON.stringify(items))
         const row = { items: stored, ...(after !== undefined && { after }), ...(framework && { framework }) }
-        rows.set(`${prefix}items/${name}`, { row })
+        rows.set(`${prefix}items/${name}`, row)
       }
       if (rows.size === 0 && marker === undefined) return removed
       try {
-        await texts.write((tx) => {
-          for (const [key, { row, version }] of rows) {
-            if (row === undefined) tx.delete(key)
-            else tx.register<Row>(key).set(row)
-            if (version !== undefined) tx.expect(key, version)
-          }
-          if (after === undefined) tx.register(`logs/${path}`).set([...this.#names])
-          if (marker !== undefined) {
-            tx.register(`${prefix}once/${marker}`).set(name)
-            tx.expect(`${prefix}once/${marker}`, missingVersion)
-          }
-          also?.(tx)
-        })
+        await texts.write(
+          (tx) => {
+            for (const [key, row] of rows) {
+              if (row === undefined) tx.delete(key)
+              else tx.register<Row>(key).set(row)
+            }
+            if (after === undefined) tx.register(`logs/${path}`).set([...this.#names])
+            if (marker !== undefined) tx.register(`${prefix}once/${marker}`).set(name)
+            also?.(tx)
+          },
+          { basedOn },
+        )
         if (items.length > 0) this.#lastSeen = name
         return removed
       } catch (error) {

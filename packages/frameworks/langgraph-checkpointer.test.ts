@@ -4,7 +4,7 @@ import { emptyCheckpoint, uuid6 } from '@langchain/langgraph-checkpoint'
 import { deltaChannelHistoryTests, validate } from '@langchain/langgraph-checkpoint-validation'
 import * as vitest from 'vitest'
 import { connect, type SkeinClient } from '../client/index.ts'
-import { ClientTransaction } from '../client/transaction.ts'
+import { ClientSpace } from '../client/space.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { maxInlineCharacters } from './chunked-strings.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
@@ -235,7 +235,7 @@ test('a host that goes on from a checkpoint while another one prunes the thread 
   for (const n of [2, 3, 4]) last = await put(other, last, n, n)
   expect(await other.getTuple(first)).toBeUndefined()
   // It has not heard of the pruning, as if it were connected to another node.
-  const forgetful = vi.spyOn(ClientTransaction.prototype, 'expect').mockReturnValue()
+  const forgetful = vi.spyOn(ClientSpace.prototype, 'as').mockReturnThis()
   const branch = await put(slow, first, 5, 1)
   forgetful.mockRestore()
   last = await put(other, last, 6, 6)

@@ -38,7 +38,6 @@ import {
   LongTexts,
   deleteAll,
   isVersionMismatch,
-  missingVersion,
   keyPath,
   pieceDigestsOf,
   readText,
@@ -282,20 +281,19 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const key = await keyOf(ref)
     const mark = `${parts}~${encodeURIComponent(base)}`
     let isMarked = before !== undefined
+    // Fail if another host has deleted the thread, and with it the mark, or has pruned the parent checkpoint.
+    const requiredKeys = (): string[] => [...(isMarked ? [mark] : []), ...(before === undefined ? [] : [before.key])]
     const check: TransactionGuard = (tx) => {
       this.#checkFence(tx, thread)
-      tx.list(mark).insert(0, ...(isMarked ? [] : [id]))
-      if (isMarked) tx.expect(mark, '*')
+      if (!isMarked) tx.list(mark).insert(0, id)
       isMarked = true
-      if (before === undefined) return
-      // Make the transaction fail if another host has pruned the parent checkpoint. `tx.expect` works only on an entry
-      // that the transaction writes, so set the parent to its existing value, which changes nothing.
-      tx.register<CheckpointRow>(before.key).set(before.row)
-      tx.expect(before.key, '*')
     }
     setBounded(this.#last, await keyPath(thread, namespace), { key, row, values })
     const { fitsOneTransaction } = texts
-    return { fitsOneTransaction, send: () => texts.write((tx) => tx.register<CheckpointRow>(key).set(row), check) }
+    return {
+      fitsOneTransaction,
+      send: () => texts.write((tx) => tx.register<CheckpointRow>(key).set(row), { check, requiredKeys }),
+    }
   }
 
   /**
@@ -325,15 +323,13 @@ export class SkeinSaver extends BaseCheckpointSaver {
         rows.push([first, { task, path, end: first < 0 ? 0 : all.length, writes: stored }])
       }
       if (rows.length === 0) return
+      const basedOn = Object.fromEntries(rows.flatMap(([first]) => (first < 0 ? [] : [[prefix + first, '']])))
       try {
         return await texts.write(
           (tx) => {
-            for (const [first, row] of rows) {
-              tx.register<WritesRow>(prefix + first).set(row)
-              if (first >= 0) tx.expect(prefix + first, missingVersion)
-            }
+            for (const [first, row] of rows) tx.register<WritesRow>(prefix + first).set(row)
           },
-          (tx) => this.#checkFence(tx, thread),
+          { check: (tx) => this.#checkFence(tx, thread), basedOn },
         )
       } catch (error) {
         if (!isVersionMismatch(error)) throw error

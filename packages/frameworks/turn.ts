@@ -1,7 +1,6 @@
 /** The handling of turns that is common to all agent frameworks. */
 import type { ClientSpace } from '@skein/client'
 import { RejectedError } from '@skein/worker/effect'
-import { missingVersion } from './chunked-strings.ts'
 
 /**
  * A turn is an agent's handling of one prompt, up to its final reply. It runs as a task, so another host resumes it if
@@ -39,7 +38,7 @@ export interface TurnOptions {
  * wait, it is requeued and the returned promise never resolves.
  */
 export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifBusy: IfBusy = 'wait'): Promise<void> {
-  const { value: holder, exists, version } = await space.register<string>(key).get()
+  const { value: holder, version } = await space.register<string>(key).get()
   if (holder === turn.id) return
   const state = holder === undefined ? undefined : (await space.tasks.get(holder))?.state
   if (holder !== undefined && state !== undefined && state !== 'done' && state !== 'cancelled') {
@@ -55,8 +54,5 @@ export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifB
   }
   // Take the lock with a conditional write. If two turns begin concurrently, the write of one fails, and that turn is
   // retried.
-  await space.transact((tx) => {
-    tx.register<string>(key).set(turn.id)
-    tx.expect(key, exists ? version : missingVersion)
-  }).durable
+  await space.as({ basedOn: version }).register<string>(key).set(turn.id).durable
 }

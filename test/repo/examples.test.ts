@@ -92,10 +92,13 @@ test('multi-framework/start.ts: three agents share their work, one is killed, an
     expect(output).toContain('6 of 6 tasks were done once')
     expect(output).toContain('6 of 8 lines were spent')
     // The second reviewer continued the work of the first one.
-    expect(output.match(/kill -9|has read the notes|continues the graph at "name"/g)).toHaveLength(3)
-    expect(output.match(/a write was based on an entry that changed concurrently|settled by mcp-writer/g)).toHaveLength(
-      2,
-    )
+    expect(output.match(/kill -9|has read the notes|continues the graph at "name"|is rejected, and reviews/g)).toEqual([
+      'has read the notes',
+      'kill -9',
+      'continues the graph at "name"',
+      'is rejected, and reviews',
+      'has read the notes',
+    ])
     expect(code).toBe(0)
     expect((await readdir(temporary)).filter((name) => name.startsWith('skein'))).toEqual([])
     expect(await start({ PYTHON: 'no-python' })).toMatchObject({

@@ -24,11 +24,7 @@ export function Edit({
   const hasChanged = latest.version !== version
   const [text, setText] = useState(() => JSON.stringify(value, undefined, 2))
   const { operations, error } = tryOperationsFor(type, value, text)
-  const keyedOperations = operations.map((operation, index) => ({
-    key,
-    ...operation,
-    ...(index === 0 && { ifMatch: version }),
-  }))
+  const keyedOperations = operations.map((operation) => ({ key, ...operation }))
   return html`<${Dialog} title=${`Edit ${key}`} close=${close}>
     <label class="field-label" for="value">Value (JSON)</label>
     <textarea
@@ -60,7 +56,7 @@ export function Edit({
       submitLabel=${operations.length === 0 ? 'Write' : `Write ${count(operations.length, 'operation')}`}
       isReady=${operations.length > 0 && !hasChanged}
       operation="transact"
-      args=${{ space, operations: keyedOperations }}
+      args=${{ space, operations: keyedOperations, basedOn: { [key]: version } }}
       done=${close}
     />
   <//>`
