@@ -108,26 +108,26 @@ describe('entries', () => {
     )
   })
 
-  test('a register is written only if its version is as expected', async () => {
-    await succeed(['set', 'config', 'region', '--value', 'eu-1'])
-    const { value, version } = (await json(['get', 'config', 'region'])) as { value: unknown; version: string }
-    expect(value).toBe('eu-1')
-    await succeed(['set', 'config', 'region', '--value', 'eu-2', '--if-version', version])
-    const late = await run(['set', 'config', 'region', '--value', 'eu-3', '--if-version', version])
-    expect(late.code).toBe(1)
-    expect(late.err).toMatch(/^version_mismatch: region is at a different version\n/)
-  })
-
-  test('[M35] a write based on a read preserves later changes by others', async () => {
-    await succeed(['set', 'config', 'zone', '--value', 'a', '--based-on', ''])
-    const { version } = (await json(['get', 'config', 'zone'])) as { version: string }
-    await succeed(['set', 'config', 'zone', '--value', 'b', '--agent', 'bob'])
-    await succeed(['set', 'config', 'zone', '--value', 'c', '--based-on', version])
-    expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'c', concurrent: [{ value: 'b' }] })
-    await succeed(['del', 'config', 'zone', '--based-on', version])
-    await succeed(['set', 'config', 'zone', '--value', 'd', '--based-on', ''])
-    expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'd', concurrent: [{ value: 'b' }] })
-    await succeed(['del', 'config', 'zone'])
+  test('[M35] a stale write is rejected, and the error shows the current value and version', async () => {
+    const set = ['set', 'config', 'region', '--value']
+    const { version } = (await json([...set, 'eu-1', '--based-on', ''])) as { version: string }
+    const { version: current } = (await json([...set, 'eu-2', '--based-on', version])) as { version: string }
+    for (const argv of [
+      [...set, 'eu-3', '--based-on', version],
+      [...set, 'eu-3', '--based-on', ''],
+      ['del', 'config', 'region', '--based-on', version],
+      ['incr', 'config', 'moves', '--based-on', '', '--based-on', `region=${version}`],
+    ]) {
+      const { code, err } = await run(argv)
+      expect(code).toBe(1)
+      expect(err.split('\n').slice(0, 3)).toEqual([
+        'version_mismatch: region has changed since it was read',
+        'current value: eu-2',
+        `current version: ${current}`,
+      ])
+    }
+    const { out } = await run([...set, 'eu-3', '--based-on', version, '--json'])
+    expect(JSON.parse(out)).toMatchObject({ details: { key: 'region', value: 'eu-2', version: current } })
   })
 
   test('a counter counts up and down', async () => {

@@ -3,10 +3,11 @@
  * success; 1 for a negative result; 2 for invalid usage; 3 if the node is unreachable or not ready, or the data
  * directory cannot be opened.
  */
-import { didYouMean, SkeinError } from '@skein/core/common'
+import { didYouMean, SkeinError, valueText } from '@skein/core/common'
 import { ownVersion } from '@skein/core/data-dir'
 import { Client } from './http-client.ts'
 import {
+  CommandRejectedError,
   UnreachableError,
   UsageError,
   toErrorReport,
@@ -74,7 +75,12 @@ async function runWords(program: Executable, words: readonly string[]): Promise<
         ? `Set SKEIN_TOKEN to a token from \`${programName} key agent new\`, or from operator.token in the node's data directory. For the node's own user, --node DIR needs no token.`
         : report.hint
     const partial = client?.hasWritten === true ? ['The earlier writes of this command were applied.'] : []
-    printError(screen, isJson, { ...report, hint: [hint, ...partial].filter(Boolean).join('\n') })
+    printError(
+      screen,
+      isJson,
+      { ...report, hint: [hint, ...partial].filter(Boolean).join('\n') },
+      currentEntryOf(error),
+    )
     return report.exit
   }
 }
@@ -228,8 +234,29 @@ function printResult({ data, text, note }: CommandResult, isJson: boolean, scree
   if (note !== undefined && note !== '') screen.warn(note)
 }
 
-function printError(screen: Screen, isJson: boolean, report: { code: string; message: string; hint: string }): void {
-  const { code, message, hint } = report
-  if (isJson) screen.line(JSON.stringify({ code, message, hint }))
-  else screen.warn(`${code === 'usage' ? '' : `${code}: `}${message}${hint === '' ? '' : `\n${hint}`}`)
+/** The state of the entry that failed a `--based-on` check. It has no `value` if the entry is missing or large. */
+interface CurrentEntry {
+  readonly version?: unknown
+  readonly value?: unknown
+}
+
+function currentEntryOf(error: unknown): CurrentEntry | undefined {
+  const isMismatch = error instanceof CommandRejectedError && error.code === 'version_mismatch'
+  return isMismatch && 'version' in error.details ? error.details : undefined
+}
+
+function printError(
+  screen: Screen,
+  isJson: boolean,
+  { code, message, hint }: { code: string; message: string; hint: string },
+  details?: CurrentEntry,
+): void {
+  const lines = [
+    `${code === 'usage' ? '' : `${code}: `}${message}`,
+    details?.value === undefined ? '' : `current value: ${valueText(details.value)}`,
+    details === undefined ? '' : `current version: ${String(details.version)}`,
+    hint,
+  ]
+  if (isJson) screen.line(JSON.stringify({ code, message, hint, details }))
+  else screen.warn(lines.filter(Boolean).join('\n'))
 }

@@ -43,18 +43,15 @@ const writeOptions: Options = {
     help: 'The durability level: `memory`, `os` or `disk`.',
   },
   ttl: { placeholder: 'TIME', help: 'Delete the value after this time, unless it was overwritten.' },
-  'if-version': { placeholder: 'VERSION', help: 'Write only if the entry has this version, as shown by `get --json`.' },
+  'based-on': {
+    placeholder: '[KEY=]VERSION',
+    repeatable: true,
+    help: 'Write only if the entry still has this version from `get --json`; "" if it must not exist. KEY names another entry that you read.',
+  },
 }
 /** The write options without `--ttl`, for writes that cannot expire: deletions, counters and claims. */
 const { ttl: _ttl, ...otherWriteOptions } = writeOptions
 export const nonExpiringOptions: Options = otherWriteOptions
-
-const basedOnOption: Options = {
-  'based-on': {
-    placeholder: 'VERSION',
-    help: 'The version that you read with `get --json`, or "" if there was no entry. Later changes count as concurrent.',
-  },
-}
 
 /** Maximum number of entries that a node returns in one response. */
 const pageSize = 1000
@@ -112,7 +109,6 @@ export const entryCommands: readonly Command[] = [
     options: {
       value: { placeholder: 'VALUE', help: 'Set a register to this value.' },
       ...writeOptions,
-      ...basedOnOption,
     },
     examples: ['skein set tasks t-42 status=doing priority=2', 'skein set config region --value eu-1'],
     async run(call) {
@@ -131,10 +127,10 @@ export const entryCommands: readonly Command[] = [
     name: 'del',
     summary: 'delete an entry',
     args: [space, key],
-    options: { ...nonExpiringOptions, ...basedOnOption },
+    options: nonExpiringOptions,
     examples: ['skein del tasks t-42'],
     async run(call) {
-      const writeArgs = parseWriteOptions(call)
+      const writeArgs = parseWriteOptions(call, entryOf(call).key)
       const response = await ifFound(
         call.client().call('delete', { ...entryOf(call), ...writeArgs }, requestTimeoutFor(writeArgs)),
       )
@@ -370,20 +366,24 @@ export async function applyEntryOperation(
   operation: TypedOperation,
   [inSpace = '', name = '']: readonly string[] = call.args,
 ): Promise<WriteOutcome> {
-  const writeArgs = parseWriteOptions(call)
+  const writeArgs = parseWriteOptions(call, name)
   return call.client().call('op', { space: inSpace, key: name, operation, ...writeArgs }, requestTimeoutFor(writeArgs))
 }
 
-/** Parses the options common to all writes. */
-function parseWriteOptions(call: Call) {
-  const [wait, reason, durability, ifMatch] = ['wait', 'reason', 'durability', 'if-version'].map((name) =>
-    call.text(name),
-  )
+/** Parses the options common to all writes. `entryKey` is the entry that is written. */
+function parseWriteOptions(call: Call, entryKey: string) {
+  const [wait, reason, durability] = ['wait', 'reason', 'durability'].map((name) => call.text(name))
   const [timeoutMs, ttlMs] = ['timeout', 'ttl'].map((name) => {
     const text = call.text(name)
     return text === undefined ? undefined : parseDurationArgument(text, 's')
   })
-  return { wait, reason, durability, ifMatch, basedOn: call.text('based-on'), timeoutMs, ttlMs }
+  // A key may contain `=`, but a version cannot.
+  const versions = call.texts('based-on').map((text) => {
+    const at = text.lastIndexOf('=')
+    return [at < 0 ? entryKey : text.slice(0, at), text.slice(at + 1)] as const
+  })
+  const basedOn = versions.length === 0 ? undefined : Object.fromEntries(versions)
+  return { wait, reason, durability, basedOn, timeoutMs, ttlMs }
 }
 
 /** Extends the response timeout by the time that the node may spend waiting for the write concern. */
