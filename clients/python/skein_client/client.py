@@ -22,6 +22,13 @@ SCAN_WAIT_MS = 300_000
 MAX_WAIT_MS = 60_000
 """The longest that a node waits for a write concern, as in `limits.waitMs`."""
 
+BasedOn = str | Mapping[str, str]
+"""The version that a write is based on, or such versions by key."""
+
+
+def _query_text(based_on: BasedOn | None) -> str | None:
+    return based_on if based_on is None or isinstance(based_on, str) else json.dumps(dict(based_on))
+
 
 class _Entry(TypedDict):
     key: str
@@ -226,7 +233,7 @@ class Space:
         return self._nodes.pages(self.name, path("spaces", self.name, "entries", key, "history"), "items", {})
 
     def set(
-        self, key: str, fields: Mapping[str, JSON], *, reason: str | None = None, based_on: str | None = None
+        self, key: str, fields: Mapping[str, JSON], *, reason: str | None = None, based_on: BasedOn | None = None
     ) -> WriteResult:
         """Sets fields of a record."""
         return self.write(key, {"type": "record", "op": "set", "fields": fields}, reason=reason, based_on=based_on)
@@ -237,32 +244,27 @@ class Space:
         operation: Operation,
         *,
         reason: str | None = None,
-        based_on: str | None = None,
-        if_match: str | None = None,
-        if_none_match: str | None = None,
+        based_on: BasedOn | None = None,
         ttl_ms: int | None = None,
         wait: str | None = None,
         idempotency_key: str | None = None,
     ) -> WriteResult:
         """
-        Applies one operation. With `if_match`, it applies only if the entry still has that version on this node. Pass
-        your own `idempotency_key` to retry the call on the same node from another process. If `wait` names peers that
-        do not confirm within the client's timeout, the call fails with `replication_timeout`, but the write remains.
+        Applies one operation. Pass your own `idempotency_key` to retry the call on the same node from another process.
+        If `wait` names peers that do not confirm within the client's timeout, the call fails with
+        `replication_timeout`, but the write remains.
 
-        `based_on` is the `version` of the entry that you read, or "" if `get` returned None. Changes by other agents
-        after that read count as concurrent: they are not overwritten, and conflict rules apply.
+        `based_on` is the `version` of the entry that you read, "" if `get` returned None, or "*" for any existing one.
+        A mapping from keys to versions may also name entries that you only read. If the node knows that one has
+        changed, the call fails with `version_mismatch`, and the error has the current `value` and `version`.
         """
-        headers = omit_none(**{"if-match": if_match, "if-none-match": if_none_match})
         target = path("spaces", self.name, "entries", key, "ops")
-        options = {"ttlMs": ttl_ms, "wait": wait, "basedOn": based_on}
-        return self._write("POST", target, operation, headers, reason, idempotency_key, **options)
+        options = {"ttlMs": ttl_ms, "wait": wait, "basedOn": _query_text(based_on)}
+        return self._write("POST", target, operation, reason, idempotency_key, **options)
 
-    def delete(
-        self, key: str, *, reason: str | None = None, based_on: str | None = None, if_match: str | None = None
-    ) -> WriteResult:
-        headers = omit_none(**{"if-match": if_match})
+    def delete(self, key: str, *, reason: str | None = None, based_on: BasedOn | None = None) -> WriteResult:
         target = path("spaces", self.name, "entries", key)
-        return self._write("DELETE", target, None, headers, reason, None, basedOn=based_on)
+        return self._write("DELETE", target, None, reason, None, basedOn=_query_text(based_on))
 
     def _barrier(self, timeout_ms: int) -> bool:
         """
@@ -284,13 +286,13 @@ class Space:
         idempotency_key: str | None = None,
     ) -> WriteResult:
         """
-        Applies several operations atomically. Each has a `key`, and may have an `ifMatch`. `based_on` maps keys to the
-        versions that you read, as in `write`.
+        Applies several operations atomically. Each has a `key`. `based_on` maps keys to the versions that you read, as
+        in `write`.
         """
         body = omit_none(operations=list(operations), basedOn=None if based_on is None else dict(based_on))
         target = path("spaces", self.name, "transact")
         options = {"wait": wait, "durability": durability}
-        return self._write("POST", target, body, {}, reason, idempotency_key, **options)
+        return self._write("POST", target, body, reason, idempotency_key, **options)
 
     def watch(
         self,
@@ -334,12 +336,11 @@ class Space:
         method: str,
         target: str,
         body: JSON,
-        headers: Mapping[str, str],
         reason: str | None,
         idempotency_key: str | None,
         **query: Any,
     ) -> WriteResult:
-        request_headers = {**headers, "idempotency-key": uuid4().hex if idempotency_key is None else idempotency_key}
+        request_headers = {"idempotency-key": uuid4().hex if idempotency_key is None else idempotency_key}
         if idempotency_key == "":  # The write is idempotent by itself.
             del request_headers["idempotency-key"]
         if reason is not None:

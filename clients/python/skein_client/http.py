@@ -49,6 +49,10 @@ class SkeinError(Exception):
         self.retryable: bool = problem.get("retryable", False)
         self.hint: str = problem.get("action", "")
         self.details: Mapping[str, Any] = problem.get("details", {})
+        self.version: str | None = self.details.get("version") if self.code == "version_mismatch" else None
+        """After `version_mismatch`: the current version of the entry `details["key"]`."""
+        self.value: JSON = self.details.get("value") if self.code == "version_mismatch" else None
+        """After `version_mismatch`: its current value. None if it is missing, large, or not readable by the caller."""
 
 
 class Stopped(Exception):

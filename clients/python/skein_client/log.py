@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from uuid import uuid4
 
 from .http import JSON, SkeinError, omit_none
-from .texts import MISSING, Texts, delete_all, digest_of, json_of, path_of, read_text
+from .texts import Texts, delete_all, digest_of, json_of, path_of, read_text
 
 if TYPE_CHECKING:
     from .client import Space
@@ -77,10 +77,10 @@ class Log:
         operations = [*also, _set(self._items + name, omit_none(items=stored, after=seen, framework=self._framework))]
         if seen is None:
             operations.append(_set(f"logs/{self._path}", self._names))
-        if once is not None:
-            operations.append({**_set(f"{self.path}once/{id}", name), "ifMatch": MISSING})
+        based_on = {} if once is None else {f"{self.path}once/{id}": ""}
+        operations += [_set(marker, name) for marker in based_on]
         try:
-            texts.write(operations)
+            texts.write(operations, based_on=based_on)
         except SkeinError as error:
             if once is None or error.code != "version_mismatch":
                 raise
@@ -141,7 +141,7 @@ class Log:
             value = omit_none(items=texts.add(json_of(rest)), after=last.after, framework=self._framework)
             change = _set(key, value) if rest else {"key": key, "op": "delete"}
             try:
-                texts.write([{**change, "ifMatch": last.version}])
+                texts.write([change], based_on={key: last.version})
                 return item
             except SkeinError as error:
                 if error.code != "version_mismatch":

@@ -8,14 +8,13 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, groupby, islice, repeat
+from itertools import groupby, islice
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .group_commit import GroupCommit
 from .http import JSON, SkeinError, omit_none
 from .texts import (
-    MISSING,
     PIECES_PER_TRANSACTION,
     UNUSED,
     StoredText,
@@ -136,17 +135,14 @@ class Snapshots:
                 stored[name] = (kind, texts.add(text, REPEATED_CHARACTERS))
         stored_state = texts.add(json_of({**state, "values": list(stored.items())}))
         row = omit_none(**ref._asdict(), parent=parent, base=base or ref.id, state=stored_state)
-        # The marker entry exists until the thread is deleted. An empty insertion checks that without writing.
-        mark = {"key": f"{_parts(ref)}~{row['base']}", "type": "list", "op": "insert", "at": 0}
-        check = [{**mark, "values": [], "ifMatch": "*"}]
-        first = [{**mark, "values": [ref.id]}]
-        if before and base:
-            # Another host may have pruned the parent. If it has not, this sets an equal value and writes nothing.
-            first = [*check, {**_set(before.ref.key, before.row), "ifMatch": "*"}]
+        # The marker entry exists until the thread is deleted. Another host may also have pruned the parent.
+        mark = f"{_parts(ref)}~{row['base']}"
+        required = [mark, before.ref.key] if before and base else []
+        creation = [] if required else [{"key": mark, "type": "list", "op": "insert", "at": 0, "values": [ref.id]}]
         # If the graph has already advanced, a later snapshot follows, and persisting that one persists this one too.
         reached = self._reached.get(ref[:2], ("", False))
         is_followed = (is_followed and ref.id != reached[0]) or (ref.id, False) < reached
-        texts.write([_set(ref.key, row)], chain([first], repeat(check)), is_followed=is_followed)
+        texts.write([_set(ref.key, row)], first=creation, required=required, is_followed=is_followed)
         pieces = _pieces(stored_state, *(text for _, text in stored.values()))
         self._cache(Snapshot(ref, parent, row, state, stored, pieces))
 
@@ -228,15 +224,18 @@ class Snapshots:
             ordinary = [result for result in results if result[0] >= end]
             texts = Texts(self._group, _parts(ref))
             operations = []
+            based_on = {}
             for group in [*special, ordinary] if ordinary else special:
                 first = min(group[0][0], end)
                 text = json_of([[index, name, *value] for index, name, value in group])
                 end_of_group = max(0, group[-1][0] + 1)
                 row = {"task": task, "path": path, "end": end_of_group, "writes": texts.add(text)}
-                operations.append({**_set(f"{prefix}{first}", row), **({"ifMatch": MISSING} if first >= 0 else {})})
+                operations.append(_set(f"{prefix}{first}", row))
+                if first >= 0:
+                    based_on[f"{prefix}{first}"] = ""
             try:
                 # The next snapshot waits for the disk. If ordinary results are lost before then, the task reruns.
-                return texts.write(operations, wait=None if special else "none")
+                return texts.write(operations, based_on=based_on, wait=None if special else "none")
             except SkeinError as error:
                 if error.code != "version_mismatch":
                     raise
@@ -312,9 +311,10 @@ class Snapshots:
         found, results = self._thread(thread)
         parts = f"parts/{path_of(thread)}"
         for batch in _batches(set(due).difference(*(snapshot.pieces for snapshot in found), *results.values())):
-            marks = [{"key": parts + UNUSED + piece, "op": "delete", "ifMatch": due[piece]} for piece in batch]
+            marks = {parts + UNUSED + piece: due[piece] for piece in batch}
+            keys = [*marks, *(parts + piece for piece in batch)]
             try:
-                self._space.transact([*marks, *({"key": parts + piece, "op": "delete"} for piece in batch)])
+                self._space.transact([{"key": key, "op": "delete"} for key in keys], based_on=marks)
             except SkeinError as error:
                 # A piece was written or marked again. The next pruning deletes the others.
                 if error.code != "version_mismatch":

@@ -107,15 +107,25 @@ class Task(Attempt):
         """Leaves a note for the next worker, should this one die."""
         self._post("heartbeat", note=note)
 
-    def write(self, operations: Sequence[Mapping[str, Any]]) -> None:
-        """Writes in one transaction, which fails with `stale_fence` if another worker has taken over the task."""
-        self._post("write", operations=list(operations), request=uuid4().hex)
+    def write(self, operations: Sequence[Mapping[str, Any]], *, based_on: Mapping[str, str] | None = None) -> None:
+        """
+        Writes in one transaction, which fails with `stale_fence` if another worker has taken over the task. `based_on`
+        is as in `Space.transact`.
+        """
+        versions = omit_none(basedOn=dict(based_on or {}) or None)
+        self._post("write", operations=list(operations), request=uuid4().hex, **versions)
 
     def finish(
-        self, result: JSON = None, *, receipt: str | None = None, operations: Sequence[Mapping[str, Any]] = ()
+        self,
+        result: JSON = None,
+        *,
+        receipt: str | None = None,
+        operations: Sequence[Mapping[str, Any]] = (),
+        based_on: Mapping[str, str] | None = None,
     ) -> None:
         """Completes the task. For an effect, `receipt` is the provider's id for the created resource."""
-        self._end(result=result, **omit_none(receipt=receipt, operations=list(operations) or None))
+        writes = omit_none(operations=list(operations) or None, basedOn=dict(based_on or {}) or None)
+        self._end(result=result, **omit_none(receipt=receipt), **writes)
 
     def found(self, result: JSON = None, *, receipt: str | None = None) -> None:
         """Like `finish`, for a resource that an earlier attempt had already created at the provider."""

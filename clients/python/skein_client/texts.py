@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from hashlib import sha256
-from itertools import repeat
 from math import sqrt
 from threading import Lock
 from typing import TYPE_CHECKING, Any
@@ -42,8 +41,6 @@ DELETIONS_PER_TRANSACTION = 500
 """Maximum deletions per transaction. Untuned."""
 NAME_CHARACTERS = 80
 """Maximum length of an encoded name in a key. With five names, a key stays below `limits.keyBytes`."""
-MISSING = "~00000000000000"
-"""The version of every entry that does not exist."""
 
 
 _file = re.compile(r" ([A-Za-z0-9+/]{65536,})")
@@ -104,13 +101,18 @@ class Texts:
     def write(
         self,
         operations: Sequence[Mapping[str, JSON]],
-        checks: Iterator[Sequence[Mapping[str, JSON]]] = repeat(()),
+        *,
+        first: Sequence[Mapping[str, JSON]] = (),
+        required: Iterable[str] = (),
+        based_on: Mapping[str, str] | None = None,
         **options: Any,
     ) -> None:
         """
-        Writes the pieces, then the entries that refer to them, so a reader finds either the whole text or nothing. Each
-        transaction starts with the next preconditions from `checks`.
+        Writes the pieces, then the entries that refer to them, so a reader finds either the whole text or nothing. The
+        first transaction also applies the operations in `first`. Each transaction fails unless the entries in
+        `required`, and those that `first` has written, still exist. `based_on` is the precondition of the last one.
         """
+        existing = dict.fromkeys(required, "*")
         batch: list[str] = []
         size = 0
         for digest, piece in self._pieces.items():
@@ -118,16 +120,17 @@ class Texts:
             size += len(piece.encode())
             if size > TRANSACTION_BYTES or len(batch) == PIECES_PER_TRANSACTION:
                 # Wait for the disk, or a node that restarts before the last transaction could lose these pieces.
-                self._transact(next(checks), batch, (), {})
+                self._transact(first, batch, (), {"based_on": existing})
+                existing, first = {**existing, **{operation["key"]: "*" for operation in first}}, ()
                 batch, size = [], len(piece.encode())
                 options = {}  # The graph may have stopped in the meantime, so no later write can be assumed.
             batch.append(digest)
         if batch or operations:
-            self._transact(next(checks), batch, operations, options)
+            self._transact(first, batch, operations, {**options, "based_on": {**existing, **(based_on or {})}})
 
     def _transact(
         self,
-        checks: Sequence[Mapping[str, JSON]],
+        first: Sequence[Mapping[str, JSON]],
         digests: Sequence[str],
         operations: Sequence[Mapping[str, JSON]],
         options: Mapping[str, Any],
@@ -137,15 +140,17 @@ class Texts:
             for digest in digests
         ]
         if not isinstance(self._space, GroupCommit) or not digests:
-            self._space.transact([*checks, *pieces, *operations], **options)
+            self._space.transact([*first, *pieces, *operations], **options)
             return
         # Snapshots are pruned. Setting an equal value writes nothing, which saves storing a file twice. But only a new
         # write survives a concurrent deletion, so marked pieces are deleted and written again.
         marks = [{"key": self._prefix + UNUSED + digest, "op": "delete"} for digest in digests]
-        unmarked = [{**mark, "ifMatch": MISSING} for mark in marks]
+        # A mark is a counter, so this empty write fails with `type_mismatch` if it exists. `based_on` would instead
+        # store each mark as a premise, although a concurrent marking is harmless.
+        unmarked = [{"key": mark["key"], "type": "set", "op": "remove", "values": []} for mark in marks]
         deletions = [{"key": self._prefix + digest, "op": "delete"} for digest in digests]
-        rewrite = [*checks, *marks, *deletions, *pieces, *operations]
-        self._space.transact([*checks, *unmarked, *pieces, *operations], otherwise=rewrite, **options)
+        rewrite = [*first, *marks, *deletions, *pieces, *operations]
+        self._space.transact([*first, *unmarked, *pieces, *operations], otherwise=rewrite, **options)
 
 
 def _pieces_of(text: str) -> list[str]:

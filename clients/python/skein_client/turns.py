@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, get_args
 from .asynchronous import awaited
 from .http import JSON, SkeinError
 from .tasks import Attempt, Later, RejectedError, Task
-from .texts import MISSING, digest_of, json_of
+from .texts import digest_of, json_of
 
 if TYPE_CHECKING:
     from .client import Space
@@ -53,7 +53,7 @@ def _take(space: Space, turn: Attempt, key: str, if_busy: IfBusy) -> None:
                 raise Later(turn.lease_ms // 3)
         try:
             operation = {"type": "register", "op": "set", "value": turn.id}
-            space.write(key, operation, if_match=entry["version"] if entry else MISSING, wait="none")
+            space.write(key, operation, based_on=entry["version"] if entry else "", wait="none")
             return
         except SkeinError as error:
             if error.code != "version_mismatch":

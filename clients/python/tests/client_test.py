@@ -31,7 +31,7 @@ class Entries(unittest.TestCase):
         self.assertEqual((rejected.exception.code, rejected.exception.status), ("type_mismatch", 409))
         space.set("t/1", {"status": "doing"})
         with self.assertRaises(SkeinError) as rejected:
-            space.delete("t/1", if_match=first["version"])
+            space.delete("t/1", based_on=first["version"])
         self.assertEqual(rejected.exception.code, "version_mismatch")
         space.delete("t/1")
         self.assertIsNone(space.get("t/1"))
@@ -64,21 +64,31 @@ class Entries(unittest.TestCase):
         self.assertEqual(events[3:], [("ready", None), ("update", "b"), ("enter", "d"), ("leave", "c")])
         self.assertEqual(list(live_events(sent[4:], True, True)), sent[4:])
 
-    def test_a_write_based_on_a_read_keeps_later_changes(self) -> None:
+    def test_a_stale_write_is_rejected_with_the_current_value_and_version(self) -> None:
         mine, theirs = client.space("based"), connect(agent="other").space("based")
-        for key in "abcd":
-            mine.set(key, {"status": "todo"})
-        read = {entry["key"]: entry["version"] for entry in mine.list()}
-        for key in "abcde":
-            theirs.set(key, {"status": "done"})
-        mine.set("a", {"status": "late"}, based_on=read["a"])
-        mine.transact([{"key": "b", "type": "record", "op": "set", "fields": {"status": "late"}}], based_on=read)
-        asyncio.run(connect_async(agent="agent-py").space("based").set("c", {"status": "late"}, based_on=read["c"]))
-        mine.delete("d", based_on=read["d"])
-        mine.set("e", {"status": "late"}, based_on="")
-        for key in "abce":
-            self.assertEqual([other["agent"] for other in mine.get(key)["concurrent"]], ["other"], key)
-        self.assertEqual(mine.get("d")["value"], {"status": "done"})
+        version = mine.set("a", {"status": "todo"}, based_on="")["version"]
+        current = theirs.set("a", {"status": "done"}, based_on=version)["version"]
+        late = {"key": "b", "type": "record", "op": "set", "fields": {"status": "late"}}
+        mine.tasks.add("check/1", None)
+        with mine.tasks.next("check") as task:
+            for write in (
+                lambda: mine.set("a", {"status": "late"}, based_on=version),
+                lambda: mine.set("a", {"status": "late"}, based_on=""),
+                lambda: mine.set("b", {"status": "late"}, based_on={"a": version}),
+                lambda: mine.delete("a", based_on=version),
+                lambda: mine.transact([late], based_on={"a": version}),
+                lambda: asyncio.run(connect_async(agent="agent-py").space("based").delete("a", based_on=version)),
+                lambda: task.write([late], based_on={"a": version}),
+                lambda: task.finish(operations=[late], based_on={"a": version}),
+            ):
+                with self.assertRaises(SkeinError) as rejected:
+                    write()
+                error = rejected.exception
+                self.assertEqual((error.code, error.status), ("version_mismatch", 412))
+                self.assertEqual((error.value, error.version), ({"status": "done"}, current))
+            self.assertIsNone(mine.get("b"))
+            task.finish(operations=[late], based_on={"a": current})
+        self.assertEqual(mine.get("b")["value"], {"status": "late"})
 
     def test_a_retried_write_is_applied_once(self) -> None:
         for _ in range(2):

@@ -227,9 +227,9 @@ class States(unittest.TestCase):
         self.assertIsNone(self.values("1"))
         transact = new_client_space.transact
 
-        def without_condition(operations, **options):
-            unconditional = [item for item in operations if (item["key"][0], item.get("ifMatch")) != ("c", "*")]
-            return transact(unconditional, **options)
+        def without_condition(operations, based_on, **options):
+            others = {key: version for key, version in based_on.items() if not key.startswith("checkpoints/")}
+            return transact(operations, based_on=others, **options)
 
         # The host has not seen the pruning, as if it were connected to another node.
         with patch.object(new_client_space, "transact", without_condition):
