@@ -50,8 +50,8 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
   }
 
   /**
-   * A version token that identifies this write and the resulting state of its entry. Pass it as the expected version of
-   * a conditional write.
+   * A version token that identifies this write and the resulting state of its entry. Pass it as `basedOn` to the next
+   * write of that entry. After a transaction, take the versions from `entries` instead.
    */
   get version(): Promise<string> {
     return this.#observe(({ version }) => version)
