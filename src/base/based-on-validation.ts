@@ -14,7 +14,7 @@ export type BasedOn = string | Versions
 export const anyVersion = '*'
 
 /** The digest of an entry that does not exist. */
-export const emptyDigest: string = '0'.repeat(14)
+const emptyDigest: string = '0'.repeat(14)
 const digestPattern = /^[0-9a-z]{14}$/
 /**
  * Matches a dot in the format of crdt/entry-version.ts, but limits the digits so that the sequence number is always a safe

@@ -24,6 +24,7 @@ import { dotsOf, versionOf } from './entry-version.ts'
 import { typeOf } from './types/all-types.ts'
 import { covers, type ReadonlyVector } from './version-vector.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
+import { fitsInto } from './types/cell-helpers.ts'
 
 /** Conditional writes that one entry keeps notes of, and the cells that a note names. Untuned. */
 const maxNotes = 16
@@ -69,11 +70,7 @@ function reportedValue(entry: Entry): { readonly value?: Value } {
   const type = typeOf(entry.types().at(-1) ?? 0)
   if (type === undefined) return {}
   const cells = entry.cells(type.id)
-  let sizeBytes = 0
-  for (const [path, siblings] of cells.all()) {
-    for (const { value } of siblings) sizeBytes += path.length + value.length
-    if (sizeBytes > maxReportedBytes) return {}
-  }
+  if (!fitsInto(cells, maxReportedBytes)) return {}
   const { value, failure } = type.read(cells)
   return failure === undefined && value !== undefined ? { value: jsonOf(value) as Value } : {}
 }
@@ -114,6 +111,12 @@ function noteWrite(change: ChangeSet, entry: Entry, puts: readonly CellWrite[], 
   const cells = puts.slice(0, maxNotedCells).map(({ type, path }) => [type, fromBinaryString(path)])
   const expires = puts.some((put) => put.expires === 0) ? 0 : Math.max(...puts.map((put) => put.expires))
   writeNote(change, entry, notePath('basedOn', change.time), encodeValue([cells, premises]), expires)
+}
+
+/** Reports whether the encoded note of a conditional write may list premises, without decoding it. */
+export function hasPremises(note: Uint8Array): boolean {
+  // The note ends with their list, and an empty list is this one byte.
+  return note.at(-1) !== 0x90
 }
 
 /** Returns the conditional writes that still have a live value in the entry, oldest first. Skips malformed notes. */

@@ -358,6 +358,11 @@ export class ChangeSet {
     return this.#stamp.nowMs
   }
 
+  /** The dot and the hybrid time that the delta will have. */
+  get dot(): Dot {
+    return { origin: this.#stamp.origin, seq: this.#stamp.seq }
+  }
+
   get time(): number {
     return this.#stamp.time
   }

@@ -15,6 +15,8 @@ import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type CrdtType } from './crdt-type-interface.ts'
 import { bytesToWrite, type CellWrite } from './delta.ts'
 import { typeOf } from './types/all-types.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
+import { fromBinaryString } from '../base/encoding/bytes.ts'
 
 export const notesType: CrdtType<undefined> = {
   id: notesTypeId,
@@ -31,6 +33,10 @@ const encodedTrue = new Uint8Array([0xc3])
 
 export function notePath(kind: NoteKind, name: string | number): Path {
   return pathOf([noteKinds[kind], name])
+}
+
+export function keptNotePath(type: TypeId, path: Path): Path {
+  return notePath('kept', digestOf([type, fromBinaryString(path)]))
 }
 
 export function isNoteOf(kind: NoteKind, path: Path): boolean {
@@ -124,12 +130,17 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
   if (entry.cells(notesTypeId).empty) return
   const cellsOf = stagedCells(change, entry)
   const types = change.types(entry)
-  const isEmptied = ({ type, path }: CellWrite): boolean => type !== notesTypeId && cellsOf(type).get(path).length === 0
+  const isEmptied = ({ type, path }: CellWrite, note: Path): boolean =>
+    cellsOf(type).get(path).length === 0 && keptNotePath(type, path) === note
   const isObsolete = (path: Path): boolean => {
     if (types.length === 0) return true
     if (path === rootPath) return !hasLastingValue(types, cellsOf)
     // A kept value must not be restored after its field was removed.
-    return isNoteOf('kept', path) && writes.some(isEmptied) && !change.wrote(entry, notesTypeId, path)
+    return (
+      isNoteOf('kept', path) &&
+      writes.some((write) => isEmptied(write, path)) &&
+      !change.wrote(entry, notesTypeId, path)
+    )
   }
   for (const [path] of [...cellsOf(notesTypeId).all()]) if (isObsolete(path)) writeNote(change, entry, path, undefined)
 }

@@ -26,3 +26,10 @@ export function sortShortList<Item>(list: Item[], compare: (a: Item, b: Item) =>
   }
   return list
 }
+
+/** Returns the first `count` items, without visiting the others. */
+export function firstItems<Item>(items: Iterable<Item>, count: number): Item[] {
+  const first: Item[] = []
+  for (const item of items) if (first.push(item) >= count) break
+  return first
+}

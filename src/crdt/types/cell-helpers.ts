@@ -5,7 +5,7 @@
 import { Writer, tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { compareSiblings, pathValue, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
-import { written, type Written } from '../crdt-type-interface.ts'
+import { written, type Cells, type Written } from '../crdt-type-interface.ts'
 
 /** Decodes a sibling's value, or returns undefined if the bytes are not canonical. */
 export function valueOf({ value }: Pick<Sibling, 'value'>): Value | undefined {
@@ -76,4 +76,14 @@ export function mostRecentFirst(losers: Loser[]): readonly Written<unknown>[] {
   return losers
     .sort((a, b) => compareSiblings(b.sibling, a.sibling))
     .map(({ sibling, reported }) => written(sibling, reported))
+}
+
+/** Reports whether the paths and values of all cells take at most this many bytes. Reads no more than that. */
+export function fitsInto(cells: Cells, maxBytes: number): boolean {
+  let sizeBytes = 0
+  for (const [path, siblings] of cells.all()) {
+    for (const { value } of siblings) sizeBytes += path.length + value.length
+    if (sizeBytes > maxBytes) return false
+  }
+  return true
 }

@@ -1,6 +1,6 @@
 /**
  * The claim: an exclusive lease under a monotonically increasing fencing token (as Kleppmann recommends for distributed
- * locks, 2016). It is a single cell, {fence, owner, until, ttlMs}. Among siblings, the highest (fence, origin) holds
+ * locks, 2016). It is one cell, {fence, owner, until, ttlMs, since}. Among siblings, the highest (fence, origin) holds
  * the claim. A release keeps the fence and clears the owner. Acquiring consults the clock but merging does not, so
  * replicas agree on the holder regardless of clock skew.
  *
@@ -8,16 +8,21 @@
  * for `ttlMs`. The second rule expires a claim that was taken while a clock was ahead.
  *
  * A claim is not a lock across a partition: both sides may acquire it. This is reported as `concurrent` (a double
- * claim), and the losing side gets `stale_fence` at its next renewal.
+ * claim), and the losing side gets `stale_fence` at its next renewal. The write that supersedes both leases copies them
+ * into a second cell, where they stay until the conflict is decided.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
-import { rootPath, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import { asList, asString, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
+import { pathOf, rootPath, sameDot, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly } from '../change-set.ts'
 import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
 import { hasArgument, integerArgument, keyArgument, type Arguments } from './argument-validators.ts'
 import { mostRecentFirst, valueOf, type Loser } from './cell-helpers.ts'
+import { compareDots, type Dot } from '../version-vector.ts'
+import { timeToMs } from '../hybrid-clock.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { dotsOf, versionOf } from '../entry-version.ts'
 
 export interface ClaimState {
   readonly holder: string | null
@@ -32,16 +37,122 @@ interface Lease {
   readonly until: number
   /** Infinity if the claim was released. */
   readonly ttlMs: number
+  /** When the owner acquired the claim. A release keeps this, and names the owner in `last`. */
+  readonly since: number
+  readonly last: string | undefined
+  /** When the lease was released, or else when it expires. */
+  readonly ended: number
   readonly sibling: Sibling
 }
+
+/** The time for which one owner held a claim, and the write that shows it. */
+export interface Tenure {
+  readonly owner: string
+  readonly fence: number
+  readonly fromMs: number
+  readonly untilMs: number
+  readonly write: Dot & { readonly time: number }
+}
+
+const overlapPath = pathOf('overlap')
+/** Tenures that a claim keeps as evidence. The oldest are kept. Untuned. */
+const maxOverlapping = 16
 
 function decodeLease(sibling: Sibling): Lease | undefined {
   const value = valueOf(sibling)
   if (typeof value !== 'object' || value === null) return undefined
-  const { fence, owner, until, ttlMs } = value as Readonly<Record<string, unknown>>
+  const { fence, owner, until, ttlMs, since, last, ended } = value as Readonly<Record<string, unknown>>
   if (!isNonNegativeInteger(fence) || !isNonNegativeInteger(until) || (owner !== null && typeof owner !== 'string'))
     return undefined
-  return { fence, owner, until, ttlMs: isNonNegativeInteger(ttlMs) ? ttlMs : Infinity, sibling }
+  return {
+    fence,
+    owner,
+    until,
+    ttlMs: isNonNegativeInteger(ttlMs) ? ttlMs : Infinity,
+    since: isNonNegativeInteger(since) ? since : timeToMs(sibling.time),
+    last: asString(last),
+    ended: isNonNegativeInteger(ended) ? ended : until,
+    sibling,
+  }
+}
+
+/** Returns the tenures that overlap one of another owner, oldest first, including those that later writes replaced. */
+export function overlappingTenures(cells: Cells): readonly Tenure[] {
+  const live = cells.get(rootPath)
+  const copied = cells.get(overlapPath).flatMap((sibling) => asList(valueOf(sibling)).flatMap(decodeTenure))
+  if (live.length < 2 && copied.length === 0) return none
+  const tenures = new Map<string, Tenure>()
+  for (const tenure of [...copied, ...live.flatMap(tenureOf)]) {
+    // A renewal extends the tenure, but does not make it another one.
+    const name = `${tenure.fence} ${tenure.owner}`
+    const first = tenures.get(name) ?? tenure
+    tenures.set(name, { ...first, untilMs: Math.max(first.untilMs, tenure.untilMs) })
+  }
+  const all = [...tenures.values()].sort((a, b) => a.fromMs - b.fromMs || compareDots(a.write, b.write))
+  const overlap = (a: Tenure, b: Tenure): boolean => a.owner !== b.owner && a.fromMs < b.untilMs && b.fromMs < a.untilMs
+  return all.filter((tenure) => all.some((other) => overlap(tenure, other))).slice(0, maxOverlapping)
+}
+
+function tenureOf(sibling: Sibling): Tenure[] {
+  const lease = decodeLease(sibling)
+  const owner = lease?.owner ?? lease?.last
+  if (lease === undefined || owner === undefined) return []
+  const { origin, seq, time } = sibling
+  return [{ owner, fence: lease.fence, fromMs: lease.since, untilMs: lease.ended, write: { origin, seq, time } }]
+}
+
+function decodeTenure(value: Value): Tenure[] {
+  const [owner, version, ...numbers] = asList(value)
+  const [dot] = dotsOf(asString(version) ?? '') ?? none
+  if (typeof owner !== 'string' || dot === undefined || numbers.length !== 4) return []
+  if (!numbers.every(isNonNegativeInteger)) return []
+  const [time, fence, fromMs, untilMs] = numbers as [number, number, number, number]
+  return [{ owner, fence, fromMs, untilMs, write: { ...dot, time } }]
+}
+
+/** Call this before a write supersedes the leases, so that it does not erase the evidence of a double claim. */
+function keepOverlap(cells: Cells, change: Change): void {
+  const tenures = cells.get(rootPath).length > 1 ? overlappingTenures(cells) : none
+  if (tenures.length === 0) return
+  const encode = ({ owner, fence, fromMs, untilMs, write }: Tenure): Value => {
+    return [owner, versionOf(new Map([[write.origin, write.seq]])), write.time, fence, fromMs, untilMs]
+  }
+  change.put(overlapPath, tenures.map(encode))
+}
+
+/**
+ * Returns the lease that `owner` can be granted in place of the present holder: its own, if both still hold a lease that
+ * is part of the double claim.
+ */
+function leaseToGrant(cells: Cells, owner: string | undefined): Lease | undefined {
+  const visible = highestLease(cells.get(rootPath))
+  const tenures = overlappingTenures(cells)
+  const isRival = (lease: Lease | undefined): boolean =>
+    tenures.some((tenure) => tenure.owner === lease?.owner && tenure.fence === lease.fence)
+  const own = highestLease(cells.get(rootPath).filter((sibling) => decodeLease(sibling)?.owner === owner))
+  return visible?.owner !== owner && isRival(visible) && isRival(own) ? own : undefined
+}
+
+/** Returns the state in which `settleDoubleClaim` leaves a claim. */
+export function claimAfterSettling(cells: Cells, owner: string | undefined): ClaimState {
+  const granted = leaseToGrant(cells, owner)
+  const state = claim.read(cells).value
+  return granted === undefined ? state : { holder: granted.owner, fence: state.fence + 1, until: granted.until }
+}
+
+/**
+ * Ends a double claim, in favour of `owner` if one is given. The lease with the highest fence is never just removed, so
+ * two concurrent decisions cannot leave the claim without its fence.
+ */
+export function settleDoubleClaim(cells: Cells, change: Change, owner: string | undefined): void {
+  const granted = leaseToGrant(cells, owner)
+  const visible = highestLease(cells.get(rootPath))
+  const others = cells.get(rootPath).filter((sibling) => !sameDot(sibling, visible?.sibling ?? sibling))
+  if (granted !== undefined && visible !== undefined) {
+    const { until, ttlMs, since } = granted
+    change.put(rootPath, { fence: visible.fence + 1, owner: granted.owner, until, ttlMs, since })
+  } else if (others.length > 0) change.remove(rootPath, others)
+  if (cells.get(overlapPath).length > 0) change.remove(overlapPath)
 }
 
 function outranks(a: Lease, b: Lease): boolean {
@@ -61,17 +172,22 @@ function highestLease(siblings: Siblings): Lease | undefined {
 
 function write(cells: Cells, change: Change, value: Value): void {
   const bytes = encodeValue(value)
-  if (!holdsOnly(cells.get(rootPath), bytes)) change.putBytes(rootPath, bytes)
+  if (holdsOnly(cells.get(rootPath), bytes)) return
+  keepOverlap(cells, change)
+  change.putBytes(rootPath, bytes)
 }
 
 function writeHolder(cells: Cells, change: Change, fence: number, owner: string, ttlMs: number): Value {
   const until = Math.floor(change.nowMs) + ttlMs
-  write(cells, change, { fence, owner, until, ttlMs })
+  const lease = highestLease(cells.get(rootPath))
+  const since = lease?.fence === fence && lease.owner === owner ? lease.since : Math.floor(change.nowMs)
+  write(cells, change, { fence, owner, until, ttlMs, since })
   return { holder: owner, fence, until }
 }
 
-function release(cells: Cells, change: Change, fence: number): void {
-  write(cells, change, { fence, owner: null, until: 0 })
+function release(cells: Cells, change: Change, { fence, owner, since, until }: Lease): void {
+  const tenure = owner !== null && { since, last: owner, ended: Math.min(until, Math.floor(change.nowMs)) }
+  write(cells, change, { fence, owner: null, until: 0, ...tenure })
 }
 
 function ownerOf(change: Change, args: Arguments): string {
@@ -196,7 +312,7 @@ export const claim: CrdtType<ClaimState> = {
         if (lease === undefined || lease.fence !== fence) throw staleFence(fence, lease)
         if (lease.owner === null) return
         if (lease.owner !== owner) throw staleFence(fence, lease)
-        release(cells, change, fence)
+        release(cells, change, lease)
       },
     },
     /**
@@ -209,6 +325,7 @@ export const claim: CrdtType<ClaimState> = {
         const lease = highestLease(cells.get(rootPath))
         const live = activeLease(lease, change)
         if (live !== undefined) throw claimHeld(live, change.nowMs)
+        keepOverlap(cells, change)
         change.remove(rootPath)
       },
     },
@@ -238,6 +355,6 @@ export const claim: CrdtType<ClaimState> = {
   delete(cells, change) {
     const lease = highestLease(cells.get(rootPath))
     if (lease === undefined) change.remove(rootPath)
-    else release(cells, change, lease.fence)
+    else if (lease.owner !== null || cells.get(rootPath).length > 1) release(cells, change, lease)
   },
 }

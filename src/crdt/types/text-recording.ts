@@ -184,7 +184,7 @@ class Recording {
     const removed = deleted.flatMap((range) => inserted.without(range))
     const footprint = footprintOf(structs, removed, maxComparedPoints)
     const isEditor = change.reason === editorReason && revert === undefined
-    const dots = missed.filter(overlapTest(footprint, isEditor)).slice(-limits.caseBranches)
+    const dots = missed.filter(overlapTest(footprint, isEditor)).slice(-limits.conflictWrites)
     const fields = {
       isEditor,
       inserted: inserted.all(),
