@@ -9,24 +9,30 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
-import { asFields, isObject, type Value } from '../base/encoding/value.ts'
+import { asFields, asList, isObject, type Value } from '../base/encoding/value.ts'
 import { rootPath, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import type { Cells, CrdtType } from '../crdt/crdt-type-interface.ts'
 import {
   checkEscalationPolicy,
   defaultEscalationPolicy,
-  ruleName,
+  escalationFields,
   parseEscalationPolicy,
+  ruleName,
+  type EscalationPolicy,
 } from './resolve/escalation-policy.ts'
-import type { EscalationPolicy, EscalationDeclaration } from './resolve/escalation-policy.ts'
-import { snapshotMergeRule } from './detect/snapshot-conflicts.ts'
-import { uncheckedMergeRule } from './detect/unchecked-merges.ts'
-import { deletedSpace } from './record/deleted-space-writes.ts'
-import { deciders, safeOutcomes, severities } from './rules/rule-interface.ts'
-import type { ConflictRule, Decider, RuleKind, SafeOutcome, Severity } from './rules/rule-interface.ts'
-import { agentRaisedRule } from './rules/meaning.ts'
+import {
+  deciders,
+  plainRule,
+  safeOutcomes,
+  severities,
+  type ConflictRule,
+  type Decider,
+  type RuleKind,
+  type SafeOutcome,
+  type Severity,
+} from './rules/rule-interface.ts'
 import { question } from './rules/task-escalation.ts'
-import { ruleKind, ruleKinds } from './rules/all-rules.ts'
+import { builtInKinds, ruleKind, ruleKinds } from './rules/all-rules.ts'
 import {
   fieldName,
   fieldNameList,
@@ -35,9 +41,10 @@ import {
   type FieldSetting,
   type RuleSettings,
 } from './rules/common-setting-schemas.ts'
-import { check, invalid, parseLenient, listOf, object, oneOf, string, type ValueOf } from '../base/schema.ts'
+import { check, invalid, listOf, object, oneOf, parseLenient, string, type ValueOf } from '../base/schema.ts'
 import { didYouMean } from '../base/text/suggest.ts'
 import { systemTypes } from './system-keys.ts'
+import { none } from '../base/collections/short-lists.ts'
 
 /**
  * A declared rule: its kind, the settings common to all rules, and those specific to the kind. This is a union with one
@@ -70,9 +77,12 @@ interface CommonSettings {
 }
 
 export interface RuleSet {
-  /** 0 if no rules were declared, so that the default rules apply. */
+  /** 0 if nothing was declared. */
   readonly version: number
+  /** The rules in force: the declared ones, then the default rules that are not disabled. */
   readonly rules: readonly ConflictRule[]
+  readonly declared: readonly ConflictRule[]
+  readonly lastWriteWins: readonly string[]
   /** The names of the rules that this node skips, because they are invalid or need a newer version of Skein. */
   readonly notEvaluated: readonly string[]
   readonly escalation: EscalationPolicy
@@ -98,24 +108,39 @@ const common = {
 }
 const commonSettings = object(common)
 
-/**
- * The rules of a space that has declared none. They report lost updates at low severity and never block a write.
- * Declaring rules replaces these defaults, so a declaration must list them to keep them.
- */
-export const defaultRules: readonly RuleDeclaration<never>[] = (['field', 'delete', 'claim', 'text'] as const).map(
-  (rule) => Object.freeze({ rule, severity: 'low' }),
-)
+const defaultKinds = ['field', 'delete', 'claim', 'stale', 'text'] as const
+
+/** The rules that apply beside the declared ones. They report lost updates at low severity and never block a write. */
+const defaultRules: readonly ConflictRule[] = defaultKinds.map((name) => ({
+  ...plainRule(ruleKind(name) as RuleKind),
+  severity: 'low',
+}))
+
+/** The schema of what a space declares together with its rules. */
+export const ruleSetFields = {
+  'disable?': { ...listOf(oneOf(defaultKinds)), description: 'The default rules that do not apply.' },
+  'lastWriteWins?': {
+    ...listOf(nonEmptyString),
+    description: 'Top-level fields, such as `updatedAt`, in which concurrent writes are no conflict.',
+  },
+  ...escalationFields,
+}
+const ruleSetOptions = object(ruleSetFields)
+
+export interface RuleSetOptions extends ValueOf<typeof ruleSetOptions> {}
 
 export const defaultRuleSet: RuleSet = {
   version: 0,
-  rules: defaultRules.flatMap((rule) => parseRule(rule.rule, { ...(rule as RuleSettings), name: rule.rule }) ?? []),
-  notEvaluated: [],
+  rules: defaultRules,
+  declared: none,
+  lastWriteWins: none,
+  notEvaluated: none,
   escalation: defaultEscalationPolicy,
   bytes: new Uint8Array(0),
 }
 
 /** Validates an untrusted declaration and encodes it as a rule set. Throws `invalid_argument` or `too_large`. */
-export function declareRules(declared: unknown, version: unknown = 1, escalation: EscalationDeclaration = {}): RuleSet {
+export function declareRules(declared: unknown, version: unknown = 1, options: RuleSetOptions = {}): RuleSet {
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
     throw invalidSetting('version', 'a positive integer')
   }
@@ -136,8 +161,8 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
     check(schema, declaration, label)
     checkPrefix(kind, declaration.prefix ?? '', `${label}.prefix`)
     if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'unique within the space')
-    if (declaration.name === agentRaisedRule.name)
-      throw invalidSetting('name', `different from ${agentRaisedRule.name}, which is reserved`)
+    if (builtInKinds.some(({ name }) => name === declaration.name))
+      throw invalidSetting('name', `different from ${declaration.name}, which is reserved`)
     names.add(declaration.name)
     const defined = Object.fromEntries(Object.entries(declaration).filter(([, value]) => value !== undefined))
     // Encode and decode the settings before validating them, so that validation sees exactly what will be stored.
@@ -149,16 +174,17 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
     const settings: RuleSettings = { ...stored, judged: kind.version }
     return settings
   })
-  const policy = checkEscalationPolicy(
-    escalation,
-    names
-      .add(snapshotMergeRule.name)
-      .add(deletedSpace.name)
-      .add(uncheckedMergeRule.name)
-      .add(question.name)
-      .add(agentRaisedRule.name),
-  )
-  const bytes = encodeValue({ version: version as number, rules, ...(policy !== undefined && { escalation: policy }) })
+  check(ruleSetOptions, options)
+  const { disable = none, lastWriteWins = none } = options
+  const implied = [...defaultKinds, question.name, ...builtInKinds.map(({ name }) => name)]
+  const policy = checkEscalationPolicy(options, new Set([...names, ...implied]))
+  const bytes = encodeValue({
+    version: version as number,
+    rules,
+    ...(disable.length > 0 && { disable }),
+    ...(lastWriteWins.length > 0 && { lastWriteWins }),
+    ...(policy !== undefined && { escalation: policy }),
+  })
   if (bytes.length > limits.rulesBytes) {
     throw new SkeinError(
       'too_large',
@@ -220,9 +246,12 @@ function readRules(bytes: Uint8Array): RuleSet {
     if (rule === undefined) notEvaluated.push(declaration['name'])
     else rules.push(rule)
   }
+  const disabled = asList(value['disable'])
   return {
     version: value['version'],
-    rules,
+    rules: [...rules, ...defaultRules.filter(({ name }) => !disabled.includes(name))],
+    declared: rules,
+    lastWriteWins: asList(value['lastWriteWins']).filter((name) => typeof name === 'string'),
     notEvaluated,
     escalation: parseEscalationPolicy(asFields(value['escalation'])),
     bytes,
@@ -253,6 +282,13 @@ function parseRule(name: string, declaration: RuleSettings): ConflictRule | unde
     except,
     settings,
   }
+}
+
+/** Returns the options with which a rule set was declared. */
+export function optionsOf({ bytes }: RuleSet): RuleSetOptions {
+  const { disable, lastWriteWins, escalation } = asFields(tryDecodeValue(bytes))
+  const options = { ...(disable && { disable }), ...(lastWriteWins && { lastWriteWins }), ...asFields(escalation) }
+  return parseLenient(ruleSetOptions, options) ?? {}
 }
 
 /** Returns the rule set that wins among concurrently declared ones. */

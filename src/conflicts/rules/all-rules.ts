@@ -1,38 +1,34 @@
 /** The registry of rule kinds. To add a kind, write its file and list it here. */
-import type { RuleKind } from './rule-interface.ts'
-import { bound } from './bounded-sum.ts'
-import { deletion } from './deletion.ts'
-import { documentOverlap } from './document.ts'
-import { doubleClaim } from './double-claim.ts'
-import { doubleEffect } from './duplicate-effect.ts'
-import { exclusive } from './incompatible-values.ts'
-import { fence } from './fence.ts'
 import { field } from './field.ts'
-import { meaning } from './meaning.ts'
-import { question } from './task-escalation.ts'
-import { reference } from './reference.ts'
+import { deletion } from './deletion.ts'
 import { schema } from './schema.ts'
-import { stale } from './stale-read.ts'
+import { reference } from './reference.ts'
+import { doubleClaim } from './double-claim.ts'
+import { stale } from './stale-premise.ts'
 import { textOverlap } from './text.ts'
-import { transition } from './transition.ts'
-import { typesUnderOneKey } from './type-mismatch.ts'
+import { exclusive, transition } from './transition.ts'
+import { doubleEffect } from './duplicate-effect.ts'
 import { unique } from './unique.ts'
+import { bound } from './bounded-sum.ts'
+import { documentOverlap } from './document.ts'
+import { meaning, raised } from './meaning.ts'
+import { question } from './task-escalation.ts'
+import type { RuleKind } from './rule-interface.ts'
+import { deletedSpace } from './deleted-space.ts'
 
 export const ruleKinds = [
   field,
   deletion,
   doubleClaim,
-  fence,
+  stale,
+  textOverlap,
   exclusive,
   transition,
   doubleEffect,
   unique,
   bound,
   reference,
-  stale,
-  typesUnderOneKey,
   schema,
-  textOverlap,
   documentOverlap,
   meaning,
   question,
@@ -44,3 +40,6 @@ const byName = new Map<string, RuleKind>(ruleKinds.map((kind) => [kind.name, kin
 export function ruleKind(name: string): RuleKind | undefined {
   return byName.get(name)
 }
+
+/** The kinds of conflict that need no rule, and cannot be declared. A policy can name them. */
+export const builtInKinds: readonly RuleKind[] = [raised, deletedSpace]

@@ -6,26 +6,21 @@
  * - With `keys`, the sum of those entries. The index maintains the sum.
  * - With `together`, the sum of all entries under the prefix. The index maintains the sum.
  */
-import { number, boolean } from '../../base/schema.ts'
+import { boolean, number } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
-import { CellMap } from '../../crdt/cell-map.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import type { Path, Sibling, Siblings } from '../../crdt/cell-model-and-merge.ts'
+import type { Path } from '../../crdt/cell-model-and-merge.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { fixedPoint, fromFixedPoint, sumOfTerms } from '../../replica/secondary-index.ts'
-import { isField, type LiveCell } from './delta-edits.ts'
-import {
-  isUserKey,
-  type IndexedState,
-  type Invariant,
-  type Subject,
-  type DecidedBranch,
-} from './invariant-interface.ts'
-import { defineInvariant, type ConflictRule } from './rule-interface.ts'
+import { isField } from './delta-edits.ts'
+import type { IndexedState, Invariant, ViolationKey } from './invariant-interface.ts'
+import { defineRule, type ConflictRule } from './rule-interface.ts'
 import { fieldName, invalidSetting, nonEmptyStringList } from './common-setting-schemas.ts'
+import { byTime, isUserKey, type Witness } from '../conflict.ts'
+import { liveValues } from './entry-state.ts'
 
 /**
  * Entries named by one conflict of a `bound` rule, which limits the sum of the values under a key prefix. The conflict
@@ -41,7 +36,7 @@ interface Settings {
   readonly max?: number
 }
 
-export const bound = defineInvariant({
+export const bound = defineRule({
   name: 'bound',
   description: 'a sum is out of bounds',
   severity: 'high',
@@ -72,26 +67,26 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
     if (min !== undefined && sum < fixedPoint(min)) return fixedPoint(min) - sum
     return max !== undefined && sum > fixedPoint(max) ? sum - fixedPoint(max) : 0n
   }
-  const keysOf = ([key]: Subject, state: IndexedState): readonly string[] => {
+  const involvedKeys = ([key]: ViolationKey, state: IndexedState): readonly string[] => {
     if (!together) return (keys ?? [key]).filter(isUserKey)
-    return state
+    const newestFirst = state
       .members(null)
-      .slice(0, maxBoundWitnesses)
-      .map((member) => member.key)
+      .flatMap(({ key }) => valuesOf(state.entry(key)))
+      .sort((a, b) => byTime(b, a))
+    return [...new Set(newestFirst.map(({ key }) => key))].slice(0, maxBoundWitnesses)
   }
-  const sumOf = (subject: Subject, state: IndexedState): bigint | undefined => {
+  const sumOf = (subject: ViolationKey, state: IndexedState): bigint | undefined => {
     if (together) return state.sum(null)
-    const amounts = keysOf(subject, state).flatMap((key) => readAmount(state.entry(key), field) ?? none)
+    const amounts = involvedKeys(subject, state).flatMap((key) => readAmount(state.entry(key), field) ?? none)
     return amounts.length === 0 && !isShared ? undefined : amounts.reduce((sum, next) => sum + fixedPoint(next), 0n)
   }
-  const cellsOf = (entry: Entry): readonly LiveCell[] =>
-    [counter.id, register.id, record.id].flatMap((type) =>
-      Array.from(entry.cells(type).all(), ([path, siblings]) => ({ key: entry.key, type, path, siblings })).filter(
-        ({ path }) => isCounted(type, path),
-      ),
-    )
+  const valuesOf = (entry: Entry): readonly Witness[] =>
+    [counter.id, register.id, record.id]
+      .flatMap((type) => liveValues(entry, type))
+      .filter(({ type, path }) => isCounted(type, path))
   return {
     prefix: keys === undefined ? prefix : '',
+    ...(!isShared && { isPerEntry: true }),
     ...(together && { sumSubject: [prefix] }),
     partOf: (cell) => (isCounted(cell.charCodeAt(0), cell.slice(1)) ? '' : undefined),
     terms: (entry) => {
@@ -106,61 +101,22 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
       const sums = sum === undefined ? none : [sum, sum - sumOfTerms(after) + sumOfTerms(before)]
       return sum === undefined || sums.some((total) => excessOf(total) > 0n) ? [keys ?? [prefix]] : none
     },
-    removalScope: (key) => (!isWatched(key) ? undefined : isShared ? '' : key),
     violation: (subject, state) => {
       const sum = sumOf(subject, state)
       if (sum === undefined || excessOf(sum) === 0n) return undefined
-      const involved = keysOf(subject, state)
+      const involved = involvedKeys(subject, state)
       const subjectText = together ? `the sum under "${prefix}"` : involved.join(' + ')
       const limit = min !== undefined && sum < fixedPoint(min) ? `at least ${min}` : `at most ${max}`
       return {
         degree: excessOf(sum),
+        excess: excessOf(sum),
         keys: involved,
         ...(together && { prefix }),
-        message: `${subjectText} must be ${limit}, but would be ${fromFixedPoint(sum)}`,
-        witnesses: () => involved.flatMap((key) => cellsOf(state.entry(key))),
-        removalScope: isShared ? '' : (involved[0] ?? ''),
+        message: `${subjectText} must be ${limit}, not ${fromFixedPoint(sum)}`,
+        witnesses: () => involved.flatMap((key) => valuesOf(state.entry(key))),
       }
-    },
-    isNoWorse: (later, decided, subject, state) => {
-      const sum = sumOf(subject, state) ?? 0n
-      let decidedSum = sum
-      for (const [key, cells] of Map.groupBy(later, (cell) => cell.key)) {
-        const entry = state.entry(key)
-        const earlier = entryBefore(key, cellsOf(entry), cells, decided)
-        decidedSum += fixedPoint(readAmount(earlier, field) ?? 0) - fixedPoint(readAmount(entry, field) ?? 0)
-      }
-      return excessOf(sum) <= excessOf(decidedSum)
     },
   }
-}
-
-/**
- * Reconstructs the summed cells of an entry as they were when a conflict was decided. `later` lists the cells that have
- * changed since. Their old values are taken from the branches of the decided case.
- */
-function entryBefore(
-  key: string,
-  live: readonly LiveCell[],
-  later: readonly LiveCell[],
-  decided: readonly DecidedBranch[],
-): Entry {
-  const cells = live.map((cell) => {
-    const { type, path } = cell
-    const isSame = (other: Pick<LiveCell, 'key' | 'type' | 'path'>): boolean =>
-      other.key === key && other.type === type && other.path === path
-    if (!later.some(isSame)) return cell
-    const recorded = decided.flatMap((branch): Sibling[] => {
-      const value = branch.parts.find(isSame)?.value
-      return value === undefined ? [] : [{ ...branch, expires: 0, value }]
-    })
-    return { ...cell, siblings: recorded.slice(-1) }
-  })
-  const ofType = (type: number): Map<Path, Siblings> =>
-    new Map(
-      cells.flatMap((cell) => (cell.type === type && cell.siblings.length > 0 ? [[cell.path, cell.siblings]] : [])),
-    )
-  return { key, cells: (type) => new CellMap(key, ofType(type)), types: () => cells.map(({ type }) => type) }
 }
 
 /** Returns an entry's contribution to the sum, or undefined if it holds no such number. */

@@ -16,30 +16,29 @@ import { text } from '../../crdt/types/text.ts'
 import { updatesIn } from '../../crdt/types/yjs-cells.ts'
 import type { Update } from '../../crdt/types/yjs-check.ts'
 import { editorReason } from '../../crdt/crdt-type-interface.ts'
-import { bucketOf, fieldNamesOf, withKeyPrefix, type Put } from './delta-edits.ts'
+import type { Put } from './delta-edits.ts'
 import { automergeEdit, yjsEdit, type LocationChange } from './describe-document-edit.ts'
-import { defineRule, type ConcurrentWrite, type Touch } from './rule-interface.ts'
-import { sameValue } from './field.ts'
+import { defineRule } from './rule-interface.ts'
+import { isSameValue } from './entry-state.ts'
+import { bucketOf, type ConcurrentEdit, type Touch } from './edit-comparison-interface.ts'
 
 export const documentOverlap = defineRule({
   name: 'document',
-  version: 2,
   description:
     'concurrent edits set one location of a document to different values, or one removed what the other wrote into',
   severity: 'medium',
   advice: 'Only one of the two edits is visible. Write the correct value into the document.',
-  touches: ({ puts }, { prefix }) => {
-    const edits = withKeyPrefix(prefix, puts).filter(
-      (put) => (put.type === text.id || put.type === doc.id) && isEdit(put),
-    )
-    const byEntry = Map.groupBy(edits, ({ key, type }) => bucketOf(String(type), key))
-    return [...byEntry.values()].flatMap((entryPuts) => touchesOf(entryPuts as [Put, ...Put[]]))
-  },
-  evaluate: (a, b) => {
-    const [first, second] = [changeOf(a), changeOf(b)]
-    const isSame = first.kind === second.kind && (first.kind !== 'set' || sameValue(a, b))
-    const isConflict = !isSame && !hadSeen(first, second) && !hadSeen(second, first) && !areTypingTogether(a, b)
-    return isConflict ? { subject: [a.touch.key, ...fieldNamesOf(a.touch.path)] } : undefined
+  edits: {
+    touches: ({ puts }) => {
+      const edits = puts.filter((put) => (put.type === text.id || put.type === doc.id) && isEdit(put))
+      const byEntry = Map.groupBy(edits, ({ key, type }) => bucketOf(String(type), key))
+      return [...byEntry.values()].flatMap((entryPuts) => touchesOf(entryPuts as [Put, ...Put[]]))
+    },
+    collide: (a, b) => {
+      const [first, second] = [changeOf(a), changeOf(b)]
+      const isSame = first.kind === second.kind && (first.kind !== 'set' || isSameValue(a.touch.value, b.touch.value))
+      return !isSame && !hadSeen(first, second) && !hadSeen(second, first) && !areTypingTogether(a, b)
+    },
   },
 })
 
@@ -48,7 +47,7 @@ export const documentOverlap = defineRule({
  * settle any overlap themselves. Edits that are concurrent although they were made seconds apart show that the two
  * were cut off from each other.
  */
-export function areTypingTogether(a: ConcurrentWrite, b: ConcurrentWrite): boolean {
+export function areTypingTogether(a: ConcurrentEdit, b: ConcurrentEdit): boolean {
   const apartMs = Math.abs(timeToMs(a.time) - timeToMs(b.time))
   return a.reason === editorReason && b.reason === editorReason && apartMs <= limits.typingTogetherMs
 }
@@ -57,7 +56,7 @@ export function areTypingTogether(a: ConcurrentWrite, b: ConcurrentWrite): boole
  * Reports whether a cell of a text or document holds a single edit. A cell may instead hold a snapshot or several
  * merged edits, which only repeat earlier writes.
  */
-export function isEdit({ type, path }: Put): boolean {
+export function isEdit({ type, path }: Pick<Put, 'type' | 'path'>): boolean {
   const decoded = valueOfPath(path)
   if (type === text.id) return Array.isArray(decoded) && !Array.isArray(decoded[0])
   return decoded !== undefined && !Array.isArray(decoded)
@@ -70,15 +69,13 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
     const isRemoval = change.kind === 'remove'
     return {
       bucket: bucketOf(key, ...location),
-      act: isRemoval ? 'drop' : 'put',
       key,
       type,
       // Identify the change by its location in the document, so that the evidence groups all changes to one location.
       // The cell's own path would not do, because every edit is stored in a different cell.
       path: pathOf(location),
       value: isRemoval ? undefined : encodeLenient(value),
-      supersedes: [],
-      note: change as unknown as Value,
+      note: change,
     }
   })
 }
@@ -110,8 +107,8 @@ function encodeLenient(value: Value): Uint8Array {
 
 type Change = Omit<LocationChange, 'location' | 'value'>
 
-function changeOf({ touch: { note } }: ConcurrentWrite): Change {
-  return note as unknown as Change
+function changeOf({ touch: { note } }: ConcurrentEdit): Change {
+  return note as Change
 }
 
 /**

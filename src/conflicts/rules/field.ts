@@ -1,14 +1,15 @@
-/** The `field` rule: two concurrent writers set one field to different values. */
-import { equalBytes } from '../../base/encoding/bytes.ts'
+/** The `field` rule: concurrent writes left rival values in one field, or entries of two types under one key. */
 import { none } from '../../base/collections/short-lists.ts'
-import type { Value } from '../../base/encoding/value.ts'
-import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { bucketOf, fieldNamesOf, touchOf, withKeyPrefix } from './delta-edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleVerdict, type Touch } from './rule-interface.ts'
-import { areValuesEqual } from './compare-concurrent-values.ts'
+import { byTime, type Finding } from '../conflict.ts'
 import { fieldNameList } from './common-setting-schemas.ts'
+import { fieldNamesOf } from './delta-edits.ts'
+import { liveValues } from './entry-state.ts'
+import { defineRule, type ConflictRule } from './rule-interface.ts'
 
 export const field = defineRule({
   name: 'field',
@@ -17,64 +18,31 @@ export const field = defineRule({
   safe: 'keep-last',
   advice:
     'Pick a side, which wins in the fields that collide, or write a merged value. Until then the newer value is visible.',
-  isPerEntry: true,
-  openWhile: 'values-conflict',
   settings: { 'fields?': fieldNameList },
-  touches: ({ puts }, { prefix, settings }) => {
-    const fields = settings['fields'] as readonly string[] | undefined
-    const touches: Touch[] = []
-    for (const put of withKeyPrefix(prefix, puts)) {
-      const { key, type, path } = put
-      if (type === register.id && fields === undefined && path === rootPath) touches.push(touchOf(put, bucketOf(key)))
-      const [name] = type === record.id ? fieldNamesOf(path) : none
-      if (name !== undefined && fields?.includes(name) !== false) touches.push(touchOf(put, bucketOf(key, name)))
-    }
-    return touches
-  },
-  evaluate: (a, b) => {
-    const { touch: first } = a
-    const { touch: second } = b
-    if (first.type !== second.type) return undefined
-    if (first.path === second.path) return sameValue(a, b) ? undefined : verdictOnEntry(a)
-    // One writer set a value where the other wrote the fields of an object. Only one of the two is visible.
-    const [upper, lower] = fieldNamesOf(first.path).length < fieldNamesOf(second.path).length ? [a, b] : [b, a]
-    if (!isWithin(fieldNamesOf(upper.touch.path), fieldNamesOf(lower.touch.path)) || isEmptyObject(upper))
-      return undefined
-    return verdictOnEntry(upper)
-  },
-  agree: areValuesEqual,
+  readsCell: isCompared,
+  inspect: ({ entry, disputes, lastWriteWins }, rule) => [
+    ...disputes
+      .filter(({ type, path }) => isCompared(type, path, rule) && !isListed(lastWriteWins, type, path))
+      .map((dispute) => ({ witnesses: dispute.values, dispute })),
+    ...(entry.types().length > 1 && rule.settings['fields'] === undefined ? [rivalTypes(entry)] : none),
+  ],
 })
 
-/** Reports whether the field path `inner` lies strictly inside `outer`. */
-export function isWithin(outer: readonly string[], inner: readonly string[]): boolean {
-  return outer.length > 0 && outer.length < inner.length && outer.every((name, at) => name === inner[at])
+function isCompared(type: TypeId, path: Path, { settings }: ConflictRule): boolean {
+  const fields = settings['fields'] as readonly string[] | undefined
+  return fields === undefined ? type === record.id || type === register.id : isListed(fields, type, path)
 }
 
-export function sameValue({ touch: a }: ConcurrentWrite, { touch: b }: ConcurrentWrite): boolean {
-  return a.value !== undefined && b.value !== undefined && equalBytes(a.value, b.value)
+/** Reports whether a cell is one of these top-level fields of a record, or lies inside one. */
+function isListed(fields: readonly string[], type: TypeId, path: Path): boolean {
+  return type === record.id && fields.includes(fieldNamesOf(path)[0] ?? '')
 }
 
-/**
- * Reports whether a write put the empty object. A record stores a nested object as the marker `{}` plus one cell per
- * field, so the marker does not conflict with those fields.
- */
-function isEmptyObject({ touch: { value } }: ConcurrentWrite): boolean {
-  return value?.length === 1 && value[0] === 0x80
-}
-
-/**
- * Returns a verdict whose subject is the whole entry rather than the field. All fields of an entry thus share one case,
- * so one side wins in all fields that collide.
- */
-function verdictOnEntry({ touch: { key, type, path } }: ConcurrentWrite): RuleVerdict {
-  return { subject: [key, type, none], target: { key, type, path } }
-}
-
-/**
- * Returns a verdict about the single field that the write changed. Each field gets its own case, and a decision writes
- * only that field.
- */
-export function verdictOnField({ touch: { key, type, path } }: ConcurrentWrite): RuleVerdict {
-  const names: Value = type === record.id ? fieldNamesOf(path) : []
-  return { subject: [key, type, names], target: { key, type, path } }
+function rivalTypes(entry: Entry): Finding {
+  const names = entry.types().map((type) => typeOf(type)?.name ?? `type ${type}`)
+  return {
+    witnesses: entry.types().flatMap((type) => liveValues(entry, type).sort(byTime).slice(-1)),
+    keys: [entry.key],
+    detail: `it was created both as ${names.join(' and as ')}`,
+  }
 }

@@ -1,9 +1,9 @@
 /**
- * The interface of an invariant: a rule about the state of a space, such as "this field is unique". Other rules compare
- * pairs of deltas. An invariant reads only the state, so its verdict does not depend on how the replicas synchronized.
+ * The interface of an invariant: a rule that every state of a space must satisfy, such as "this field is unique". A
+ * node rejects a write that violates it, and a violation that only a merge reveals is a conflict.
  *
- * Each declared invariant maintains a secondary index. A change to that index tells the invariant which subjects, such
- * as a value that must be unique, to check again.
+ * Each declared invariant maintains a secondary index. A change to that index tells the invariant what to check again,
+ * such as a value that must be unique.
  */
 import { limits } from '../../base/limits.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
@@ -17,11 +17,11 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
 import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/secondary-index.ts'
-import { isSystemKey } from '../../base/reserved-keys.ts'
-import type { Timed } from './rule-interface.ts'
 import { isField, type LiveCell } from './delta-edits.ts'
+import { witnessOf, type Witness } from '../conflict.ts'
 
-export type Subject = readonly Value[]
+/** What one violation is about, such as a duplicated value. */
+export type ViolationKey = readonly Value[]
 
 export interface IndexMember {
   readonly key: string
@@ -34,7 +34,7 @@ export interface IndexMember {
 export interface IndexedState {
   entry(key: string): Entry
   /**
-   * Returns the entries, or parts of entries, that are indexed under this value: at most `limits.casePairs`, most
+   * Returns the entries, or parts of entries, that are indexed under this value: at most `limits.conflictCandidates`, most
    * recently changed first.
    */
   members(value: Value): readonly IndexMember[]
@@ -44,36 +44,23 @@ export interface IndexedState {
    * is being built.
    */
   sum(value: Value): bigint | undefined
+  /** Returns what `Invariant.erased` has reported about this subject. */
+  erased(about: ViolationKey): readonly Witness[]
 }
 
 export interface InvariantViolation {
   /** How badly the invariant is violated. A local write must not increase it. */
   readonly degree: number | bigint
-  /**
-   * Identifies the individual occurrences of the violation, such as each duplicate receipt. A write that adds an
-   * occurrence makes the violation worse, even if `degree` stays the same. `degree` can stay the same because some
-   * indexes forget old occurrences.
-   */
-  readonly occurrences?: ReadonlySet<string>
+  /** For a bound: by how much it is exceeded. A decision to accept it holds until this grows. */
+  readonly excess?: bigint
   /** The entries that are involved. */
   readonly keys: readonly string[]
   /** Set if `keys` lists only some of the entries involved. All entries under this prefix are then involved. */
   readonly prefix?: string
-  /** Completes the sentence "the write violates rule R: ". */
+  /** What must hold and does not, as a clause. */
   readonly message: string
-  /** Returns the live values that violate the invariant. Their writes become the branches of the case. */
-  witnesses(): readonly LiveCell[]
-  /**
-   * If set, the latest delta that removed something in this scope also becomes a branch of the case. See
-   * `Invariant.removalScope`.
-   */
-  readonly removalScope?: string
-}
-
-/** A branch of a case that was decided: a write, and the values that it put. */
-export interface DecidedBranch extends Timed {
-  readonly agent: string
-  readonly parts: readonly (Omit<LiveCell, 'siblings'> & { readonly value: Uint8Array | undefined })[]
+  /** Returns the values that violate the invariant. */
+  witnesses(): readonly Witness[]
 }
 
 export interface Invariant extends Omit<IndexDefinition, 'signature'> {
@@ -81,37 +68,23 @@ export interface Invariant extends Omit<IndexDefinition, 'signature'> {
    * Given a change to an entry's index terms, returns the subjects to check, because their violation may have begun or
    * ended. Must not read any entry.
    */
-  subjects(key: string, change: TermsChange, index: Pick<IndexedState, 'count' | 'sum'>): readonly Subject[]
-  /** Returns the subject's violation, if any. The subject may come from a stored case, so it may have any shape. */
-  violation(subject: Subject, state: IndexedState): InvariantViolation | undefined
+  subjects(key: string, change: TermsChange, index: Pick<IndexedState, 'count' | 'sum'>): readonly ViolationKey[]
+  /** Returns the subject's violation, if any. The subject may come from a peer, so it may have any shape. */
+  violation(subject: ViolationKey, state: IndexedState): InvariantViolation | undefined
   /**
    * Set if the invariant bounds a sum over all entries, and identifies that sum. The sum can be checked only once the
    * index is completely built.
    */
-  readonly sumSubject?: Subject
+  readonly sumSubject?: ViolationKey
   /**
    * Set if the invariant checks references. Each entry under this prefix must exist for as long as the index lists a
    * reference to it. The subjects of such an invariant have the form `[referenced key, referring key]`.
    */
   readonly referencedPrefix?: string
-  /**
-   * Returns a name (the scope) under which the latest removal from the entry `key` is remembered. Returns undefined if
-   * a removal from this entry cannot violate the invariant.
-   *
-   * A removal leaves no live value, so a case could not otherwise show it as the cause of a violation. A violation that
-   * sets the same `removalScope` gets the remembered removal as one of its branches.
-   */
-  removalScope?(key: string): string | undefined
-  /**
-   * Reports whether the `later` writes leave the violation no worse than it was when its case was decided. If so, the
-   * violation is not reported again. `decided` lists the branches of the decided case, oldest first.
-   */
-  isNoWorse?(
-    later: readonly LiveCell[],
-    decided: readonly DecidedBranch[],
-    subject: Subject,
-    state: IndexedState,
-  ): boolean
+  /** Set if each subject is the key of one entry. A violation is then part of that entry's conflict. */
+  readonly isPerEntry?: true
+  /** Returns the values that a local write removes from an entry, but that must still count. */
+  erased?(before: Entry, after: Entry): readonly { readonly about: ViolationKey; readonly witness: Witness }[]
 }
 
 /** A top-level field of a record, or of an object in a register, a log or a set. */
@@ -165,8 +138,8 @@ export function fieldValues(entry: Entry, part: string, field: string, which: 's
   })
 }
 
-export function witnessOf(key: string, { type, path, sibling }: FieldValue): LiveCell {
-  return { key, type, path, siblings: [sibling] }
+export function fieldWitness(key: string, { type, path, sibling }: FieldValue): Witness {
+  return witnessOf({ key, type, path }, sibling)
 }
 
 /** Shortens a value for an error message. */
@@ -181,14 +154,9 @@ export function valueExcerpt(value: Value): string {
  */
 export function partsWithValue(entry: Entry, value: Value, state: IndexedState): readonly string[] {
   if (!entry.types().some((type) => type === log.id || type === set.id)) return ['']
-  if (state.count(value) <= limits.casePairs) {
+  if (state.count(value) <= limits.conflictCandidates) {
     return ['', ...state.members(value).flatMap(({ key, part }) => (key === entry.key && part !== '' ? [part] : none))]
   }
   const items = [log.id, set.id].flatMap((type) => Array.from(entry.cells(type).all(), ([path]) => cellKey(type, path)))
   return ['', ...items]
-}
-
-/** Reports whether an untrusted value or subject can be looked up as an entry key. */
-export function isUserKey(key: Value | undefined): key is string {
-  return typeof key === 'string' && key !== '' && key.length <= limits.keyBytes && !isSystemKey(key)
 }

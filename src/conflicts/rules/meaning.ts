@@ -1,16 +1,14 @@
 /**
- * The `meaning` rule: two writes contradict each other semantically. Comparing deltas cannot detect this. Instead a
- * detector evaluates candidate pairs asynchronously (`../meaning/candidate-pairs.ts`), or an agent raises the case
- * itself (`../meaning/raise-case.ts`).
+ * The `meaning` rule: two writes contradict each other semantically. No fixed rule can detect this. Instead a
+ * detector evaluates candidate pairs asynchronously (`../meaning/candidate-pairs.ts`), or an agent raises the conflict
+ * itself (`../meaning/raise-conflict.ts`).
  *
- * Such a case is only an opinion, so it must not affect writes. It never blocks writes to its entries. It is also
- * marked as requiring a human decision, so a policy can decide it only by naming its rule explicitly. Nodes of earlier
- * versions respect that mark too.
+ * Such a conflict is only an opinion, so it must not affect writes. It never blocks writes to its entries. It is also
+ * marked as requiring a human decision, so a policy can decide it only by naming its rule explicitly.
  */
 import { limits } from '../../base/limits.ts'
-import { number, integer } from '../../base/schema.ts'
-import { none } from '../../base/collections/short-lists.ts'
-import { defineRule, type ConflictRule, type RuleKind } from './rule-interface.ts'
+import { integer, number } from '../../base/schema.ts'
+import { defineRule, type ConflictRule } from './rule-interface.ts'
 import { fieldNameList, invalidSetting, nonEmptyString } from './common-setting-schemas.ts'
 
 export const meaning = defineRule({
@@ -19,31 +17,26 @@ export const meaning = defineRule({
   severity: 'low',
   decides: 'person',
   advice: 'Read both sides, because the detector may be wrong. Correct the entries, or dismiss the conflict.',
-  isPerEntry: true,
-  openWhile: 'sides-live',
   settings: {
     detector: { ...nonEmptyString, maxLength: limits.detectorNameLength },
     'threshold?': { ...number, minimum: 0, maximum: 1 },
     'fields?': fieldNameList,
     'separator?': nonEmptyString,
-    'window?': { ...integer, minimum: 2, maximum: limits.caseBranches },
+    'window?': { ...integer, minimum: 2, maximum: limits.conflictWrites },
   },
   check: ({ safe = 'keep-both' }) => {
     if (safe !== 'keep-both') throw invalidSetting('safe', 'keep-both, because a detector must not block writes')
   },
-  touches: () => none,
-  evaluate: () => undefined,
 })
 
-/** The pseudo-rule for cases that agents raise. It cannot be declared, but a policy can name it. */
-export const agentRaisedRule: Pick<RuleKind, 'name' | 'description' | 'severity' | 'safe' | 'decides' | 'advice'> = {
+/** The kind of the conflicts that agents raise. */
+export const raised = defineRule({
   name: 'raised',
   description: 'an agent reported a contradiction',
   severity: 'medium',
-  safe: 'keep-both',
   decides: 'person',
   advice: 'Check the reason against the entries. Correct them, or dismiss the conflict.',
-}
+})
 
 /** Defaults for `threshold` and `window`. Untuned. */
 export const defaultThreshold = 0.7
@@ -51,7 +44,7 @@ const defaultWindow = 16
 
 export interface MeaningSettings {
   readonly detector: string
-  /** The lowest score that raises a case. */
+  /** The lowest score that raises a conflict. */
   readonly threshold: number
   /** The record fields that are compared, or undefined for all. */
   readonly fields: readonly string[] | undefined

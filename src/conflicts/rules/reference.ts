@@ -3,18 +3,12 @@ import { limits } from '../../base/limits.ts'
 import { string } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import {
-  fieldValues,
-  isUserKey,
-  partWithFields,
-  partsWithValue,
-  valueExcerpt,
-  witnessOf,
-} from './invariant-interface.ts'
-import { defineInvariant } from './rule-interface.ts'
+import { fieldValues, fieldWitness, partWithFields, partsWithValue, valueExcerpt } from './invariant-interface.ts'
+import { defineRule } from './rule-interface.ts'
 import { fieldName } from './common-setting-schemas.ts'
+import { isUserKey } from '../conflict.ts'
 
-export const reference = defineInvariant({
+export const reference = defineRule({
   name: 'reference',
   description: 'an entry refers to another that does not exist',
   severity: 'high',
@@ -39,7 +33,6 @@ export const reference = defineInvariant({
           return parent === undefined ? none : [{ value: parent }]
         }),
       subjects: (key, { before, after }) => [...after, ...before].map(({ value }) => [value, key]),
-      removalScope: (key) => (key.startsWith(to) ? key : undefined),
       violation: ([parent, child], state) => {
         if (typeof parent !== 'string' || typeof child !== 'string') return undefined
         if (isUserKey(parent) && state.entry(parent).types().length > 0) return undefined
@@ -48,14 +41,13 @@ export const reference = defineInvariant({
         const witnesses = partsWithValue(entry, parent, state)
           .flatMap((part) => fieldValues(entry, part, field, 'shown'))
           .filter(({ value }) => parentOf(value) === parent)
-          .map((fieldValue) => witnessOf(child, fieldValue))
+          .map((fieldValue) => fieldWitness(child, fieldValue))
         if (witnesses.length === 0) return undefined
         return {
           degree: witnesses.length,
           keys: [child, parent],
-          message: `${field} of ${child} must refer to an entry that exists, but ${valueExcerpt(parent)} would not`,
+          message: `${field} of ${child} must refer to an entry that exists, not to ${valueExcerpt(parent)}`,
           witnesses: () => witnesses,
-          removalScope: parent,
         }
       },
     }

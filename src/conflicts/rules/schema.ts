@@ -8,11 +8,12 @@ import { isObject, type Value } from '../../base/encoding/value.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { fieldNamesOf } from './delta-edits.ts'
-import { isUserKey } from './invariant-interface.ts'
-import { defineInvariant } from './rule-interface.ts'
+import { defineRule } from './rule-interface.ts'
 import { checkShape, matchesShape, type KnownField } from './json-schema-subset.ts'
+import { liveValues } from './entry-state.ts'
+import { isUserKey } from '../conflict.ts'
 
-export const schema = defineInvariant({
+export const schema = defineRule({
   name: 'schema',
   description: 'a record violates its schema',
   severity: 'high',
@@ -29,22 +30,20 @@ export const schema = defineInvariant({
     }
     return {
       prefix,
+      isPerEntry: true,
       // Watch every field of a record, not only the fields that the schema names. Writing any field creates the record,
       // and the schema's `required` fields must then be present.
       partOf: (cell) => (cell.charCodeAt(0) === record.id ? '' : undefined),
       terms: (entry) => (isInvalid(entry) ? [{ value: entry.key }] : none),
       subjects: (key) => [[key]],
-      removalScope: (key) => (key.startsWith(prefix) ? key : undefined),
       violation: ([key], state) => {
         if (!isUserKey(key) || !isInvalid(state.entry(key))) return undefined
         return {
           degree: 1,
           keys: [key],
           message: `${key} must match the schema`,
-          removalScope: key,
           witnesses: () => {
-            const cells = state.entry(key).cells(record.id)
-            const all = Array.from(cells.all(), ([path, siblings]) => ({ key, type: record.id, path, siblings }))
+            const all = liveValues(state.entry(key), record.id)
             const named = all.filter(({ path }) => names.has(fieldNamesOf(path)[0]))
             return named.length > 0 ? named : all
           },

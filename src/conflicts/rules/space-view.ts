@@ -27,8 +27,6 @@ export interface SpaceView {
   floor(origin: OriginId): number
   delta(dot: Dot): Delta | undefined
   body(dot: Dot): Uint8Array | undefined
-  /** Returns a delta's position in this node's apply order, or undefined if it has been pruned from the log. */
-  localSeq(dot: Dot): number | undefined
 }
 
 export function ruleView(space: Space): SpaceView {
@@ -42,7 +40,6 @@ export function ruleView(space: Space): SpaceView {
     floor: (origin) => space.logs.get(origin)?.floor ?? 1,
     delta: (dot) => deltaAt(space, dot),
     body: (dot) => bodyAt(space, dot),
-    localSeq: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq)?.localSeq,
   }
 }
 
@@ -103,7 +100,7 @@ interface KnowledgeRun {
 }
 
 /**
- * Caches the last `KnowledgeRun` for each pair of origins, so that the many cases that follow a partition need only one
+ * Caches the last `KnowledgeRun` for each pair of origins, so that the many conflicts that follow a partition need only one
  * scan of the log.
  */
 const runsByView = new WeakMap<SpaceView, Map<string, KnowledgeRun>>()

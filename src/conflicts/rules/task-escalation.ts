@@ -1,12 +1,22 @@
 /**
- * The `question` rule: a task is escalated and waits for a decision. This is derived from the task rather than detected
- * by comparing writes; see `task-escalations.ts`. The rule is in force in every space. Declaring it changes how the
+ * The `question` rule: a task is escalated and waits for a decision. That is derived from the task's record.
+ * The rule is in force in every space. Declaring it changes how the
  * matching escalations are treated.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { deciders, defineRule, type ConflictRule, type Decider } from './rule-interface.ts'
+import { deciders, defineRule, plainRule, type ConflictRule, type Decider } from './rule-interface.ts'
 import { oneOf } from '../../base/schema.ts'
 import { invalidSetting, nonEmptyString } from './common-setting-schemas.ts'
+import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import { witnessOf, type DerivedConflict, type Reason } from '../conflict.ts'
+import { record } from '../../crdt/types/record.ts'
+import { parseTask, type Task } from '../../tasks/task-record.ts'
+import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
+import { limits } from '../../base/limits.ts'
 
 export const question = defineRule({
   name: 'question',
@@ -14,7 +24,7 @@ export const question = defineRule({
   severity: 'medium',
   decides: 'person',
   advice: 'Decide how the task should proceed.',
-  isPerEntry: true,
+  hasOneSide: true,
   settings: { 'reason?': nonEmptyString, 'decides?': oneOf(deciders) },
   check: ({ safe = 'keep-both' }) => {
     // An escalation must not block writes to its task, because a worker that was presumed lost must still be able to
@@ -22,14 +32,12 @@ export const question = defineRule({
     if (safe !== 'keep-both')
       throw invalidSetting('safe', 'keep-both, because an escalation must not block writes to its task')
   },
-  touches: () => none,
-  evaluate: () => undefined,
 })
 
-const defaultRule: ConflictRule = { ...question, kind: question, prefix: '', except: [], settings: {} }
+const defaultRule: ConflictRule = plainRule(question)
 
 /** Returns the first declared rule that matches an escalation, or else the default one. */
-export function escalationRuleFor(key: string, reason: string, rules: readonly ConflictRule[]): ConflictRule {
+function escalationRuleFor(key: string, reason: string, rules: readonly ConflictRule[]): ConflictRule {
   const applies = (rule: ConflictRule): boolean =>
     rule.kind === question &&
     key.startsWith(rule.prefix) &&
@@ -40,4 +48,63 @@ export function escalationRuleFor(key: string, reason: string, rules: readonly C
   // a person would have.
   const defaultDecider: Decider = reason === 'attempts_exhausted' ? 'anyone' : question.decides
   return { ...rule, decides: (rule.settings['decides'] as Decider | undefined) ?? defaultDecider }
+}
+
+const inputPath = pathOf(['input'])
+const optionsPath = pathOf(['options'])
+const decisionPath = pathOf(['decision'])
+const endPath = pathOf('end')
+/** Fields of a task's record that change often and never cause an escalation. */
+const harmless = ['start', 'beat', 'note', 'written', 'priority', 'notBefore', 'after'].map((name) => pathOf(name))
+
+/** Returns the reason for the conflict of an escalated task. Its witnesses are the writes that caused the escalation. */
+export function findEscalation(entry: Entry, rules: readonly ConflictRule[]): readonly Reason[] {
+  const { key } = entry
+  const { task, escalation } = readEscalation(entry) ?? {}
+  if (task === undefined || escalation === undefined) return none
+  const witnesses = evidencePaths(task, escalation).flatMap((path) =>
+    Array.from(entry.cells(record.id).get(path), (sibling) => witnessOf({ key, type: record.id, path }, sibling)),
+  )
+  const { reason, fence } = escalation
+  return [{ rule: escalationRuleFor(key, reason, rules), witnesses, keys: [key], mark: `${reason} ${fence}` }]
+}
+
+/** Returns why the task of a conflict was escalated, or undefined for any other conflict. */
+export function escalationReasonOf({ reasons: [first] }: DerivedConflict): string | undefined {
+  return first?.rule.kind === question ? first.mark?.slice(0, first.mark.lastIndexOf(' ')) : undefined
+}
+
+export function readEscalation(entry: Entry): { readonly task: Task; readonly escalation: Escalation } | undefined {
+  const task = parseTask(record.read(entry.cells(record.id)))
+  const phase = task && phaseOf(task)
+  return task !== undefined && phase?.kind === 'escalated' ? { task, escalation: phase.escalation } : undefined
+}
+
+/**
+ * A cheap filter that reports whether this write could escalate the task. It avoids parsing the records of ordinary
+ * tasks, which have one input, no options and one result. The caller passes the written `value`, because looking it up
+ * in `cells` would cost more than the rest of the check.
+ */
+export function mayEscalate(path: Path, value: Uint8Array | undefined, cells: Cells): boolean {
+  if (harmless.some((end) => path.endsWith(end))) return false
+  if (path === inputPath) return cells.get(path).length > 1
+  if (!path.endsWith(endPath) || cells.get(optionsPath).length > 0 || cells.get(inputPath).length > 1) return true
+  const decoded = value && tryDecodeValue(value)
+  const end = Array.isArray(decoded) ? (decoded as readonly Value[])[0] : undefined
+  return !isObject(end) || end['kind'] !== 'done'
+}
+
+function evidencePaths({ attempts }: Task, { reason, options, fence }: Escalation): readonly Path[] {
+  // Decide whether to show the task's attempts. For an escalation about conflicting inputs, they matter only if an
+  // attempt has already completed. The escalation offers the option `keep` in exactly that situation.
+  const isAboutWork = reason !== 'input' || options.includes('keep')
+  const tried = isAboutWork ? attempts.filter((attempt) => attempt.fence <= fence) : none
+  const ends = tried.slice(-limits.conflictWrites).flatMap(({ id, end, isLost }) => {
+    const last = end !== undefined ? 'end' : isLost ? 'lost' : 'start'
+    return [last, 'requestsEscalation', 'kept', 'undone'].map((name) => pathOf(['attempts', id, name]))
+  })
+  // Show the write of the task's input if the escalation is about the input, or if there are no attempts to show. Also
+  // show it for an approval, because the input's author counts as the requester of the approval.
+  const isAboutInput = reason === 'input' || reason === 'approve' || ends.length === 0
+  return [...(isAboutInput ? [inputPath] : none), ...ends, decisionPath]
 }

@@ -12,21 +12,22 @@
  */
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import type { Value } from '../../base/encoding/value.ts'
 import { editorReason } from '../../crdt/crdt-type-interface.ts'
 import { text } from '../../crdt/types/text.ts'
-import type { Struct, UnitId, Update } from '../../crdt/types/yjs-check.ts'
+import type { Struct, Update } from '../../crdt/types/yjs-check.ts'
 import {
   footprintOf,
   gapsOf,
-  isInsideOf,
   insertionPositions,
+  isInsideOf,
   type InsertionGap,
 } from '../../crdt/types/yjs-footprint.ts'
 import { UnitRanges, editedRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
-import { bucketOf, withKeyPrefix, type Edits, type Put } from './delta-edits.ts'
-import { defineRule, type Touch } from './rule-interface.ts'
+import type { Edits, Put } from './delta-edits.ts'
+import { defineRule } from './rule-interface.ts'
 import { areTypingTogether, isEdit, parseYjsUpdates } from './document.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { bucketOf, type Touch } from './edit-comparison-interface.ts'
 
 /** What the rule notes about each place that an edit changed. `block` is absent for an insertion position. */
 interface Note {
@@ -54,56 +55,32 @@ const blockUnits = 1024
 
 export const textOverlap = defineRule({
   name: 'text',
-  version: 4,
   description: 'concurrent edits changed the same passage of a text',
   severity: 'low',
   advice: 'Keep one version of the passage, or correct the merged one.',
-  isPerEntry: true,
-  touches: ({ puts }, { prefix }) => {
-    const edits = withKeyPrefix(prefix, puts).filter((put) => put.type === text.id && isEdit(put))
-    return [...Map.groupBy(edits, ({ key }) => key).values()].flatMap((entryPuts) =>
-      touchesOf(entryPuts as [Put, ...Put[]]),
-    )
+  edits: {
+    touches: textTouches,
+    // Two edits can overlap within a block only if one of them deleted something there. Two insertions at one position
+    // are still compared, because `touchesOf` lists each position separately.
+    isPassive: ({ note }) => (note as Note).block?.deleted.length === 0,
+    collide: (a, b) => {
+      const [first, second] = [a.touch.note, b.touch.note] as [Note, Note]
+      const isOverlap =
+        first.block === undefined ||
+        second.block === undefined ||
+        isInsideOf(first.block.gaps, second.block.all, b.reason === editorReason) ||
+        isInsideOf(second.block.gaps, first.block.all, a.reason === editorReason) ||
+        deletedDifferently(first.block, second.block)
+      // An editor that moves to another node resends the edits that this node lacks, so it had seen those.
+      const isResent = (): boolean => first.inserted.all().some((range) => second.inserted.overlaps(range))
+      return isOverlap && !areTypingTogether(a, b) && !isResent()
+    },
   },
-  // Put edits that deleted nothing in this block into class 1, whose members are never compared with each other. Two
-  // edits can overlap within a block only if one of them deleted something. Two insertions at the same position are
-  // still detected, because `touchesOf` lists each insertion position separately, in class 0.
-  classify: ({ note }) => ((note as Note | undefined)?.block?.deleted.length === 0 ? 1 : 0),
-  evaluate: (a, b) => {
-    const [first, second] = [a.touch.note, b.touch.note] as unknown as readonly [Note, Note]
-    const isOverlap =
-      first.block === undefined ||
-      second.block === undefined ||
-      isInsideOf(first.block.gaps, second.block.all, b.reason === editorReason) ||
-      isInsideOf(second.block.gaps, first.block.all, a.reason === editorReason) ||
-      deletedDifferently(first.block, second.block)
-    // An editor that moves to another node resends the edits that this node lacks, so it had seen those.
-    const isResent = (): boolean => first.inserted.all().some((range) => second.inserted.overlaps(range))
-    return isOverlap && !areTypingTogether(a, b) && !isResent() ? { subject: [a.touch.key] } : undefined
-  },
-  evaluateSuccessive: (earlier, later, key) => (editsOver(earlier, later, key) ? { subject: [key] } : undefined),
 })
 
-/**
- * Reports whether the later edit modified the result of the earlier edit. It did if it:
- * - deleted characters that the earlier edit inserted,
- * - inserted between two characters that the earlier edit inserted, or
- * - deleted the characters on both sides of a range that the earlier edit deleted.
- */
-function editsOver(earlier: Edits, later: Edits, key: string): boolean {
-  const updatesOf = ({ puts }: Edits): Update[] =>
-    parseYjsUpdates(puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)))
-  const before = editedRanges(updatesOf(earlier))
-  const updates = updatesOf(later)
-  const { deleted, removed } = editedRanges(updates)
-  const isOfEarlier = (unit: UnitId): boolean => before.inserted.has(unit)
-  return (
-    removed.some((range) => before.inserted.overlaps(range)) ||
-    gapsOf(footprintOf(structsOf(updates), removed, limits.textPieces)).some((gap) => gap.every(isOfEarlier)) ||
-    before.removed.some(
-      ([client, from, to]) => deleted.has({ client, clock: from - 1 }) && deleted.has({ client, clock: to }),
-    )
-  )
+export function textTouches({ puts }: Edits): Touch[] {
+  const edits = puts.filter((put) => put.type === text.id && isEdit(put))
+  return [...Map.groupBy(edits, ({ key }) => key).values()].flatMap((own) => touchesOf(own as [Put, ...Put[]]))
 }
 
 /**
@@ -115,7 +92,7 @@ function editsOver(earlier: Edits, later: Edits, key: string): boolean {
  *   deleted characters there.
  */
 function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
-  const [{ key, type, path }] = puts
+  const [{ key, type }] = puts
   const updates = parseYjsUpdates(puts)
   const structs = structsOf(updates)
   const { inserted, removed } = editedRanges(updates)
@@ -125,14 +102,14 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
     inserted: structs
       .map((struct) => struct.text)
       .join('')
-      .slice(0, limits.caseValueBytes / 4)
+      .slice(0, limits.conflictValueBytes / 4)
       // Replace lone surrogates, which cannot be stored. Truncation may have split a surrogate pair.
       .toWellFormed(),
     deleted: deleted.reduce((sum, [, from, to]) => sum + to - from, 0),
   }
-  const touch = { act: 'put', key, type, path, value: encodeValue(evidence), supersedes: [] } as const
+  const touch = { key, type, path: rootPath, value: encodeValue(evidence) }
   const touchAt = (place: string, note: Note): Touch => {
-    return { ...touch, bucket: bucketOf(key, place), note: note as unknown as Value }
+    return { ...touch, bucket: bucketOf(key, place), note }
   }
   const blocks = blocksOf(gapsOf(footprint), deleted.slice(0, limits.textPieces))
   return [

@@ -1,45 +1,111 @@
 /**
- * The `transition` rule: two writers concurrently moved a state field to different states. The newer state wins the
- * merge, but no allowed transition leads to it from the older state. Each write was valid on its own, yet the merged
- * result skips the allowed transitions.
+ * The `transition` and `exclusive` rules are one check with two spellings: which state of a field may follow which.
+ * `transition` lists the legal steps, and `exclusive` the states between which there is none. A node rejects an illegal
+ * step. Rival states conflict unless the newer one may follow the older one.
  */
-import { equalBytes } from '../../base/encoding/bytes.ts'
-import type { Value } from '../../base/encoding/value.ts'
-import { writtenTo } from './delta-edits.ts'
-import { byTime, defineRule } from './rule-interface.ts'
-import { writtenString } from './incompatible-values.ts'
-import { verdictOnField } from './field.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asString } from '../../base/encoding/value.ts'
 import { listOf, mapOf, string } from '../../base/schema.ts'
+import { newest, pathOf, rootPath, type Path, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import type { Witness } from '../conflict.ts'
 import { fieldName } from './common-setting-schemas.ts'
+import { isField } from './delta-edits.ts'
+import { valueExcerpt } from './invariant-interface.ts'
+import { defineRule, type ConflictRule, type RuleKind } from './rule-interface.ts'
+
+interface StateMachine {
+  /** Reports whether one write may take this step. */
+  allows(from: string, to: string): boolean
+  /** Reports whether a writer that reached `to` was merely further along than one that reached `from`. */
+  leadsTo(from: string, to: string): boolean
+}
+
+type Steps = Readonly<Record<string, readonly string[]>>
 
 export const transition = defineRule({
   name: 'transition',
-  description: 'concurrent state transitions are each valid, but not in sequence',
+  description: 'concurrent writes moved a field to states that cannot follow each other',
   severity: 'high',
   safe: 'hold',
-  advice: 'Find out which state is correct, and write it.',
-  isPerEntry: true,
-  openWhile: 'values-conflict',
+  advice: 'Find out which state is correct, and pick or write it.',
   settings: {
     'field?': fieldName,
     steps: mapOf(listOf(string), 'Maps each state to the states that may follow it.'),
   },
-  touches: (edits, { prefix, settings }) => writtenTo(settings['field'] as string | undefined, edits, prefix),
-  evaluate: (a, b, { settings }) => {
-    const [from, to] = (byTime(a, b) < 0 ? [a, b] : [b, a]).map(writtenString)
-    if (from === undefined || to === undefined || from === to) return undefined
-    const steps = settings['steps'] as { readonly [state: string]: Value }
-    const next = Object.hasOwn(steps, from) ? (steps[from] as readonly string[]) : []
-    return next.includes(to) ? undefined : verdictOnField(a)
-  },
-  /**
-   * Treats concurrent states as agreeing if the writer of the newest state had itself passed through all the other
-   * states. For example, one writer set `running` while another set `running` and then `done`. The first writer merely
-   * lagged behind.
-   */
-  agree: (values) => {
-    const latest = values.reduce((newest, candidate) => (byTime(newest, candidate) < 0 ? candidate : newest))
-    const history = [latest, ...(latest.earlier() ?? [])]
-    return values.every(({ value }) => history.some((step) => equalBytes(step.value, value)))
-  },
+  ...checkSteps(({ settings }) => legalSteps(settings['steps'] as Steps)),
 })
+
+export const exclusive = defineRule({
+  name: 'exclusive',
+  description: 'one field was concurrently set to incompatible values',
+  severity: 'high',
+  safe: 'hold',
+  advice: 'Find out which of the two actually happened, and pick or write that value.',
+  settings: {
+    'field?': fieldName,
+    values: { ...listOf({ ...listOf(string), minItems: 2 }), minItems: 1 },
+  },
+  ...checkSteps(({ settings }) => {
+    const groups = settings['values'] as readonly (readonly string[])[]
+    const allows = (from: string, to: string): boolean =>
+      !groups.some((group) => group.includes(from) && group.includes(to))
+    return { allows, leadsTo: allows }
+  }),
+})
+
+function legalSteps(steps: Steps): StateMachine {
+  const next = (state: string): readonly string[] => (Object.hasOwn(steps, state) ? (steps[state] ?? none) : none)
+  const reachable = (from: string, isPassable: (state: string) => boolean = () => true): ReadonlySet<string> => {
+    const states = new Set(next(from))
+    for (const state of states) if (isPassable(state)) for (const after of next(state)) states.add(after)
+    return states
+  }
+  // A value that the rule does not mention predates it, and may be replaced with any state.
+  const isState = (value: string): boolean => Object.hasOwn(steps, value) || Object.values(steps).flat().includes(value)
+  return {
+    allows: (from, to) => next(from).includes(to) || !isState(from),
+    // A path that first goes back, such as by reopening a cancelled order, does not count.
+    leadsTo: (from, to) => reachable(from, (state) => !reachable(state).has(from)).has(to),
+  }
+}
+
+function checkSteps(
+  machineOf: (rule: ConflictRule) => StateMachine,
+): Required<Pick<RuleKind, 'readsCell' | 'inspect' | 'forbids'>> {
+  return {
+    readsCell: isStateCell,
+    inspect: ({ disputes }, rule) =>
+      disputes.flatMap((dispute) => {
+        if (!isStateCell(dispute.type, dispute.path, rule)) return none
+        const machine = machineOf(rule)
+        const states = dispute.values.flatMap((value) =>
+          value.path === dispute.path ? (stateIn(value) ?? none) : none,
+        )
+        const collides = (from: string, at: number): boolean =>
+          states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to))
+        return states.some(collides) ? [{ witnesses: dispute.values, dispute }] : none
+      }),
+    forbids: (before, after, rule) => {
+      const name = rule.settings['field'] as string | undefined
+      const [from, to] = [before, after].map((entry) => {
+        const cells = entry.cells(name === undefined ? register.id : record.id)
+        return stateIn(newest(cells.get(name === undefined ? rootPath : pathOf([name]))))
+      })
+      if (from === undefined || to === undefined || from === to || machineOf(rule).allows(from, to)) return undefined
+      const place = name === undefined ? after.key : `${name} of ${after.key}`
+      return `${place} must not change from ${valueExcerpt(from)} to ${valueExcerpt(to)}`
+    },
+  }
+}
+
+function isStateCell(type: TypeId, path: Path, { settings }: ConflictRule): boolean {
+  const name = settings['field'] as string | undefined
+  return name === undefined ? type === register.id : type === record.id && isField(path, name)
+}
+
+function stateIn(written: Pick<Witness, 'value'> | undefined): string | undefined {
+  return asString(written?.value && tryDecodeValue(written.value))
+}

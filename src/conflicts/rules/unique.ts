@@ -3,11 +3,11 @@
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { nestable } from './delta-edits.ts'
-import { fieldValues, partWithFields, valueExcerpt, witnessOf } from './invariant-interface.ts'
-import { defineInvariant } from './rule-interface.ts'
+import { fieldValues, partWithFields, valueExcerpt, fieldWitness } from './invariant-interface.ts'
+import { defineRule } from './rule-interface.ts'
 import { fieldName } from './common-setting-schemas.ts'
 
-export const unique = defineInvariant({
+export const unique = defineRule({
   name: 'unique',
   description: 'two entries have the same value in a unique field',
   severity: 'high',
@@ -33,17 +33,17 @@ export const unique = defineInvariant({
       violation: ([value = null], state) => {
         const digest = digestOf([value])
         const members = state.members(digest)
-        const keys = [...new Set(members.map(({ key }) => key))]
+        const keys = [...new Set(members.map(({ key }) => key))].sort()
         if (keys.length < 2) return undefined
         return {
           degree: state.count(digest),
           keys,
-          message: `${field} must be unique, but ${keys[0]} and ${keys[1]} would both have ${valueExcerpt(value)}`,
+          message: `${field} must be unique, but ${keys[0]} and ${keys[1]} both have ${valueExcerpt(value)}`,
           witnesses: () =>
             members.flatMap(({ key, part }) =>
               fieldValues(state.entry(key), part, field, 'shown')
                 .filter((fieldValue) => digestOf([nestable(fieldValue.value)]) === digest)
-                .map((fieldValue) => witnessOf(key, fieldValue)),
+                .map((fieldValue) => fieldWitness(key, fieldValue)),
             ),
         }
       },

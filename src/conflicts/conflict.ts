@@ -1,0 +1,272 @@
+/**
+ * The model of a conflict. A conflict is everything that the present state shows to be in dispute about one subject,
+ * usually an entry. It is derived on demand, and stored nowhere.
+ */
+import { none } from '../base/collections/short-lists.ts'
+import { compareUtf8 } from '../base/encoding/bytes.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
+import { asList, type Value } from '../base/encoding/value.ts'
+import { limits } from '../base/limits.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
+import type { Premise } from '../crdt/based-on.ts'
+import { hasDot, type Path, type TypeId } from '../crdt/cell-model-and-merge.ts'
+import { compareDots, type Dot } from '../crdt/version-vector.ts'
+import { dotName } from './dot-codec.ts'
+import type { ConflictRecord } from './record/conflict-record.ts'
+import { isSameValue } from './rules/entry-state.ts'
+import {
+  deciders,
+  severities,
+  type ConflictRule,
+  type Decider,
+  type RuleKind,
+  type SafeOutcome,
+  type Severity,
+} from './rules/rule-interface.ts'
+
+/** What a conflict is about. Its id is derived from this, and so is the same on every node and for every recurrence. */
+export type Subject =
+  | readonly [kind: 'entry', key: string]
+  | readonly [kind: 'claim', key: string]
+  /** A violation that spans entries. `signature` identifies the rule with its settings. */
+  | readonly [kind: 'invariant', signature: string, about: readonly Value[]]
+  /** A report about several entries, or about a deleted space. */
+  | readonly [kind: 'report', name: string]
+
+export function conflictId(space: string, subject: Subject): string {
+  return digestOf([space, subject])
+}
+
+export function parseSubject(value: Value | undefined): Subject | undefined {
+  const [kind, name, about] = asList(value)
+  if (typeof name !== 'string') return undefined
+  if (kind === 'entry' || kind === 'claim') return isUserKey(name) ? [kind, name] : undefined
+  if (kind === 'invariant') return Array.isArray(about) ? [kind, name, about as readonly Value[]] : undefined
+  return kind === 'report' ? [kind, name] : undefined
+}
+
+/** Reports whether an untrusted value can be looked up as the key of an entry. */
+export function isUserKey(key: Value | undefined): key is string {
+  return typeof key === 'string' && key !== '' && key.length <= limits.keyBytes && !isSystemKey(key)
+}
+
+export interface Timed extends Dot {
+  /** The hybrid logical clock time of the write. */
+  readonly time: number
+}
+
+/** Orders writes from oldest to newest. A plain read shows the last one. */
+export function byTime(a: Timed, b: Timed): number {
+  return a.time - b.time || compareDots(a, b)
+}
+
+/** One value that is in dispute, with the write that made it. */
+export interface Witness extends Timed {
+  readonly agent: string
+  readonly key: string
+  readonly type: TypeId
+  readonly path: Path
+  /** The encoded value. Undefined for a removal, and if only its size is known. */
+  readonly value: Uint8Array | undefined
+  /** The size of a value that was too long to record, otherwise 0. */
+  readonly omittedBytes: number
+}
+
+export function witnessOf(
+  { key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>,
+  { origin, seq, time, agent, value }: Timed & Pick<Witness, 'agent' | 'value'>,
+): Witness {
+  return { origin, seq, time, agent, key, type, path, value, omittedBytes: 0 }
+}
+
+export function withoutValue(witness: Witness): Witness {
+  return { ...witness, value: undefined, omittedBytes: witness.value?.length ?? witness.omittedBytes }
+}
+
+/** Returns the witnesses without duplicates, oldest first. */
+export function distinctWitnesses(witnesses: readonly Witness[]): Witness[] {
+  const byName = new Map(witnesses.map((each) => [`${dotName(each)} ${cellNameOf(each)}`, each]))
+  return [...byName.values()].sort((a, b) => byTime(a, b) || (cellNameOf(a) < cellNameOf(b) ? -1 : 1))
+}
+
+export function cellNameOf({ key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>): string {
+  return `${key}\u0000${type}\u0000${path}`
+}
+
+/** Live values of which a read can show only one: those of one field, and of the fields nested in it. */
+export interface Dispute {
+  readonly key: string
+  readonly type: TypeId
+  readonly path: Path
+  /** Oldest first. */
+  readonly values: readonly Witness[]
+}
+
+/** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
+export interface Finding {
+  readonly witnesses: readonly Witness[]
+  /** The entries involved. The default is those of the witnesses. */
+  readonly keys?: readonly string[]
+  /** The entries that the rule holds, if it holds any. The default is all that are involved. */
+  readonly heldKeys?: readonly string[]
+  /** What is wrong, as a clause. The default is the description of the rule. */
+  readonly detail?: string
+  /** Set if a pick can settle the finding. */
+  readonly dispute?: Dispute
+  /** For a bound: by how much it is exceeded. */
+  readonly excess?: bigint
+  /** For a stale premise: the entry that was read, and its version. */
+  readonly premise?: Premise
+  /** Identifies the incident for acknowledgements and notifications. The default is the dots of the witnesses. */
+  readonly mark?: string
+}
+
+export interface Reason extends Finding {
+  readonly rule: ConflictRule
+}
+
+export function keysOf(reasons: readonly Finding[]): readonly string[] {
+  return [...new Set(reasons.flatMap(({ keys, witnesses }) => keys ?? witnesses.map(({ key }) => key)))].sort()
+}
+
+/** Orders rules from the strictest to the most lenient: by who decides, then by whether they hold, then by severity. */
+export function byStrictness(a: ConflictRule, b: ConflictRule): number {
+  const rank = ({ decides, safe, severity }: ConflictRule): number =>
+    (decides === 'person' ? 16 : 0) + (safe === 'hold' ? 8 : 0) + severities.indexOf(severity)
+  return rank(b) - rank(a)
+}
+
+/** An agent with its disputed values, or the deletion of the entry, which leaves neither a value nor an author. */
+export interface Side {
+  /** The agent's name. If one agent is on several sides, a number follows it. */
+  readonly name: string
+  readonly agent: string | undefined
+  /** Oldest first. */
+  readonly values: readonly Witness[]
+}
+
+export const deletionSide: Side = { name: 'deletion', agent: undefined, values: none }
+
+/** Marks that identify an incident. One that still has any of them is the same incident. Untuned. */
+const maxMarks = 16
+
+/** A conflict as the state shows it or, once it is closed, as its last decision recorded it. */
+export class DerivedConflict {
+  readonly id: string
+  readonly subject: Subject
+  readonly state: 'open' | 'closed'
+  /** The strictest first. Never empty. */
+  readonly reasons: readonly Reason[]
+  readonly record: ConflictRecord
+  readonly keys: readonly string[]
+  #witnesses: readonly Witness[] | undefined
+  #sides: readonly Side[] | undefined
+
+  constructor(subject: Subject, state: 'open' | 'closed', reasons: readonly Reason[], record: ConflictRecord) {
+    this.id = record.id
+    this.subject = subject
+    this.state = state
+    this.reasons = reasons.toSorted((a, b) => byStrictness(a.rule, b.rule) || compareUtf8(a.rule.name, b.rule.name))
+    this.record = record
+    this.keys = keysOf(reasons)
+  }
+
+  /** The strictest rule, which names the conflict. */
+  get rule(): ConflictRule {
+    return (this.reasons[0] as Reason).rule
+  }
+
+  get severity(): Severity {
+    return severities.findLast((severity) => this.reasons.some(({ rule }) => rule.severity === severity)) ?? 'low'
+  }
+
+  get safe(): SafeOutcome {
+    return this.reasons.some(({ rule }) => rule.safe === 'hold') ? 'hold' : this.rule.safe
+  }
+
+  get decides(): Decider {
+    return deciders.findLast((decider) => this.reasons.some(({ rule }) => rule.decides === decider)) ?? 'agent'
+  }
+
+  reasonsOf(kind: RuleKind): readonly Reason[] {
+    return this.reasons.filter(({ rule }) => rule.kind === kind)
+  }
+
+  get witnesses(): readonly Witness[] {
+    return (this.#witnesses ??= distinctWitnesses(this.reasons.flatMap(({ witnesses }) => witnesses)))
+  }
+
+  get disputes(): readonly Dispute[] {
+    return [
+      ...new Map(this.reasons.flatMap(({ dispute }) => (dispute ? [[cellNameOf(dispute), dispute]] : []))).values(),
+    ]
+  }
+
+  /** Ordered by their newest values, oldest first. A deletion comes last. */
+  get sides(): readonly Side[] {
+    return (this.#sides ??= sidesOf(this))
+  }
+
+  /** Names everything that is in dispute. */
+  get #allMarks(): readonly string[] {
+    return [...new Set(this.reasons.flatMap(({ mark, witnesses }) => mark ?? witnesses.map(dotName)))]
+  }
+
+  get marks(): readonly string[] {
+    return this.#allMarks.slice(0, maxMarks)
+  }
+
+  /** Reports whether something that was recorded with these marks is about the present incident. */
+  hasAnyOf(marks: readonly Value[]): boolean {
+    return this.#allMarks.some((mark) => marks.includes(mark))
+  }
+
+  /** Changes with the rules and values in dispute and with each decision, but not with other writes to the entries. */
+  get signature(): string {
+    const rules = this.reasons.map(({ rule }) => rule.name)
+    return digestOf([rules, this.#allMarks, this.record.decisions.map(dotName)]).slice(0, 16)
+  }
+
+  /** Whether the conflict is open because two concurrent decisions differ. */
+  get isContradictory(): boolean {
+    const { rivalDecisions, restorations } = this.record
+    if (this.state === 'closed' || rivalDecisions.length === 0) return false
+    return (
+      rivalDecisions.some(({ marks }) => this.hasAnyOf(marks)) ||
+      this.witnesses.some((each) => hasDot(restorations, each))
+    )
+  }
+}
+
+/**
+ * Groups the disputed values by agent. An agent that contradicts itself, such as one name that is used on two nodes, is
+ * split by origin, and if necessary by write.
+ */
+function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
+  const splits = new Map<string, (witness: Witness) => string>()
+  const hasSeveralAgents = new Set(witnesses.map(({ agent }) => agent)).size > 1
+  for (const { rule, dispute, witnesses: values } of reasons) {
+    for (const [agent, own] of Map.groupBy(values, (value) => value.agent)) {
+      // Copies of one value, which several nodes may have restored, are no contradiction.
+      const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
+      if (dispute !== undefined && !differs) continue
+      const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
+      const sharesOrigin =
+        dispute !== undefined && new Set(own.map(({ origin, path }) => origin + path)).size < own.length
+      if (sharesOrigin || (rule.kind.hasSideForEachWrite === true && own.length > 1)) splits.set(agent, dotName)
+      else if (splits.has(agent) || rule.kind.hasOneSide === true) continue
+      else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents)) splits.set(agent, ({ origin }) => origin)
+    }
+  }
+  const groups = Map.groupBy(witnesses, (each) => `${each.agent}\u0000${splits.get(each.agent)?.(each) ?? ''}`)
+  const sides: Side[] = [...groups.values()]
+    .sort((a, b) => byTime(a.at(-1) as Witness, b.at(-1) as Witness))
+    .map((values) => ({ name: (values[0] as Witness).agent, agent: (values[0] as Witness).agent, values }))
+  const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
+  const named = sides.map((side) => {
+    const namesakes = sides.filter(({ name }) => name === side.name)
+    const isUnique = namesakes.length === 1 && !(hasDeletion && side.name === deletionSide.name)
+    return isUnique ? side : { ...side, name: `${side.name}#${namesakes.indexOf(side) + 1}` }
+  })
+  return hasDeletion ? [...named, deletionSide] : named
+}

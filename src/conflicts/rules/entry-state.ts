@@ -1,0 +1,148 @@
+/** What the merged state of one entry shows, whatever the rules: rival values, and premises that were stale. */
+import { none } from '../../base/collections/short-lists.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
+import { conditionalWrites, type ConditionalWrite, type Premise } from '../../crdt/based-on.ts'
+import { hasDot, rootPath, sameDot, type Path, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import type { CellWrite } from '../../crdt/delta.ts'
+import { isDeletedAndUpdated } from '../../crdt/entry-notes.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import { hasNestedFields, isUncontested, record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { covers } from '../../crdt/version-vector.ts'
+import type { StoredEntry } from '../../replica/entry.ts'
+import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from '../conflict.ts'
+import { fieldNamesOf, isReservedField } from './delta-edits.ts'
+
+export interface StalePremise {
+  readonly premise: Premise
+  /** The live values of the write that was based on the premise. */
+  readonly written: readonly Witness[]
+  /** The values of the premise that are older than the write, but that its author had not read. */
+  readonly missed: readonly Witness[]
+}
+
+export class EntryState {
+  readonly entry: Entry
+  /** The fields in which rival values are no conflict. */
+  readonly lastWriteWins: readonly string[]
+  readonly conditionalWrites: readonly ConditionalWrite[]
+  readonly disputes: readonly Dispute[]
+  readonly stalePremises: readonly StalePremise[]
+
+  constructor(entry: Entry, entryOf: (key: string) => Entry, lastWriteWins: readonly string[]) {
+    this.entry = entry
+    this.lastWriteWins = lastWriteWins
+    this.conditionalWrites = conditionalWrites(entry)
+    this.disputes = disputesOf(entry, this.conditionalWrites)
+    this.stalePremises = this.conditionalWrites.flatMap((write) => stalePremisesOf(entry, write, entryOf))
+  }
+
+  /** Whether some rule, in force or not, could find something in this state. */
+  get isContested(): boolean {
+    const { entry } = this
+    return (
+      this.disputes.length + this.stalePremises.length > 0 || entry.types().length > 1 || isDeletedAndUpdated(entry)
+    )
+  }
+}
+
+/**
+ * A cheap test of whether a change may have given an entry rival values, or left it deleted and updated. `changed` is
+ * the cell that was written; without it, all cells are examined.
+ */
+export function mayBeContested(entry: StoredEntry, changed?: Pick<CellWrite, 'type' | 'path'>): boolean {
+  const types = entry.types()
+  const [type] = types
+  if (type === undefined) return false
+  if (types.length > 1 || isDeletedAndUpdated(entry)) return true
+  if (type === register.id) return entry.cells(type).get(rootPath).length > 1
+  if (type !== record.id) return false
+  const cells = entry.cells(type)
+  if (entry.hasSingleValues && !hasNestedFields(cells)) return false
+  if (changed !== undefined) return changed.type === type && !isUncontested(cells, changed.path)
+  return [...cells.all()].some(([path]) => !isUncontested(cells, path))
+}
+
+/** Returns the live values of one type, in path order. Of the encoded edits of a document it gives only the size. */
+export function liveValues(entry: Entry, type: TypeId): Witness[] {
+  const { key } = entry
+  const readable = (witness: Witness): Witness => (typeOf(type)?.isDocument === true ? withoutValue(witness) : witness)
+  return Array.from(entry.cells(type).all()).flatMap(([path, siblings]) =>
+    isReservedField({ type, path })
+      ? none
+      : siblings.map((sibling) => readable(witnessOf({ key, type, path }, sibling))),
+  )
+}
+
+/**
+ * Equal values are rivals too if two agents wrote them conditionally. Both then built on one read, as when each adds 1
+ * to the number that it read.
+ */
+function disputesOf(entry: Entry, conditional: readonly ConditionalWrite[]): Dispute[] {
+  const notes = conditional.map(({ note }) => note)
+  const areRivals = (values: readonly Witness[]): boolean => {
+    const [first] = values as [Witness]
+    if (values.some(({ path, value }) => path !== first.path || !isSameValue(value, first.value))) return true
+    return new Set(values.filter((value) => hasDot(notes, value)).map(({ agent }) => agent)).size > 1
+  }
+  return [record.id, register.id].flatMap((type) => {
+    if (!entry.types().includes(type)) return none
+    return [...groupByField(liveValues(entry, type))].flatMap(([path, values]) =>
+      values.length > 1 && areRivals(values) ? [{ key: entry.key, type, path, values: values.sort(byTime) }] : none,
+    )
+  })
+}
+
+/** Groups values by their cell. Those of a nested field join the outermost field that also holds a plain value. */
+function groupByField(values: readonly Witness[]): ReadonlyMap<Path, Witness[]> {
+  const nameOf = (names: readonly string[]): string => JSON.stringify(names)
+  const hasNested = values.some(({ path }) => fieldNamesOf(path).length > 1)
+  const plain = new Map(
+    hasNested
+      ? values.filter((each) => !isObjectMarker(each)).map(({ path }) => [nameOf(fieldNamesOf(path)), path])
+      : [],
+  )
+  return Map.groupBy(values, ({ path }) => {
+    const names = fieldNamesOf(path)
+    for (let depth = 1; depth < names.length; depth++) {
+      const outer = plain.get(nameOf(names.slice(0, depth)))
+      if (outer !== undefined) return outer
+    }
+    return path
+  })
+}
+
+export function isSameValue(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
+  return a !== undefined && b !== undefined && equalBytes(a, b)
+}
+
+/** Reports whether a value of a record is `{}`, which only marks its field as an object. */
+export function isObjectMarker({ type, value }: Pick<Witness, 'type' | 'value'>): boolean {
+  return type === record.id && value?.length === 1 && value[0] === 0x80
+}
+
+/**
+ * A premise was stale if it has a live value that the version does not cover and that is older than the write, by their
+ * hybrid timestamps. Of two concurrent writes that each read the other's entry, the later one is therefore flagged.
+ */
+function stalePremisesOf(
+  entry: Entry,
+  { note, cells, premises }: ConditionalWrite,
+  entryOf: (key: string) => Entry,
+): StalePremise[] {
+  return premises.flatMap((premise) => {
+    if (!isUserKey(premise.key) || premise.key === entry.key) return none
+    const read = entryOf(premise.key)
+    const missed = read
+      .types()
+      .flatMap((type) => liveValues(read, type))
+      .filter((value) => !covers(premise.read, value) && byTime(value, note) < 0)
+    if (missed.length === 0) return none
+    const written = cells.flatMap((cell) => {
+      const own = entry.cells(cell.type).get(cell.path)
+      return own.filter((each) => sameDot(each, note)).map((each) => witnessOf({ ...cell, key: entry.key }, each))
+    })
+    return [{ premise, written, missed }]
+  })
+}
