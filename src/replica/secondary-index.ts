@@ -46,10 +46,9 @@ export interface IndexDefinition {
    */
   partOf(cell: string): string | undefined
   /**
-   * Returns the terms under which to index a part of the entry. Must not read any other entry. `previous` holds the
-   * terms that the part is indexed under now.
+   * Returns the terms under which to index a part of the entry. Must not read any other entry.
    */
-  terms(entry: Entry, part: string, previous: readonly IndexTerm[]): readonly IndexTerm[]
+  terms(entry: Entry, part: string): readonly IndexTerm[]
 }
 
 export type Posting = readonly [key: string, part: string]
@@ -147,14 +146,11 @@ export class SecondaryIndex {
     return { gte: rowsOf(min).gte, lt: rowsOf(max).lt }
   }
 
-  /**
-   * Re-indexes one part of an entry from its current content. Normally `definition.terms` receives the part's previous
-   * terms, and may keep some of them. If `forget` is set, it receives an empty list instead.
-   */
-  update(entry: Entry, part: string, forget: boolean): TermsChange {
+  /** Re-indexes one part of an entry from its current content. */
+  update(entry: Entry, part: string): TermsChange {
     const posting = [entry.key, part] as const
     const before = this.terms(posting)
-    const after = this.definition.terms(entry, part, forget ? none : before)
+    const after = this.definition.terms(entry, part)
     if (before.length === after.length && equalBytes(encodeValue(before), encodeValue(after))) return { before, after }
     for (const [value, terms] of byValue(before)) this.#unlink(value, posting, sumOfTerms(terms))
     for (const [value, terms] of byValue(after)) this.#link(value, posting, sumOfTerms(terms))

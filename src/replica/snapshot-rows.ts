@@ -5,13 +5,11 @@
  */
 import { Writer } from '../base/encoding/msgpack.ts'
 import { readSnapshot } from '../crdt/canonical-snapshot.ts'
-import { noSiblings, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import type { Sibling } from '../crdt/cell-model-and-merge.ts'
 import { compareCells, type EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type ReadonlyVector } from '../crdt/version-vector.ts'
 import { CellPage, writeLoneSibling, type NameTables, type StoredSibling } from './cell-page.ts'
-import type { StoredEntry } from './entry.ts'
-import type { EntryCells, JoinVectors } from './snapshot-merge.ts'
-import type { MergedCell, MergedEntry } from './space-observer-interface.ts'
+import type { EntryCells } from './snapshot-merge.ts'
 import { chunkBytes } from './entry-chunks.ts'
 
 /** The siblings that one chunk has of one entry. */
@@ -63,28 +61,4 @@ export function cellsOfRows(rows: readonly SnapshotRow[], numbers: NameTables): 
     }
   }
   return cells
-}
-
-/** Describes a copied entry to the space's observer, which seldom needs its cells. */
-export class CopiedEntry implements MergedEntry {
-  readonly key: string
-  readonly isCopy = true
-  readonly ownVector: ReadonlyVector
-  readonly theirVector: ReadonlyVector
-  readonly #entry: StoredEntry
-  #cells: readonly MergedCell[] | undefined
-
-  constructor(entry: StoredEntry, { ownVector, theirVector }: JoinVectors) {
-    this.key = entry.key
-    this.ownVector = ownVector
-    this.theirVector = theirVector
-    this.#entry = entry
-  }
-
-  get cells(): readonly MergedCell[] {
-    return (this.#cells ??= Array.from(this.#entry.cellsFrom(''), (siblings) => {
-      const { name } = siblings[0] as StoredSibling
-      return { type: name.charCodeAt(0), path: name.slice(1), mine: noSiblings, theirs: siblings, merged: siblings }
-    }))
-  }
 }

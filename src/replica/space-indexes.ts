@@ -32,8 +32,8 @@ export interface IndexObserver {
    * or now has at least one index term.
    */
   indexed(index: SecondaryIndex, key: string, change: TermsChange, isScanned: boolean): void
-  /** An entry was created, or lost its last cell. */
-  existenceChanged(key: string): void
+  /** An entry has lost its last value. */
+  entryRemoved(key: string): void
   /** A scan of the index has finished. */
   built(index: SecondaryIndex): void
   /** Called when an index needs a scan of the entries. The driver gets the scan from `nextScan`. */
@@ -203,14 +203,6 @@ export class SpaceIndexes {
     this.#observer?.scanNeeded()
   }
 
-  /** Reports every entry to the observer again. The indexes remain usable. */
-  rescan(): void {
-    for (const index of this.#indexes)
-      if (index instanceof SecondaryIndex) this.#scans.set(index, { cursor: '', visited: 0 })
-    this.#space.touch()
-    this.#observer?.scanNeeded()
-  }
-
   /** Call this before a cell changes, and `update` when the change is complete. */
   cellChanging(entry: StoredEntry, cell: string): void {
     if (this.#indexes.length === 0 || isSystemKey(entry.key)) return
@@ -233,7 +225,7 @@ export class SpaceIndexes {
         this.#sorted.forEach((index, at) => index.update(entry, sortKeys[at] ?? none))
         if (cells === undefined) continue
         for (const index of this.#indexes) if (index instanceof SecondaryIndex) this.#index(index, entry, cells, false)
-        if (entry.exists !== existed) this.#observer?.existenceChanged(entry.key)
+        if (existed && !entry.exists) this.#observer?.entryRemoved(entry.key)
       }
     })
     this.#changed.clear()
@@ -256,23 +248,9 @@ export class SpaceIndexes {
     const { definition } = index
     if (!entry.key.startsWith(definition.prefix)) return
     for (const part of indexedParts(definition, cells)) {
-      const change = index.update(entry, part, false)
+      const change = index.update(entry, part)
       if (change.before.length + change.after.length > 0) this.#observer?.indexed(index, entry.key, change, isScanned)
     }
-  }
-
-  /**
-   * Re-indexes a purged entry from its current content alone. A normal update may keep index terms from the entry's
-   * earlier states, and such terms could still contain purged values.
-   */
-  forget(key: string): void {
-    const covering = this.#indexes
-      .filter((index) => index instanceof SecondaryIndex)
-      .filter(({ definition }) => key.startsWith(definition.prefix))
-    if (covering.length === 0 || isSystemKey(key)) return
-    const entry = this.#space.entry(key)
-    this.guarded(() => covering.forEach((index) => index.update(entry, '', true)))
-    this.#space.touch()
   }
 
   /** The next scan that the driver must run, if there is one. Changes during a scan are indexed as usual. */

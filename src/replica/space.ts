@@ -3,23 +3,31 @@ import { assert } from '../base/assert.ts'
 import { toHex } from '../base/encoding/bytes.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
-import { appended, sortShortList, none } from '../base/collections/short-lists.ts'
+import { appended, none, sortShortList } from '../base/collections/short-lists.ts'
 import { cellKey } from '../crdt/change-set.ts'
-import { compareSiblings, hasDot, noSiblings, sameDot } from '../crdt/cell-model-and-merge.ts'
-import type { Sibling, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
+import {
+  compareSiblings,
+  hasDot,
+  noSiblings,
+  sameDot,
+  type Sibling,
+  type Siblings,
+  type TypeId,
+} from '../crdt/cell-model-and-merge.ts'
 import { advanceChain, voidReason, type CellWrite, type Delta } from '../crdt/delta.ts'
 import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/version-vector.ts'
-import { SnapshotMerge, SnapshotStaging, snapshotMergePart } from './snapshot-merge.ts'
-import type {
-  EntryCells,
-  JoinVectors,
-  PendingCheckpoint,
-  MergeRule,
-  SpaceState,
-  SnapshotCommit,
+import {
+  SnapshotMerge,
+  SnapshotStaging,
+  snapshotMergePart,
+  type EntryCells,
+  type JoinVectors,
+  type MergeRule,
+  type PendingCheckpoint,
+  type SnapshotCommit,
+  type SpaceState,
 } from './snapshot-merge.ts'
 import type { CellPage } from './cell-page.ts'
-import { CopiedEntry } from './snapshot-rows.ts'
 import type { EntryCache } from './entry-cache.ts'
 import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
 import { Entries } from './space-entries.ts'
@@ -34,8 +42,6 @@ import type { InternTable } from './intern-table.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './space-base.ts'
 import { SpaceIndexes } from './space-indexes.ts'
-import type { MergedCell, SpaceObserver } from './space-observer-interface.ts'
-import { isSystemKey } from '../base/reserved-keys.ts'
 import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
 
@@ -59,6 +65,11 @@ export interface SpaceDeps {
    * immediately after opening.
    */
   nextExpiry: number
+  /**
+   * Called when a snapshot has changed an entry, in the middle of the change, so it must not ask the space for another.
+   * `seen` is the version vector from before the snapshot, and undefined for a repair.
+   */
+  entryMerged?(space: Space, entry: StoredEntry, seen: ReadonlyVector | undefined): void
 }
 
 export interface LeafCorrection {
@@ -98,7 +109,6 @@ export class Space implements SpaceBase {
   /** Set while this node is handing the space over in order to drop it. It then accepts no deltas from peers. */
   isDropping = false
   deletion: SpaceDeletion | undefined = undefined
-  observer: SpaceObserver = {}
   /**
    * The version vector of a snapshot that is being fetched. Deltas that it covers are not applied, because the snapshot
    * contains them.
@@ -189,8 +199,7 @@ export class Space implements SpaceBase {
       for (const write of delta.writes) {
         if (entry?.key !== write.key) entry = this.entry(write.key)
         const wasEmpty = entry.empty
-        const before = this.#write(entry, write, delta)
-        this.observer.wrote?.(write, before)
+        this.#write(entry, write, delta)
         this.entries.changed(entry, wasEmpty, batch)
       }
       this.indexes.update()
@@ -209,7 +218,6 @@ export class Space implements SpaceBase {
         const wasSeen = sibling.origin === origin ? sibling.seq < seq : isSeen(sibling)
         if (!wasSeen || hasDot(keep, sibling)) continue
         this.#remove(entry, name, sibling)
-        this.observer.cleared?.(key, sibling)
         entry.set(
           name,
           entry.at(name).filter((other) => !sameDot(other, sibling)),
@@ -219,13 +227,12 @@ export class Space implements SpaceBase {
     }
   }
 
-  /** Writes a cell and updates the Merkle tree. Returns the cell's previous siblings. */
-  #write(entry: StoredEntry, write: CellWrite, { origin, seq, time, agent }: Delta): Siblings {
+  /** Writes a cell and updates the Merkle tree. */
+  #write(entry: StoredEntry, write: CellWrite, { origin, seq, time, agent }: Delta): void {
     const name = cellKey(write.type, write.path)
     const { value, expires } = write
     let after: Sibling[] = none
-    const before = entry.at(name)
-    for (const other of before) {
+    for (const other of entry.at(name)) {
       if (hasDot(write.supersedes, other)) this.#remove(entry, name, other)
       else after = appended(after, other)
     }
@@ -236,7 +243,6 @@ export class Space implements SpaceBase {
       sortShortList(after, compareSiblings)
     }
     entry.set(name, after)
-    return before
   }
 
   #add(entry: StoredEntry, name: string, sibling: Sibling): void {
@@ -300,15 +306,11 @@ export class Space implements SpaceBase {
     for (const name of theirs.keys()) names.add(name)
     this.tree.touch(entry.leaf)
     const wasEmpty = entry.empty
-    const { joins } = merge
-    const { observer } = this
-    const cells: MergedCell[] | undefined = this.#isObserved(entry) && joins !== undefined ? [] : undefined
     let hasChanged = false
     for (const name of names) {
       const before: Siblings = entry.at(name)
       const others = theirs.get(name) ?? noSiblings
       const merged = merge(before, others, entry.key, name)
-      cells?.push({ type: name.charCodeAt(0), path: name.slice(1), mine: before, theirs: others, merged })
       if (merged.length === before.length && merged.every((sibling, at) => sibling === before[at])) continue
       hasChanged = true
       for (const sibling of before) if (!merged.includes(sibling)) this.#remove(entry, name, sibling)
@@ -317,8 +319,7 @@ export class Space implements SpaceBase {
     }
     if (hasChanged) this.entries.changed(entry, wasEmpty, this.#deps.batch)
     this.indexes.update()
-    if (hasChanged && isSystemKey(entry.key)) observer.mergedSystem?.(entry.key)
-    if (cells !== undefined && joins !== undefined) observer.merged?.({ key: entry.key, cells, ...joins })
+    if (hasChanged) this.#deps.entryMerged?.(this, entry, merge.joins?.ownVector)
     return hasChanged
   }
 
@@ -327,7 +328,7 @@ export class Space implements SpaceBase {
    * without decoding the cells.
    */
   copyEntry(entry: StoredEntry, page: CellPage, joins: JoinVectors): void {
-    const { tree, indexes, observer } = this
+    const { tree, indexes } = this
     const { leaf } = entry
     tree.touch(leaf)
     indexes.cellsChanging(entry, page)
@@ -338,12 +339,7 @@ export class Space implements SpaceBase {
     })
     this.entries.changed(entry, true, this.#deps.batch)
     indexes.update()
-    if (isSystemKey(entry.key)) observer.mergedSystem?.(entry.key)
-    if (this.#isObserved(entry)) observer.merged?.(new CopiedEntry(entry, joins))
-  }
-
-  #isObserved({ key }: StoredEntry): boolean {
-    return this.observer.merged !== undefined && key.startsWith(this.observer.mergedPrefix ?? '')
+    this.#deps.entryMerged?.(this, entry, joins.ownVector)
   }
 
   /**

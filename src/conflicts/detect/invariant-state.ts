@@ -15,13 +15,14 @@ function withValue(terms: readonly IndexTerm[], value: Value): readonly IndexTer
   return terms.filter((term) => encodeIndexValue(term.value) === encoded)
 }
 
-export function committedState(space: Space, index: SecondaryIndex): IndexedState {
+export function committedState(space: Space, index: SecondaryIndex, erased: IndexedState['erased']): IndexedState {
   return {
+    erased,
     entry: (key) => space.entry(key),
     count: (value) => index.count(value),
     sum: (value) => (index.isBuilt ? index.sum(value) : undefined),
     members: (value) =>
-      Array.from(index.postings(value, limits.casePairs), (posting) => {
+      Array.from(index.postings(value, limits.conflictCandidates), (posting) => {
         const [key, part] = posting
         return { key, part, terms: withValue(index.terms(posting), value) }
       }),
@@ -55,6 +56,7 @@ interface StagedChange extends TermsChange {
 
 export class StagedState implements IndexedState {
   readonly changes: StagedChange[] = []
+  readonly erased: IndexedState['erased']
   readonly #space: Space
   readonly #index: SecondaryIndex
   readonly #entries: ReadonlyMap<string, StagedEntry>
@@ -67,7 +69,13 @@ export class StagedState implements IndexedState {
   /** The transaction's net effect on the count, sum and members of each indexed value, by encoded value. */
   readonly #byValue = new Map<string, { count: number; sum: bigint; readonly members: IndexMember[] }>()
 
-  constructor(space: Space, index: SecondaryIndex, entries: ReadonlyMap<string, StagedEntry>) {
+  constructor(
+    space: Space,
+    index: SecondaryIndex,
+    entries: ReadonlyMap<string, StagedEntry>,
+    erased: IndexedState['erased'],
+  ) {
+    this.erased = erased
     this.#space = space
     this.#index = index
     this.#entries = entries
@@ -79,7 +87,7 @@ export class StagedState implements IndexedState {
       this.#parts.set(key, parts)
       for (const part of parts) {
         const before = index.terms([key, part])
-        const after = index.definition.terms(entry, part, before)
+        const after = index.definition.terms(entry, part)
         if (before.length + after.length > 0) this.#add({ key, part, before, after })
       }
     }
@@ -114,14 +122,14 @@ export class StagedState implements IndexedState {
   }
 
   members(value: Value): readonly IndexMember[] {
-    const members = this.#byValue.get(encodeIndexValue(value))?.members.slice(0, limits.casePairs) ?? []
+    const members = this.#byValue.get(encodeIndexValue(value))?.members.slice(0, limits.conflictCandidates) ?? []
     for (const posting of this.#index.postings(value)) {
-      if (members.length >= limits.casePairs) break
+      if (members.length >= limits.conflictCandidates) break
       const [key, part] = posting
       const entry = this.#entries.get(key)
       if (this.#parts.get(key)?.has(part) === true) continue
       const stored = this.#index.terms(posting)
-      const terms = withValue(entry === undefined ? stored : this.#index.definition.terms(entry, part, stored), value)
+      const terms = withValue(entry === undefined ? stored : this.#index.definition.terms(entry, part), value)
       if (terms.length > 0) members.push({ key, part, terms })
     }
     return members

@@ -1,0 +1,221 @@
+/**
+ * The conflicts of one space. Every lookup evaluates the present state, so its result is never outdated. In the
+ * background, the rows that changes have marked are evaluated too, to report which conflicts have opened or closed.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { isSystemKey } from '../../base/reserved-keys.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
+import type { IndexObserver } from '../../replica/space-indexes.ts'
+import type { Space } from '../../replica/space.ts'
+import { DerivedConflict, type Subject, type Witness } from '../conflict.ts'
+import { ConflictRecord, type Decision } from '../record/conflict-record.ts'
+import type { RuleSet } from '../rule-set.ts'
+import { doubleEffect } from '../rules/duplicate-effect.ts'
+import { escalationReasonOf } from '../rules/task-escalation.ts'
+import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows } from './conflict-rows.ts'
+import { Dependents, premiseIndex } from './dependents.ts'
+import { Evaluator, type Evaluation } from './evaluator.ts'
+import { Invariants, isReferenced, subjectOf } from './invariants.ts'
+import { markDelta } from './mark-changes.ts'
+
+/** What the evaluation of a row has changed. */
+export type Transition =
+  | { readonly kind: 'opened' | 'changed' | 'touched'; readonly conflict: DerivedConflict }
+  | {
+      readonly kind: 'closed'
+      readonly id: string
+      readonly label: ConflictLabel
+      readonly keys: readonly string[]
+      readonly sinceMs: number
+    }
+
+interface IndexHost {
+  /** Asks the driver to run the scans that the indexes of the space need. */
+  scanNeeded(): void
+  /** Called when `definitions` has changed other than by new rules. */
+  definitionsChanged(): void
+  wake(): void
+}
+
+export class ConflictIndex implements IndexObserver {
+  readonly #space: Space
+  readonly #host: IndexHost
+  readonly rows: ConflictRows
+  readonly dependents: Dependents
+  invariants!: Invariants
+  #evaluator!: Evaluator
+  /** Whether the space keeps an index of premises. It does from the first write that names one. */
+  #hasPremises: boolean
+  readonly #labels = new Map<string, ConflictLabel>()
+
+  constructor(space: Space, rows: ConflictRows, rules: RuleSet, host: IndexHost) {
+    this.#space = space
+    this.#host = host
+    this.rows = rows
+    this.dependents = new Dependents(space, rows)
+    this.#hasPremises = space.indexes.has(premiseIndex.signature)
+    this.use(rules)
+  }
+
+  use(rules: RuleSet): void {
+    const space = this.#space
+    this.invariants = new Invariants(
+      space,
+      rules.rules,
+      ({ signature }) => space.indexes.find(signature) as SecondaryIndex,
+    )
+    this.#evaluator = new Evaluator(space, this.rows, rules, this.invariants)
+    this.rows.changedAll()
+  }
+
+  /** The secondary indexes that the rules need. They must be defined before the next change to the space. */
+  get definitions(): readonly IndexDefinition[] {
+    return [...this.invariants.active.map(({ definition }) => definition), ...(this.#hasPremises ? [premiseIndex] : [])]
+  }
+
+  /** Whether every change has marked its rows, so that a listing misses nothing. */
+  get isComplete(): boolean {
+    const { indexes, snapshotMerge } = this.#space
+    const isBuilt = ({ signature }: IndexDefinition): boolean => indexes.find(signature)?.isBuilt === true
+    return snapshotMerge === undefined && this.dependents.size === 0 && this.definitions.every(isBuilt)
+  }
+
+  applied(delta: Delta): void {
+    markDelta(this.rows, this.#space, delta)
+    for (const { key, value } of this.#hasPremises ? delta.writes : none)
+      if (value !== undefined) this.valueArrived(key, delta.time)
+  }
+
+  /** Notes that an entry has a new value, which makes it a stale premise of later writes that had not read it. */
+  valueArrived(key: string, time: number): void {
+    if (!this.#hasPremises || isSystemKey(key)) return
+    this.dependents.valueArrived(key, time)
+    if (this.dependents.size > 0) this.#host.wake()
+  }
+
+  indexed({ definition }: SecondaryIndex, key: string, change: TermsChange, isScanned: boolean): void {
+    if (definition === premiseIndex) {
+      this.dependents.premisesIndexed(change.after)
+      if (isScanned) this.rows.mark(['entry', key])
+    }
+    const active = this.invariants.withSignature(definition.signature)
+    for (const subject of active === undefined ? none : this.invariants.subjectsOf(active, key, change))
+      this.rows.mark(subject)
+  }
+
+  entryRemoved(key: string): void {
+    for (const active of this.invariants.active)
+      if (isReferenced(active, key)) this.dependents.referencedEntryRemoved(active, key)
+    if (this.dependents.size > 0) this.#host.wake()
+  }
+
+  built({ definition }: SecondaryIndex): void {
+    const active = this.invariants.withSignature(definition.signature)
+    const about = active?.invariant.sumSubject
+    if (active !== undefined && about !== undefined) this.rows.mark(subjectOf(active, about))
+  }
+
+  scanNeeded(): void {
+    this.#host.scanNeeded()
+  }
+
+  get hasBacklog(): boolean {
+    return this.dependents.size > 0
+  }
+
+  /** Returns the conflict with this id if it is open. */
+  open(id: string): DerivedConflict | undefined {
+    const row = this.rows.get(id)
+    return row !== undefined && this.#mayBeOpen(row) ? this.#evaluate(row).conflict : undefined
+  }
+
+  isOpen(row: ConflictRow): boolean {
+    return this.rows.dirty.has(row) ? this.#evaluate(row).conflict !== undefined : row.label !== undefined
+  }
+
+  /** Returns an open conflict, or else a closed one as it was last decided. One that ended by itself is gone. */
+  read(id: string): DerivedConflict | undefined {
+    return this.open(id) ?? this.asDecided(id, () => true)
+  }
+
+  /** Returns a conflict as the last of the matching decisions recorded it. */
+  asDecided(id: string, matches: (decision: Decision) => boolean): DerivedConflict | undefined {
+    const stored = ConflictRecord.read(this.#space, id)
+    const { subject } = stored
+    const decision = stored.decisions.findLast(matches)
+    return subject && decision && new DerivedConflict(subject, 'closed', decision.reasons, stored)
+  }
+
+  /** Reports whether the state would show a conflict if its record were deleted. */
+  needsRecord(subject: Subject, id: string): boolean {
+    const { reasons = none } = this.#evaluator.evaluate(subject, new ConflictRecord(id)).conflict ?? {}
+    // Receipts that only the record holds end with it.
+    const isLive = (witness: Witness): boolean =>
+      hasDot(this.#space.entry(witness.key).cells(witness.type).get(witness.path), witness)
+    return reasons.some(({ rule, witnesses }) => rule.kind !== doubleEffect || witnesses.filter(isLive).length > 1)
+  }
+
+  /** Returns the sorted ids of the open conflicts that involve an entry. */
+  idsOn(key: string): readonly string[] {
+    if (this.rows.size === 0) return none
+    const involves = (row: ConflictRow): boolean => {
+      if (this.rows.dirty.has(row)) return this.#evaluate(row).conflict?.keys.includes(key) === true
+      return row.label !== undefined && namedKeys(row).includes(key)
+    }
+    return [...this.rows.on(key)].flatMap((row) => (involves(row) ? row.id : none)).sort()
+  }
+
+  /** Returns the open conflicts that involve an entry. `matches` can rule some out before they are evaluated. */
+  conflictsOn(key: string, matches: (label: ConflictLabel) => boolean = () => true): readonly DerivedConflict[] {
+    return [...this.rows.on(key)].flatMap((row) => {
+      const isCandidate = this.rows.dirty.has(row) || (row.label !== undefined && matches(row.label))
+      const conflict = isCandidate ? this.#evaluate(row).conflict : undefined
+      return conflict?.keys.includes(key) === true ? [conflict] : none
+    })
+  }
+
+  #mayBeOpen(row: ConflictRow): boolean {
+    return row.label !== undefined || this.rows.dirty.has(row)
+  }
+
+  #evaluate({ id, subject }: ConflictRow): Evaluation {
+    return this.#evaluator.evaluate(subject, ConflictRecord.read(this.#space, id))
+  }
+
+  /** Evaluates a marked row, and removes it unless it is contested. */
+  refresh(row: ConflictRow, wallMs: number): Transition | undefined {
+    this.rows.dirty.delete(row)
+    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#evaluate(row)
+    if (usesPremises && !this.#hasPremises) {
+      this.#hasPremises = true
+      this.#host.definitionsChanged()
+    }
+    const { id, label, sinceMs, signature } = row
+    const named = namedKeys(row)
+    row.label = conflict && this.#labelOf(conflict)
+    row.signature = conflict === undefined ? 0 : Number.parseInt(conflict.signature.slice(0, 7), 16)
+    row.keys =
+      conflict?.keys.length === 1 && conflict.keys[0] === keyOfSubject(row.subject) ? undefined : conflict?.keys
+    if (isContested || conflict !== undefined)
+      this.rows.update(row, keys, conflict === undefined ? 0 : sinceMs || wallMs)
+    else this.rows.remove(row)
+    if (conflict === undefined) return label && { kind: 'closed', id, label, keys: named, sinceMs }
+    if (sinceMs === 0) return { kind: 'opened', conflict }
+    // A row that was loaded at startup has no label yet.
+    return { kind: label === undefined || signature === row.signature ? 'touched' : 'changed', conflict }
+  }
+
+  #labelOf(conflict: DerivedConflict): ConflictLabel {
+    const { rule, severity, safe } = conflict
+    const label = { rule: rule.name, severity, isHeld: safe === 'hold', escalationReason: escalationReasonOf(conflict) }
+    const name = `${label.rule} ${severity} ${safe} ${label.escalationReason}`
+    if (!this.#labels.has(name)) this.#labels.set(name, label)
+    return this.#labels.get(name) as ConflictLabel
+  }
+}
+
+function namedKeys({ keys, subject }: ConflictRow): readonly string[] {
+  return keys ?? [subject[1]]
+}

@@ -1,0 +1,186 @@
+/**
+ * The local index of a space's conflicts. It has a row for each subject that is contested or may be: a change adds the
+ * row in the batch that stores the change, and the evaluation that follows removes it if it finds nothing. The rows are
+ * therefore complete after a crash. They do not depend on the rules, so new rules need only evaluate them again.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { concatBytes } from '../../base/encoding/bytes.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import type { Reader } from '../../base/encoding/msgpack.ts'
+import { asList } from '../../base/encoding/value.ts'
+import type { Replica } from '../../replica/replica.ts'
+import { localKey } from '../../replica/row-keys.ts'
+import type { Space } from '../../replica/space.ts'
+import { conflictId, isUserKey, parseSubject, type Subject } from '../conflict.ts'
+import { guardedKeys } from '../rules/double-claim.ts'
+import type { Severity } from '../rules/rule-interface.ts'
+
+const rowsName = 'conflict/'
+export const conflictRowPrefix: Uint8Array = localKey(rowsName)
+
+/** What listings and metrics need to know about an open conflict. Rows share equal labels. */
+export interface ConflictLabel {
+  readonly rule: string
+  readonly severity: Severity
+  readonly isHeld: boolean
+  /** Why a task was escalated. Undefined for other conflicts. */
+  readonly escalationReason: string | undefined
+}
+
+export interface ConflictRow {
+  readonly id: string
+  readonly subject: Subject
+  /** The other entries whose changes may change the conflict, besides the entry of the subject. */
+  otherKeys: readonly string[]
+  /** When this node first saw the conflict open, on the wall clock. 0 while it is not open. */
+  sinceMs: number
+  /** The result of the last evaluation: undefined unless the conflict was open. */
+  label: ConflictLabel | undefined
+  /** The keys that the open conflict names, if they are not just that of the subject. */
+  keys: readonly string[] | undefined
+  /** Part of the open conflict's signature, small enough to need no memory of its own. */
+  signature: number
+}
+
+export class ConflictRows {
+  readonly #space: Space
+  readonly #replica: Replica
+  readonly #onDirty: () => void
+  readonly #byId = new Map<string, ConflictRow>()
+  /** Nearly every key has one row, for which a set would take more memory than the row. */
+  readonly #byKey = new Map<string, ConflictRow | Set<ConflictRow>>()
+  #sortedIds: readonly string[] | undefined
+  /** The rows that must be evaluated again. */
+  readonly dirty: Set<ConflictRow> = new Set()
+
+  constructor(space: Space, replica: Replica, onDirty: () => void) {
+    this.#space = space
+    this.#replica = replica
+    this.#onDirty = onDirty
+  }
+
+  get size(): number {
+    return this.#byId.size
+  }
+
+  get(id: string): ConflictRow | undefined {
+    return this.#byId.get(id)
+  }
+
+  all(): Iterable<ConflictRow> {
+    return this.#byId.values()
+  }
+
+  get sortedIds(): readonly string[] {
+    return (this.#sortedIds ??= [...this.#byId.keys()].sort())
+  }
+
+  on(key: string): Iterable<ConflictRow> {
+    const rows = this.#byId.size === 0 ? undefined : this.#byKey.get(key)
+    return rows === undefined ? none : rows instanceof Set ? rows : [rows]
+  }
+
+  /** Notes that a subject may be contested. Reads no entry, so it may be called in the middle of a change. */
+  mark(subject: Subject): ConflictRow {
+    const id = conflictId(this.#space.id, subject)
+    let row = this.#byId.get(id)
+    if (row === undefined) {
+      row = this.#add(id, subject, subject[0] === 'claim' ? guardedKeys(subject[1]) : none, 0)
+      this.#persist(row)
+      for (const key of row.otherKeys) this.changed(key)
+    }
+    this.#setDirty(row)
+    return row
+  }
+
+  /** Notes a change of an entry. */
+  changed(key: string): void {
+    for (const row of this.on(key)) this.#setDirty(row)
+  }
+
+  changedAll(): void {
+    for (const row of this.all()) this.#setDirty(row)
+  }
+
+  #setDirty(row: ConflictRow): void {
+    this.dirty.add(row)
+    this.#onDirty()
+  }
+
+  /** Changes what is stored of a row. */
+  update(row: ConflictRow, keys: readonly string[], sinceMs: number): void {
+    const otherKeys = keys.filter((key) => key !== keyOfSubject(row.subject))
+    const hasSameKeys =
+      otherKeys.length === row.otherKeys.length && otherKeys.every((key, at) => key === row.otherKeys[at])
+    if (hasSameKeys && sinceMs === row.sinceMs) return
+    if (!hasSameKeys) {
+      for (const key of row.otherKeys) this.#unlink(key, row)
+      row.otherKeys = otherKeys.length === 0 ? none : otherKeys
+      for (const key of otherKeys) this.#link(key, row)
+    }
+    row.sinceMs = sinceMs
+    this.#persist(row)
+  }
+
+  remove(row: ConflictRow): void {
+    this.#byId.delete(row.id)
+    this.#sortedIds = undefined
+    this.dirty.delete(row)
+    for (const key of keysOfRow(row)) this.#unlink(key, row)
+    this.#replica.putLocal(this.#rowKey(row), undefined)
+  }
+
+  /** Loads one row when the node starts, after the name and generation of its space. */
+  load(reader: Reader): void {
+    const [stored, keys, sinceMs] = asList(reader.value())
+    const subject = parseSubject(stored)
+    if (subject === undefined) return
+    const id = conflictId(this.#space.id, subject)
+    const otherKeys = asList(keys).filter(isUserKey)
+    const added = this.#byId.get(id)
+    if (added !== undefined) this.update(added, otherKeys, Number(sinceMs))
+    else this.#setDirty(this.#add(id, subject, otherKeys.length === 0 ? none : otherKeys, Number(sinceMs)))
+  }
+
+  #add(id: string, subject: Subject, otherKeys: readonly string[], sinceMs: number): ConflictRow {
+    const row = { id, subject, otherKeys, sinceMs, label: undefined, keys: undefined, signature: 0 }
+    this.#byId.set(id, row)
+    this.#sortedIds = undefined
+    for (const key of keysOfRow(row)) this.#link(key, row)
+    return row
+  }
+
+  #link(key: string, row: ConflictRow): void {
+    const rows = this.#byKey.get(key)
+    if (rows instanceof Set) rows.add(row)
+    else this.#byKey.set(key, rows === undefined ? row : new Set([rows, row]))
+  }
+
+  #unlink(key: string, row: ConflictRow): void {
+    const rows = this.#byKey.get(key)
+    if (rows === row || (rows instanceof Set && rows.delete(row) && rows.size === 0)) this.#byKey.delete(key)
+  }
+
+  #persist(row: ConflictRow): void {
+    const { name, generation } = this.#space
+    this.#replica.putLocal(this.#rowKey(row), () =>
+      concatBytes(
+        [name, generation, [row.subject, row.otherKeys, Math.floor(row.sinceMs)]].map((part) => encodeValue(part)),
+      ),
+    )
+  }
+
+  /** The row of an entry is stored under its key rather than its id, which would not compress. */
+  #rowKey({ id, subject }: ConflictRow): Uint8Array {
+    return localKey(`${rowsName}${this.#space.number}/${subject[0] === 'entry' ? `=${subject[1]}` : id}`)
+  }
+}
+
+export function keyOfSubject([kind, name]: Subject): string | undefined {
+  return kind === 'entry' || kind === 'claim' ? name : undefined
+}
+
+function keysOfRow({ subject, otherKeys }: ConflictRow): readonly string[] {
+  const key = keyOfSubject(subject)
+  return key === undefined ? otherKeys : [key, ...otherKeys]
+}

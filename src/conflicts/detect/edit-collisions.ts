@@ -1,0 +1,178 @@
+/**
+ * Finds the edits of a text or document that collide. They leave no rival values, so each arriving edit is compared with
+ * the edits that its writer had not seen. Those are read from the log or, once it is pruned, from the cells of the entry
+ * that have not been compacted yet. Edits that arrive in a snapshot are not compared.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { hasDot, rootPath, sameDot } from '../../crdt/cell-model-and-merge.ts'
+import type { CellWrite, Delta } from '../../crdt/delta.ts'
+import { summarizeEntry } from '../../crdt/entry-summary.ts'
+import { doc } from '../../crdt/types/doc.ts'
+import { journalType, parseRecord, readRecords } from '../../crdt/types/text-journal.ts'
+import { text } from '../../crdt/types/text.ts'
+import type { Dot, OriginId } from '../../crdt/version-vector.ts'
+import { witnessOf, type Reason, type Timed, type Witness } from '../conflict.ts'
+import { liveWrites } from '../meaning/load-written-values.ts'
+import { Edits } from '../rules/delta-edits.ts'
+import { bucketOf, type ConcurrentEdit, type EditComparison, type Touch } from '../rules/edit-comparison-interface.ts'
+import { watches, type ConflictRule } from '../rules/rule-interface.ts'
+import { hadSeen, type SpaceView, type Unseen } from '../rules/space-view.ts'
+import { textOverlap, textTouches } from '../rules/text.ts'
+
+/** Deltas of one origin that are read from the log at once, newest first, and edits that are kept in memory. Untuned. */
+const maxReadDeltas = 100_000
+const maxKeptTouches = 200_000
+/** Collisions that one delta reports for each place. Further ones would show nothing new. */
+const maxCollisionsPerTouch = 4
+
+export class EditCollisions {
+  readonly #space: SpaceView
+  readonly #rules: readonly ConflictRule[]
+  /** The range of each origin's log that has been read. */
+  readonly #ranges = new Map<OriginId, { readonly from: number; readonly to: number }>()
+  /** The entries whose cells have been read. */
+  readonly #keysRead = new Set<string>()
+  /** The edits that have been read, by `placeOf`. */
+  readonly #byPlace = new Map<string, ConcurrentEdit[]>()
+  #size = 0
+
+  constructor(space: SpaceView, rules: readonly ConflictRule[]) {
+    this.#space = space
+    this.#rules = rules.filter(({ kind }) => kind.edits !== undefined)
+  }
+
+  get isEmpty(): boolean {
+    return this.#ranges.size === 0
+  }
+
+  /** Frees the edits that have been read. */
+  clear(): void {
+    this.#ranges.clear()
+    this.#keysRead.clear()
+    this.#byPlace.clear()
+    this.#size = 0
+  }
+
+  /**
+   * Returns the collisions of a remote delta, or undefined if it needed no comparison. `isFull` reports whether an entry
+   * already has as many collisions as its conflict can show.
+   */
+  ofRemote(delta: Delta, isFull: (key: string) => boolean): readonly Reason[] | undefined {
+    if (this.#rules.length === 0 || !delta.writes.some(isDocumentWrite)) return undefined
+    const space = this.#space
+    const context = space.seen(delta.origin)
+    const isSeen = (dot: Dot): boolean => sameDot(dot, delta) || hadSeen(delta, context, dot)
+    const isContended = (key: string): boolean =>
+      [...summarizeEntry(space.entry(key)).heads].some(([origin, seq]) => !isSeen({ origin, seq }))
+    const written = new Set(delta.writes.filter(isDocumentWrite).map(({ key }) => key))
+    const keys = [...written].filter((key) => isContended(key) && !isFull(key))
+    if (keys.length === 0) return undefined
+    if (this.#size > maxKeptTouches) this.clear()
+    const unseen = space.unseen(delta.origin)
+    for (const range of unseen) this.#readLog(range)
+    if (unseen.some(([origin, from]) => from < space.floor(origin))) for (const key of keys) this.#readCells(key)
+    return this.#editsOf(delta).flatMap(({ rule, edit }) =>
+      keys.includes(edit.touch.key) ? this.#collisionsOf(rule, edit, isSeen) : none,
+    )
+  }
+
+  #collisionsOf(rule: ConflictRule, edit: ConcurrentEdit, isSeen: (dot: Dot) => boolean): Reason[] {
+    const comparison = rule.kind.edits as EditComparison
+    const passivities = comparison.isPassive?.(edit.touch) === true ? [false] : [false, true]
+    return passivities
+      .flatMap(
+        (isPassive) =>
+          this.#byPlace.get(placeOf(rule, edit.touch, isPassive))?.slice(-limits.conflictCandidates) ?? none,
+      )
+      .filter((other) => !isSeen(other) && comparison.collide(other, edit))
+      .slice(-maxCollisionsPerTouch)
+      .map((other) => ({ rule, witnesses: [other, edit].map(editWitness) }))
+  }
+
+  #readLog([origin, from]: Unseen): void {
+    const head = this.#space.head(origin)
+    const first = Math.max(from, this.#space.floor(origin), head - maxReadDeltas)
+    const known = this.#ranges.get(origin)
+    const read = known !== undefined && known.to >= first - 1 ? known : { from: first, to: first - 1 }
+    for (let seq = first; seq <= head; seq++) {
+      if (seq === read.from) seq = read.to + 1
+      const delta = seq <= head ? this.#space.delta({ origin, seq }) : undefined
+      if (delta !== undefined) this.#add(delta)
+    }
+    this.#ranges.set(origin, { from: Math.min(first, read.from), to: head })
+  }
+
+  #readCells(key: string): void {
+    if (this.#keysRead.has(key)) return
+    this.#keysRead.add(key)
+    for (const delta of liveWrites(this.#space.entry(key))) if (this.#space.body(delta) === undefined) this.#add(delta)
+  }
+
+  #add(delta: Delta): void {
+    for (const { rule, edit } of delta.writes.some(isDocumentWrite) ? this.#editsOf(delta) : none) {
+      const place = placeOf(rule, edit.touch, rule.kind.edits?.isPassive?.(edit.touch) === true)
+      const edits = this.#byPlace.get(place)
+      if (edits === undefined) this.#byPlace.set(place, [edit])
+      else edits.push(edit)
+      this.#size++
+    }
+  }
+
+  #editsOf(delta: Delta): readonly { readonly rule: ConflictRule; readonly edit: ConcurrentEdit }[] {
+    const { origin, seq, time, agent, reason } = delta
+    const edits = new Edits(delta)
+    return this.#rules.flatMap((rule) =>
+      touchesOf(edits, rule).map((touch) => ({ rule, edit: { origin, seq, time, agent, reason, touch } })),
+    )
+  }
+
+  /**
+   * Returns the collisions of a local update from a copy of a text that had missed some edits, such as the copy of an
+   * editor that was offline. The write has compared it with the edit journal; see `crdt/types/text-recording.ts`.
+   */
+  ofLocal(delta: Delta): readonly Reason[] {
+    if (!delta.writes.some(({ type }) => type === journalType.id)) return none
+    return delta.writes.flatMap(({ key: journal, type, path, value }) => {
+      const own = type === journalType.id && value !== undefined ? parseRecord(path, { ...delta, value }) : undefined
+      if (own?.overlap === undefined) return none
+      const { key, dots } = own.overlap
+      const missed = readRecords(this.#space.entry(journal).cells(type)).filter((edit) => hasDot(dots, edit))
+      const witnesses = [...missed.slice(1 - limits.conflictWrites), own].map((edit) =>
+        textWitness(key, edit, this.#space.delta(edit)),
+      )
+      return this.#rules.flatMap((rule) =>
+        rule.kind === textOverlap && watches(rule, key) ? [{ rule, witnesses }] : none,
+      )
+    })
+  }
+}
+
+function isDocumentWrite({ type, value }: CellWrite): boolean {
+  return value !== undefined && (type === text.id || type === doc.id)
+}
+
+function placeOf({ name, kind }: ConflictRule, { bucket }: Touch, isPassive: boolean): string {
+  return bucketOf(name, kind.name, String(isPassive), bucket)
+}
+
+/** A rule that cannot parse what a delta wrote finds nothing in it, and does not affect the other rules. */
+function touchesOf(edits: Edits, rule: ConflictRule): readonly Touch[] {
+  try {
+    return rule.kind.edits?.touches(edits).filter(({ key }) => watches(rule, key)) ?? none
+  } catch (error) {
+    if (error instanceof SkeinError) return none
+    throw error
+  }
+}
+
+function editWitness(edit: ConcurrentEdit): Witness {
+  return witnessOf(edit.touch, { ...edit, value: edit.touch.value })
+}
+
+/** Describes an edit of a text. If its delta has been pruned from the log, the description has no value. */
+export function textWitness(key: string, edit: Timed & Pick<Witness, 'agent'>, delta: Delta | undefined): Witness {
+  const value = delta && textTouches(new Edits(delta)).find((touch) => touch.key === key)?.value
+  return witnessOf({ key, type: text.id, path: rootPath }, { ...edit, value })
+}

@@ -1,0 +1,71 @@
+/**
+ * Marks the subjects that a change may have put in dispute. These tests run on every write, so they are cheap, and may
+ * mark too much but never too little. Whether a delta or a snapshot brought the change makes no difference to the result.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { isReservedKey, isSystemKey, taskPrefix } from '../../base/reserved-keys.ts'
+import { hasPremises } from '../../crdt/based-on.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import type { CellWrite, Delta } from '../../crdt/delta.ts'
+import { isNoteOf } from '../../crdt/entry-notes.ts'
+import { claim } from '../../crdt/types/claim.ts'
+import { record } from '../../crdt/types/record.ts'
+import type { StoredEntry } from '../../replica/entry.ts'
+import type { Space } from '../../replica/space.ts'
+import { conflictId } from '../conflict.ts'
+import type { ConflictRecord } from '../record/conflict-record.ts'
+import { mayBeContested } from '../rules/entry-state.ts'
+import { mayEscalate } from '../rules/task-escalation.ts'
+import type { ConflictRows } from './conflict-rows.ts'
+
+/** Call this after a delta was applied. */
+export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: Delta): void {
+  for (const { key } of clears) markCell(rows, space.entry(key), undefined)
+  for (const write of writes) markCell(rows, space.entry(write.key), write)
+}
+
+/** Call this after a snapshot has changed an entry. It reads no other entry. */
+export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
+  const { key } = entry
+  markCell(rows, entry, undefined)
+  if (isSystemKey(key)) return
+  for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
+    const cells = entry.cells(type)
+    for (const [path, siblings] of cells.empty ? none : cells.all())
+      for (const { value } of siblings) markValue(rows, entry, { type, path, value })
+  }
+}
+
+type Written = Pick<CellWrite, 'type' | 'path' | 'value'>
+
+function markCell(rows: ConflictRows, entry: StoredEntry, written: Written | undefined): void {
+  const { key } = entry
+  if (isSystemKey(key)) return
+  rows.changed(key)
+  if (written !== undefined) markValue(rows, entry, written)
+  if (!isReservedKey(key) && mayBeContested(entry, written)) rows.mark(['entry', key])
+}
+
+function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written): void {
+  const { key } = entry
+  if (isReservedKey(key)) {
+    const isTask = type === record.id && key.startsWith(taskPrefix)
+    if (isTask && mayEscalate(path, value, entry.cells(type))) rows.mark(['entry', key])
+  } else if (type === claim.id) {
+    if (path !== rootPath || entry.cells(type).get(path).length > 1) rows.mark(['claim', key])
+  } else if (type === notesTypeId && value !== undefined) {
+    const isCrossed = isNoteOf('kept', path) && entry.cells(type).get(path).length > 1
+    if (isCrossed || (isNoteOf('basedOn', path) && hasPremises(value))) rows.mark(['entry', key])
+  }
+}
+
+/** Call this when the record of a conflict has changed, or the rules have. It reads no other entry. */
+export function markRecord(rows: ConflictRows, space: Pick<Space, 'id'>, stored: ConflictRecord): void {
+  const subject = rows.get(stored.id)?.subject ?? stored.subject
+  if (subject === undefined || conflictId(space.id, subject) !== stored.id) return
+  // A decision on an entry also decides the claims that guard it.
+  if (subject[0] === 'entry') rows.changed(subject[1])
+  const mayBeOpen = stored.list('found').length + stored.rivalDecisions.length > 0
+  if (mayBeOpen || rows.get(stored.id) !== undefined) rows.mark(subject)
+}
