@@ -17,10 +17,11 @@ import { text } from '../../crdt/types/text.ts'
 import { plainDot } from '../dot-codec.ts'
 import { Edits, fieldNamesOf, type Put } from '../rules/delta-edits.ts'
 import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
-import { byTime, watches, type ConflictRule, type Timed } from '../rules/rule-interface.ts'
+import { watches, type ConflictRule } from '../rules/rule-interface.ts'
 import { passagesOf } from './edited-passages.ts'
-import { reportedId } from './raise-case.ts'
 import { liveWrites } from './load-written-values.ts'
+import { byTime, type Timed } from '../conflict.ts'
+import { reportedId } from './raise-conflict.ts'
 
 /** One of the two statements that a contradiction detector compares. */
 export interface DetectorSide {
@@ -38,7 +39,7 @@ export interface DetectorSide {
 }
 
 export interface CandidatePair {
-  /** The id that the case gets if the detector finds a contradiction. */
+  /** Identifies the report, if the detector finds a contradiction. */
   readonly id: string
   /** The older side first. */
   readonly sides: readonly [DetectorSide, DetectorSide]

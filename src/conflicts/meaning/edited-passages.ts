@@ -14,8 +14,8 @@ import { materializeText, text } from '../../crdt/types/text.ts'
 import { isInSpans } from '../../crdt/types/text-journal.ts'
 import {
   copyStructs,
-  listItems,
   idsOf,
+  listItems,
   splitAt,
   typeIn,
   valuesOfKey,
@@ -27,8 +27,8 @@ import type { EditRanges, Restoration } from '../../crdt/types/yjs-revert.ts'
 import type { SharedType } from '../../crdt/types/yjs-text-roots.ts'
 import { plainDot } from '../dot-codec.ts'
 import { dot } from '../record/choice.ts'
-import { byTime } from '../rules/rule-interface.ts'
 import { editOfDelta, type TextEdit } from './load-text-edits.ts'
+import { byTime } from '../conflict.ts'
 
 /** Characters of the changed part of a passage, in a request to a resolver or detector. Untuned. */
 const maxPassageLength = 65_536

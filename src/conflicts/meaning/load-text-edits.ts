@@ -6,14 +6,14 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import { text } from '../../crdt/types/text.ts'
 import { isInSpans, type DotSpan, type EditRecord } from '../../crdt/types/text-journal.ts'
 import type { UnitId } from '../../crdt/types/yjs-check.ts'
-import { editedRanges, UnitRanges } from '../../crdt/types/yjs-id-ranges.ts'
+import { UnitRanges, editedRanges } from '../../crdt/types/yjs-id-ranges.ts'
 import type { EditRanges } from '../../crdt/types/yjs-revert.ts'
 import { dotName } from '../dot-codec.ts'
 import { Edits } from '../rules/delta-edits.ts'
 import { isEdit, parseYjsUpdates } from '../rules/document.ts'
-import type { Timed } from '../rules/rule-interface.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
 import { writeAt } from './load-written-values.ts'
+import type { Timed } from '../conflict.ts'
 
 /** What one delta did to a text. */
 export interface TextEdit extends Timed, EditRanges {
@@ -57,25 +57,25 @@ export function editOfDelta(key: string, delta: Delta): TextEdit | undefined {
 }
 
 /**
- * Returns the edits of a case's branches, and the other edits that their writers made while they were apart. A person
- * who types a word makes many edits, and only some of them touch the characters that the other side changed. Branches
+ * Returns the edits of the writes in a conflict, and the other edits that their writers made while they were apart. A person
+ * who types a word makes many edits, and only some of them touch the characters that the other side changed. Writes
  * that neither the journal nor the log has are left out.
  */
-export function editsOfBranches(
+export function editsOfWrites(
   space: SpaceView,
   key: string,
   records: readonly EditRecord[],
-  branches: readonly Write[],
+  conflicting: readonly Write[],
 ): TextEdit[] {
-  const agents = new Set(branches.map(({ agent }) => agent))
+  const agents = new Set(conflicting.map(({ agent }) => agent))
   const recordsByDot = Map.groupBy(records, dotName)
-  const missed = records.flatMap((record) => (hasDot(branches, record) ? record.missed : []))
+  const missed = records.flatMap((record) => (hasDot(conflicting, record) ? record.missed : []))
   const dots: Dot[] = [
-    ...branches,
+    ...conflicting,
     ...records.filter((record) => agents.has(record.agent) && isInSpans(missed, record)),
   ]
-  for (const own of Map.groupBy(branches, ({ origin, agent }) => `${origin} ${agent}`).values()) {
-    dots.push(...writtenApart(space, key, own, branches))
+  for (const own of Map.groupBy(conflicting, ({ origin, agent }) => `${origin} ${agent}`).values()) {
+    dots.push(...writtenApart(space, key, own, conflicting))
   }
   return [...new Map(dots.map((dot) => [dotName(dot), dot]))].flatMap(([name, dot]) => {
     const recorded = recordsByDot.get(name) ?? []
@@ -101,14 +101,14 @@ function withRecords(logged: TextEdit | undefined, records: readonly EditRecord[
   }
 }
 
-/** Returns the deltas to the text by the writer of `own` that are concurrent with a branch from another node. */
-function writtenApart(space: SpaceView, key: string, own: readonly Write[], branches: readonly Write[]): Dot[] {
+/** Returns the deltas to the text by the writer of `own` that are concurrent with a conflicting write from another node. */
+function writtenApart(space: SpaceView, key: string, own: readonly Write[], conflicting: readonly Write[]): Dot[] {
   const sorted = own.toSorted((a, b) => a.seq - b.seq)
   const [first, last] = [sorted[0], sorted.at(-1)] as [Write, Write]
   const { origin, agent } = first
   const areConcurrent = (a: Dot, b: Dot): boolean =>
     sawUpTo(space, a, b.origin) < b.seq && sawUpTo(space, b, a.origin) < a.seq
-  let unseen = branches.filter(
+  let unseen = conflicting.filter(
     (other) => other.origin !== origin && [first, last].some((dot) => areConcurrent(dot, other)),
   )
   if (unseen.length === 0) return []

@@ -8,14 +8,14 @@
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { Writer, type Reader } from '../../base/encoding/msgpack.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
-import type { MergedEntry } from '../../replica/space-observer-interface.ts'
 import type { Space } from '../../replica/space.ts'
 import { meaning, meaningSettings } from '../rules/meaning.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
 import { comparedTypes, groupOfKey } from './candidate-pairs.ts'
+import type { StoredEntry } from '../../replica/entry.ts'
+import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
 
 /**
  * Entries or subjects of a space that are queued for a conflict detector on one node. Further ones are not examined,
@@ -85,12 +85,12 @@ export class PendingGroups {
     }
   }
 
-  merged(entry: MergedEntry): void {
+  /** `seen` is this node's version vector before the snapshot that changed the entry. */
+  merged(entry: StoredEntry, seen: ReadonlyVector): void {
     if (this.rules.length === 0) return
-    const { key, cells } = entry
-    for (const { type, mine, merged } of cells) {
-      if (!comparedTypes.includes(type)) continue
-      for (const sibling of merged) if (!hasDot(mine, sibling)) this.#changed(key, sibling.time)
+    for (const sibling of entry.siblings()) {
+      if (comparedTypes.includes(sibling.name.charCodeAt(0)) && !covers(seen, sibling))
+        this.#changed(entry.key, sibling.time)
     }
   }
 

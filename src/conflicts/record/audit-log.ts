@@ -27,14 +27,14 @@ export const auditFields = {
   what: {
     ...string,
     description:
-      'The kind of event. For conflicts: `found`, `opened`, `grown`, `reopened`, `settled` (closed), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`. For budgets: `reclaimed`. For the fleet: `space-deleted`, `key-rotated`, `evicted`.',
+      'The kind of event. For conflicts: `opened` and `ended` (without a decision; neither is logged at severity `low`), `closed` (a decision), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`. For budgets: `reclaimed`. For the fleet: `space-deleted`, `key-rotated`, `evicted`.',
   },
   space: string,
   id: { ...string, description: 'The id of the conflict or task, or the kind and id of the resource.' },
   rule: { ...string, description: 'The rule of the conflict. Empty for other events.' },
   agent: string,
   'reason?': string,
-  revision: { ...string, description: 'The revision of the conflict after the event.' },
+  revision: { ...string, description: 'For a decision: the revision that it was based on.' },
   'dot?': { ...string, description: 'The delta that caused the event.' },
   details: jsonValue,
   previous: { ...string, description: 'The hash of the previous line.' },

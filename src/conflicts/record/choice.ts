@@ -1,19 +1,18 @@
-/** The choice that a decision or proposal makes about a case, and its encoding in a cell. */
+/** The choice that a decision or proposal makes about a conflict, and its encoding in a cell. */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import {
+  integer,
   jsonValue,
   object,
   oneOf,
   string,
-  integer,
   type Schema,
   type Serializable,
   type ValueOf,
 } from '../../base/schema.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
-import { parseDot, dotName, dotValue } from '../dot-codec.ts'
 
 export const dot: Schema<Dot> = object({ origin: string as Schema<OriginId>, seq: integer })
 
@@ -33,7 +32,7 @@ export type EntryOperation = Serializable<OperationInput>
 export const conflictChoice = object(
   {
     kind: oneOf(decisionKinds),
-    'branch?': dot,
+    'side?': { ...string, description: 'The name of a side.' },
     'value?': jsonValue,
     'operations?': {
       type: 'array',
@@ -43,27 +42,26 @@ export const conflictChoice = object(
     } as Schema<readonly OperationInput[]>,
     'action?': string,
   },
-  '`pick` keeps one branch. `write` sets a value or applies operations to the entries. `compensate` names an external action and, optionally, the branch that it undoes. `dismiss` requires a reason.',
+  '`pick` keeps one side in the disputed fields. `write` sets a value or applies operations to the entries. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a reason.',
 )
 export interface Choice extends Serializable<ValueOf<typeof conflictChoice>> {}
 
 export function choiceValue(choice: Choice): Readonly<Record<string, Value>> {
-  const { kind, branch, value, operations, action } = choice
+  const { kind, side, value, operations, action } = choice
   return {
     kind,
-    ...(branch !== undefined && { branch: dotValue(branch) }),
+    ...(side !== undefined && { side }),
     ...(value !== undefined && { value }),
     ...(operations === undefined ? action !== undefined && { action } : { operations }),
   }
 }
 
 export function parseChoice(fields: Readonly<Record<string, Value>>): Choice | undefined {
-  const { kind, branch, value, action, operations } = fields
+  const { kind, side, value, action, operations } = fields
   if (!(decisionKinds as readonly unknown[]).includes(kind)) return undefined
-  const picked = parseDot(branch)
   return {
     kind: kind as DecisionKind,
-    ...(picked !== undefined && { branch: picked }),
+    ...(typeof side === 'string' && { side }),
     ...(value !== undefined && { value }),
     ...(areOperations(operations) ? { operations } : typeof action === 'string' && { action }),
   }
@@ -77,6 +75,6 @@ export function areOperations(value: Value | undefined): value is readonly Entry
 
 /** Returns a digest that is equal for equivalent choices. */
 export function choiceDigest(choice: Choice): string {
-  const { kind, branch, value, operations, action } = choice
-  return digestOf([kind, branch === undefined ? null : dotName(branch), value ?? null, operations ?? action ?? null])
+  const { kind, side, value, operations, action } = choice
+  return digestOf([kind, side ?? null, value ?? null, operations ?? action ?? null])
 }

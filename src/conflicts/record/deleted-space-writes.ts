@@ -1,7 +1,7 @@
 /**
  * Rescues writes that were concurrent with the deletion of their space, so that they are not silently lost. The values
- * are copied into a system entry in the next generation of the space, and one case is opened for them. A decision on
- * that case restores or discards them. The system entry has two cells for each value:
+ * are copied into a system entry in the next generation of the space, and one conflict is opened for them. A decision on
+ * that conflict restores or discards them. The system entry has two cells for each value:
  *
  * - `[cell, dot, 'about']`: the key, cell name, writer, time and expiry. This cell remains after the decision, so that
  *   the value is not rescued twice.
@@ -10,8 +10,8 @@
  * `cell` is a digest of the key and cell name, and `dot` identifies the original write in the deleted space. Both are
  * the same on every node.
  *
- * The branches of the case are the deltas that copied the values. The original writes cannot serve as branches, because
- * the next generation reuses their dots.
+ * The conflict shows the values under the dots of the deltas that copied them, because the next generation reuses the
+ * dots of the original writes.
  */
 import { binaryString, equalBytes, fromBinaryString, utf8Length } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
@@ -24,7 +24,6 @@ import { asList } from '../../base/encoding/value.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { noSiblings, pathOf, type Path, type Sibling, type Siblings } from '../../crdt/cell-model-and-merge.ts'
-import type { Change } from '../../crdt/crdt-type-interface.ts'
 import { budget } from '../../crdt/types/budget.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { doc } from '../../crdt/types/doc.ts'
@@ -33,42 +32,23 @@ import type { StoredEntry } from '../../replica/entry.ts'
 import type { Replica, WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
-import { parseDot, dotName, dotValue } from '../dot-codec.ts'
-import { caseKey, rescuedPrefix, systemTypes } from '../system-keys.ts'
-import { byTime, type RuleKind } from '../rules/rule-interface.ts'
-import { caseId, type BranchPart, type CaseHead } from './case.ts'
-import { encodeBranch, encodeHead } from './case-cells.ts'
-import { dotPath, headPath } from './case-paths.ts'
-import { caseType } from './case-crdt-type.ts'
+import { dotName, dotValue, parseDot } from '../dot-codec.ts'
+import { rescuedPrefix, systemAgent, systemTypes } from '../system-keys.ts'
 import type { Choice } from './choice.ts'
-
-export const deletedSpace: Pick<RuleKind, 'name' | 'description' | 'severity' | 'safe' | 'decides' | 'advice'> = {
-  name: 'deleted-space',
-  description: 'these writes were concurrent with the deletion of the space',
-  severity: 'high',
-  safe: 'keep-both',
-  decides: 'person',
-  advice: 'Decide keep-both to restore these writes, or dismiss to discard them.',
-}
+import { deletedSpace } from '../rules/deleted-space.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { byTime, conflictId, withoutValue, witnessOf, type Subject } from '../conflict.ts'
+import { RecordWriter } from './conflict-record.ts'
+import { plainRule } from '../rules/rule-interface.ts'
 
 /**
  * Maximum number and total size of the rescued values in one delta. The byte limit leaves room within the delta size
- * limit for one more value and for the branch that is added to the case.
+ * limit for one more value and for what is added to the conflict's record.
  */
 const maxValuesPerDelta = 1_000
 const maxBytesPerDelta = 300_000
 /** Upper bound on the encoded size of a rescued value, excluding its key, cell name and content. */
 const overheadBytes = 400
-/**
- * Maximum bytes of rescued values that one branch of the case includes for display. The values that a decision restores
- * are stored separately, and are always complete. Untuned.
- */
-const maxShownBytes = 32_768
-/**
- * Maximum bytes of keys and paths in one branch. With the displayed values, the branch stays below `limits.valueBytes`.
- */
-const maxNamedBytes = 131_072
-
 export interface RescuedValue extends Sibling {
   readonly key: string
   /** The type and path of the cell: see `cellKey`. */
@@ -87,7 +67,7 @@ const documentTypes: readonly number[] = [text.id, doc.id]
 const aboutEnd = pathOf('about')
 const valueEnd = pathOf('value')
 
-export function isDeletedSpace({ kind }: Pick<CaseHead, 'kind'>): boolean {
+export function isDeletedSpace({ kind }: { readonly kind: string }): boolean {
   return kind === deletedSpace.name
 }
 
@@ -114,7 +94,7 @@ export function* unseenValues(entry: StoredEntry, seen: ReadonlyVector): Generat
   )
   for (const sibling of siblings) {
     const type = sibling.name.charCodeAt(0)
-    if ((covers(seen, sibling) && !edited.includes(type)) || type === claim.id) continue
+    if ((covers(seen, sibling) && !edited.includes(type)) || type === claim.id || type === notesTypeId) continue
     const { name, origin, seq, time, agent, expires, value } = sibling
     yield { key, name, origin, seq, time, agent, expires, value }
   }
@@ -134,16 +114,14 @@ export function takeBatch<Item extends RescuedValue>(values: Iterator<Item>): It
 
 /**
  * Copies a batch of values from the deleted generation of a space into a system entry of its current generation, and
- * adds them to the case about the deletion.
+ * adds them to the conflict about the deletion.
  */
 export function rescue(replica: Replica, deleted: Space, values: readonly RescuedValue[], nowMs: number): void {
-  const { name: kind, severity, safe, decides } = deletedSpace
-  const subject = [deleted.name, deleted.generation]
-  const head: CaseHead = { rule: kind, kind, severity, safe, decides, subject, target: undefined, after: none }
-  const id = caseId(deleted.id, kind, subject, none)
   const space = replica.open(deleted.name)
+  const subject: Subject = ['report', `${deletedSpace.name} ${deleted.generation}`]
+  const id = conflictId(space.id, subject)
   for (const [agent, ofAgent] of Map.groupBy(values, (value) => value.agent)) {
-    replica.transact(space, { nowMs, agent: 'skein', reason: 'conflict', rescues: true }, (change) => {
+    replica.transact(space, { nowMs, agent: systemAgent, reason: 'conflict', rescues: true }, (change) => {
       const entry = space.entry(rescuedPrefix + id)
       const fresh = ofAgent.filter((value) => entry.cells(systemTypes.rescued).get(pathTo(value, 'about')).length === 0)
       if (fresh.length === 0) return
@@ -153,16 +131,12 @@ export function rescue(replica: Replica, deleted: Space, values: readonly Rescue
         change.repair(entry, cellKey(systemTypes.rescued, pathTo(rescued, 'about')), noSiblings, about, 0)
         change.repair(entry, cellKey(systemTypes.rescued, pathTo(rescued, 'value')), noSiblings, value, 0)
       }
-      const record = space.entry(caseKey(id))
-      const hasHead = record.cells(caseType.id).get(headPath).length > 0
-      // Add this delta to the case as a branch, ignoring `limits.caseBranches`. The case may have been decided in the
-      // meantime, and only a new branch reopens it.
-      const run = (_: unknown, writer: Change): undefined => {
-        const { origin, seq, time } = writer
-        if (!hasHead) writer.putBytes(headPath, encodeHead(head))
-        writer.putBytes(dotPath('branch', writer), encodeBranch({ origin, seq, time, agent, parts: partsOf(fresh) }))
-      }
-      change.run(record, caseType, { parameters: [], run }, {})
+      const write = { ...change.dot, time: change.time, agent }
+      const witnesses = fresh.map(({ key, name, value }) => {
+        const witness = witnessOf({ key, type: name.charCodeAt(0), path: name.slice(1) }, { ...write, value })
+        return documentTypes.includes(witness.type) ? withoutValue(witness) : witness
+      })
+      new RecordWriter(change, space, subject, none).addFinding({ rule: plainRule(deletedSpace), witnesses })
     })
   }
 }
@@ -173,21 +147,6 @@ function pathTo(value: RescuedValue, part: 'about' | 'value'): Path {
 
 function cellDigest(key: string, name: string): string {
   return digestOf([key, fromBinaryString(name)])
-}
-
-function partsOf(values: readonly RescuedValue[]): BranchPart[] {
-  const parts: BranchPart[] = []
-  let shownBytes = 0
-  let namedBytes = 0
-  for (const { key, name, value } of values) {
-    namedBytes += utf8Length(key) + name.length + 32
-    if (namedBytes > maxNamedBytes) break
-    const isShown = value.length <= limits.caseValueBytes && shownBytes + value.length <= maxShownBytes
-    if (isShown) shownBytes += value.length
-    const content = isShown ? { value, omittedBytes: 0 } : { value: undefined, omittedBytes: value.length }
-    parts.push({ key, type: name.charCodeAt(0), path: name.slice(1), act: 'put', supersedes: none, ...content })
-  }
-  return parts
 }
 
 /**
@@ -219,7 +178,7 @@ export function hasUndecidedValues(rescued: Entry): boolean {
 }
 
 /**
- * Reports whether any value of this key has been copied from a deleted space into the system entry `rescued`. The case
+ * Reports whether any value of this key has been copied from a deleted space into the system entry `rescued`. The conflict
  * cannot answer this, because it may list only some of the copied keys.
  */
 export function hasRescued(rescued: Entry, key: string): boolean {

@@ -1,12 +1,15 @@
 /**
- * The statuses of the jobs of a case, such as notifications. A status records which node claimed the job, and the job's
- * outcome. It is stored under the path `['e', name]` in the case's triage record (its queue entry).
+ * The statuses of the jobs of a conflict, such as notifications. A status records which node claimed the job, and the
+ * job's outcome. It is a cell of the conflict's record.
  */
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
-import { isObject, type Value } from '../../base/encoding/value.ts'
-import { newest, pathOf, pathValue, type Path, type Siblings } from '../../crdt/cell-model-and-merge.ts'
+import { asFields, asList, asString, isObject, type Value } from '../../base/encoding/value.ts'
+import { newest, type Path, type Siblings } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
+import { recordPath, type RecordWriter } from './conflict-record.ts'
+import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import type { DerivedConflict } from '../conflict.ts'
+import { none } from '../../base/collections/short-lists.ts'
 
 export interface Attribution {
   readonly agent: string
@@ -37,6 +40,8 @@ export interface JobOutcome {
 export interface JobStatusUpdate extends Pick<JobStatus, 'name' | 'node'> {
   readonly state: JobStatus['state'] | undefined
   readonly result?: Value | undefined
+  /** The marks of the incident, if the status holds only for that one. */
+  readonly about?: readonly string[] | undefined
 }
 
 export interface AttributedValue extends Attribution {
@@ -55,30 +60,45 @@ export function readAttributedValue(siblings: Siblings): AttributedValue | undef
   return { value, agent: last.agent, at: timeToMs(last.time), reason: typeof reason === 'string' ? reason : undefined }
 }
 
-export const setJobStatus: NonNullable<CrdtType<unknown>['operations'][string]> = {
-  parameters: ['update', 'reason'],
-  run(cells, change, args) {
-    const { name, state, node, result } = args['update'] as JobStatusUpdate
-    const path = jobStatusPath(name)
-    if (state !== undefined) change.put(path, { state, node, ...(result !== undefined && { result }) })
-    else if (cells.get(path).length > 0) change.remove(path)
-  },
+/**
+ * Builds the names of a conflict's jobs. Each includes what must change for the job to run again: the strictest rule,
+ * the conflict's signature, or the idempotency key of an action.
+ */
+export const jobNames = {
+  notify: (level: number, rule: string): string => `notify ${level} ${rule}`,
+  ask: (resolver: string, signature: string): string => `ask ${signature} ${resolver}`,
+  run: (key: string): string => `run ${key}`,
+  /** The job that notifies operators when a decision requires an action that no node provides. */
+  missing: (key: string): string => `notify-missing ${key}`,
 }
 
-export function jobStatusPath(name: string): Path {
-  return pathOf(['e', name])
+/** Reports whether a job carries out a decision, and therefore outlasts it. */
+export function isActionJob(name: string | undefined): boolean {
+  return name?.startsWith('run ') === true || name?.startsWith('notify-missing ') === true
+}
+
+export function setJobStatus(writer: RecordWriter, { name, state, node, result, about }: JobStatusUpdate): void {
+  const path = recordPath('job', name)
+  if (state === undefined) return writer.remove(path)
+  writer.put(path, { state, node, ...(result !== undefined && { result }), ...(about !== undefined && { about }) })
 }
 
 /** Returns the name of the job whose status is stored at this path. */
 export function jobNameAt(path: Path): string | undefined {
-  let decoded: Value
-  try {
-    decoded = pathValue(path)
-  } catch {
-    return undefined
-  }
-  if (!Array.isArray(decoded) || decoded.length !== 2 || decoded[0] !== 'e') return undefined
-  return typeof decoded[1] === 'string' ? decoded[1] : undefined
+  const [cell, name] = asList(valueOfPath(path))
+  return cell === 'job' ? asString(name) : undefined
+}
+
+/** Returns the values of a cell that concern the present incident. The record may also hold those of an earlier one. */
+export function aboutIncident(conflict: DerivedConflict, siblings: Siblings): Siblings {
+  return siblings.filter(({ value }) => {
+    const { about } = asFields(tryDecodeValue(value))
+    return about === undefined || (conflict.state === 'open' && conflict.hasAnyOf(asList(about)))
+  })
+}
+
+export function readJobStatus(conflict: DerivedConflict, name: string): JobStatus | undefined {
+  return parseJobStatus(name, aboutIncident(conflict, conflict.record.get(recordPath('job', name))))
 }
 
 const jobStates: readonly unknown[] = ['taken', 'done', 'failed', 'missing'] satisfies JobStatus['state'][]
@@ -98,12 +118,6 @@ export function parseJobStatus(name: string, siblings: Siblings): JobStatus | un
   return { agent, at, reason, name, state: state as JobStatus['state'], node, result }
 }
 
-export function listJobStatuses(cells: Cells): JobStatus[] {
-  const statuses: JobStatus[] = []
-  for (const [path, siblings] of cells.all()) {
-    const name = jobNameAt(path)
-    const jobStatus = name === undefined ? undefined : parseJobStatus(name, siblings)
-    if (jobStatus !== undefined) statuses.push(jobStatus)
-  }
-  return statuses
+export function listJobStatuses(conflict: DerivedConflict): JobStatus[] {
+  return conflict.record.list('job').flatMap(([path]) => readJobStatus(conflict, jobNameAt(path) ?? '') ?? none)
 }

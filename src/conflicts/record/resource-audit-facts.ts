@@ -3,6 +3,7 @@
  * repairs, decisions on tasks, and reclaims of budget rights. Any member may write these records, so everything is parsed
  * as untrusted input.
  */
+import { recordPrefix } from '../system-keys.ts'
 import { taskPrefix } from '../../base/reserved-keys.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { limits } from '../../base/limits.ts'
@@ -17,15 +18,14 @@ import { reclaimPath } from '../../crdt/types/budget-ledger.ts'
 import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 import {
-  decodeDetected,
-  recordedStatePrefix,
   decodeDesiredState,
+  decodeDetected,
   desiredStatePrefix,
+  recordedStatePrefix,
 } from '../../tasks/drift/resource-state-codec.ts'
 import { decodeRepair, repairSuffix } from '../../tasks/drift/repair-policy.ts'
 import { inDoubtAttempts } from '../../tasks/task-state.ts'
 import { idOfTask, parseTask, taskName, type Task } from '../../tasks/task-record.ts'
-import { casePrefix } from '../system-keys.ts'
 import type { AuditFact } from './audit-log.ts'
 
 type Fact = Pick<AuditFact, 'what' | 'id' | 'agent' | 'reason' | 'details'>
@@ -66,9 +66,9 @@ export function resourceAuditFacts(delta: Delta, cells: (key: string) => Cells):
       // Read the task's record only if the task has options. An effect is declared in the options, and most tasks have
       // none.
       const isEnd = isEnding && cells(key).get(optionsPath).length > 0
-      // A decision that also writes a case resolves a task escalation. It is audited as a conflict event, so do not
+      // A decision that also writes a conflict's record resolves a task escalation. It is audited as a conflict event, so do not
       // audit it again here.
-      const isDecision = path === decisionPath && !writes.some((write) => write.key.startsWith(casePrefix))
+      const isDecision = path === decisionPath && !writes.some((write) => write.key.startsWith(recordPrefix))
       const task = isEnd || isDecision ? parseTask(record.read(cells(key))) : undefined
       if (task?.decision !== undefined && isDecision) {
         const { choice, by, reason, receipt = null } = task.decision

@@ -128,7 +128,7 @@ test('[M20] the number of proposals is limited, and stale ones make room', () =>
   const [history, a, b] = clash()
   const fill = (): void => {
     const { revision } = only(a)
-    for (let at = 0; at < limits.caseProposals; at++) {
+    for (let at = 0; at < limits.conflictProposals; at++) {
       a.triage('propose', { proposal: { choice: dismiss, revision, confidence: undefined } }, `model-${at}`)
     }
     const proposeOneMore = (): unknown =>
@@ -141,7 +141,7 @@ test('[M20] the number of proposals is limited, and stale ones make room', () =>
   history.heal()
   fill()
   history.heal()
-  expect(agreed(history).proposals).toHaveLength(limits.caseProposals)
+  expect(agreed(history).proposals).toHaveLength(limits.conflictProposals)
 })
 
 test('[M20] an operation on a conflict that is not recorded yet writes its case too', () => {

@@ -1,0 +1,111 @@
+/**
+ * Records a contradiction that an agent or a detector reports. A report is identified by its entries and writes, not by
+ * the reporter, so repeated reports, even from both sides of a partition, are one. A report about one entry is part of
+ * that entry's conflict. A report that has been decided opens nothing.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import { text } from '../../crdt/types/text.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
+import type { Committed, Replica } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import { conflictId, witnessOf, type Reason, type Subject, type Witness } from '../conflict.ts'
+import { textWitness } from '../detect/edit-collisions.ts'
+import { dotName, plainDot } from '../dot-codec.ts'
+import { ConflictRecord, RecordWriter, findingPath } from '../record/conflict-record.ts'
+import { addVerdict, takesVerdict, type VerdictInput } from '../record/verdicts.ts'
+import { isReservedField } from '../rules/delta-edits.ts'
+import type { ConflictRule } from '../rules/rule-interface.ts'
+import { ruleView } from '../rules/space-view.ts'
+import { liveWrites, writeAt, type WriteSource } from './load-written-values.ts'
+
+export interface Report {
+  readonly rule: ConflictRule
+  readonly keys: readonly string[]
+  /** The writes that contradict each other. The default is the newest live writes of each entry. */
+  readonly dots: readonly Dot[] | undefined
+  readonly agent: string
+  readonly verdict: VerdictInput
+}
+
+export function reportedId(space: string, rule: string, keys: readonly string[], dots: readonly Dot[]): string {
+  return digestOf([space, rule, [...new Set(keys)].sort(), [...new Set(dots.map(dotName))].sort()])
+}
+
+function subjectOfReport(report: string, keys: readonly string[]): Subject {
+  const [key] = keys
+  return key !== undefined && keys.every((other) => other === key) ? ['entry', key] : ['report', report]
+}
+
+/** Reports whether a report is on record, open or decided. */
+export function isReported(space: Space, rule: ConflictRule, report: string, keys: readonly string[]): boolean {
+  const record = ConflictRecord.read(space, conflictId(space.id, subjectOfReport(report, keys)))
+  const reason = { rule, mark: report, witnesses: none }
+  return record.get(findingPath(reason)).length > 0 || record.accepts(reason)
+}
+
+/**
+ * Writes the report and the verdict in one delta, and returns the id of the conflict. Throws `not_found` unless each dot
+ * changed one of the entries, and each entry was changed by one of the dots.
+ */
+export function raiseConflict(replica: Replica, space: Space, report: Report, nowMs: number): Committed<string> {
+  const { keys, agent, verdict } = report
+  const reason = reasonOf(space, report)
+  const subject = subjectOfReport(reason.mark, keys)
+  const id = conflictId(space.id, subject)
+  const record = ConflictRecord.read(space, id)
+  if (record.accepts(reason) || !takesVerdict(record, reason.mark, agent))
+    return { result: id, dot: undefined, batch: 0 }
+  if (record.list('found').length >= limits.conflictCandidates && record.get(findingPath(reason)).length === 0) {
+    const limit = limits.conflictCandidates
+    throw new SkeinError('too_large', `conflict ${id} already has ${limit} reports: decide it first`, { limit })
+  }
+  return replica.transact(space, { nowMs, agent, reason: verdict.reason }, (change) => {
+    const writer = new RecordWriter(change, space, subject, keys)
+    writer.addFinding(reason)
+    addVerdict(writer, reason.mark, agent, verdict)
+    return id
+  })
+}
+
+function reasonOf(space: Space, report: Report): Reason & { readonly mark: string } {
+  const { rule, keys } = report
+  const perEntry = limits.conflictWrites / limits.raisedKeys
+  const dots = report.dots ?? keys.flatMap((key) => liveWrites(space.entry(key)).slice(-perEntry).map(plainDot))
+  const byWrite = dots.map((dot) => witnessesAt(ruleView(space), dot, keys))
+  const untouched = keys.find((key) => !byWrite.flat().some((witness) => witness.key === key))
+  if (untouched !== undefined) {
+    const problem = report.dots === undefined ? 'does not exist' : 'must be changed by one of the dots'
+    throw new SkeinError('not_found', `raise: entry ${untouched} ${problem}`, { key: untouched })
+  }
+  // The record keeps a limited number of values, so each write gets an equal share.
+  const witnesses = byWrite.flatMap((all) => all.slice(0, Math.max(1, Math.floor(limits.conflictWrites / dots.length))))
+  return { rule, keys, witnesses, mark: reportedId(space.id, rule.name, keys, dots) }
+}
+
+function witnessesAt(source: WriteSource, dot: Dot, keys: readonly string[]): readonly Witness[] {
+  const delta = writeAt(source, dot, keys)
+  const witnesses = delta === undefined ? none : keys.flatMap((key) => changesOf(delta, key))
+  if (witnesses.length > 0) return witnesses
+  // Use the same error whether the dot is unknown or wrote to other entries, so that the caller learns nothing about
+  // writes to other entries.
+  const message = `raise: ${dotName(dot)} must be a write to one of the entries, and must still be known to this node`
+  throw new SkeinError('not_found', message, { dot: dotName(dot) })
+}
+
+function changesOf(delta: Delta, key: string): readonly Witness[] {
+  const writes = delta.writes.filter(
+    (write) => write.key === key && write.type !== notesTypeId && !isReservedField(write),
+  )
+  if (writes.some(({ type }) => type === text.id)) return [textWitness(key, delta, delta)]
+  const deletions = writes.length > 0 ? none : delta.clears.filter((clear) => clear.key === key)
+  return [
+    ...writes.map((write) => witnessOf(write, { ...delta, value: write.value })),
+    ...deletions.map(({ type }) => witnessOf({ key, type, path: rootPath }, { ...delta, value: undefined })),
+  ]
+}

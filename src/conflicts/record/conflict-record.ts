@@ -1,0 +1,295 @@
+/**
+ * The replicated record of a conflict holds only what the state of the entries cannot show. Most conflicts have none
+ * until an agent acts on them. It is a system entry, in which the first item of a cell's path says what the cell holds:
+ *
+ * | cell | holds |
+ * | --- | --- |
+ * | `head` | the subject, and keys of the entries involved |
+ * | `found` | a collision of edits, a report, rescued values, or a receipt that was overwritten |
+ * | `decision` | a choice, the conflict as it was then, and what the choice accepts |
+ * | `latest` | the digest of the last choice. It has several values if decisions were concurrent |
+ * | `restored` | a write that undid two opposite picks; see `../resolve/pick.ts` |
+ * | others | triage, jobs and verdicts; see `triage.ts`, `job-status.ts` and `verdicts.ts` |
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { asFields, asList, asString, type Value } from '../../base/encoding/value.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import {
+  hasDot,
+  newest,
+  noSiblings,
+  pathOf,
+  type Path,
+  type Sibling,
+  type Siblings,
+} from '../../crdt/cell-model-and-merge.ts'
+import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
+import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
+import { summarizeCells } from '../../crdt/entry-summary.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
+import type { Space } from '../../replica/space.ts'
+import {
+  byTime,
+  conflictId,
+  distinctWitnesses,
+  isUserKey,
+  keysOf,
+  parseSubject,
+  type DerivedConflict,
+  type Reason,
+  type Subject,
+  type Timed,
+} from '../conflict.ts'
+import { dotName, dotValue, parseDots } from '../dot-codec.ts'
+import { isSameValue } from '../rules/entry-state.ts'
+import { recordKey, systemTypes } from '../system-keys.ts'
+import { choiceDigest, choiceValue, parseChoice, type Choice } from './choice.ts'
+import { isActionJob, jobNameAt } from './job-status.ts'
+import { parseReasons, reasonsValue } from './reason-codec.ts'
+
+export const recordType: Pick<CrdtType, 'id'> = { id: systemTypes.record }
+
+export type RecordCell =
+  | 'head'
+  | 'found'
+  | 'decision'
+  | 'latest'
+  | 'restored'
+  | 'acknowledged'
+  | 'assigned'
+  | 'snoozed'
+  | 'proposed'
+  | 'job'
+  | 'verdict'
+
+/** Decisions that a record keeps. The audit log has the older ones. Untuned. */
+const maxDecisions = 16
+/** Keys that the head lists. A reason that records a value lists its key too. */
+const maxHeadKeys = 16
+
+export interface Decision extends Timed {
+  readonly choice: Choice
+  readonly agent: string
+  readonly reason: string | undefined
+  readonly revision: string
+  /** The conflict as it was decided. */
+  readonly reasons: readonly Reason[]
+  readonly marks: readonly Value[]
+  /** The findings that no longer count, by their `acceptanceName`, as far as `seen` covers their values. */
+  readonly accepted: readonly Value[]
+  readonly seen: ReadonlyVector
+  /** For a bound: the excess up to which it is accepted. */
+  readonly excess: bigint
+}
+
+export function recordPath(cell: RecordCell, ...names: readonly (string | number)[]): Path {
+  return pathOf([cell, ...names])
+}
+
+/** A decision on a lenient rule does not accept the same values under a rule of that name that requires a person. */
+function acceptanceName({ rule, mark = '' }: Reason): string {
+  return `${rule.name} ${rule.decides === 'person'} ${mark}`
+}
+
+export class ConflictRecord {
+  readonly id: string
+  /** Undefined if there is no record. */
+  readonly #cells: Cells | undefined
+  #byKind: ReadonlyMap<Value | undefined, readonly (readonly [Path, Siblings])[]> | undefined
+  #found: readonly Reason[] | undefined
+  #decisions: readonly Decision[] | undefined
+
+  constructor(id: string, cells?: Cells) {
+    this.id = id
+    this.#cells = cells?.empty === false ? cells : undefined
+  }
+
+  /** Reads a record. Usually there is none, which the space can tell without reading the disk. */
+  static read(space: Pick<Space, 'entry' | 'mayHold'>, id: string): ConflictRecord {
+    const key = recordKey(id)
+    return new ConflictRecord(id, space.mayHold(key) ? space.entry(key).cells(recordType.id) : undefined)
+  }
+
+  get exists(): boolean {
+    return this.#cells !== undefined
+  }
+
+  get(path: Path): Siblings {
+    return this.#cells?.get(path) ?? noSiblings
+  }
+
+  list(cell: RecordCell): readonly (readonly [Path, Siblings])[] {
+    if (this.#cells === undefined) return none
+    this.#byKind ??= Map.groupBy(this.#cells.all(), ([path]) => asList(valueOfPath(path))[0])
+    return this.#byKind.get(cell) ?? none
+  }
+
+  get #head(): readonly Value[] {
+    return asList(newestValue(this.get(recordPath('head'))))
+  }
+
+  get subject(): Subject | undefined {
+    return parseSubject(this.#head[0])
+  }
+
+  /** The entries of which the record may hold values. */
+  get keys(): readonly string[] {
+    const reasons = [...this.found, ...this.decisions.flatMap((decision) => decision.reasons)]
+    return [...new Set([...asList(this.#head[1]).filter(isUserKey), ...keysOf(reasons)])]
+  }
+
+  get lastWriteMs(): number {
+    return timeToMs((this.#cells && summarizeCells(recordType.id, this.#cells).last?.time) ?? 0)
+  }
+
+  get found(): readonly Reason[] {
+    return (this.#found ??= this.list('found').flatMap(([, siblings]) => parseReasons(newestValue(siblings))))
+  }
+
+  /** Oldest first. */
+  get decisions(): readonly Decision[] {
+    return (this.#decisions ??= this.list('decision')
+      .flatMap(([, siblings]) => siblings.flatMap(parseDecision))
+      .sort(byTime))
+  }
+
+  /** The last decisions, if they were concurrent and differ. They accept nothing. */
+  get rivalDecisions(): readonly Decision[] {
+    const latest = this.get(recordPath('latest'))
+    const differ = latest.some(({ value }) => !isSameValue(value, latest[0]?.value))
+    return differ ? this.decisions.filter((decision) => hasDot(latest, decision)) : none
+  }
+
+  get restorations(): readonly Dot[] {
+    return this.list('restored').flatMap(([, siblings]) => siblings)
+  }
+
+  /** Reports whether a decision has accepted a finding, which then opens no conflict. */
+  accepts(reason: Reason): boolean {
+    const { excess, witnesses } = reason
+    const accepts = (decision: Decision): boolean =>
+      decision.accepted.includes(acceptanceName(reason)) &&
+      (excess === undefined ? witnesses.every((each) => covers(decision.seen, each)) : excess <= decision.excess)
+    return this.decisions.some((decision) => accepts(decision) && !this.rivalDecisions.includes(decision))
+  }
+}
+
+function newestValue(siblings: Siblings): Value | undefined {
+  const last = newest(siblings)
+  return last && tryDecodeValue(last.value)
+}
+
+export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling, 'expires'>): Decision[] {
+  const fields = asFields(tryDecodeValue(value))
+  const choice = parseChoice(fields)
+  const reasons = parseReasons(fields['reasons'])
+  if (choice === undefined || reasons.length === 0) return []
+  const excess = asString(fields['excess']) ?? ''
+  return [
+    {
+      ...{ origin, seq, time, agent, choice, reasons },
+      reason: asString(fields['reason']),
+      revision: asString(fields['revision']) ?? '',
+      marks: asList(fields['marks']),
+      accepted: asList(fields['accepted']),
+      // A value that the decision itself wrote counts as seen.
+      seen: new Map([...parseDots(fields['seen']), { origin, seq }].map((dot) => [dot.origin, dot.seq])),
+      excess: /^\d{1,400}$/.test(excess) ? BigInt(excess) : 0n,
+    },
+  ]
+}
+
+/** Stages writes to the record of a conflict. */
+export class RecordWriter {
+  readonly change: ChangeSet
+  readonly #space: Pick<Space, 'id' | 'entry' | 'vector'>
+  readonly #id: string
+  readonly #entry: Entry
+
+  /** Also writes the head, unless it already lists these keys. */
+  constructor(
+    change: ChangeSet,
+    space: Pick<Space, 'id' | 'entry' | 'vector'>,
+    subject: Subject,
+    keys: readonly string[],
+  ) {
+    this.change = change
+    this.#space = space
+    this.#id = conflictId(space.id, subject)
+    this.#entry = space.entry(recordKey(this.#id))
+    const head = encodeValue([subject, keys.slice(0, maxHeadKeys)])
+    if (!holdsOnly(this.record.get(recordPath('head')), head)) this.#write(recordPath('head'), head)
+  }
+
+  /** The record with the writes that have been staged so far. */
+  get record(): ConflictRecord {
+    return new ConflictRecord(this.#id, this.change.cells(this.#entry, recordType))
+  }
+
+  put(path: Path, value: Value): void {
+    const bytes = encodeValue(value)
+    if (bytes.length > limits.valueBytes) {
+      const message = `a decision or proposal must have at most ${limits.valueBytes} bytes, with its evidence`
+      throw new SkeinError('too_large', message, { limit: limits.valueBytes })
+    }
+    this.#write(path, bytes)
+  }
+
+  remove(path: Path): void {
+    if (this.record.get(path).length > 0) this.#write(path, undefined)
+  }
+
+  #write(path: Path, value: Uint8Array | undefined): void {
+    this.change.repair(this.#entry, cellKey(recordType.id, path), this.record.get(path), value, 0)
+  }
+
+  /** Records a finding that the state cannot show. Nodes that find the same thing write the same cell. */
+  addFinding(reason: Reason): void {
+    const path = findingPath(reason)
+    if (this.record.get(path).length === 0) this.put(path, reasonsValue([reason]))
+  }
+
+  /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */
+  addDecision(
+    conflict: DerivedConflict,
+    { choice, reason, revision }: Pick<Decision, 'choice' | 'reason' | 'revision'>,
+    accepted: readonly Reason[],
+  ): void {
+    const { record } = this
+    const origins = new Set(accepted.flatMap(({ witnesses }) => witnesses.map(({ origin }) => origin)))
+    const excess = accepted.reduce((max, { excess: next = 0n }) => (next > max ? next : max), 0n)
+    const names = [...new Set(accepted.map(acceptanceName))]
+    for (const [path] of record.list('decision').slice(0, 1 - maxDecisions)) this.remove(path)
+    for (const cell of ['acknowledged', 'assigned', 'snoozed', 'restored'] as const)
+      for (const [path] of record.list(cell)) this.remove(path)
+    for (const [path] of record.list('job')) if (!isActionJob(jobNameAt(path))) this.remove(path)
+    for (const [path, siblings] of record.list('found')) {
+      const [found] = parseReasons(newestValue(siblings))
+      // A receipt must still count if a third one appears.
+      if (found?.rule.kind.invariant === undefined && (found === undefined || names.includes(acceptanceName(found))))
+        this.remove(path)
+    }
+    this.put(recordPath('decision', this.change.time), {
+      ...choiceValue(choice),
+      ...(reason !== undefined && { reason }),
+      ...(excess > 0n && { excess: String(excess) }),
+      revision,
+      reasons: reasonsValue(conflict.reasons),
+      marks: conflict.marks,
+      accepted: names,
+      seen: Array.from(origins, (origin) => dotValue({ origin, seq: this.#space.vector.get(origin) ?? 0 })),
+    })
+    this.put(recordPath('latest'), choiceDigest(choice))
+  }
+}
+
+export function findingPath({ rule, mark, witnesses }: Reason): Path {
+  const names = distinctWitnesses(witnesses).map((each) => [dotName(each), each.key])
+  return recordPath('found', mark ?? digestOf([rule.name, names]))
+}
