@@ -85,7 +85,7 @@ describe('findings', () => {
 
   test('[M8] many cases are written in several deltas', () => {
     const [history, left, right] = begin(fieldRule)
-    const many = 2 * limits.casesPerDelta + 10
+    const many = 2 * limits.conflictsPerDelta + 10
     for (let at = 0; at < many; at++) {
       set(`k-${at}`, { a: 1 })(left)
       set(`k-${at}`, { a: 2 })(right)
@@ -100,7 +100,7 @@ describe('findings', () => {
 
   test('[M8] further cases wait until the previous ones are durable, but not indefinitely', () => {
     const [history, left, right, third] = begin(fieldRule)
-    for (let at = 0; at < 4 * limits.casesPerDelta; at++) {
+    for (let at = 0; at < 4 * limits.conflictsPerDelta; at++) {
       set(`k-${at}`, { a: 1 })(left)
       set(`k-${at}`, { a: 2 })(right)
     }
@@ -128,8 +128,8 @@ describe('findings', () => {
     const [conflict, ...others] = right.all() as [Conflict, ...Conflict[]]
     expect(others).toEqual([])
     expect(conflict.isTruncated).toBe(true)
-    expect(conflict.branches.length).toBeGreaterThanOrEqual(limits.caseBranches)
-    expect(conflict.branches.length).toBeLessThanOrEqual(3 * limits.caseBranches)
+    expect(conflict.branches.length).toBeGreaterThanOrEqual(limits.conflictWrites)
+    expect(conflict.branches.length).toBeLessThanOrEqual(3 * limits.conflictWrites)
     // A decision makes room for later branches.
     left.resolve(conflict.id, { kind: 'write', value: 'closed' })
     set('k', { a: 'late' })(right)
@@ -141,7 +141,7 @@ describe('findings', () => {
 
   test('[M8] a branch that a full case could not record reopens it after a concurrent decision', () => {
     const [history, left, right, third] = begin(fieldRule)
-    for (let at = 0; at < limits.caseBranches / 2; at++) {
+    for (let at = 0; at < limits.conflictWrites / 2; at++) {
       set('k', { a: `left ${at}` })(left)
       set('k', { a: `right ${at}` })(right)
     }
@@ -483,7 +483,7 @@ describe('decisions', () => {
 
   test('[M5] picking a branch also keeps what it wrote in the same delta', () => {
     const [history, left, right] = begin({ rule: { rule: 'effect', receipt: 'receipt' } })
-    const report = (of: string): string => of.padEnd(2 * limits.caseValueBytes)
+    const report = (of: string): string => of.padEnd(2 * limits.conflictValueBytes)
     set('r', { receipt: 're_1', report: report('left'), by: 'ada' })(left)
     set('r', { receipt: 're_2', report: report('right') })(right)
     history.heal()
@@ -545,7 +545,7 @@ describe('decisions', () => {
       [left, calm],
       [right, same],
     ] as const) {
-      for (let at = 0; at < 3 * limits.casesPerDelta; at++) write(site, site.space, `k${at}`, site.number)
+      for (let at = 0; at < 3 * limits.conflictsPerDelta; at++) write(site, site.space, `k${at}`, site.number)
       write(site, space, 'k', site.number)
     }
     // Make `left` the only node that can write the cases.
@@ -558,7 +558,7 @@ describe('decisions', () => {
       }
     }
     left.due()
-    expect(left.conflicts.cases(left.space).pending.length).toBeGreaterThan(limits.casesPerDelta)
+    expect(left.conflicts.cases(left.space).pending.length).toBeGreaterThan(limits.conflictsPerDelta)
     expect(left.conflicts.cases(calm).pending).toEqual([])
   })
 

@@ -1,9 +1,9 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
 import { valueText } from '../base/text/format.ts'
-import type { Dot } from '../crdt/version-vector.ts'
-import type { Conflict } from './resolve/evidence.ts'
+import type { Conflict, EntryPreview } from './resolve/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
-import type { ConflictVerdict } from './record/raised-case-verdicts.ts'
+import type { ConflictVerdict } from './record/verdicts.ts'
+import { jsonOf } from '../base/encoding/json.ts'
 
 export const safeOutcomeLabels: Readonly<Record<Conflict['safe'], string>> = {
   'keep-both': 'both values are kept until the conflict is decided',
@@ -17,20 +17,11 @@ export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
   person: 'a person must decide',
 }
 
-export function isSameDot(dot: Dot, other: Dot | undefined): boolean {
-  return dot.origin === other?.origin && dot.seq === other.seq
-}
-
-/** Describes a decision or proposal. If `branches` is given, the chosen side is identified by its number. */
-export function choiceText(
-  { kind, branch, value, operations, action = '' }: Choice,
-  branches: readonly { readonly dot: Dot }[] = [],
-): string {
-  const number = branches.findIndex(({ dot }) => isSameDot(dot, branch)) + 1
-  const side = number > 0 ? `side ${number}` : undefined
+/** Describes a decision or proposal. */
+export function choiceText({ kind, side, value, operations, action = '' }: Choice): string {
   switch (kind) {
     case 'pick':
-      return `keep ${side ?? 'one side'}`
+      return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
     case 'write':
       return operations === undefined
         ? `write “${valueText(value)}”`
@@ -38,7 +29,7 @@ export function choiceText(
     case 'keep-both':
       return 'keep all sides'
     case 'compensate':
-      return `compensate ${side ?? 'the effect'} with ${action}`
+      return `compensate ${side === undefined ? 'the effect' : `the effect of ${side}`} with ${action}`
     case 'dismiss':
       return 'dismiss'
     default:
@@ -52,15 +43,10 @@ function operationText({ key, type: _type, op, ...args }: EntryOperation): strin
   return [key, op, ...argumentTexts].join(' ')
 }
 
-/** Describes the current values of the differing cells of an open conflict. */
-export function currentText({ differences }: Pick<Conflict, 'differences'>): string {
-  const values = differences.flatMap(({ key, path, agreed, current }) => {
-    const newest = current.at(-1)
-    if (agreed || newest === undefined) return []
-    const name = Array.isArray(path) ? path.map(String).join('.') : key
-    return `${name} ${newest.value === undefined ? '(long)' : valueText(newest.value)} by ${newest.agent}`
-  })
-  return values.join(', ')
+/** Describes an entry as a choice would leave it. */
+export function previewText({ key, exists, value }: EntryPreview): string {
+  if (!exists) return `${key} does not exist`
+  return value === undefined ? `${key} (too long to show)` : `${key} ${JSON.stringify(jsonOf(value))}`
 }
 
 /** Formats a verdict: the agent or detector that raised the conflict, and its reason. */

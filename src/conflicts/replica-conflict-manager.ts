@@ -1,23 +1,23 @@
-/**
- * Manages the conflicts of a replica, per space. It throttles the writing of cases, because a healing partition may
- * produce a hundred thousand of them.
- */
+/** Manages the conflicts of a replica, per space, and schedules their background work. */
+import { none } from '../base/collections/short-lists.ts'
 import { equalBytes } from '../base/encoding/bytes.ts'
-import { SkeinError } from '../base/errors.ts'
 import { Reader } from '../base/encoding/msgpack.ts'
+import type { SkeinError } from '../base/errors.ts'
 import type { RowRange, RowReader } from '../base/row-interfaces.ts'
-import type { ChangeSet } from '../crdt/change-set.ts'
+import type { ReadonlyVector } from '../crdt/version-vector.ts'
+import type { StoredEntry } from '../replica/entry.ts'
 import type { AppliedDelta, Replica } from '../replica/replica.ts'
-import { localKey, prefixRange } from '../replica/row-keys.ts'
+import { prefixRange } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
-import { Audit } from './record/audit-log.ts'
-import type { Case } from './record/case.ts'
-import type { ConflictEvent } from './record/case-events.ts'
-import { ConflictJobs, noCapabilities, type ConflictCapabilities, type ConflictJob } from './resolve/conflict-jobs.ts'
+import { ConflictRows, conflictRowPrefix, type ConflictLabel } from './detect/conflict-rows.ts'
+import { markMerged, markRecord } from './detect/mark-changes.ts'
 import { pendingGroupPrefix } from './meaning/unexamined-entry-groups.ts'
-import { heldRowPrefix } from './record/held-entries.ts'
-import type { SpaceCases } from './resolve/space-cases.ts'
+import { Audit } from './record/audit-log.ts'
+import type { ConflictEvent } from './record/conflict-events.ts'
+import { ConflictRecord, recordType } from './record/conflict-record.ts'
+import { ConflictJobs, noCapabilities, type ConflictCapabilities, type ConflictJob } from './resolve/conflict-jobs.ts'
 import { SpaceConflicts } from './space-conflicts.ts'
+import { recordIdOf } from './system-keys.ts'
 
 export interface ConflictsConfig {
   readonly replica: Replica
@@ -26,8 +26,6 @@ export interface ConflictsConfig {
   /** Returns the other live members that replicate a space. */
   livePeers(space: Space): readonly string[]
   event(event: ConflictEvent): void
-  /** Returns false while a large backlog of deltas, or a snapshot, is still being sent to peers. */
-  isBacklogSent?(): boolean
   /** The external endpoints that this node can call. */
   readonly capabilities?: ConflictCapabilities | undefined
   requestWork(event: ConflictWorkEvent): void
@@ -47,48 +45,44 @@ export type ConflictWorkEvent =
   /** Entries of the space have changed, and one of this node's contradiction detectors has yet to examine them. */
   | { readonly kind: 'detect'; readonly space: Space }
   /**
-   * A snapshot was merged or the policies changed. The driver must call `jobs.examine` for every case of the space, and
-   * run the scans that `space.indexes` requests.
+   * The driver must run the scans that `space.indexes` requests, and call `revisit` for every record of a conflict. This
+   * is emitted at startup, when the rules change, after a snapshot, and every hour.
    */
   | { readonly kind: 'rescan'; readonly space: Space }
 
 /** The ranges of local rows that the node must read at startup and pass to `Conflicts.load`. */
-export const findingRows: RowRange = prefixRange(localKey('finding/'))
-export const pendingGroupRows: RowRange = prefixRange(pendingGroupPrefix)
+export const conflictRowRanges: readonly RowRange[] = [prefixRange(conflictRowPrefix), prefixRange(pendingGroupPrefix)]
 
-/**
- * During a conflict storm, more cases are written only after the previous ones are durable and sent to peers. `paceMs`
- * is the interval at which this condition is polled, and `maxWaitMs` is the longest wait.
- */
-const paceMs = 5
-const maxWaitMs = 1_000
+/** How often old records are looked for. */
+const sweepIntervalMs = 3_600_000
 
 export class Conflicts {
   readonly #config: ConflictsConfig
   readonly #spaces = new Map<Space, SpaceConflicts>()
-  readonly #toRepair = new Set<Space>()
+  /** The rows exist apart from `#spaces`, because a snapshot can mark them at a time when no entry may be read. */
+  readonly #rows = new Map<Space, ConflictRows>()
   /** The spaces that were created or removed since the last call of `due`. */
   readonly #changedSpaces: Set<Space>
+  /** The spaces that have work to do, and from when on. */
+  readonly #busy = new Map<Space, number>()
   #wakeAt = Infinity
-  /**
-   * The store batch and time of the last delta that was completely filled with cases. A full delta is the sign of a
-   * conflict storm, during which writing is throttled.
-   */
-  #lastFullDelta = { batch: 0, atMs: -Infinity }
+  #sweptAtMs: number | undefined
   readonly jobs: ConflictJobs
   readonly audit: Audit
 
   constructor(config: ConflictsConfig) {
     this.#config = config
-    this.#changedSpaces = config.replica.trackSpaces()
-    this.audit = new Audit(config.replica, config.rows, config)
+    const { replica } = config
+    this.#changedSpaces = replica.trackSpaces()
+    this.audit = new Audit(replica, config.rows, config)
     this.jobs = new ConflictJobs({
       ...config,
       capabilities: config.capabilities ?? noCapabilities,
-      cases: (space) => this.cases(space),
+      conflicts: (space) => this.of(space),
       begin: (job, batch) => config.requestWork({ kind: 'job', job, batch }),
       externalTasks: (space) => config.requestWork({ kind: 'external-tasks', space }),
     })
+    replica.shared.entryMerged = (space, entry, seen) => this.#entryMerged(space, entry, seen)
   }
 
   get actions(): ReadonlySet<string> {
@@ -103,21 +97,25 @@ export class Conflicts {
     let conflicts = this.#spaces.get(space)
     if (conflicts === undefined) {
       const { audit, jobs } = this
-      conflicts = new SpaceConflicts({
-        ...this.#config,
-        space,
-        audit,
-        jobs,
-        wake: (atMs) => this.#wake(atMs),
-        needsRepair: () => this.#toRepair.add(space),
-      })
+      const own = { space, conflictRows: this.#rowsOf(space), wake: () => this.#wake(space) }
+      conflicts = new SpaceConflicts({ ...this.#config, ...own, audit, jobs })
       this.#spaces.set(space, conflicts)
     }
     return conflicts
   }
 
-  cases(space: Space): SpaceCases {
-    return this.of(space).cases
+  #rowsOf(space: Space): ConflictRows {
+    let rows = this.#rows.get(space)
+    if (rows === undefined)
+      this.#rows.set(space, (rows = new ConflictRows(space, this.#config.replica, () => this.#wake(space))))
+    return rows
+  }
+
+  /** Yields the open conflicts of all spaces as of their last evaluation, which is cheap enough for metrics. */
+  *openLabels(): Generator<ConflictLabel & { readonly sinceMs: number }, void, void> {
+    for (const [space, rows] of this.#rows)
+      for (const { label, sinceMs } of space.deleted ? none : rows.all())
+        if (label !== undefined) yield { ...label, sinceMs }
   }
 
   /** Returns the other live members that replicate a space. */
@@ -125,8 +123,9 @@ export class Conflicts {
     return this.#config.livePeers(space)
   }
 
-  #wake(atMs: number): void {
-    this.#wakeAt = Math.min(this.#wakeAt, atMs)
+  #wake(space: Space): void {
+    this.#busy.set(space, -Infinity)
+    this.#wakeAt = -Infinity
   }
 
   /** Loads one row at startup, after the spaces have been loaded. */
@@ -138,11 +137,8 @@ export class Conflicts {
     // Delete a row whose space no longer exists. Such a row is left behind if the node stops between deleting a space
     // and deleting its rows.
     if (space?.generation !== generation) return void this.#config.replica.putLocal(key.slice(), undefined)
-    const { held, writer, groups } = this.of(space)
-    if (equalBytes(key.subarray(0, pendingGroupPrefix.length), pendingGroupPrefix)) return groups.load(reader)
-    const isHeld = equalBytes(key.subarray(0, heldRowPrefix.length), heldRowPrefix)
-    if (!isHeld) writer.load(key, reader)
-    if (!isHeld || held.load(reader)) this.#wake(-Infinity)
+    if (equalBytes(key.subarray(0, pendingGroupPrefix.length), pendingGroupPrefix)) this.of(space).groups.load(reader)
+    else this.#rowsOf(space).load(reader)
   }
 
   /**
@@ -161,85 +157,49 @@ export class Conflicts {
     this.of(space).merged(nowMs)
   }
 
-  /**
-   * Checks a local change before it is committed. Throws `constraint_violation` if the change breaks an invariant.
-   * Throws `entry_held` if an open conflict blocks writes to one of the changed entries. A change that repairs the
-   * violation behind that conflict is allowed.
-   */
-  admit(space: Space, change: ChangeSet): void {
-    const { held, invariants, cases } = this.of(space)
-    const admission = invariants.admission(change)
-    if (admission?.recordsEffect === true) return
-    const blocks = (conflict: Case): boolean =>
-      conflict.safe === 'hold' && !cases.isWithdrawn(conflict) && admission?.repairs(conflict) !== true
-    for (const { entry } of held.size === 0 ? [] : change.touched()) {
-      const { key } = entry
-      const id = held.find(key, blocks)?.id
-      if (id === undefined) continue
-      throw new SkeinError('entry_held', `${key} is held until conflict ${id} is closed`, { key, conflict: id })
+  #entryMerged(space: Space, entry: StoredEntry, seen: ReadonlyVector | undefined): void {
+    const rows = this.#rowsOf(space)
+    const id = recordIdOf(entry.key)
+    if (id !== undefined) markRecord(rows, space, new ConflictRecord(id, entry.cells(recordType.id)))
+    markMerged(rows, entry)
+    this.#spaces.get(space)?.entryMerged(entry, seen)
+  }
+
+  /** Evaluates recent changes. Call it at the end of each step of the state machine. `nowMs` is the monotonic clock. */
+  step(nowMs: number, wallMs: number): void {
+    if (nowMs < this.#wakeAt) return
+    for (const [space, atMs] of this.#busy) {
+      if (atMs > nowMs) continue
+      const inMs = space.deleted ? Infinity : this.of(space).step(wallMs)
+      if (inMs === Infinity) this.#busy.delete(space)
+      else this.#busy.set(space, nowMs + inMs)
     }
-    if (admission?.error !== undefined) throw admission.error
+    this.#wakeAt = [...this.#busy.values()].reduce((first, atMs) => Math.min(first, atMs), Infinity)
   }
 
-  get needsRepair(): boolean {
-    return this.#toRepair.size > 0
-  }
-
-  /**
-   * Corrects entries in which a conflict decision was merged with a concurrent change and produced the wrong value; see
-   * `DecisionRepairs`. Call this at the end of each state machine step, before anything reads the replica.
-   */
-  repair(wallMs: number): void {
-    for (const space of this.#toRepair) {
-      const repairs = space.deleted ? undefined : this.of(space).repairs
-      repairs?.write(wallMs)
-      if (repairs?.isPending !== true) this.#toRepair.delete(space)
-    }
-  }
-
+  /** Does the work that is due by time. */
   due(nowMs: number, wallMs: number): void {
     for (const space of this.#changedSpaces) {
       this.#changedSpaces.delete(space)
       // Load the rules of a new space now. Waiting for its first delta would be too late, because a snapshot may be
       // merged first.
       if (!space.deleted) this.of(space)
-      else if (this.#spaces.has(space)) {
-        this.of(space).clear()
-        this.#spaces.delete(space)
-        this.jobs.spaceDeleted(space)
-      }
+      else this.#forget(space)
     }
-    if (nowMs >= this.#wakeAt) this.#write(nowMs, wallMs)
+    if (Math.abs(wallMs - (this.#sweptAtMs ??= wallMs)) >= sweepIntervalMs) {
+      this.#sweptAtMs = wallMs
+      for (const space of this.#spaces.keys()) this.#config.requestWork({ kind: 'rescan', space })
+    }
     this.jobs.due(nowMs, wallMs)
   }
 
-  /**
-   * Writes the cases that are due. Each space writes at most one delta of cases per call, so a conflict storm in one
-   * space does not delay the other spaces.
-   */
-  #write(nowMs: number, wallMs: number): void {
-    const mustWait = this.#mustWait(nowMs)
-    let next = mustWait ? nowMs + paceMs : Infinity
-    for (const conflicts of this.#spaces.values()) {
-      if (conflicts.write(nowMs, wallMs, mustWait))
-        this.#lastFullDelta = { batch: this.#config.replica.batch, atMs: nowMs }
-      if (!mustWait) next = Math.min(next, conflicts.writer.wakeAt, conflicts.invariants.wakeAt(nowMs))
-    }
-    this.#wakeAt = next
-  }
-
-  /**
-   * Reports whether to postpone writing more cases. In a conflict storm, new cases are written only once the previous
-   * cases are durable and sent, or after `maxWaitMs`. Until then the detected conflicts are kept as pending findings,
-   * which take less memory than cases.
-   */
-  #mustWait(nowMs: number): boolean {
-    return (
-      nowMs < this.#lastFullDelta.atMs + maxWaitMs && (this.awaitsStore || this.#config.isBacklogSent?.() === false)
-    )
-  }
-
-  get awaitsStore(): boolean {
-    return this.#lastFullDelta.batch > this.#config.replica.storedBatch
+  /** Removes everything that is stored about a deleted space. */
+  #forget(space: Space): void {
+    const rows = this.#rows.get(space)
+    for (const row of rows?.all() ?? none) rows?.remove(row)
+    this.#spaces.get(space)?.groups.clear()
+    this.#spaces.delete(space)
+    this.#rows.delete(space)
+    this.jobs.spaceDeleted(space)
   }
 }

@@ -1,128 +1,113 @@
-/**
- * Coordinates conflict handling for one space: detects conflicts, has their cases written, and reports what happens to
- * them.
- */
-import type { Delta } from '../crdt/delta.ts'
-import { timeToMs } from '../crdt/hybrid-clock.ts'
-import type { Dot } from '../crdt/version-vector.ts'
-import { SkeinError } from '../base/errors.ts'
+/** Wires together the conflict handling of one space: its rules, its index of conflicts, decisions and retention. */
+import { firstItems, none } from '../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
-import { none } from '../base/collections/short-lists.ts'
+import { asList } from '../base/encoding/value.ts'
+import { SkeinError } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
+import { isSystemKey } from '../base/reserved-keys.ts'
+import { sameDot } from '../crdt/cell-model-and-merge.ts'
+import type { ChangeSet, Entry } from '../crdt/change-set.ts'
 import type { Cells } from '../crdt/crdt-type-interface.ts'
-import { record } from '../crdt/types/record.ts'
+import type { CellWrite } from '../crdt/delta.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
+import { valueOfPath } from '../crdt/types/cell-helpers.ts'
+import { record } from '../crdt/types/record.ts'
+import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
+import type { StoredEntry } from '../replica/entry.ts'
 import { declaredIndexes, defineFieldIndex, indexesKey } from '../replica/field-indexes.ts'
 import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
-import type { MergedEntry } from '../replica/space-observer-interface.ts'
 import type { Space } from '../replica/space.ts'
-import { isSystemKey, taskPrefix } from '../base/reserved-keys.ts'
 import { taskListingIndex } from '../tasks/dispatcher/task-listing-index.ts'
-import type { Audit, AuditFact } from './record/audit-log.ts'
-import {
-  detectAmbiguousOverwrites,
-  detectSnapshotConflicts,
-  collectLocalDeltas,
-  type LocalDeltas,
-} from './detect/snapshot-conflicts.ts'
-import { keysOf, type Case } from './record/case.ts'
-import { auditDetails, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
-import { resourceAuditFacts } from './record/resource-audit-facts.ts'
-import { CaseWriter, caseAuthor, isPolicyAgent } from './case-writer.ts'
-import { ChangeDetails, withDeletedValues } from './detect/replaced-values.ts'
-import type { ConflictJobs } from './resolve/conflict-jobs.ts'
-import type { ConflictsConfig } from './replica-conflict-manager.ts'
-import { dotName } from './dot-codec.ts'
-import { Contention } from './detect/concurrency-filter.ts'
-import { DecisionRepairs } from './resolve/decision-race-repairs.ts'
-import { ConflictDetector } from './detect/detector.ts'
-import { Invariants } from './detect/invariant-evaluator.ts'
-import { SubjectCases } from './detect/invariant-cases.ts'
-import { UncheckedMerges, uncheckedMergeRule } from './detect/unchecked-merges.ts'
-import type { Finding } from './record/finding.ts'
-import { Findings } from './record/pending-findings.ts'
-import { protectsEntries, type HeldEntries } from './record/held-entries.ts'
-import { caseIdOf, rulesKey } from './system-keys.ts'
-import { PendingGroups } from './meaning/unexamined-entry-groups.ts'
-import { includesAgent } from './resolve/escalation-policy.ts'
-import { TaskEscalations, isTaskEscalation, escalationReason, escalatedTaskKey } from './resolve/task-escalations.ts'
-import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
-import { SpaceCases } from './resolve/space-cases.ts'
+import { rendezvousRank } from '../tasks/rendezvous.ts'
+import { idOfTask } from '../tasks/task-record.ts'
 import { ActiveRules } from './active-rules.ts'
-import { deltaAt, sawUpTo, ruleView } from './rules/space-view.ts'
+import { conflictId, keysOf, type DerivedConflict, type Reason } from './conflict.ts'
+import { ConflictIndex, type Transition } from './detect/conflict-index.ts'
+import type { ConflictRows } from './detect/conflict-rows.ts'
+import { EditCollisions } from './detect/edit-collisions.ts'
+import { violationError, type Admission } from './detect/invariants.ts'
+import { markRecord } from './detect/mark-changes.ts'
+import { RulePreview } from './detect/rule-preview.ts'
+import { dotName } from './dot-codec.ts'
+import { PendingGroups } from './meaning/unexamined-entry-groups.ts'
+import type { Audit, AuditFact } from './record/audit-log.ts'
+import { choiceValue } from './record/choice.ts'
+import { triageEventOf, type ConflictEvent } from './record/conflict-events.ts'
+import { ConflictRecord, RecordWriter, findingPath, parseDecision, type Decision } from './record/conflict-record.ts'
+import { resourceAuditFacts } from './record/resource-audit-facts.ts'
+import type { ConflictsConfig } from './replica-conflict-manager.ts'
+import { tryWrite, type ConflictJobs } from './resolve/conflict-jobs.ts'
+import { Decisions } from './resolve/decisions.ts'
+import { includesAgent, repeatsOf } from './resolve/escalation-policy.ts'
+import { actionTasks } from './resolve/external-tasks.ts'
+import { crossedPicks, undoCrossedPicks } from './resolve/pick.ts'
+import { Retention } from './resolve/retention.ts'
+import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
+import { watches, type ConflictRule } from './rules/rule-interface.ts'
+import { ruleView, sawUpTo } from './rules/space-view.ts'
+import { escalationReasonOf, question } from './rules/task-escalation.ts'
+import { isPolicyAgent, recordIdOf, rulesKey, systemAgent } from './system-keys.ts'
 
 interface SpaceConflictsConfig extends ConflictsConfig {
   readonly space: Space
+  readonly conflictRows: ConflictRows
   readonly audit: Audit
   readonly jobs: ConflictJobs
-  /** Requests a call to `write` at this time. */
-  wake(atMs: number): void
-  /** Requests a call to `repairs.write` in this step. */
-  needsRepair(): void
+  /** Requests a call to `step`. */
+  wake(): void
 }
+
+/** Rows that one step evaluates: a few milliseconds of work. Untuned. */
+const maxRowsPerStep = 200
+/** How often work that waits for a snapshot merge or for the disk is tried again. Untuned. */
+const retryMs = 100
+/** How long the edits that were read for a comparison stay in memory after the last one. Untuned. */
+const keepEditsMs = 10_000
 
 export class SpaceConflicts {
   readonly #config: SpaceConflictsConfig
   readonly rules: ActiveRules
-  readonly cases: SpaceCases
-  readonly held: HeldEntries
-  readonly writer: CaseWriter
-  readonly escalations: TaskEscalations
-  readonly repairs: DecisionRepairs
+  readonly index: ConflictIndex
+  readonly decisions: Decisions
   readonly groups: PendingGroups
-  readonly invariants: Invariants
-  readonly #unchecked = new UncheckedMerges()
-  readonly #findings: Findings
-  readonly #contention: Contention
-  readonly #details = new ChangeDetails()
-  #detector!: ConflictDetector
-  /**
-   * For the snapshot that is being merged: the sender's version vector, and the deltas on this node that the sender had
-   * not seen.
-   */
-  #merging: { readonly with: MergedEntry['theirVector']; readonly own: LocalDeltas } | undefined
+  readonly #retention: Retention
+  #edits!: EditCollisions
+  #editsUsedMs = 0
+  /** The collisions of edits that have yet to be recorded, by the key of their entry. */
+  readonly #collisions = new Map<string, Reason[]>()
+  /** The entries in which two opposite picks have emptied a cell. */
+  readonly #crossed = new Set<string>()
 
   constructor(config: SpaceConflictsConfig) {
     this.#config = config
-    const { space, replica, rows } = config
-    this.#findings = new Findings(space, replica, rows)
+    const { space, replica, conflictRows } = config
     this.rules = new ActiveRules(space, (error) => config.failed?.(error))
-    this.escalations = new TaskEscalations(space)
-    this.cases = new SpaceCases(space, replica, this.#findings, this.rules, this.escalations, (conflict) =>
-      this.invariants.closeReason(conflict),
-    )
-    this.invariants = new Invariants({
-      space,
-      cases: this.cases,
-      found: (finding, isOwn, nowMs) => this.#addFinding(finding, isOwn, nowMs),
-      ended: (id) => this.#violationEnded(id),
-      wake: () => config.wake(-Infinity),
-      rescan: () => config.requestWork({ kind: 'rescan', space }),
+    const hasRules = this.rules.refresh()
+    this.index = new ConflictIndex(space, conflictRows, this.rules.set, {
+      scanNeeded: () => this.#requestRescan(),
+      definitionsChanged: () => {
+        this.#defineIndexes()
+        this.#requestBuild()
+      },
+      wake: () => config.wake(),
     })
-    this.repairs = new DecisionRepairs(space, replica, this.cases)
-    this.#contention = new Contention(space)
-    this.held = this.cases.held
-    this.writer = new CaseWriter(config, this.cases, this.#findings, (head) => this.#detector.agree(head))
+    this.decisions = new Decisions(space, replica, this.index, this.rules)
+    this.#retention = new Retention(space, replica, this.index, this.decisions)
     const notify = (): void => config.requestWork({ kind: 'detect', space })
     this.groups = new PendingGroups({ space, replica, detectors: config.capabilities?.detectors, notify })
-    const hasRules = this.rules.refresh()
     this.#useRules()
-    // Re-examine the cases of any space that has data, even if it has no rules, because task escalations need no rules.
-    if (hasRules || space.vector.size > 0) config.requestWork({ kind: 'rescan', space })
+    if (hasRules || space.vector.size > 0) this.#requestRescan()
   }
 
   get space(): Space {
     return this.#config.space
   }
 
-  /**
-   * Returns the number of conflicts detected but not yet written, the number of skipped comparisons, and the names of
-   * the rules that this node does not evaluate.
-   */
-  get stats(): { readonly pending: number; readonly missed: number; readonly notEvaluated: readonly string[] } {
-    const missed = this.groups.missed + this.#unchecked.missed
-    const notEvaluated = [...this.rules.set.notEvaluated, ...this.groups.notEvaluated]
-    return { pending: this.#findings.size, missed: this.#detector.missed + missed, notEvaluated }
+  /** The number of changes that have yet to be evaluated or recorded. */
+  get pending(): number {
+    const { rows, isComplete } = this.index
+    return rows.dirty.size + this.#collisions.size + this.#crossed.size + Number(!isComplete)
   }
 
   /** Returns the highest sequence number of `origin` that the writer of a delta had seen, as far as the log shows. */
@@ -156,151 +141,98 @@ export class SpaceConflicts {
     })
   }
 
-  /** Processes an applied delta. Any conflicts that it causes are stored in the same batch as the delta. */
+  preview(rules: RuleSet): RulePreview {
+    return new RulePreview(this.space, this.index.rows, rules)
+  }
+
+  /**
+   * Checks a local change before it is committed. Throws `constraint_violation` if it breaks an invariant or takes an
+   * illegal step, and `entry_held` if an open conflict blocks writes to one of its entries.
+   */
+  admit(change: ChangeSet): void {
+    const { declared } = this.rules.set
+    // The default rules reject nothing.
+    if (declared.length === 0) return
+    const admission = this.index.invariants.admit(change)
+    if (admission?.recordsEffect === true) return
+    if (this.index.rows.size > 0 && declared.some(({ safe }) => safe === 'hold'))
+      change.eachChanged(({ key }) => this.#checkNotHeld(key, admission))
+    if (admission?.error !== undefined) throw admission.error
+    const stepRules = declared.filter(({ kind }) => kind.forbids !== undefined)
+    if (stepRules.length > 0) change.eachChanged((entry) => this.#checkSteps(change, entry, stepRules))
+  }
+
+  /** A held entry accepts only a write that ends the violation for which it is held. */
+  #checkNotHeld(key: string, admission: Admission | undefined): void {
+    for (const { id, subject, reasons } of this.index.conflictsOn(key, ({ isHeld }) => isHeld)) {
+      const holds = (reason: Reason): boolean =>
+        reason.rule.safe === 'hold' &&
+        (reason.heldKeys ?? keysOf([reason])).includes(key) &&
+        admission?.repairs(reason.rule, subject) !== true
+      if (reasons.some(holds))
+        throw new SkeinError('entry_held', `${key} is held until conflict ${id} is closed`, { key, conflict: id })
+    }
+  }
+
+  #checkSteps(change: ChangeSet, entry: Entry, rules: readonly ConflictRule[]): void {
+    const { key } = entry
+    const after: Entry = { key, cells: (id) => change.cells(entry, { id }), types: () => change.types(entry) }
+    for (const rule of rules) {
+      const message = watches(rule, key) ? rule.kind.forbids?.(entry, after, rule) : undefined
+      if (message !== undefined) throw violationError(this.space, rule, { keys: [key], message }, new Set([key]))
+    }
+  }
+
+  /** Processes an applied delta. The rows that it marks are stored in the same batch. */
   applied(event: AppliedDelta, nowMs: number): void {
     const { delta, own, fault } = event
-    const { deleted, orphanedWrites, replaced } = this.#details.take()
-    if (delta.writes.some(({ key }) => isSystemKey(key))) this.#systemChanged(event, nowMs)
-    const { rules } = this.rules.set
     if (fault !== undefined) return
+    this.index.applied(delta)
+    const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
+    if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
     const cells = (key: string): Cells => this.space.entry(key).cells(record.id)
     for (const fact of resourceAuditFacts(delta, cells)) this.#audit({ ...fact, dot: dotName(delta) }, nowMs)
-    for (const key of this.escalations.changedBy(delta)) this.#syncEscalations(key, own, nowMs)
-    this.#entriesChanged(delta, nowMs)
-    const contention = this.#contention.observe(delta, own)
-    if (contention !== 'none') this.repairs.applied(delta, replaced)
-    if (this.repairs.isPending) this.#config.needsRepair()
     this.groups.applied(delta)
-    if (rules.length === 0) return
-    this.#detector.removals.note(delta, event.localSeq, deleted)
-    for (const finding of event.bases === undefined ? none : this.#detector.basedOn(delta, event.bases)) {
-      this.#addFinding(finding, true, nowMs, withDeletedValues(finding, deleted))
+    const collisions = own
+      ? this.#edits.ofLocal(delta)
+      : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
+    if (collisions === undefined || (own && collisions.length === 0)) return
+    if (!own) this.#editsUsedMs = nowMs
+    for (const collision of collisions) {
+      const [key = ''] = keysOf([collision])
+      this.#collisions.set(key, [...(this.#collisions.get(key) ?? none), collision])
     }
-    this.invariants.applied(delta, own, nowMs)
-    const findings = own ? this.#detector.wrote(delta) : this.#detector.applied(delta, contention)
-    for (const finding of findings) this.#addFinding(finding, own, nowMs, withDeletedValues(finding, deleted))
-    const mayBeUnchecked = contention !== 'none' || orphanedWrites.length > 0 || this.#unchecked.relatesEntries
-    if (own || !mayBeUnchecked || !this.#detector.hasPrunedConcurrentDeltas(delta)) return
-    this.#findings.addUnnamed(detectAmbiguousOverwrites(delta, orphanedWrites, rules, findings))
-    this.#findings.addUnnamed(this.#unchecked.applied(ruleView(this.space), delta, findings))
-    this.#config.wake(this.writer.wakeAt)
+    this.#config.wake()
   }
 
-  /**
-   * Schedules a check of the open cases that involve the entries which a delta changed. The change may have ended those
-   * conflicts.
-   */
-  #entriesChanged({ writes, clears }: Delta, nowMs: number): void {
-    const { openByKey } = this.cases
-    if (openByKey.size === 0) return
-    for (const { key } of [...writes, ...clears]) {
-      for (const id of openByKey.idsOn(key)) this.#config.jobs.entryChanged(this.space, id, nowMs)
-    }
+  #recordOfEntry(key: string): ConflictRecord {
+    return ConflictRecord.read(this.space, conflictId(this.space.id, ['entry', key]))
   }
 
-  /**
-   * Handles the end of an invariant violation. A conflict that has not been written yet is dropped. If its case is
-   * already recorded, `ConflictJobs` is asked to close the case.
-   */
-  #violationEnded(id: string): void {
-    this.#findings.drop(id)
-    if (this.held.has(id)) this.held.update(id)
-    if (this.cases.isRecorded(id)) this.#config.jobs.watch(this.space, id)
+  #hasMaxCollisions(key: string): boolean {
+    return (
+      this.#recordOfEntry(key).list('found').length + (this.#collisions.get(key)?.length ?? 0) >= limits.conflictWrites
+    )
   }
 
-  /**
-   * Opens a conflict for a task's current escalation, if it has one. Conflicts for the task's earlier escalations are
-   * dropped or scheduled for closing.
-   */
-  #syncEscalations(key: string, isSoleWriter: boolean, nowMs: number): void {
-    const { cases, escalations } = this
-    const escalation = escalations.find(key, this.rules.set.rules)
-    if (escalation !== undefined) {
-      escalations.open.set(escalation.id, [key])
-      this.#addFinding(escalation, isSoleWriter, nowMs)
-    }
-    for (const id of escalations.open.idsOn(key)) {
-      if (id === escalation?.id) continue
-      if (this.#findings.has(id)) this.#findings.drop(id)
-      if (this.held.has(id)) this.held.update(id)
-      if (cases.isRecorded(id)) this.#config.jobs.watch(this.space, id)
-      else escalations.open.set(id, none)
-    }
-  }
-
-  /** Returns the open conflict for a task's current escalation. */
-  escalationOfTask(key: string, nowMs: number): Case | undefined {
-    this.#syncEscalations(key, true, nowMs)
-    const escalation = this.escalations.find(key, this.rules.set.rules)
-    return escalation && this.cases.read(escalation.id)
-  }
-
-  /**
-   * Records a detected conflict, unless it is already known. If the delta deleted an entry, `withDeleted` is a copy of
-   * the finding that also contains the deleted values.
-   */
-  #addFinding(finding: Finding, isSoleWriter: boolean, nowMs: number, withDeleted?: Finding): void {
-    if (!this.writer.isNew(finding)) return
-    const { id, head, branches } = finding
-    this.#audit({ what: 'found', id, rule: head.rule, agent: caseAuthor, details: [...branches.keys()] }, nowMs)
-    this.writer.add(withDeleted ?? finding, isSoleWriter, withDeleted !== undefined, nowMs)
-    if (protectsEntries(head)) this.held.update(id)
-    this.#config.wake(this.writer.wakeAt)
+  /** Call this when a snapshot has changed an entry. `seen` is what this node had before, unless it repaired the entry. */
+  entryMerged(entry: StoredEntry, seen: ReadonlyVector | undefined): void {
+    this.index.valueArrived(entry.key, 0)
+    if (seen !== undefined) this.groups.merged(entry, seen)
   }
 
   /** Call this after a snapshot was merged. */
   merged(nowMs: number): void {
-    this.#contention.reset()
-    this.#detector.forget()
+    this.#edits.clear()
     this.#refreshRules(nowMs)
     this.#defineIndexes()
-    this.writer.dropRecorded()
-    for (const key of this.escalations.open.keys()) this.#syncEscalations(key, false, nowMs)
-    this.#config.requestWork({ kind: 'rescan', space: this.space })
-  }
-
-  /**
-   * Compares one entry of a snapshot with this node's copy of the entry. Any conflicts found are stored in the same
-   * batch as the merge.
-   */
-  #compareMerged(entry: MergedEntry): void {
-    if (isSystemKey(entry.key)) return
-    this.groups.merged(entry)
-    const { rules } = this.rules.set
-    const escalation = entry.key.startsWith(taskPrefix) ? this.escalations.findMerged(entry, rules) : undefined
-    if (escalation !== undefined) this.#findings.addUnnamed([escalation])
-    this.#config.wake(this.writer.wakeAt)
-    if (rules.length === 0) return
-    this.repairs.merged(entry)
-    if (this.repairs.isPending) this.#config.needsRepair()
-    const read = (dot: Dot): Delta | undefined => deltaAt(this.space, dot)
-    if (this.#merging?.with !== entry.theirVector) {
-      this.#merging = { with: entry.theirVector, own: collectLocalDeltas(entry, read) }
-    }
-    const findings = detectSnapshotConflicts(entry, this.#merging.own, rules, read)
-    this.#findings.addUnnamed([...findings, ...this.#unchecked.merged(entry, findings.length > 0)])
-    this.#config.wake(this.writer.wakeAt)
+    this.#requestRescan()
   }
 
   #useRules(): void {
-    const { space } = this
     const { rules } = this.rules.set
     this.groups.useRules(rules)
-    space.observer = {
-      ...this.#details.collectFor(rules),
-      merged: (entry) => this.#compareMerged(entry),
-      ...(rules.length === 0 && { mergedPrefix: taskPrefix }),
-      mergedSystem: (key) => {
-        const id = caseIdOf(key)
-        if (id === undefined) return
-        this.held.changed(id)
-        this.#config.wake(-Infinity)
-      },
-    }
-    const deltaRules = rules.filter(({ kind }) => kind.invariant === undefined)
-    this.#detector = new ConflictDetector(ruleView(space), deltaRules, this.cases)
-    this.#unchecked.use(this.rules.set)
-    if (this.rules.set.version > 0) this.invariants.use(rules)
+    this.#edits = new EditCollisions(ruleView(this.space), rules)
     this.#defineIndexes()
   }
 
@@ -312,27 +244,31 @@ export class SpaceConflicts {
     return true
   }
 
-  /** Sets all indexes of the space: those of its invariants, the declared ones, and that of its tasks. */
+  /** Sets all indexes of the space: those of its rules, the declared ones, and that of its tasks. */
   #defineIndexes(hasTasks: boolean = this.space.indexes.has(taskListingIndex.signature)): void {
-    const { space, invariants } = this
+    const { space, index } = this
     const declared = declaredIndexes(space).map(defineFieldIndex)
     // The rules and the index declarations are entries too, but not data to index.
     const declarations = Number(this.rules.set.version > 0) + Number(declared.length > 0)
     const isEmpty = space.entries.count <= declarations && space.snapshotMerge === undefined
-    const definitions = [...invariants.definitions, ...declared, ...(hasTasks ? [taskListingIndex] : [])]
-    space.indexes.define(definitions, invariants, isEmpty)
+    const definitions = [...index.definitions, ...declared, ...(hasTasks ? [taskListingIndex] : [])]
+    space.indexes.define(definitions, index, isEmpty)
   }
 
   #requestBuild(): void {
     const { space } = this
-    if ((space.indexes.nextScan() ?? space.indexes.obsolete()) !== undefined)
-      this.#config.requestWork({ kind: 'rescan', space })
+    if ((space.indexes.nextScan() ?? space.indexes.obsolete()) !== undefined) this.#requestRescan()
+  }
+
+  #requestRescan(): void {
+    this.#config.requestWork({ kind: 'rescan', space: this.space })
   }
 
   #refreshRules(nowMs: number): void {
     if (this.rules.refresh()) {
+      this.index.use(this.rules.set)
       this.#useRules()
-      this.#config.requestWork({ kind: 'rescan', space: this.space })
+      this.#requestRescan()
     }
     for (const set of this.rules.newlyLost()) {
       const { by, bytes } = set
@@ -347,66 +283,97 @@ export class SpaceConflicts {
     this.#config.audit.append({ ...defaults, ...fact }, nowMs)
   }
 
-  /** Handles a delta that changed rules, index declarations, purge records or cases. */
+  /** Handles a delta that changed rules, index declarations, purge records or the records of conflicts. */
   #systemChanged(event: AppliedDelta, nowMs: number): void {
-    const { space, cases, held, writer } = this
-    const { delta, own } = event
-    for (const { key } of delta.writes) {
+    const { space } = this
+    const { writes, clears } = event.delta
+    for (const key of new Set([...writes, ...clears].map((change) => change.key))) {
       if (key === rulesKey) this.#refreshRules(nowMs)
       if (key === indexesKey) {
         this.#defineIndexes()
         this.#requestBuild()
       }
-      if (!key.startsWith(purgePrefix)) continue
-      for (const purge of purgeType.read(space.entry(key).cells(purgeType.id)).value.purges) this.purged(purge)
+      if (key.startsWith(purgePrefix))
+        for (const purge of purgeType.read(space.entry(key).cells(purgeType.id)).value.purges) this.purged(purge)
+      const id = recordIdOf(key)
+      if (id !== undefined) markRecord(this.index.rows, space, ConflictRecord.read(space, id))
     }
-    for (const [id, cells] of changedCells(space, delta.writes)) {
-      writer.dropIfRecorded(id)
-      const conflict = cells.size === 0 ? undefined : cases.read(id)
-      this.#config.jobs.examine(space, id, conflict)
-      if (cells.size === 0) continue
-      if (!own) writer.caseArrived(nowMs)
-      if (conflict === undefined) continue
-      if (protectsEntries(conflict) || held.has(id)) held.update(id, conflict)
-      if (conflict.decides === 'person' && conflict.state === 'closed') this.#resumePolicies(conflict)
-      // Count the closed conflict in the recurrence statistics. Skip a conflict that `caseAuthor` closed: its writers
-      // turned out to agree, so it did no harm.
-      if (cells.has('decision') && conflict.state === 'closed' && delta.agent !== caseAuthor) {
-        cases.noteClosed(conflict, timeToMs(delta.time))
-      }
-      if (isTaskEscalation(conflict) && conflict.state === 'closed') this.escalations.open.set(id, none)
-      if (cells.has('decision')) this.invariants.closed(conflict)
-      for (const change of changesOf(cells, conflict)) this.#report(event, change, conflict, nowMs)
+    for (const write of writes) {
+      const id = recordIdOf(write.key)
+      if (id !== undefined) this.#recordWritten(event, id, write, nowMs)
     }
   }
 
-  /** Schedules a check of the other cases on the entries of a closed case, whose policies have waited for it. */
-  #resumePolicies(closed: Case): void {
-    for (const key of keysOf(closed)) {
-      for (const id of this.cases.openByKey.idsOn(key)) this.#config.jobs.examine(this.space, id)
-    }
-  }
-
-  #report({ delta, own }: AppliedDelta, change: ConflictEvent['change'], conflict: Case, nowMs: number): void {
-    const { id, rule, severity, revision } = conflict
+  #recordWritten({ delta, own }: AppliedDelta, id: string, write: CellWrite, nowMs: number): void {
     const { agent, reason } = delta
-    const { name: space } = this.space
-    const details = auditDetails(conflict, change, () => this.cases.triage(conflict, nowMs))
-    this.#audit({ what: change, id, rule, agent, reason, revision, dot: dotName(delta), details }, nowMs)
-    this.#config.event({
-      space,
+    const fact = { id, agent, reason, dot: dotName(delta) }
+    const [cell] = asList(valueOfPath(write.path))
+    if (cell !== 'head') this.#config.jobs.examine(this.space, id)
+    const { value } = write
+    const [decision] = cell === 'decision' && value !== undefined ? parseDecision({ ...delta, value }) : none
+    if (decision !== undefined) return this.#decided(id, decision, own, nowMs)
+    const triage = triageEventOf(write)
+    const conflict = triage && this.index.read(id)
+    if (triage === undefined) return
+    this.#audit({ ...fact, what: triage.change, rule: conflict?.rule.name ?? '', details: triage.details }, nowMs)
+    if (conflict !== undefined) this.#config.event({ ...this.#describe(conflict), change: triage.change, local: own })
+  }
+
+  #decided(id: string, decision: Decision, own: boolean, nowMs: number): void {
+    const { agent, reason, revision, choice } = decision
+    const decided = this.index.asDecided(id, (other) => sameDot(other, decision))
+    if (decided === undefined) return
+    const task = decided.rule.kind === question ? { task: idOfTask(decided.subject[1]) } : {}
+    const details = { ...choiceValue(choice), keys: decided.keys, resolves: decided.marks, ...task }
+    const fact = { id, rule: decided.rule.name, agent, reason, revision, dot: dotName(decision), details }
+    this.#audit({ what: 'closed', ...fact }, nowMs)
+    const row = this.index.rows.get(id)
+    const sinceMs = row?.sinceMs || nowMs
+    const transition = row && this.index.refresh(row, nowMs)
+    if (transition !== undefined && transition.kind !== 'closed') return this.#report(transition, nowMs)
+    const by = this.deciderOf(agent)
+    this.#config.event({ ...this.#describe(decided), change: 'closed', local: own, by, waitedMs: nowMs - sinceMs })
+    this.#resumePolicies(decided.keys)
+  }
+
+  /** Checks the other conflicts on these entries again, whose policies may have waited for a person. */
+  #resumePolicies(keys: readonly string[]): void {
+    if (this.rules.set.escalation.policies.length > 0) for (const key of keys) this.index.rows.changed(key)
+  }
+
+  #describe(conflict: DerivedConflict): Omit<ConflictEvent, 'change' | 'local'> {
+    const { id, rule, severity, keys } = conflict
+    const escalationReason = escalationReasonOf(conflict)
+    return {
+      space: this.space.name,
       id,
-      rule,
+      rule: rule.name,
       severity,
-      keys: keysOf(conflict),
-      ...escalationReason(conflict),
-      change,
-      local: own,
-      ...(change === 'closed' && { by: this.deciderOf(agent) }),
-      ...(change === 'closed' &&
-        isTaskEscalation(conflict) && { waitedMs: nowMs - timeToMs(conflict.branches.at(-1)?.time ?? 0) }),
-      ...(change === 'opened' && this.cases.repetition(conflict)),
-    })
+      keys,
+      ...(escalationReason && { escalationReason }),
+    }
+  }
+
+  /** Reports what the state now shows. Conflicts of low severity can be too many for the audit log until they are decided. */
+  #report(transition: Transition, nowMs: number): void {
+    const { space, jobs } = this.#config
+    if (transition.kind === 'closed') {
+      const { id, label, keys, sinceMs } = transition
+      const { rule, severity, escalationReason } = label
+      if (severity !== 'low') this.#audit({ what: 'ended', id, rule, agent: systemAgent, details: { keys } }, nowMs)
+      const about = { space: space.name, id, rule, severity, keys, ...(escalationReason && { escalationReason }) }
+      this.#config.event({ ...about, change: 'closed', local: false, waitedMs: nowMs - sinceMs })
+      jobs.examine(space, id)
+      return this.#resumePolicies(keys)
+    }
+    const { kind, conflict } = transition
+    const { id, rule, severity, keys, marks } = conflict
+    jobs.changed(space, id, kind !== 'touched')
+    if (kind === 'touched') return
+    if (kind === 'opened' && severity !== 'low')
+      this.#audit({ what: kind, id, rule: rule.name, agent: systemAgent, details: { keys, writes: marks } }, nowMs)
+    const repeats = kind === 'opened' && { repeats: repeatsOf(conflict) }
+    this.#config.event({ ...this.#describe(conflict), change: kind, local: false, ...repeats })
   }
 
   deciderOf(agent: string): NonNullable<ConflictEvent['by']> {
@@ -414,44 +381,69 @@ export class SpaceConflicts {
     return includesAgent(this.rules.set.escalation.approvers, agent) ? 'person' : 'agent'
   }
 
-  /**
-   * Writes the cases that are due, unless `mustWait` is set. Returns true if more cases are due than fit in one delta.
-   */
-  write(nowMs: number, wallMs: number, mustWait: boolean): boolean {
-    for (const finding of this.writer.takeUnnamed()) {
-      if (isTaskEscalation(finding.head)) this.#syncEscalations(escalatedTaskKey(finding.head), false, nowMs)
-      else if (finding.head.kind === uncheckedMergeRule.name) this.#addUncheckedFinding(finding, nowMs)
-      else this.#addFinding(finding, false, nowMs)
+  /** Does a bounded amount of the pending work. Returns how soon there is more to do, in milliseconds. */
+  step(wallMs: number): number {
+    // An entry may be merged before the entry that it refers to, so nothing is evaluated until the snapshot is complete.
+    if (this.space.snapshotMerge !== undefined) return retryMs
+    const { rows, dependents } = this.index
+    let rejection = tryWrite(() => this.#recordCollisions(wallMs))
+    dependents.step()
+    for (const row of firstItems(rows.dirty, maxRowsPerStep)) {
+      const transition = this.index.refresh(row, wallMs)
+      if (transition !== undefined) this.#report(transition, wallMs)
+      const [kind, key] = row.subject
+      if (kind === 'entry' && crossedPicks(this.space.entry(key)).length > 0) this.#crossed.add(key)
     }
-    this.invariants.check(nowMs)
-    this.held.updateChanged()
-    this.writer.scheduleLoaded(nowMs)
-    return !mustWait && this.writer.write(nowMs, wallMs)
+    rejection ??= tryWrite(() => this.#undoCrossedPicks(wallMs))
+    if (this.#retention.size > 0) rejection ??= tryWrite(() => this.#retention.step(wallMs))
+    const editsLeftMs = Math.min(keepEditsMs, this.#editsUsedMs + keepEditsMs - wallMs)
+    if (editsLeftMs <= 0) this.#edits.clear()
+    if (rows.dirty.size + dependents.size > 0 || (rejection === undefined && this.#retention.size > 0)) return 0
+    if (rejection !== undefined) return retryMs
+    return this.#edits.isEmpty ? Infinity : editsLeftMs
   }
 
-  /**
-   * Opens a case to report that some rules could not check a merge, because the deltas were no longer in the log. The
-   * nodes on both sides of the merge add their reports to the same case, so one decision covers both.
-   */
-  #addUncheckedFinding(finding: Finding, nowMs: number): void {
-    const { head, branches } = finding
-    const name = new SubjectCases(ruleView(this.space), this.cases, head.rule, head.subject).caseFor([
-      ...branches.values(),
-    ])
-    if (name !== undefined)
-      this.#addFinding({ ...finding, id: name.id, head: { ...head, after: name.after } }, false, nowMs)
+  /** Every node that finds a collision records it. They all write the same cells. */
+  #recordCollisions(nowMs: number): void {
+    const { space, replica } = this.#config
+    for (const [key, collisions] of this.#collisions) {
+      const stored = this.#recordOfEntry(key)
+      const fresh = collisions.filter((each) => stored.get(findingPath(each)).length === 0 && !stored.accepts(each))
+      replica.transact(space, { nowMs, agent: systemAgent, reason: 'conflict' }, (change) => {
+        const writer = fresh.length === 0 ? undefined : new RecordWriter(change, space, ['entry', key], [key])
+        for (const collision of fresh.slice(0, limits.conflictWrites)) writer?.addFinding(collision)
+      })
+      this.#collisions.delete(key)
+    }
   }
 
-  purged(purge: Purge): void {
-    for (const key of purge.keys) this.space.indexes.forget(key)
-    this.#detector.forget()
-    for (const id of this.writer.purge(purge)) if (this.held.has(id)) this.held.update(id)
+  #undoCrossedPicks(nowMs: number): void {
+    for (const key of this.#crossed) {
+      undoCrossedPicks(this.#config.replica, this.space, key, nowMs)
+      this.#crossed.delete(key)
+    }
   }
 
-  /** Call this when the space was deleted. Removes everything that is stored about it. */
-  clear(): void {
-    this.#findings.clear()
-    this.held.clear()
-    this.groups.clear()
+  /** The driver calls this for each record after a `rescan` event, and then `revisited`. */
+  revisit(id: string, wallMs: number): void {
+    const stored = ConflictRecord.read(this.space, id)
+    markRecord(this.index.rows, this.space, stored)
+    if (actionTasks(stored).length > 0) this.#config.jobs.examine(this.space, id)
+    if (this.#isInChargeOfRetention) this.#retention.considerRecord(stored, wallMs)
+  }
+
+  revisited(): void {
+    if (this.#isInChargeOfRetention) this.#retention.considerClaims()
+    if (this.#retention.size > 0) this.#config.wake()
+  }
+
+  get #isInChargeOfRetention(): boolean {
+    const { node, space } = this.#config
+    return rendezvousRank(node, this.#config.livePeers(space), space.id) === 0
+  }
+
+  purged({ keys }: Purge): void {
+    this.#edits.clear()
+    for (const key of keys) this.#collisions.delete(key)
   }
 }

@@ -2,7 +2,7 @@
  * Schedules the follow-up work for a conflict: automatic resolution by a policy, calling a resolver, notifying targets,
  * and running an action. Resolvers and actions run as tasks (see `external-tasks.ts`). A notification is a job, which
  * one node performs for the whole fleet. The first live replica in rendezvous order claims it by writing a `JobStatus`
- * next to the case, and later records the outcome there. Another node takes over if no status appears, or if the
+ * in the conflict's record, and later records the outcome there. Another node takes over if no status appears, or if the
  * claiming node is gone or takes too long.
  *
  * Notifications therefore survive the loss of their node. Without crashes or partitions each is sent once; otherwise it
@@ -17,23 +17,26 @@ import type { Space } from '../../replica/space.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
 import { graceMs, rendezvousRank } from '../../tasks/rendezvous.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
-import { queueKey } from '../system-keys.ts'
-import { keysOf, type Case } from '../record/case.ts'
-import { jobNames, queueType, roundOf, type TriageState } from '../record/case-triage.ts'
 import {
-  parseJobStatus,
+  jobNames,
+  readJobStatus,
   setJobStatus,
-  jobStatusPath,
-  type JobStatus,
   type JobOutcome,
+  type JobStatus,
   type JobStatusUpdate,
 } from '../record/job-status.ts'
 import type { Severity } from '../rules/rule-interface.ts'
 import { conflictGroupKey } from './notification-batching.ts'
-import { actionTask, addExternalTask, externalTaskKey, readExternalTask, type ExternalTask } from './external-tasks.ts'
+import { actionTasks, addExternalTask, externalTaskKey, readExternalTask, type ExternalTask } from './external-tasks.ts'
 import type { PolicyStep } from './escalation-policy.ts'
-import { isTaskEscalation, taskEntry, escalatedTaskKey } from './task-escalations.ts'
-import type { SpaceCases } from './space-cases.ts'
+import type { ConflictIndex } from '../detect/conflict-index.ts'
+import type { Decisions } from './decisions.ts'
+import { systemAgent } from '../system-keys.ts'
+import { ConflictRecord } from '../record/conflict-record.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import type { DerivedConflict } from '../conflict.ts'
+import type { TriageState } from '../record/triage.ts'
+import { taskEntry } from './task-entry.ts'
 
 /** The external endpoints that this node can call. */
 export interface ConflictCapabilities {
@@ -52,17 +55,19 @@ export const noCapabilities: ConflictCapabilities = { targets: 0, resolvers: new
 /** A job that notifies one target. In a conflict storm, notifications with the same `group` are batched. */
 export interface ConflictJob {
   readonly space: string
-  /** The id of the case. */
+  /** The id of the conflict. */
   readonly id: string
-  /** Identifies the job, and its status, among the jobs of the case. */
+  /** Identifies the job, and its status, among the jobs of the conflict. */
   readonly name: string
   readonly level: number
   readonly rule: string
   readonly severity: Severity
   readonly group: string
+  /** The marks of the incident that is reported. Undefined if the job reports a decision. */
+  readonly about: readonly string[] | undefined
 }
 
-interface TrackedCase {
+interface TrackedConflict {
   readonly space: Space
   readonly id: string
   /**
@@ -70,11 +75,11 @@ interface TrackedCase {
    * rendezvous hash order.
    */
   readonly waits: Map<string, number>
-  /** Wall-clock time at which the case was first checked. */
+  /** Wall-clock time at which the conflict was first checked. */
   seenMs: number | undefined
-  /** When one of the case's entries last changed, or when this node first saw that the case could be closed. */
-  changedAtMs: number | undefined
-  /** When to check the case next. */
+  /** When the disputed values last changed. Infinity until the check that follows the change. */
+  changedAtMs: number
+  /** When to check the conflict next. */
   atMs: number
 }
 
@@ -84,7 +89,7 @@ interface DueJob {
 }
 
 interface JobClaim {
-  readonly subject: TrackedCase
+  readonly subject: TrackedConflict
   readonly job: ConflictJob
 }
 
@@ -92,7 +97,7 @@ interface ConflictJobsConfig {
   readonly replica: Replica
   readonly node: string
   readonly capabilities: ConflictCapabilities
-  cases(space: Space): SpaceCases
+  conflicts(space: Space): { readonly index: ConflictIndex; readonly decisions: Decisions }
   livePeers(space: Space): readonly string[]
   /** Called when this node has claimed a job. The job may start once `batch`, which records the claim, is durable. */
   begin(job: ConflictJob, batch: number): void
@@ -101,16 +106,16 @@ interface ConflictJobsConfig {
 }
 
 /** The agent and reason on deltas that write job statuses. They appear in entry histories. */
-const writer = { agent: 'skein', reason: 'conflict job' }
-/** Maximum cases checked in one step: a few milliseconds of work. Untuned. */
+const writer = { agent: systemAgent, reason: 'conflict job' }
+/** Maximum conflicts checked in one step: a few milliseconds of work. Untuned. */
 const maxChecksPerStep = 100
-/** Check times are rounded up to a multiple of this, so that cases due at about the same time are handled together. */
-const tickMs = 1_000
+/** Check times are rounded up to a multiple of this, so that conflicts due at about the same time are handled together. */
+const tickMs = 250
 /**
- * A case closes automatically only after its entries have been unchanged for this long. Without the delay, a hot key
- * would open and close many short-lived cases. Untuned.
+ * Policies and notifications wait until the disputed values have been unchanged for this long. The writes of a healing
+ * partition arrive one by one, and the collisions on a hot key are overwritten at once. Untuned.
  */
-const quietMs = 1_000
+const quietMs = 250
 /**
  * How long a live node has to finish a job that it claimed, before another node takes over. This is longer than a call
  * takes with all its retries.
@@ -144,9 +149,9 @@ const policyGraceMs = 60_000
 
 export class ConflictJobs {
   readonly #config: ConflictJobsConfig
-  readonly #tracked = new Map<string, TrackedCase>()
-  readonly #ready = new Set<TrackedCase>()
-  /** The earliest check time among the cases that are not in `#ready`. */
+  readonly #tracked = new Map<string, TrackedConflict>()
+  readonly #ready = new Set<TrackedConflict>()
+  /** The earliest check time among the conflicts that are not in `#ready`. */
   #nextCheckAt = Infinity
   /** Jobs that this node has claimed since it started and not yet finished. */
   readonly #inProgress = new Map<string, ConflictJob>()
@@ -156,8 +161,8 @@ export class ConflictJobs {
   /** When this node began catching up with its peers in each space, or undefined once it has caught up. */
   #catchUpSince = new WeakMap<Space, number | undefined>()
   /**
-   * Wall-clock time at which this node started or resumed. Other nodes may already have done the jobs of any case
-   * raised before this time.
+   * Wall-clock time at which this node started or resumed. Other nodes may already have done the jobs of any conflict
+   * between earlier writes.
    */
   #startedMs = Infinity
   /**
@@ -177,44 +182,36 @@ export class ConflictJobs {
 
   /** Reports whether this node has no notification targets and the space has no policies for automatic resolution. */
   isIdle(space: Space): boolean {
-    return this.#config.capabilities.targets === 0 && this.#config.cases(space).escalation.policies.length === 0
+    return (
+      this.#config.capabilities.targets === 0 &&
+      this.#config.conflicts(space).decisions.escalation.policies.length === 0
+    )
   }
 
-  /**
-   * Schedules a check of the case if it may need work. This applies even to a node without notification targets or
-   * policies, which must still add the tasks for compensating actions and close task escalations that have ended.
-   */
-  examine(space: Space, id: string, conflict?: Case): void {
-    const cases = this.#config.cases(space)
-    const isEscalation = conflict?.state === 'open' && isTaskEscalation(conflict)
-    if (isEscalation) cases.escalations.open.set(id, [escalatedTaskKey(conflict)])
-    else if (conflict !== undefined) cases.openByKey.set(id, conflict.state === 'open' ? keysOf(conflict) : none)
-    const hasWork = isEscalation || !this.isIdle(space) || needsAction(conflict)
-    if (hasWork || (conflict !== undefined && cases.closeReason(conflict) !== undefined)) this.watch(space, id)
+  /** Schedules a check of a conflict whose record has changed, or that has ended. */
+  examine(space: Space, id: string): void {
+    const hasWork = !this.isIdle(space) || actionTasks(ConflictRecord.read(space, id)).length > 0
+    if (hasWork) this.#watch(space, id)
   }
 
-  /**
-   * Notes a change to an entry of an open case. The case is checked once the entry has been unchanged for `quietMs`.
-   */
-  entryChanged(space: Space, id: string, nowMs: number): void {
-    const subject = this.#track(space, id)
-    subject.changedAtMs = nowMs
-    if (subject.atMs <= nowMs + quietMs + tickMs) return
-    this.#schedule(subject, nowMs + quietMs)
-    this.wakeAt = Math.min(this.wakeAt, this.#nextCheckAt)
+  /** Schedules a check of an open conflict that was evaluated again. `isNew` if its disputed values have changed. */
+  changed(space: Space, id: string, isNew: boolean): void {
+    if (this.isIdle(space)) return
+    // The time of the change is taken at the next check, which is when the clock is read.
+    if (isNew) this.#track(space, id).changedAtMs = Infinity
+    this.#watch(space, id)
   }
 
-  #track(space: Space, id: string): TrackedCase {
+  #track(space: Space, id: string): TrackedConflict {
     let subject = this.#tracked.get(`${space.id} ${id}`)
     if (subject === undefined) {
-      subject = { space, id, waits: new Map(), seenMs: undefined, changedAtMs: undefined, atMs: Infinity }
+      subject = { space, id, waits: new Map(), seenMs: undefined, changedAtMs: -Infinity, atMs: Infinity }
       this.#schedule(subject, Infinity)
     }
     return subject
   }
 
-  /** Schedules an immediate check of a case that may have jobs. */
-  watch(space: Space, id: string): void {
+  #watch(space: Space, id: string): void {
     this.#ready.add(this.#track(space, id))
     this.wakeAt = -Infinity
   }
@@ -237,7 +234,7 @@ export class ConflictJobs {
     this.wakeAt = -Infinity
   }
 
-  /** Checks the cases that are due. `nowMs` is the monotonic clock. */
+  /** Checks the conflicts that are due. `nowMs` is the monotonic clock. */
   due(nowMs: number, wallMs: number): void {
     this.#startedMs = Math.min(this.#startedMs, wallMs)
     this.#clockOffsetMs = nowMs - wallMs
@@ -258,40 +255,33 @@ export class ConflictJobs {
   }
 
   /**
-   * Does whatever is due for one case: closing it, applying a policy, adding a task, or claiming notifications. Returns
-   * when to check the case next, or undefined if nothing is left to do.
+   * Does whatever is due for one conflict: applying a policy, adding a task, or claiming notifications. Returns when to
+   * check it next, or undefined if nothing is left to do.
    */
-  #check(subject: TrackedCase, nowMs: number, wallMs: number): number | undefined {
+  #check(subject: TrackedConflict, nowMs: number, wallMs: number): number | undefined {
     const { space, id } = subject
-    const cases = this.#config.cases(space)
-    const { escalation } = cases
-    const conflict = cases.read(id)
-    if (conflict === undefined || !cases.isRecorded(id)) return undefined
-    // A case can be closed before this node has caught up with its peers. That is safe, because a branch that arrives
-    // later reopens the case, and a concurrent decision takes precedence over an automatic closure.
-    const closeReason = cases.closeReason(conflict)
-    if (closeReason !== undefined) {
-      const dueMs = (subject.changedAtMs ??= nowMs) + (isTaskEscalation(conflict) ? 0 : quietMs)
-      const atMs = this.#turnAt(subject, `end ${conflict.revision}`, id, dueMs, nowMs)
-      if (atMs > nowMs) return atMs
-      return tryWrite(() => cases.close(conflict, closeReason, wallMs)) && nowMs + tickMs
-    }
-    const triage = cases.triage(conflict, wallMs)
-    if (!this.#isCurrent(space, triage.raisedAt, nowMs)) return nowMs + tickMs
-    const keys = keysOf(conflict)
-    const step = cases.step(conflict, triage)
+    subject.changedAtMs = Math.min(subject.changedAtMs, nowMs)
+    if (nowMs < subject.changedAtMs + quietMs) return subject.changedAtMs + quietMs
+    if (space.snapshotMerge !== undefined) return nowMs + tickMs
+    const { index, decisions } = this.#config.conflicts(space)
+    const conflict = index.read(id)
+    if (conflict === undefined) return undefined
+    if (!this.#isCurrent(space, timeToMs(conflict.witnesses.at(-1)?.time ?? 0), nowMs)) return nowMs + tickMs
+    const revision = decisions.revision(conflict)
+    const triage = decisions.triage(conflict, wallMs, revision)
+    const step = decisions.step(conflict, triage)
     const toMonotonic = this.#monotonicOffset(subject, triage.raisedAt, nowMs, wallMs)
     let next = Infinity
     if (step.kind === 'resolve') {
-      const name = `resolve ${conflict.revision}`
+      const name = `resolve ${conflict.signature}`
       const atMs = this.#turnAt(subject, name, id, step.atMs + toMonotonic, nowMs)
       if (atMs > nowMs) next = atMs
       else {
         const { policy, choice } = step
-        const decision = { choice, revision: conflict.revision, agent: `policy:${policy}`, reason: `policy ${policy}` }
-        // The policy's choice may be rejected as invalid for this case. The conflict then stays open, and notifications
+        const decision = { choice, revision, agent: `policy:${policy}`, reason: `policy ${policy}` }
+        // The policy's choice may be rejected as invalid for this conflict. The conflict then stays open, and notifications
         // are sent as usual.
-        const rejection = tryWrite(() => cases.resolve(id, { ...decision, automatic: true }, wallMs))
+        const rejection = tryWrite(() => decisions.resolve(id, { ...decision, automatic: true }, wallMs))
         if (rejection === undefined) return Infinity
         if (rejection.retryable) {
           // The write was rejected temporarily, for example because the disk is slow. Restart this node's wait for its
@@ -301,50 +291,46 @@ export class ConflictJobs {
         }
       }
     }
-    const externalTask =
-      step.kind === 'call-resolver'
-        ? ({ kind: 'resolver', name: step.resolver, conflict: id, key: conflict.revision } as const)
-        : actionTask(conflict)
-    if (externalTask !== undefined) next = Math.min(next, this.#ensureTask(subject, externalTask, nowMs, wallMs))
-    const dueJobs = this.#dueJobs(space, conflict, keys, triage, step, escalation.dueMs[conflict.severity])
+    const tasks = [...actionTasks(conflict.record)]
+    if (step.kind === 'call-resolver')
+      tasks.push({ kind: 'resolver', name: step.resolver, conflict: id, key: conflict.signature })
+    for (const task of tasks) next = Math.min(next, this.#ensureTask(subject, conflict, task, nowMs, wallMs))
+    const dueJobs = this.#dueJobs(space, conflict, triage, step, decisions.escalation.dueMs[conflict.severity])
     for (const due of dueJobs) {
-      next = Math.min(next, this.#tryClaim(subject, { ...due, atMs: due.atMs + toMonotonic }, nowMs, wallMs))
+      next = Math.min(next, this.#tryClaim(subject, conflict, { ...due, atMs: due.atMs + toMonotonic }, nowMs, wallMs))
     }
     if (conflict.state === 'closed' && next === Infinity) return undefined
     // Check again when a snooze expires, because the next notification may then be due and the policies apply again.
     if (triage.snoozed !== undefined) next = Math.min(next, triage.snoozed.untilMs + nowMs - wallMs)
-    return this.isIdle(space) && !needsAction(conflict) ? undefined : next
+    return this.isIdle(space) && next === Infinity ? undefined : next
   }
 
-  /** Yields the jobs of a case, with the wall-clock time at which each is due. */
+  /** Yields the jobs of a conflict, with the wall-clock time at which each is due. */
   *#dueJobs(
     space: Space,
-    conflict: Case,
-    keys: readonly string[],
+    conflict: DerivedConflict,
     triage: TriageState,
     step: PolicyStep,
     dueMs: number,
   ): Generator<DueJob> {
     const { targets } = this.#config.capabilities
-    const { id, rule, severity } = conflict
+    const { id, severity, keys, marks } = conflict
+    const rule = conflict.rule.name
     const common = { space: space.name, id, rule, severity, group: conflictGroupKey(rule, keys) }
-    if (conflict.state === 'closed') {
-      const { key } = actionTask(conflict) ?? {}
-      const isMissing = key !== undefined && this.#readStatus(space, id, jobNames.run(key))?.state === 'missing'
-      // If no node provides the decided action, notify the operators. An action that runs and fails needs no
-      // notification here, because its own task is escalated.
-      if (isMissing && targets > 0) yield { job: { ...common, name: jobNames.missing(key), level: 0 }, atMs: -Infinity }
-      return
+    // If no node provides a decided action, notify the operators. An action that runs and fails needs no notification
+    // here, because its own task is escalated.
+    for (const { key } of targets > 0 ? actionTasks(conflict.record) : none) {
+      if (readJobStatus(conflict, jobNames.run(key))?.state !== 'missing') continue
+      yield { job: { ...common, name: jobNames.missing(key), level: 0, about: undefined }, atMs: -Infinity }
     }
-    if (triage.snoozed !== undefined) return
-    const round = roundOf(conflict)
+    if (conflict.state === 'closed' || triage.snoozed !== undefined) return
     const delayMs = step.kind === 'nothing' ? 0 : Math.max(step.atMs - triage.raisedAt, 0) + policyGraceMs
     const firstAt = triage.raisedAt + delayMs
     // Schedule each notification target by time alone, so that an unreachable target does not prevent later targets
     // from being notified.
     for (let level = 0; level < targets; level++) {
       yield {
-        job: { ...common, name: jobNames.notify(level, round), level },
+        job: { ...common, name: jobNames.notify(level, rule), level, about: marks },
         atMs: level === 0 ? firstAt : Math.max(firstAt, triage.dueAt + (level - 1) * dueMs),
       }
     }
@@ -354,13 +340,19 @@ export class ConflictJobs {
    * Ensures that the task for a resolver or action exists; any node may add it. If no live node starts the task, sets
    * the job's status to `missing`. Returns when to check next, or Infinity if no check is scheduled.
    */
-  #ensureTask(subject: TrackedCase, task: ExternalTask, nowMs: number, wallMs: number): number {
+  #ensureTask(
+    subject: TrackedConflict,
+    conflict: DerivedConflict,
+    task: ExternalTask,
+    nowMs: number,
+    wallMs: number,
+  ): number {
     const { space, id } = subject
     const name = task.kind === 'action' ? jobNames.run(task.key) : jobNames.ask(task.name, task.key)
     const existing = readExternalTask(space, task)
     const phase = existing && phaseOf(existing).kind
     if (phase === 'open' || phase === 'running') this.#config.externalTasks(space)
-    const jobStatus = this.#readStatus(space, id, name)
+    const jobStatus = readJobStatus(conflict, name)
     if (isTerminal(jobStatus) || phase === 'done' || phase === 'cancelled' || phase === 'escalated') return Infinity
     if (phase === 'running') return nowMs + missingMs
     const extraMs = existing === undefined ? 0 : missingMs
@@ -370,7 +362,7 @@ export class ConflictJobs {
       this.#config.replica.transact(space, { nowMs: wallMs, ...writer }, (change) => {
         if (existing === undefined) return addExternalTask(taskEntry(change, space, externalTaskKey(task)), task)
         const update: JobStatusUpdate = { name, node: this.#config.node, state: 'missing', result: task.name }
-        change.run(space.entry(queueKey(id)), queueType, setJobStatus, { update })
+        setJobStatus(this.#config.conflicts(space).decisions.writerOf(change, conflict), update)
       })
     })
     return rejection === undefined && existing !== undefined ? Infinity : nowMs + tickMs
@@ -380,11 +372,17 @@ export class ConflictJobs {
    * Claims a job if it is due and it is this node's turn. Returns when to check next, or Infinity if no check is
    * scheduled.
    */
-  #tryClaim(subject: TrackedCase, { job, atMs }: DueJob, nowMs: number, wallMs: number): number {
-    const { space, id, waits } = subject
+  #tryClaim(
+    subject: TrackedConflict,
+    conflict: DerivedConflict,
+    { job, atMs }: DueJob,
+    nowMs: number,
+    wallMs: number,
+  ): number {
+    const { space, waits } = subject
     const { name } = job
     const { node } = this.#config
-    const jobStatus = this.#readStatus(space, id, name)
+    const jobStatus = readJobStatus(conflict, name)
     if (isTerminal(jobStatus)) return Infinity
     const dueMs = Math.max(atMs, this.#backoffs.get(jobKey(job))?.untilMs ?? -Infinity)
     if (dueMs > nowMs) return dueMs
@@ -418,7 +416,7 @@ export class ConflictJobs {
    * Returns the time at which this node may perform a job that is due. The node that ranks first in rendezvous hash
    * order may act immediately. Every other node waits `graceMs` for each node ahead of it.
    */
-  #turnAt({ space, waits }: TrackedCase, name: string, rendezvous: string, dueMs: number, nowMs: number): number {
+  #turnAt({ space, waits }: TrackedConflict, name: string, rendezvous: string, dueMs: number, nowMs: number): number {
     if (dueMs > nowMs) return dueMs
     let from = waits.get(name)
     if (from === undefined) waits.set(name, (from = nowMs))
@@ -426,18 +424,16 @@ export class ConflictJobs {
   }
 
   /**
-   * Returns the offset that converts a case's wall-clock times to this node's monotonic time. `sinceMs` is when the
-   * case was raised, by the clock of the node that raised it. If that clock runs ahead, `sinceMs` may be later than the
-   * time at which this node first checked the case. The offset then treats the case as raised at the time of that first
-   * check.
+   * Returns the offset that converts a conflict's wall-clock times to this node's monotonic time. `sinceMs` is when it was
+   * raised. If the clock has been set back since, the conflict counts as raised when this node first checked it.
    */
-  #monotonicOffset(subject: TrackedCase, sinceMs: number, nowMs: number, wallMs: number): number {
+  #monotonicOffset(subject: TrackedConflict, sinceMs: number, nowMs: number, wallMs: number): number {
     return nowMs - wallMs - Math.max(0, sinceMs - (subject.seenMs ??= wallMs))
   }
 
   /**
-   * Reports whether this node is up to date enough to run the jobs of a case raised at `sinceMs`. If the case predates
-   * this node's start, other nodes may already have run them. The node must then first catch up with the live members,
+   * Reports whether this node is up to date enough to run the jobs of a conflict whose last write was at `sinceMs`. If that
+   * predates this node's start, other nodes may already have run them. The node must then first catch up with the live members,
    * but it waits at most `maxCatchUpMs`.
    */
   #isCurrent(space: Space, sinceMs: number, nowMs: number): boolean {
@@ -470,8 +466,8 @@ export class ConflictJobs {
       if (space === undefined) continue
       const owned = spaceJobs.filter((job) => this.#readStatus(space, job.id, job.name)?.node === node)
       if (state === undefined) this.#backOff(owned, wallMs + this.#clockOffsetMs)
-      for (let at = 0; at < owned.length; at += limits.casesPerDelta) {
-        const chunk = owned.slice(at, at + limits.casesPerDelta)
+      for (let at = 0; at < owned.length; at += limits.conflictsPerDelta) {
+        const chunk = owned.slice(at, at + limits.conflictsPerDelta)
         batch = this.#write(space, chunk, { state, node, result }, wallMs)
       }
       // Remove the jobs from `#inProgress` only after their outcome is written. If the write throws, the jobs stay
@@ -486,8 +482,10 @@ export class ConflictJobs {
 
   #write(space: Space, jobs: readonly ConflictJob[], update: Omit<JobStatusUpdate, 'name'>, wallMs: number): number {
     const { batch } = this.#config.replica.transact(space, { nowMs: wallMs, ...writer }, (change) => {
-      for (const { id, name } of jobs) {
-        change.run(space.entry(queueKey(id)), queueType, setJobStatus, { update: { name, ...update } })
+      const { index, decisions } = this.#config.conflicts(space)
+      for (const { id, name, about } of jobs) {
+        const conflict = index.read(id)
+        if (conflict !== undefined) setJobStatus(decisions.writerOf(change, conflict), { name, about, ...update })
       }
     })
     return batch
@@ -501,6 +499,11 @@ export class ConflictJobs {
     }
   }
 
+  /** Forgets jobs that this node has claimed but no longer owns, so that it can claim them for a later incident. */
+  release(jobs: readonly ConflictJob[]): void {
+    for (const job of jobs) this.#inProgress.delete(jobKey(job))
+  }
+
   /** Reports whether this node still owns the job and should run it now. */
   isOwn(job: ConflictJob): boolean {
     const space = this.#config.replica.find(job.space)
@@ -509,7 +512,8 @@ export class ConflictJobs {
   }
 
   #readStatus(space: Space, id: string, name: string): JobStatus | undefined {
-    return parseJobStatus(name, space.entry(queueKey(id)).cells(queueType.id).get(jobStatusPath(name)))
+    const conflict = this.#config.conflicts(space).index.read(id)
+    return conflict && readJobStatus(conflict, name)
   }
 
   #claim(space: Space, claims: readonly JobClaim[], nowMs: number, wallMs: number): void {
@@ -526,7 +530,7 @@ export class ConflictJobs {
     this.#config.begin(job, batch)
   }
 
-  #schedule(subject: TrackedCase, atMs: number): void {
+  #schedule(subject: TrackedConflict, atMs: number): void {
     this.#tracked.set(`${subject.space.id} ${subject.id}`, subject)
     subject.atMs = Math.ceil(atMs / tickMs) * tickMs
     this.#nextCheckAt = Math.min(this.#nextCheckAt, subject.atMs)
@@ -540,7 +544,7 @@ export class ConflictJobs {
     }
   }
 
-  #forget(subject: TrackedCase): void {
+  #forget(subject: TrackedConflict): void {
     this.#tracked.delete(`${subject.space.id} ${subject.id}`)
     this.#ready.delete(subject)
   }
@@ -559,10 +563,6 @@ export function tryWrite(write: () => void): SkeinError | undefined {
 
 export function jobKey({ space, id, name }: ConflictJob): string {
   return `${space} ${id} ${name}`
-}
-
-function needsAction(conflict: Case | undefined): boolean {
-  return conflict?.state === 'closed' && conflict.decisions.at(-1)?.choice.kind === 'compensate'
 }
 
 /** Reports whether a job is done, has failed, or cannot be run by any node. */

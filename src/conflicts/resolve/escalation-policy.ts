@@ -6,33 +6,47 @@
  *
  * Automatic resolution never overrules a human:
  *
- * - It skips a case that is acknowledged, assigned or snoozed, or that is not completely recorded.
- * - If a human has decided the case before, only the `person` policy acts, and it repeats the human's decision.
- * - If a rule requires a human, only a policy that names the rule may resolve its conflicts. Meanwhile, no
- *   policy resolves the conflicts that other rules raise on the same entries (`SpaceCases.step`).
+ * - It skips a conflict that is acknowledged, assigned or snoozed.
+ * - If a human has decided the incident, or two decisions differ, only the `person` policy acts. It repeats the human's
+ *   decision.
+ * - If a rule requires a human, only a policy that names the rule may resolve its conflicts or change what it watches.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
-import { isObject, asList, type Value } from '../../base/encoding/value.ts'
-import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import { asList, isObject, type Value } from '../../base/encoding/value.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
-import type { Branch, Case } from '../record/case.ts'
-import { isTaskEscalation } from './task-escalations.ts'
-import { defaultDueMs, type DueTimes, type TriageState, type Proposal } from '../record/case-triage.ts'
-import { canPick } from './stage-decision.ts'
-import { isTextCase } from './text-versions.ts'
+import { defaultDueMs, type DueTimes, type Proposal, type TriageState } from '../record/triage.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { invalidSetting, nonEmptyString, nonEmptyStringList } from '../rules/common-setting-schemas.ts'
-import { check, count, parseLenient, listOf, number, object, oneOf, string, integer } from '../../base/schema.ts'
-import type { Schema, ValueOf } from '../../base/schema.ts'
+import {
+  check,
+  count,
+  integer,
+  listOf,
+  number,
+  object,
+  oneOf,
+  parseLenient,
+  string,
+  type Schema,
+  type ValueOf,
+} from '../../base/schema.ts'
+import { byStrictness, type DerivedConflict, type Reason, type Side } from '../conflict.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { jobNames, readJobStatus } from '../record/job-status.ts'
+import { question } from '../rules/task-escalation.ts'
+import type { Decision } from '../record/conflict-record.ts'
+import { textOverlap } from '../rules/text.ts'
+import { deletion } from '../rules/deletion.ts'
+import { canPick } from './pick.ts'
 
 /**
  * How a policy can resolve a conflict:
  * - `accept`: apply a proposal.
  * - `person`: a human's decision or write wins over concurrent writes by agents.
- * - `keep-first`, `keep-last`: pick the branch that was written first or last.
+ * - `keep-first`, `keep-last`: pick the side whose newest disputed value is the oldest or the newest.
  * - `compensate`: run an action that undoes an external effect.
  */
 export const policyResolutions = [
@@ -187,7 +201,7 @@ function needsHumanReview(repeats: number): boolean {
   return repeats > 0 && Number.isInteger(Math.log2(repeats / limits.repeatedConflicts))
 }
 
-/** What the policies do next about an open case. */
+/** What the policies do next about an open conflict. */
 export type PolicyStep =
   | { readonly kind: 'resolve'; readonly policy: string; readonly choice: Choice; readonly atMs: number }
   /** Call a resolver. The policies listed after this one wait until the resolver has responded or failed. */
@@ -197,73 +211,75 @@ export type PolicyStep =
 const nothing: PolicyStep = { kind: 'nothing' }
 
 interface PolicyInputs {
-  /** Reports whether a resolver has already responded or failed for this revision. */
-  readonly wasCalled: (resolver: string) => boolean
-  /** The branches that may be picked, oldest first. */
-  readonly sides: () => readonly Branch[]
+  /** Reports whether a choice could end or prevent a conflict that requires a person, other than those of these rules. */
+  readonly isReserved: (choice: Choice, except: readonly string[]) => boolean
 }
 
 export function nextPolicyStep(
-  conflict: Case,
-  keys: readonly string[],
+  conflict: DerivedConflict,
   triage: TriageState,
   { approvers, policies }: EscalationPolicy,
-  repeats: number,
-  { wasCalled, sides }: PolicyInputs,
+  { isReserved }: PolicyInputs,
 ): PolicyStep {
   const isBeingHandled = (triage.snoozed ?? triage.owner ?? triage.acknowledged) !== undefined
-  if (conflict.state !== 'open' || conflict.isTruncated || needsHumanReview(repeats) || isBeingHandled) return nothing
+  if (conflict.state !== 'open' || needsHumanReview(repeatsOf(conflict)) || isBeingHandled) return nothing
   for (const policy of policies) {
-    if (!applies(policy, conflict, keys)) continue
-    const choice = choiceBy(policy, conflict, triage, approvers, sides)
-    if (choice !== undefined) {
+    if (!applies(policy, conflict)) continue
+    const choice = choiceBy(policy, conflict, triage, approvers)
+    if (choice !== undefined && !isReserved(choice, policy.rules ?? none)) {
       return { kind: 'resolve', policy: policy.name, choice, atMs: triage.raisedAt + policy.afterMs }
     }
     const { resolver } = policy
-    if (resolver !== undefined && mayDecide(conflict, approvers) && !wasCalled(resolver)) {
+    if (resolver === undefined || !mayDecide(conflict, approvers)) continue
+    const call = readJobStatus(conflict, jobNames.ask(resolver, conflict.signature))
+    if ((call?.state ?? 'taken') === 'taken')
       return { kind: 'call-resolver', policy: policy.name, resolver, atMs: triage.raisedAt }
-    }
   }
   return nothing
+}
+
+/** Returns how often the subject was decided before. A task that is escalated several times does not count. */
+export function repeatsOf({ rule, record, state }: DerivedConflict): number {
+  return rule.kind === question ? 0 : record.decisions.length - (state === 'closed' ? 1 : 0)
 }
 
 /** The only kinds of automatic resolution that may decide a task escalation. */
 const escalationResolutions: readonly string[] = ['accept', 'person']
 
-function applies(
-  { resolution, rules, severities: allowedSeverities, prefix }: Policy,
-  conflict: Case,
-  keys: readonly string[],
-): boolean {
-  if (isTaskEscalation(conflict) && !escalationResolutions.includes(resolution)) return false
-  if (rules === undefined ? conflict.decides === 'person' : !rules.includes(conflict.rule)) return false
-  if (allowedSeverities !== undefined && !allowedSeverities.includes(conflict.severity)) return false
-  return keys.every((key) => key.startsWith(prefix))
+/** A policy that lists rules must list those of all reasons, except more lenient ones that require no person. */
+function applies({ resolution, rules, severities: allowed, prefix }: Policy, conflict: DerivedConflict): boolean {
+  if (conflict.rule.kind === question && !escalationResolutions.includes(resolution)) return false
+  const isCovered = ({ rule }: Reason): boolean =>
+    rules?.includes(rule.name) === true ||
+    (rule.decides !== 'person' && (rules === undefined || byStrictness(conflict.rule, rule) < 0))
+  if (!conflict.reasons.every(isCovered) || allowed?.includes(conflict.severity) === false) return false
+  return conflict.keys.every((key) => key.startsWith(prefix))
 }
 
-/**
- * Reports whether a policy may decide the case. It may if no human has decided the case before, and no two concurrent
- * decisions differ.
- */
-function mayDecide({ decisions, contradictory }: Case, approvers: readonly string[]): boolean {
-  return !contradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))
+/** Returns the decisions on the present incident, which did not end it or were contradicted. */
+function earlierDecisions(conflict: DerivedConflict): readonly Decision[] {
+  const { rivalDecisions, decisions } = conflict.record
+  return conflict.isContradictory ? rivalDecisions : decisions.filter(({ marks }) => conflict.hasAnyOf(marks))
+}
+
+function mayDecide(conflict: DerivedConflict, approvers: readonly string[]): boolean {
+  return !conflict.isContradictory && !earlierDecisions(conflict).some(({ agent }) => includesAgent(approvers, agent))
 }
 
 function choiceBy(
   policy: Policy,
-  conflict: Case,
+  conflict: DerivedConflict,
   triage: TriageState,
   approvers: readonly string[],
-  sides: PolicyInputs['sides'],
 ): Choice | undefined {
-  if (policy.resolution === 'person') return humanChoice(conflict, approvers, sides)
+  if (policy.resolution === 'person') return humanChoice(conflict, approvers)
   if (!mayDecide(conflict, approvers)) return undefined
   switch (policy.resolution) {
     case 'accept':
       return acceptedChoice(policy, triage.proposals)
     case 'keep-first':
     case 'keep-last':
-      return mayPickByRule(conflict) ? pick(sides().at(policy.resolution === 'keep-first' ? 0 : -1)) : undefined
+      return pick(pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1))
     case 'compensate':
       return { kind: 'compensate', action: policy.action as string }
     case 'keep-both':
@@ -290,34 +306,30 @@ function unanimousChoice(all: readonly { readonly choice: Choice }[]): Choice | 
 }
 
 /**
- * Returns the choice of the `person` policy, which lets humans win over agents. If humans have decided the case before
- * and all agree, their choice is repeated. If no human has decided, the policy considers the branches written by
- * humans, ignoring those that a human later overwrote. It picks one only if exactly one remains.
+ * Returns the choice of the `person` policy, which lets humans win over agents. It repeats the decision of humans that an
+ * agent has concurrently contradicted. Otherwise it picks the side that a human wrote, if there is exactly one.
  */
-function humanChoice(conflict: Case, approvers: readonly string[], sides: PolicyInputs['sides']): Choice | undefined {
-  const isByHuman = ({ agent }: { readonly agent: string }): boolean => includesAgent(approvers, agent)
-  const decided = conflict.decisions.filter(isByHuman)
-  const last = decided.at(-1)
-  if (last !== undefined) {
-    // Make no automatic choice if another human wrote a branch that is still unresolved, because the two humans may
-    // disagree.
-    if (conflict.unresolved.some((branch) => branch.agent !== last.agent && isByHuman(branch))) return undefined
-    // Never repeat a decision that applies operations. They were meant for the values at the time of that decision.
-    return last.choice.operations === undefined ? unanimousChoice(decided) : undefined
+function humanChoice(conflict: DerivedConflict, approvers: readonly string[]): Choice | undefined {
+  const isByHuman = ({ agent = '' }: Pick<Side, 'agent'>): boolean => includesAgent(approvers, agent)
+  const decided = earlierDecisions(conflict).filter(isByHuman)
+  if (decided.length > 0 || conflict.isContradictory) {
+    const choice = conflict.isContradictory ? unanimousChoice(decided) : undefined
+    // Operations were meant for the values at the time of the decision.
+    return choice?.operations === undefined ? choice : undefined
   }
-  if (!mayPickByRule(conflict)) return undefined
-  const written = sides().filter(isByHuman)
-  const current = written.filter(
-    (branch) => !written.some(({ parts }) => parts.some(({ supersedes }) => hasDot(supersedes, branch))),
-  )
-  return current.length === 1 ? pick(current[0]) : undefined
+  const written = pickableSides(conflict).filter(isByHuman)
+  return written.length === 1 ? pick(written[0]) : undefined
 }
 
-/** A policy never picks a version of a text by itself, because that would delete what a person has typed. */
-function mayPickByRule(conflict: Case): boolean {
-  return canPick(conflict) && !isTextCase(conflict)
+/**
+ * A policy never picks a version of a text by itself, because that would delete what a person has typed. Nor does it
+ * choose between an update and a deletion, whose time and author the state does not show.
+ */
+function pickableSides(conflict: DerivedConflict): readonly Side[] {
+  const needsJudgement = conflict.reasons.some(({ rule: { kind } }) => kind === textOverlap || kind === deletion)
+  return needsJudgement ? none : conflict.sides.filter((side) => canPick(conflict, side))
 }
 
-function pick(branch: Branch | undefined): Choice | undefined {
-  return branch && { kind: 'pick', branch: { origin: branch.origin, seq: branch.seq } }
+function pick(side: Side | undefined): Choice | undefined {
+  return side && { kind: 'pick', side: side.name }
 }

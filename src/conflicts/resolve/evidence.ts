@@ -1,106 +1,109 @@
-/**
- * The evidence for a case: everything needed to decide it, on one screen for an operator or in one JSON document for an
- * agent.
- */
-import { equalBytes } from '../../base/encoding/bytes.ts'
-import { limits } from '../../base/limits.ts'
+/** A conflict as users see it: everything needed to decide it, on one screen for an operator or in one document for an agent. */
+import { none } from '../../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
-import { listText } from '../../base/text/format.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { hasDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
-import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import { written, type Written } from '../../crdt/crdt-type-interface.ts'
-import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
-import { typeOf } from '../../crdt/types/all-types.ts'
-import { duplicateRisk } from '../../tasks/escalation-choices.ts'
-import { taskView, type TaskView } from '../../tasks/task-view.ts'
-import { keysOf, type Branch, type BranchPart, type Case } from '../record/case.ts'
-import { snapshotMergeRule } from '../detect/snapshot-conflicts.ts'
-import { uncheckedMergeRule } from '../detect/unchecked-merges.ts'
-import { plainDot } from '../dot-codec.ts'
-import { dot } from '../record/choice.ts'
-import { decisionFields, triageFields, type TriageState } from '../record/case-triage.ts'
-import { hasFields } from '../rules/deletion.ts'
-import type { SpaceView } from '../rules/space-view.ts'
-import { siblingsAt } from './disputed-cells.ts'
-import { deletedSpace } from '../record/deleted-space-writes.ts'
-import { escalationReason, isTaskEscalation } from './task-escalations.ts'
-import { canPick, canWriteValue } from './stage-decision.ts'
-import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule-interface.ts'
-import { passage } from '../meaning/edited-passages.ts'
-import { conflictVerdict } from '../record/raised-case-verdicts.ts'
-import { meaning, agentRaisedRule } from '../rules/meaning.ts'
-import { question } from '../rules/task-escalation.ts'
-import { ruleKind } from '../rules/all-rules.ts'
+import { limits } from '../../base/limits.ts'
 import {
+  boolean,
+  integer,
   jsonValue,
   listOf,
   object,
   oneOf,
   string,
-  boolean,
-  integer,
   type Serializable,
   type ValueOf,
 } from '../../base/schema.ts'
+import { listText } from '../../base/text/format.ts'
+import type { Premise } from '../../crdt/based-on.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import { fitsInto, valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { claim, claimAfterSettling } from '../../crdt/types/claim.ts'
+import { record } from '../../crdt/types/record.ts'
+import { covers, type Dot } from '../../crdt/version-vector.ts'
+import { duplicateRisk } from '../../tasks/escalation-choices.ts'
+import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
+import { deletionSide, keysOf, type DerivedConflict, type Reason, type Side, type Witness } from '../conflict.ts'
+import { plainDot } from '../dot-codec.ts'
+import { passage } from '../meaning/edited-passages.ts'
+import { loggedWrite, writtenValue } from '../meaning/load-written-values.ts'
+import { dot } from '../record/choice.ts'
+import { decisionFields, triageFields, type TriageState } from '../record/triage.ts'
+import { conflictVerdict, listVerdicts } from '../record/verdicts.ts'
+import { deletion } from '../rules/deletion.ts'
+import { fieldNamesOf } from '../rules/delta-edits.ts'
+import { doubleClaim } from '../rules/double-claim.ts'
+import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule-interface.ts'
+import type { SpaceView } from '../rules/space-view.ts'
+import { stale } from '../rules/stale-premise.ts'
+import { escalationReasonOf, question, readEscalation } from '../rules/task-escalation.ts'
+import { textOverlap } from '../rules/text.ts'
+import { repeatsOf } from './escalation-policy.ts'
+import { canPick, cellsAfterPick } from './pick.ts'
+import { canWriteValue } from './stage-decision.ts'
+import { passagesOfConflict } from './text-versions.ts'
 
-const changedPart = object({
+const disputedValue = object({
   key: string,
   type: string,
-  path: jsonValue,
-  act: string,
+  path: { ...jsonValue, description: 'For a record: the names that lead to the field.' },
   'value?': jsonValue,
-  omittedBytes: { ...integer, description: 'The size of a value that was too long to record, otherwise 0.' },
-  supersedes: listOf(dot),
-})
-export interface PartEvidence extends Serializable<ValueOf<typeof changedPart>> {}
-
-export const branchEvidence = object({
-  dot: { ...dot, description: 'Identifies the branch. Pass it to `pick`.' },
-  agent: string,
-  'reason?': string,
+  omittedBytes: { ...integer, description: 'The size of a value that is too long to show, otherwise 0.' },
+  dot,
   at: integer,
-  changes: { ...listOf(changedPart), description: "The branch's changes to the subject of the conflict." },
-  otherChanges: { ...listOf(changedPart), description: "The branch's other changes to the same entries." },
-  hadSeen: {
-    ...listOf(dot),
-    description: 'The deltas from other origins that the writer had received since its previous write.',
-  },
-  'supersededBy?': dot,
-  isResolved: boolean,
 })
-export interface BranchEvidence extends Serializable<ValueOf<typeof branchEvidence>> {}
 
-/** One cell, and the change that each branch made to it. */
-export const disputedCell = object({
+export interface DisputedValue extends Serializable<ValueOf<typeof disputedValue>> {}
+
+const entryPreview = object({
   key: string,
-  type: string,
-  path: jsonValue,
-  agreed: { ...boolean, description: 'All branches wrote the same result to this cell.' },
-  before: {
-    ...listOf(object({ dot, agent: string, at: integer, 'value?': jsonValue })),
-    description: 'The previous values, where the log still has them.',
-  },
-  branches: listOf(object({ dot, act: string, 'value?': jsonValue })),
-  current: {
-    ...listOf(object({ dot, agent: string, at: integer, 'value?': jsonValue })),
-    description:
-      'For an open conflict on a record or register: the current values of the cell, with the visible one last. Long values are omitted.',
-  },
+  exists: boolean,
+  'value?': { ...jsonValue, description: 'What a read returns. Omitted for a document and for a large entry.' },
 })
-export interface Difference extends Serializable<ValueOf<typeof disputedCell>> {}
 
-export type PreviousValue = Written<Value | undefined>
+export interface EntryPreview extends Serializable<ValueOf<typeof entryPreview>> {}
 
-const decision = object({ ...decisionFields, resolves: listOf(dot) })
+export const conflictSide = object({
+  name: { ...string, description: "Pass it to `pick`. It is the agent's name, or `deletion`." },
+  'agent?': string,
+  'at?': { ...integer, description: 'The time of its newest value.' },
+  values: { ...listOf(disputedValue), description: 'Its values that are in dispute.' },
+  canPick: boolean,
+  'result?': { ...listOf(entryPreview), description: 'The entries as picking this side would leave them.' },
+})
+
+export interface ConflictSide extends Serializable<ValueOf<typeof conflictSide>> {}
+
+const conflictReason = object({ rule: string, kind: string, severity: oneOf(severities), description: string })
+
+export interface ConflictReason extends ValueOf<typeof conflictReason> {}
+
+const premiseChange = object({
+  key: string,
+  path: jsonValue,
+  'read?': {
+    ...jsonValue,
+    description: 'The value that was read. Omitted if there was none, or the log no longer has it.',
+  },
+  'actual?': { ...jsonValue, description: 'The value that had replaced it by the time of the write.' },
+  agent: { ...string, description: 'The agent that wrote `actual`.' },
+  at: integer,
+})
+
+export interface PremiseChange extends Serializable<ValueOf<typeof premiseChange>> {}
+
+const decision = object(decisionFields)
+
 export interface DecisionEvidence extends Serializable<ValueOf<typeof decision>> {}
 
 export const conflictFields = {
   space: string,
-  id: string,
-  rule: string,
+  id: { ...string, description: 'The same on every node, and for every conflict on the same entry.' },
+  rule: { ...string, description: 'The strictest rule among the reasons.' },
   kind: string,
   description: { ...string, description: 'A description of this kind of conflict.' },
+  reasons: { ...listOf(conflictReason), description: 'Everything that is wrong, the strictest rule first.' },
   summary: { ...string, description: 'What happened, naming the agents and entries involved.' },
   severity: oneOf(severities),
   safe: oneOf(safeOutcomes, 'How the entries are treated until the conflict is decided.'),
@@ -108,18 +111,23 @@ export const conflictFields = {
   state: oneOf(['open', 'closed']),
   revision: {
     ...string,
-    description:
-      'Changes with each branch, each decision, and each write to one of the entries, except in a `text` conflict.',
+    description: 'Changes with each decision and each write to one of the entries, other than typing in a document.',
   },
-  subject: listOf(jsonValue),
   'task?': {
     ...taskView,
     description: 'For an open task escalation: the task, with its attempts and the available options.',
   },
   keys: { ...listOf(string), description: 'The keys of the entries involved.' },
-  branches: listOf(branchEvidence),
-  isTruncated: { ...boolean, description: 'There were more branches than the case records.' },
-  differences: listOf(disputedCell),
+  sides: { ...listOf(conflictSide), description: 'Ordered by their newest values, oldest first.' },
+  isTruncated: { ...boolean, description: 'More values are in dispute than are shown.' },
+  current: {
+    ...listOf(entryPreview),
+    description: 'The entries of an open conflict as they are now, and as `keep-both` and `dismiss` leave them.',
+  },
+  'premises?': {
+    ...listOf(premiseChange),
+    description: 'For a `stale` conflict that is read by its id: what the author read, and what was true by then.',
+  },
   'passages?': {
     ...listOf(passage),
     description:
@@ -129,200 +137,198 @@ export const conflictFields = {
     ...listOf(conflictVerdict),
     description: 'The agents or detector that raised the conflict, with their reasons.',
   },
-  duplicateRisk: oneOf(['none', 'high'], '`high`: each branch may have had an external effect.'),
+  duplicateRisk: oneOf(['none', 'high'], '`high`: each side may have had an external effect.'),
   advice: { ...string, description: 'What to do next.' },
-  canPick: { ...boolean, description: '`pick` is allowed: one side can win in all disputed fields.' },
   canWriteValue: { ...boolean, description: '`write` with a value is allowed: the conflict is about a single value.' },
-  decisions: listOf(decision),
-  contradictory: boolean,
-  repeats: { ...integer, description: 'The number of earlier decisions on this subject.' },
-  similar: {
-    ...integer,
-    description:
-      'The number of conflicts with the same rule and key prefix that this node saw closed in the preceding day.',
+  decisions: {
+    ...listOf(decision),
+    description: 'The decisions on this subject that are still on record, oldest first.',
   },
+  contradictory: { ...boolean, description: 'The conflict is open because two concurrent decisions differ.' },
+  repeats: { ...integer, description: 'The number of earlier decisions on this subject.' },
   isEscalated: {
     ...boolean,
     description: 'The conflict blocks writes and no policy or resolver will decide it, so it needs an approver.',
   },
   isRepeated: { ...boolean, description: 'The conflict recurs so often that its cause should be fixed.' },
-  firstAt: integer,
-  lastAt: integer,
   ...triageFields,
 }
+
 export const conflict = { ...object(conflictFields), title: 'Conflict' }
+
 export interface Conflict extends Serializable<ValueOf<typeof conflict>> {}
 
+/** Entries that a conflict previews, and the stored bytes of an entry whose value is shown. Untuned. */
+const maxPreviews = 8
+const maxPreviewBytes = 16_384
+/** Total bytes of the long values that a resolver receives in full. Untuned. */
+const maxFullValueBytes = 4_194_304
+/** Overwrites of one cell that are traced back through the log to the value that was read. Untuned. */
+const maxTracedWrites = 64
+
+export interface EvidenceOptions {
+  /** Adds what takes the log or a copy of a document to build, which is too costly for a listing. */
+  readonly hasDetails?: boolean
+  /** Includes long values, as far as the entries or the log have them. */
+  readonly hasFullValues?: boolean
+}
+
 export function buildEvidence(
-  space: Pick<SpaceView, 'entry'> & { readonly name: string },
-  conflictCase: Case,
-  { repeats, similar, isEscalated }: Pick<Conflict, 'repeats' | 'similar' | 'isEscalated'>,
-  triage: TriageState,
-  task?: TaskView,
+  space: SpaceView & { readonly name: string },
+  derived: DerivedConflict,
+  { revision, triage, isEscalated }: Pick<Conflict, 'revision' | 'isEscalated'> & { readonly triage: TriageState },
+  { hasDetails = false, hasFullValues = false }: EvidenceOptions,
 ): Conflict {
-  const kind: Partial<RuleKind> | undefined =
-    [snapshotMergeRule, deletedSpace, agentRaisedRule, uncheckedMergeRule].find(
-      ({ name }) => name === conflictCase.kind,
-    ) ?? ruleKind(conflictCase.kind)
-  const { branches, decisions, unresolved, ancestors: _, target: __, after: ___, ...facts } = conflictCase
-  // Never mark a task escalation as a recurring conflict, because it is normal for many tasks to wait for approval.
-  const isRepeated =
-    !isTaskEscalation(conflictCase) && (repeats >= limits.repeatedConflicts || similar >= limits.similarConflicts)
-  const times = branches.map(({ time }) => timeToMs(time))
-  const keys = keysOf(conflictCase)
-  const description = kind?.description ?? 'detected by a rule that this version does not know'
+  const { id, rule, state, keys, severity, safe, decides, isContradictory } = derived
+  const isOpen = state === 'open'
+  const task = isOpen && rule.kind === question ? escalatedTask(space, derived.subject[1]) : undefined
+  const repeats = repeatsOf(derived)
+  const isRepeated = repeats >= limits.repeatedConflicts
+  const verdicts = listVerdicts(derived)
+  const budget = { leftBytes: hasFullValues ? maxFullValueBytes : 0 }
+  const sides = derived.sides.map((side) => describeSide(space, derived, side, budget))
+  const hasDetailsOf = (kind: RuleKind): boolean => hasDetails && isOpen && derived.reasonsOf(kind).length > 0
+  const hasEffects = derived.reasons.some((reason) => reason.rule.kind.hasExternalEffects === true)
   return {
     ...triage,
     // A task escalation names a default owner. An explicit assignment of the conflict takes precedence.
     owner: triage.owner ?? task?.escalation?.owner,
-    space: space.name,
-    ...facts,
-    description,
-    summary: task === undefined ? summaryOf(conflictCase, keys, description) : `${task.id}: ${task.summary}`,
+    ...{ space: space.name, id, rule: rule.name, kind: rule.kind.name, description: rule.kind.description },
+    reasons: describeReasons(derived),
+    summary: task === undefined ? summaryOf(derived) : `${task.id}: ${task.summary}`,
+    ...{ severity, safe, decides, state, revision, keys, sides },
     ...(task !== undefined && { task }),
-    keys,
-    branches: branches.map((branch) => {
-      const later = branches.find((other) => replaces(other, branch))
-      return {
-        dot: plainDot(branch),
-        agent: branch.agent,
-        reason: branch.reason,
-        at: timeToMs(branch.time),
-        changes: branch.parts.map(partEvidence),
-        otherChanges: branch.otherChanges.map(partEvidence),
-        hadSeen: branch.newlySeen,
-        supersededBy: later && plainDot(later),
-        isResolved: !unresolved.includes(branch),
-      }
+    isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),
+    current: isOpen && task === undefined ? previewEntries(space, derived, undefined) : none,
+    ...(hasDetailsOf(stale) && { premises: describePremises(space, derived) }),
+    ...(hasDetailsOf(textOverlap) && { passages: passagesOfConflict(space, derived) }),
+    ...(verdicts.length > 0 && { verdicts }),
+    duplicateRisk: rule.kind === question ? duplicateRisk(escalationReasonOf(derived)) : hasEffects ? 'high' : 'none',
+    advice: task?.escalation?.advice ?? adviceOf(derived, isRepeated),
+    canWriteValue: canWriteValue(derived),
+    decisions: derived.record.decisions.map(({ choice, agent, reason, time, ...decided }) => {
+      return { dot: plainDot(decided), choice, agent, at: timeToMs(time), reason, revision: decided.revision }
     }),
-    differences: differencesOf(space, conflictCase),
-    duplicateRisk: isTaskEscalation(conflictCase)
-      ? duplicateRisk(escalationReason(conflictCase).escalationReason)
-      : kind?.hasExternalEffects === true
-        ? 'high'
-        : 'none',
-    advice: task?.escalation?.advice ?? adviceOf(conflictCase, kind, isRepeated),
-    canPick: canPick(conflictCase),
-    canWriteValue: canWriteValue(conflictCase),
-    decisions: decisions.map(({ choice, agent, reason, resolves, revision, time, ...dot }) => {
-      return { dot: plainDot(dot), choice, agent, at: timeToMs(time), reason, resolves, revision }
-    }),
+    contradictory: isContradictory,
     repeats,
-    similar,
     isEscalated,
     isRepeated,
-    firstAt: Math.min(...times),
-    lastAt: Math.max(...times),
   }
 }
 
-/**
- * Selects up to `max` branches, preferring those that are neither resolved nor superseded, then the newest. Preserves
- * their order.
- */
-export function selectTopBranches<Item extends Pick<BranchEvidence, 'isResolved' | 'supersededBy'>>(
-  branches: readonly Item[],
-  max: number,
-): readonly Item[] {
-  const weight = ({ isResolved, supersededBy }: Item): number =>
-    (isResolved ? 2 : 0) + (supersededBy === undefined ? 0 : 1)
-  const chosen = branches.toReversed().sort((a, b) => weight(a) - weight(b))
-  return branches.filter((branch) => chosen.indexOf(branch) < max)
+function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string }, key: string): TaskView | undefined {
+  const { task } = readEscalation(space.entry(key)) ?? {}
+  return task && viewOf(space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
 }
 
-function adviceOf(conflictCase: Case, kind: Partial<RuleKind> | undefined, isRepeated: boolean): string {
-  if (conflictCase.contradictory)
-    return 'Two concurrent decisions contradict each other. Agree on one, and decide again.'
-  if (isRepeated) return 'This conflict keeps recurring. Find and fix its cause.'
-  return kind?.advice ?? 'Inspect it on a node that runs a newer version.'
+function adviceOf({ isContradictory, rule }: DerivedConflict, isRepeated: boolean): string {
+  if (isContradictory) return 'Two concurrent decisions contradict each other. Agree on one, and decide again.'
+  return isRepeated ? 'This conflict keeps recurring. Find and fix its cause.' : rule.kind.advice
 }
 
-function partEvidence({ type, path, value, ...part }: BranchPart): PartEvidence {
-  return { ...part, ...describeLocation({ type, path }), value: value && tryDecodeValue(value) }
+/** Returns one reason for each rule. It names the disputed fields, or else says what the rule has found. */
+function describeReasons({ reasons }: DerivedConflict): ConflictReason[] {
+  return Array.from(Map.groupBy(reasons, ({ rule }) => `${rule.name} ${rule.kind.name}`).values(), (ofRule) => {
+    const { name, kind, severity } = (ofRule[0] as Reason).rule
+    const names = new Set(
+      ofRule.flatMap(({ dispute }) => (dispute?.type === record.id ? fieldNamesOf(dispute.path).join('.') : none)),
+    )
+    const general = names.size === 0 ? kind.description : `${kind.description} (${listText([...names])})`
+    const descriptions = new Set(ofRule.map(({ detail }) => detail ?? general))
+    return { rule: name, kind: kind.name, severity, description: [...descriptions].slice(0, maxPreviews).join('; ') }
+  })
 }
 
-function describeLocation({ type, path }: Pick<BranchPart, 'type' | 'path'>): {
-  readonly type: string
-  readonly path: Value
-} {
-  const name = type === 0 ? 'any' : (typeOf(type)?.name ?? `unknown ${type}`)
-  return { type: name, path: path === '' ? null : (valueOfPath(path) ?? null) }
+function summaryOf(derived: DerivedConflict): string {
+  const { rule, keys, sides, reasons } = derived
+  const description = describeReasons(derived)[0]?.description ?? rule.kind.description
+  const agents = [...new Set(sides.flatMap(({ agent }) => agent ?? none))]
+  const place = listText(derived.subject[0] === 'entry' ? [derived.subject[1]] : keys)
+  if (rule.kind === stale) return `${description}.`
+  if (rule.kind === deletion) return `${listText(agents)} updated ${place} while it was deleted on another node.`
+  if (reasons[0]?.dispute === undefined && rule.kind.edits === undefined && rule.kind !== doubleClaim)
+    return `${place}: ${description}.`
+  const writers = agents.length === 1 ? `${agents[0] ?? ''}, in ${sides.length} places,` : listText(agents)
+  return `${writers} changed ${place} concurrently: ${description}.`
 }
 
-function replaces({ parts }: Branch, earlier: Branch): boolean {
-  return parts.some(({ supersedes }) => hasDot(supersedes, earlier))
-}
-
-function cellName({ key, type, path }: BranchPart): string {
-  return `${key} ${type} ${path}`
-}
-
-function differencesOf(space: Pick<SpaceView, 'entry'>, { branches, ancestors, state }: Case): Difference[] {
-  const cells = new Map<
-    string,
-    { readonly cell: BranchPart; readonly changes: { branch: Branch; part: BranchPart }[] }
-  >()
-  for (const side of ['parts', 'otherChanges'] as const) {
-    for (const branch of branches) {
-      for (const part of branch[side]) {
-        const existing = cells.get(cellName(part))
-        if (existing === undefined) cells.set(cellName(part), { cell: part, changes: [{ branch, part }] })
-        else existing.changes.push({ branch, part })
-      }
-    }
+function describeSide(
+  space: SpaceView,
+  derived: DerivedConflict,
+  side: Side,
+  budget: { leftBytes: number },
+): ConflictSide {
+  const { name, agent } = side
+  const last = side.values.at(-1)
+  const isPickable = canPick(derived, side)
+  return {
+    name,
+    ...(agent !== undefined && last !== undefined && { agent, at: timeToMs(last.time) }),
+    values: side.values.slice(-limits.conflictWrites).map((witness) => describeValue(space, witness, budget)),
+    canPick: isPickable,
+    ...(isPickable && { result: previewEntries(space, derived, side) }),
   }
-  // If a branch deleted the entry, also show the values that the entry held before.
-  for (const cell of ancestors.flatMap(({ parts }) => parts)) {
-    if (cells.has(cellName(cell))) continue
-    const changes = branches.flatMap((branch) => {
-      const part = branch.parts.find(({ act, key }) => act === 'delete' && key === cell.key)
-      return part === undefined ? [] : [{ branch, part }]
-    })
-    if (changes.length > 0) cells.set(cellName(cell), { cell, changes })
+}
+
+function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: number }): DisputedValue {
+  const sizeBytes = witness.value?.length ?? witness.omittedBytes
+  const isLong = sizeBytes > limits.conflictValueBytes
+  const isFull = isLong && sizeBytes <= budget.leftBytes && typeOf(witness.type)?.isDocument !== true
+  if (isFull) budget.leftBytes -= sizeBytes
+  const bytes = isFull ? (witness.value ?? writtenValue(space, witness)) : isLong ? undefined : witness.value
+  const value = bytes && tryDecodeValue(bytes)
+  return {
+    key: witness.key,
+    type: typeOf(witness.type)?.name ?? `unknown ${witness.type}`,
+    path: valueOfPath(witness.path) ?? null,
+    ...(value !== undefined && { value }),
+    omittedBytes: bytes === undefined ? sizeBytes : 0,
+    dot: plainDot(witness),
+    at: timeToMs(witness.time),
   }
-  return Array.from(cells.values(), ({ cell, changes }) => ({
-    key: cell.key,
-    ...describeLocation(cell),
-    agreed: changes.length === branches.length && changes.every(({ part }) => isSameChange(part, cell)),
-    before: ancestors.flatMap((ancestor): PreviousValue[] => {
-      const part = hasDot(branches, ancestor)
-        ? undefined
-        : ancestor.parts.find((candidate) => cellName(candidate) === cellName(cell))
-      if (part === undefined) return []
-      const { agent, time } = ancestor
-      return [{ dot: plainDot(ancestor), agent, at: timeToMs(time), value: part.value && tryDecodeValue(part.value) }]
+}
+
+/** Returns the entries as a pick of `side` would leave them, or without a side as they are. */
+function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side | undefined): EntryPreview[] {
+  const claims = keysOf(derived.reasonsOf(doubleClaim))
+  const ownFirst = derived.keys.toSorted((a, b) => Number(b === derived.subject[1]) - Number(a === derived.subject[1]))
+  return ownFirst.slice(0, maxPreviews).map((key) => {
+    const entry = space.entry(key)
+    const id = entry.types().at(-1)
+    if (id === undefined || (side === deletionSide && key === derived.subject[1])) return { key, exists: false }
+    const type = typeOf(id)
+    if (type === undefined || type.isDocument === true || !fitsInto(entry.cells(id), maxPreviewBytes))
+      return { key, exists: true }
+    const value =
+      type === claim && claims.includes(key)
+        ? claimAfterSettling(entry.cells(id), side?.agent)
+        : type.read(side === undefined ? entry.cells(id) : cellsAfterPick(entry, id, derived, side)).value
+    return { key, exists: true, value: value as Value }
+  })
+}
+
+function describePremises(space: SpaceView, derived: DerivedConflict): PremiseChange[] {
+  const changes = derived.reasons.flatMap(({ premise, witnesses }) =>
+    witnesses.flatMap((witness) => {
+      if (witness.key !== premise?.key) return none
+      const { key, path, value: actual, at } = describeValue(space, witness, { leftBytes: 0 })
+      const bytes = valueThatWasRead(space, witness, premise)
+      const read = bytes !== undefined && bytes.length <= limits.conflictValueBytes ? tryDecodeValue(bytes) : undefined
+      const values = { ...(read !== undefined && { read }), ...(actual !== undefined && { actual }) }
+      return [{ key, path, ...values, agent: witness.agent, at }]
     }),
-    branches: changes.map(({ branch, part: { act, value } }) => {
-      return { dot: plainDot(branch), act, value: value && tryDecodeValue(value) }
-    }),
-    current:
-      state === 'open' && hasFields(cell.type)
-        ? siblingsAt(space, cell).slice(-limits.caseBranches).map(currentValue)
-        : [],
-  }))
+  )
+  return changes.slice(0, limits.conflictWrites)
 }
 
-function currentValue(sibling: Sibling): PreviousValue {
-  return written(sibling, sibling.value.length > limits.caseValueBytes ? undefined : tryDecodeValue(sibling.value))
-}
-
-function isSameChange(a: BranchPart, b: BranchPart): boolean {
-  if (a.act !== b.act || a.value === undefined || b.value === undefined) return a.act === b.act && a.act !== 'put'
-  return equalBytes(a.value, b.value)
-}
-
-function summaryOf({ kind, branches, subject }: Case, keys: readonly string[], description: string): string {
-  const keyList = listText(keys)
-  if (kind === uncheckedMergeRule.name)
-    return `Not checked by ${listText(subject.filter((name) => typeof name === 'string'))}: ${description}.`
-  if ([question, snapshotMergeRule, deletedSpace, agentRaisedRule, meaning].some(({ name }) => name === kind))
-    return `${keyList}: ${description}.`
-  const agents = [...new Set(branches.map(({ agent }) => agent))]
-  const last = branches.at(-1)?.agent ?? ''
-  const others = agents.filter((agent) => agent !== last)
-  if (others.length > 0 && branches.every((branch, at) => at === 0 || replaces(branch, branches[at - 1] as Branch))) {
-    return `${last} changed ${keyList} after ${listText(others)}: ${description}.`
+/** Returns the value that the cell of `missed` had in the version that was read, if the entry or the log still has it. */
+function valueThatWasRead(space: SpaceView, missed: Witness, { read }: Premise): Uint8Array | undefined {
+  if (typeOf(missed.type)?.isDocument === true) return undefined
+  const live = space.entry(missed.key).cells(missed.type).get(missed.path)
+  const dots: Dot[] = [...live.toReversed(), missed]
+  for (const candidate of dots) {
+    if (covers(read, candidate)) return writtenValue(space, { ...missed, ...plainDot(candidate) })
+    if (dots.length < maxTracedWrites) dots.push(...(loggedWrite(space, candidate, missed)?.supersedes ?? none))
   }
-  const agentList = agents.length === 1 ? `${agents[0] ?? ''}, in ${branches.length} writes,` : listText(agents)
-  return `${agentList} changed ${keyList} concurrently: ${description}.`
+  return undefined
 }

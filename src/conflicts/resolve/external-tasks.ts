@@ -9,16 +9,17 @@ import { record } from '../../crdt/types/record.ts'
 import type { Space } from '../../replica/space.ts'
 import { addTask, type TaskEntry } from '../../tasks/task-transitions.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
-import { keyOfTask, systemTaskPrefix, parseTask, type Task } from '../../tasks/task-record.ts'
-import { compensationKey, type Compensation } from '../record/case-triage.ts'
-import type { Case } from '../record/case.ts'
+import { keyOfTask, parseTask, systemTaskPrefix, type Task } from '../../tasks/task-record.ts'
+import type { Compensation } from '../record/triage.ts'
+import type { ConflictRecord } from '../record/conflict-record.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
 
 export interface ExternalTask {
   readonly kind: 'action' | 'resolver' | 'detector'
   /** The name of the action, resolver or detector. */
   readonly name: string
   readonly conflict: string
-  /** The idempotency key of an action, or the revision that a resolver is asked about. Empty for a detector. */
+  /** The idempotency key of an action, or the signature of the conflict that a resolver is asked about. Empty for a detector. */
   readonly key: string
 }
 
@@ -44,11 +45,21 @@ export function readExternalTask(space: Space, task: ExternalTask): Task | undef
   return parseTask(record.read(space.entry(externalTaskKey(task)).cells(record.id)))
 }
 
-/** Returns the task for the action named by a closed case's decision, if any. */
-export function actionTask(conflict: Case): ExternalTask | undefined {
-  const choice = conflict.state === 'closed' ? conflict.decisions.at(-1)?.choice : undefined
-  if (choice?.kind !== 'compensate' || choice.action === undefined) return undefined
-  return { kind: 'action', name: choice.action, conflict: conflict.id, key: compensationKey(conflict, choice.action) }
+/**
+ * Returns the tasks for the actions that decisions have named. The idempotency key derives from what was in dispute, so
+ * two nodes that decide the same incident alike run the action once.
+ */
+export function actionTasks({ id, decisions }: ConflictRecord): readonly ExternalTask[] {
+  const tasks = decisions.flatMap(({ choice: { kind, action }, marks }): ExternalTask[] =>
+    kind === 'compensate' && action !== undefined
+      ? [{ kind: 'action', name: action, conflict: id, key: actionKey(id, action, marks) }]
+      : [],
+  )
+  return [...new Map(tasks.map((task) => [task.key, task])).values()]
+}
+
+export function actionKey(id: string, action: string, marks: readonly Value[]): string {
+  return digestOf([id, action, marks])
 }
 
 /** Derives the outcome of an action from its task. Returns undefined if the action has not started. */

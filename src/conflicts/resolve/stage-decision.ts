@@ -1,28 +1,42 @@
-/** Validates a choice against its case, and stages the changes that it makes to the entries. */
-import { rejectReservedKey } from '../../base/reserved-keys.ts'
-import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
-import { withEntryContext } from '../../base/error-context.ts'
+/** Validates a choice against its conflict, and stages the changes that it makes to the entries. */
+import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { isObject } from '../../base/encoding/value.ts'
-import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
-import { hasDot, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
-import { claim } from '../../crdt/types/claim.ts'
-import { record } from '../../crdt/types/record.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
+import { withEntryContext } from '../../base/error-context.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { rejectReservedKey } from '../../base/reserved-keys.ts'
+import { check } from '../../base/schema.ts'
+import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
+import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
+import { noteExistence } from '../../crdt/entry-notes.ts'
+import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
-import { keysOf, type Case } from '../record/case.ts'
-import { areOperations, decisionKinds, type Choice, type EntryOperation } from '../record/choice.ts'
-import { checkRescueChoice, isDeletedSpace } from '../record/deleted-space-writes.ts'
-import { dotName } from '../dot-codec.ts'
-import { hasFields } from '../rules/deletion.ts'
-import type { DisputeTarget } from '../rules/rule-interface.ts'
+import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import {
+  cellNameOf,
+  deletionSide,
+  keysOf,
+  type DerivedConflict,
+  type Dispute,
+  type Reason,
+  type Side,
+} from '../conflict.ts'
+import { isRecorded } from '../detect/evaluator.ts'
+import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
+import { checkRescueChoice } from '../record/deleted-space-writes.ts'
+import { deletedSpace } from '../rules/deleted-space.ts'
+import { deletion } from '../rules/deletion.ts'
+import { fieldNamesOf } from '../rules/delta-edits.ts'
+import { doubleClaim } from '../rules/double-claim.ts'
 import type { SpaceView } from '../rules/space-view.ts'
-import { overlaps, type CellAddress } from './cell-set.ts'
-import { disputedCells, followsAll, isInDispute, isOverwritten } from './disputed-cells.ts'
-import { BranchPick } from './apply-pick.ts'
-import { reference } from '../rules/reference.ts'
-import { isTextCase, keepVersion } from './text-versions.ts'
-import { isTaskEscalation } from './task-escalations.ts'
+import { stale } from '../rules/stale-premise.ts'
+import { question } from '../rules/task-escalation.ts'
+import { canPick, stagePick } from './pick.ts'
+import { keepVersion } from './text-versions.ts'
 
 type NamedView = SpaceView & { readonly name: string }
 
@@ -30,27 +44,38 @@ function invalidChoice(message: string): SkeinError {
   return new SkeinError('invalid_argument', `resolve: ${message}`)
 }
 
-export function checkRevision({ id, revision }: Case, seen: string): void {
-  if (revision === seen) return
-  throw new SkeinError('version_mismatch', `conflict ${id} has changed and is now at revision ${revision}`, {
-    id,
-    revision,
-  })
+/**
+ * Returns the revision of a conflict. It changes with the signature, and with each write to one of the entries. Texts,
+ * documents and tasks are left out, or a conflict could not be decided while people type, and a claim counts only with
+ * its holder.
+ */
+export function revisionOf(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict): string {
+  const { state, keys, signature } = conflict
+  if (state === 'closed' || conflict.rule.kind === question || conflict.rule.kind === deletedSpace) return signature
+  const fingerprintOf = (entry: Entry, type: TypeId): Value => {
+    if (typeOf(type)?.isDocument === true) return type
+    if (type !== claim.id) return summarizeCells(type, entry.cells(type)).digest
+    const { fence, holder } = claim.read(entry.cells(type)).value
+    return [fence, holder]
+  }
+  const entries = keys
+    .map((key) => space.entry(key))
+    .map((entry) => entry.types().map((type) => fingerprintOf(entry, type)))
+  return digestOf([signature, entries]).slice(0, 16)
 }
 
-/** Validates an untrusted choice against its case. */
-export function checkChoice(conflict: Case, choice: Choice): void {
-  const { kind, branch, value, operations, action } = choice
-  const { target } = conflict
-  if (!decisionKinds.includes(kind)) throw invalidChoice(`kind must be one of ${decisionKinds.join(', ')}`)
-  if (isDeletedSpace(conflict)) checkRescueChoice(choice)
-  if (isTaskEscalation(conflict)) {
+/** Validates an untrusted choice against its conflict. */
+export function checkChoice(conflict: DerivedConflict, choice: Choice): void {
+  check(conflictChoice, choice, 'choice')
+  const { kind, side, value, operations, action } = choice
+  if (conflict.rule.kind === deletedSpace) checkRescueChoice(choice)
+  if (conflict.rule.kind === question) {
     // Accept a number as well as a string, because the command line parses an option name such as `1` as a number.
     if (kind === 'write' && (typeof value === 'string' || typeof value === 'number')) return
     throw invalidChoice("a task escalation must be decided with `write`, using one of the task's options as the value")
   }
-  if (kind !== 'compensate' && (kind === 'pick') !== (branch !== undefined)) {
-    throw invalidChoice('branch is required for pick, optional for compensate, and not allowed otherwise')
+  if (kind !== 'compensate' && (kind === 'pick') !== (side !== undefined)) {
+    throw invalidChoice('side is required for pick, optional for compensate, and not allowed otherwise')
   }
   if ((kind === 'write') !== (value !== undefined || operations !== undefined)) {
     throw invalidChoice('value or operations is required for write, and not allowed otherwise')
@@ -58,12 +83,13 @@ export function checkChoice(conflict: Case, choice: Choice): void {
   if ((kind === 'compensate') !== (action !== undefined)) {
     throw invalidChoice('action is required for compensate, and not allowed otherwise')
   }
-  if (branch !== undefined && !hasDot(conflict.branches, branch)) {
-    throw invalidChoice(`${dotName(branch)} is not a branch of this conflict`)
+  const named = sideOf(conflict, choice)
+  if (side !== undefined && named === undefined) {
+    throw invalidChoice(`side must be one of ${conflict.sides.map(({ name }) => name).join(', ')}, not ${side}`)
   }
-  if (kind === 'pick' && !canPick(conflict)) {
+  if (kind === 'pick' && named !== undefined && !canPick(conflict, named)) {
     throw invalidChoice(
-      'pick is not possible because the branches are not about a single value; decide with operations (`--write`), or dismiss the conflict',
+      `picking ${named.name} would settle nothing, because that side has no rival value; decide with operations (\`--write\`), or dismiss the conflict`,
     )
   }
   if (kind !== 'write') return
@@ -71,25 +97,21 @@ export function checkChoice(conflict: Case, choice: Choice): void {
     if (value !== undefined) throw invalidChoice('value and operations must not be combined')
     return checkOperations(conflict, operations)
   }
-  if (target?.type === claim.id) throw invalidChoice('a claim cannot be written; pick one of the holders')
-  if (!canWriteValue(conflict))
-    throw invalidChoice(`a ${conflict.kind} conflict is not about a single value; write operations instead`)
-  if (target?.type === record.id && isObject(value))
+  const cell = valueCellOf(conflict)
+  if (cell === undefined) throw invalidChoice('the conflict is not about a single value; write operations instead')
+  if (cell.type === record.id && isObject(value))
     throw invalidChoice('the value of a record field must not be an object; write its fields with operations')
   encodeValue(value)
 }
 
-function checkOperations(conflict: Case, operations: readonly EntryOperation[]): void {
-  if (!areOperations(operations) || operations.length > limits.transactOperations) {
-    throw invalidChoice(`operations must be a list of 1 to ${limits.transactOperations} objects with key and op`)
-  }
-  // For a dangling reference, the decision may also change the missing entry, whose key is in the case's subject. The
-  // branches may not mention that key, because the deletion may have been pruned from the log.
-  const keys: readonly unknown[] = [...keysOf(conflict), ...(conflict.kind === reference.name ? conflict.subject : [])]
-  for (const { key, type, op, ifMatch, ...args } of operations) {
+export function sideOf({ sides }: DerivedConflict, { side }: Choice): Side | undefined {
+  return sides.find(({ name }) => name === side)
+}
+
+function checkOperations({ keys }: DerivedConflict, operations: readonly EntryOperation[]): void {
+  if (!areOperations(operations)) throw invalidChoice('operations must be a list of objects with key and op')
+  for (const { key, type, op, ...args } of operations) {
     rejectReservedKey(key)
-    if (ifMatch !== undefined)
-      throw invalidChoice('operations must not use ifMatch, because the decision already names a revision')
     if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)
     rejectUnknownArguments(type, op, args)
   }
@@ -108,78 +130,55 @@ function applyOperation(change: ChangeSet, space: NamedView, { key, type, op, ..
   }
 }
 
-/**
- * Returns the cell or entry that a `pick` decision writes. This is the target that the rule named or, failing that, the
- * single cell that all branches wrote. Returns undefined if there is neither.
- */
-function targetOf({ target, branches }: Case): DisputeTarget | undefined {
-  if (target !== undefined) return target
-  const parts = branches.flatMap((branch) => branch.parts)
-  const [first] = parts
-  if (first === undefined || !hasFields(first.type)) return undefined
-  const { key, type, path } = first
-  const isSameCell = parts.every(
-    (part) => part.act !== 'delete' && part.key === key && part.type === type && part.path === path,
-  )
-  return isSameCell ? { key, type, path } : undefined
+/** Reports whether the conflict is about a single value that a decision can write. */
+export function canWriteValue(conflict: DerivedConflict): boolean {
+  return conflict.state === 'open' && (conflict.rule.kind === question || valueCellOf(conflict) !== undefined)
 }
 
-/** Reports whether the case can be decided by picking one of its sides (branches) as the winner. */
-export function canPick(conflict: Case): boolean {
-  if (isTextCase(conflict)) return true
-  return !isTaskEscalation(conflict) && !isDeletedSpace(conflict) && targetOf(conflict) !== undefined
+/** Returns the one field or register that is in dispute, if there is just one. */
+function valueCellOf({ disputes, witnesses }: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
+  const cells = disputes.length > 0 ? disputes : witnesses
+  const [first] = cells
+  if (first === undefined || typeOf(first.type)?.overwrites !== true) return undefined
+  return cells.every((cell) => cellNameOf(cell) === cellNameOf(first)) ? first : undefined
 }
 
-/**
- * Reports whether the case is about a single value that a decision can write. A claim does not qualify: a decision can
- * only pick one of its holders.
- */
-export function canWriteValue(conflict: Case): boolean {
-  return isTaskEscalation(conflict) || valueCellOf(conflict) !== undefined
-}
-
-/**
- * Returns the cell that a `write` decision sets. Returns undefined if the case is not about one writable cell, or if
- * the branches also collide in other fields, because one value cannot resolve those.
- */
-function valueCellOf(conflict: Case): CellAddress | undefined {
-  const { key, type, path } = conflict.target ?? {}
-  if (key === undefined || type === undefined || path === undefined || type === claim.id) return undefined
-  const cell = { key, type, path }
-  return disputedCells(conflict).every((other) => overlaps(other, cell)) ? cell : undefined
-}
-
-/**
- * Adds the writes of a decision to the transaction. The decision never overwrites a later value, that is, one whose
- * writer had already seen all sides of the conflict.
- */
-export function stageDecision(change: ChangeSet, space: NamedView, conflict: Case, choice: Choice): void {
-  if (choice.kind === 'pick') {
-    const picked = conflict.branches.find((branch) => choice.branch !== undefined && sameDot(branch, choice.branch))
-    if (picked !== undefined && isTextCase(conflict)) return keepVersion(change, space, conflict, picked)
-    const target = targetOf(conflict)
-    if (picked === undefined || target === undefined || isOverwritten(space, conflict)) return
-    return new BranchPick(change, space, conflict, picked, target).apply()
+/** Adds the writes of a decision to the transaction. */
+export function stageDecision(change: ChangeSet, space: NamedView, conflict: DerivedConflict, choice: Choice): void {
+  const picked = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
+  const [subject, key] = conflict.subject
+  for (const claimKey of keysOf(conflict.reasonsOf(doubleClaim))) {
+    const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked?.agent)
+    change.run(space.entry(claimKey), claim, { parameters: [], run }, {})
   }
-  for (const operation of choice.operations ?? []) applyOperation(change, space, operation)
+  if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) noteExistence(change, space.entry(key))
+  if (picked !== undefined && subject === 'entry') {
+    stagePick(change, space.entry(key), conflict, picked)
+    if (picked !== deletionSide) keepVersion(change, space, conflict, picked)
+  }
+  for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
   const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined
-  if (cell !== undefined) writeValue(change, space, conflict, cell, encodeValue(choice.value))
+  if (cell !== undefined) applyOperation(change, space, writeOf(cell, choice.value ?? null))
 }
 
-function writeValue(change: ChangeSet, space: SpaceView, conflict: Case, cell: CellAddress, value: Uint8Array): void {
-  const entry = space.entry(cell.key)
-  const related = Array.from(entry.cells(cell.type).all()).filter(([path]) => overlaps({ ...cell, path }, cell))
-  const isLater = (sibling: Sibling): boolean =>
-    !isInDispute(conflict, sibling) && followsAll(space, sibling, conflict.branches)
-  if (isOverwritten(space, conflict) || related.some(([, siblings]) => siblings.some(isLater))) {
-    throw invalidChoice(
-      `${cell.key} was changed by a writer that had seen all branches; dismiss the conflict, or write to the entry directly`,
-    )
-  }
-  change.repair(entry, cellKey(cell.type, cell.path), [], value, 0)
-  for (const [path, siblings] of related) {
-    const disputed = siblings.filter((sibling) => isInDispute(conflict, sibling))
-    const written = path === cell.path ? value : undefined
-    if (disputed.length > 0) change.repair(entry, cellKey(cell.type, path), disputed, written, 0)
-  }
+function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, value: Value): EntryOperation {
+  if (type === register.id) return { key, type: register.name, op: 'set', value }
+  const fields = fieldNamesOf(path).reduceRight((inner: Value, name) => ({ [name]: inner }), value)
+  return { key, type: record.name, op: 'set', fields }
+}
+
+/**
+ * Returns the reasons that no longer count after a decision. A choice that leaves the entries alone accepts them all. A
+ * pick or a write accepts only what no write can end; whatever the state then still shows keeps the conflict open.
+ */
+export function acceptedReasons({ reasons, rule }: DerivedConflict, { kind }: Choice): readonly Reason[] {
+  // A task is escalated for as long as its own record says so.
+  if (rule.kind === question) return none
+  if (kind !== 'pick' && kind !== 'write') return reasons
+  return reasons.filter(
+    (reason) =>
+      isRecorded(reason) ||
+      reason.rule.kind.hasExternalEffects === true ||
+      (kind === 'write' && reason.rule.kind === stale),
+  )
 }

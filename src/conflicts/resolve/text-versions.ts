@@ -1,28 +1,23 @@
 /** Shows the versions of the paragraphs in a conflict about a text, and keeps one of them. */
 import { SkeinError } from '../../base/errors.ts'
-import { hasDot, sameDot } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
 import { applyUpdate, text } from '../../crdt/types/text.ts'
 import { journalKey, journalType, readRecords, restorationsOf, savedContent } from '../../crdt/types/text-journal.ts'
 import { UnitRanges } from '../../crdt/types/yjs-id-ranges.ts'
 import { contentLost, revertEdits, type Restoration } from '../../crdt/types/yjs-revert.ts'
 import { EditedText, type EditedParagraph, type Passage } from '../meaning/edited-passages.ts'
-import { editsOfBranches, type TextEdit } from '../meaning/load-text-edits.ts'
-import { keysOf, type Case } from '../record/case.ts'
+import { editsOfWrites, type TextEdit } from '../meaning/load-text-edits.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { textOverlap } from '../rules/text.ts'
+import type { DerivedConflict, Side } from '../conflict.ts'
 
-export function isTextCase({ kind }: Pick<Case, 'kind'>): boolean {
-  return kind === textOverlap.name
-}
-
-/** Returns the passages that the branches of a case edited, omitting texts that this node cannot load. */
-export function passagesOfCase(space: SpaceView, conflict: Case): Passage[] {
-  return keysOf(conflict).flatMap((key) => {
+/** Returns the passages that the sides of a conflict edited, omitting texts that this node cannot load. */
+export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict): Passage[] {
+  return conflict.keys.flatMap((key) => {
     try {
       const paragraphs = loadDispute(space, conflict, key)?.paragraphs ?? []
-      return paragraphs.map((paragraph) => paragraph.describe((edit) => hasDot(conflict.branches, edit)))
+      return paragraphs.map((paragraph) => paragraph.describe((edit) => hasDot(conflict.witnesses, edit)))
     } catch (error) {
       if (error instanceof SkeinError && (error.code === 'too_large' || error.code === 'invalid_argument')) return []
       throw error
@@ -31,20 +26,17 @@ export function passagesOfCase(space: SpaceView, conflict: Case): Passage[] {
 }
 
 /**
- * Stages the edit that keeps the version of the picked branch's writer in each disputed paragraph. It reverts only what
+ * Stages the edit that keeps the version of the picked side in each disputed paragraph. It reverts only what
  * the other writers did there while they were apart, so later edits stay. Throws `invalid_operation` if that version can
  * no longer be reconstructed.
  */
-export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Case, picked: Dot): void {
-  const [key = ''] = keysOf(conflict)
-  if (space.entry(key).cells(text.id).empty) return
+export function keepVersion(change: ChangeSet, space: SpaceView, conflict: DerivedConflict, picked: Side): void {
+  const collided = conflict.reasonsOf(textOverlap).flatMap(({ witnesses }) => witnesses)
+  const { key } = collided.find((witness) => hasDot(picked.values, witness)) ?? {}
+  if (key === undefined) return
   const dispute = loadDispute(space, conflict, key)
-  const winner = dispute?.edits.find((edit) => sameDot(edit, picked))
-  if (
-    dispute === undefined ||
-    winner === undefined ||
-    !conflict.unresolved.every((dot) => hasDot(dispute.edits, dot))
-  ) {
+  const winner = dispute?.edits.findLast((edit) => hasDot(picked.values, edit))
+  if (dispute === undefined || winner === undefined || !collided.every((dot) => hasDot(dispute.edits, dot))) {
     const message = 'the conflicting edits are no longer in the log; edit the document, and dismiss the conflict'
     throw new SkeinError('invalid_operation', message, { key })
   }
@@ -65,31 +57,27 @@ export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Case,
   )
 }
 
-interface Dispute {
+interface TextDispute {
   readonly text: EditedText
   readonly edits: readonly TextEdit[]
   readonly paragraphs: readonly EditedParagraph[]
   readonly restored: readonly Restoration[]
 }
 
-function loadDispute(space: SpaceView, conflict: Case, key: string): Dispute | undefined {
-  const branches = conflict.branches.filter(({ parts }) =>
-    parts.some((part) => part.key === key && part.type === text.id),
-  )
-  if (branches.length === 0) return undefined
+function loadDispute(space: SpaceView, conflict: DerivedConflict, key: string): TextDispute | undefined {
+  const witnesses = conflict.witnesses.filter((witness) => witness.key === key && witness.type === text.id)
+  if (witnesses.length === 0) return undefined
   const journal = space.entry(journalKey(key)).cells(journalType.id)
   const records = readRecords(journal)
-  const edits = editsOfBranches(space, key, records, branches)
+  const edits = editsOfWrites(space, key, records, witnesses)
   if (edits.length === 0) return undefined
   const restored = restorationsOf(records)
   const saved = records.map((record) => savedContent(journal, record))
   const edited = new EditedText(space.entry(key), edits, saved, restored)
   const isDisputed = (paragraph: EditedParagraph): boolean => {
-    const conflicting = paragraph.edits.filter((edit) => hasDot(branches, edit))
-    if (!isTextCase(conflict)) return conflicting.length > 0
-    // In a case that has reopened, leave out the paragraphs that the earlier decision settled.
-    const isOpen = conflict.contradictory || conflicting.some((edit) => hasDot(conflict.unresolved, edit))
-    return isOpen && new Set(conflicting.map(({ writer }) => writer)).size > 1
+    const conflicting = paragraph.edits.filter((edit) => hasDot(witnesses, edit))
+    const writers = new Set(conflicting.map(({ writer }) => writer)).size
+    return writers > (conflict.reasonsOf(textOverlap).length > 0 ? 1 : 0)
   }
   return { text: edited, edits, paragraphs: edited.paragraphs.filter(isDisputed), restored }
 }

@@ -1,0 +1,226 @@
+/** What agents and policies do about the conflicts of one space: they read the evidence, triage, and decide. */
+import { none } from '../../base/collections/short-lists.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import type { Committed, Replica, WriteOptions } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import { decideTask } from '../../tasks/decisions.ts'
+import { deletionSide, type DerivedConflict, type Witness } from '../conflict.ts'
+import type { ConflictIndex } from '../detect/conflict-index.ts'
+import { choiceDigest, type Choice } from '../record/choice.ts'
+import { ConflictRecord, RecordWriter, type Decision } from '../record/conflict-record.ts'
+import { resolveRescued } from '../record/deleted-space-writes.ts'
+import { isActionJob, jobNameAt, setJobStatus, type JobStatusUpdate } from '../record/job-status.ts'
+import {
+  isRepetition,
+  readTriageState,
+  stageTriage,
+  type ProposalInput,
+  type TriageChange,
+  type TriageState,
+} from '../record/triage.ts'
+import type { RuleSet } from '../rule-set.ts'
+import { deletedSpace } from '../rules/deleted-space.ts'
+import { watches } from '../rules/rule-interface.ts'
+import { ruleView, type SpaceView } from '../rules/space-view.ts'
+import { question } from '../rules/task-escalation.ts'
+import { includesAgent, nextPolicyStep, type EscalationPolicy, type PolicyStep } from './escalation-policy.ts'
+import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.ts'
+import { actionTasks, readCompensation } from './external-tasks.ts'
+import { acceptedReasons, checkChoice, revisionOf, sideOf, stageDecision } from './stage-decision.ts'
+import { taskEntry } from './task-entry.ts'
+
+export interface Resolution {
+  readonly choice: Choice
+  readonly revision: string
+  readonly agent: string
+  readonly reason: string | undefined
+  /** The decision comes from a policy, which may decide what requires a human if it names the rule. */
+  readonly automatic?: true
+}
+
+/** Who writes to the record of a conflict, why and when. */
+export type Author = Pick<WriteOptions, 'agent' | 'reason' | 'nowMs'>
+
+export class Decisions {
+  readonly #space: Space
+  readonly #replica: Replica
+  readonly #index: ConflictIndex
+  readonly #rules: { readonly set: RuleSet }
+  readonly #view: SpaceView & { readonly name: string }
+
+  constructor(space: Space, replica: Replica, index: ConflictIndex, rules: { readonly set: RuleSet }) {
+    this.#space = space
+    this.#replica = replica
+    this.#index = index
+    this.#rules = rules
+    this.#view = { ...ruleView(space), name: space.name }
+  }
+
+  get escalation(): EscalationPolicy {
+    return this.#rules.set.escalation
+  }
+
+  revision(conflict: DerivedConflict): string {
+    return revisionOf(this.#view, conflict)
+  }
+
+  evidence(conflict: DerivedConflict, nowMs: number, options: EvidenceOptions = {}): Conflict {
+    const revision = this.revision(conflict)
+    const triage = this.triage(conflict, nowMs, revision)
+    const isBlocking = conflict.state === 'open' && conflict.safe === 'hold'
+    const isEscalated = isBlocking && this.step(conflict, triage).kind === 'nothing'
+    return buildEvidence(this.#view, conflict, { revision, triage, isEscalated }, options)
+  }
+
+  /** Returns what operators and agents are doing about a conflict, and when it is due. */
+  triage(conflict: DerivedConflict, nowMs: number, revision: string = this.revision(conflict)): TriageState {
+    const { id, state, witnesses, record: stored } = conflict
+    const raisedAt =
+      state === 'open' ? this.#index.rows.get(id)?.sinceMs || nowMs : timeToMs(witnesses.at(-1)?.time ?? 0)
+    const triage = readTriageState(conflict, {
+      revision,
+      raisedAt: Math.floor(raisedAt),
+      dueMs: this.escalation.dueMs,
+      nowMs,
+    })
+    const running = actionTasks(stored).flatMap((task) => readCompensation(this.#space, task) ?? none)
+    const recorded = triage.compensations.filter(({ key }) => !running.some((other) => other.key === key))
+    return { ...triage, compensations: [...recorded, ...running] }
+  }
+
+  /** Returns the next step that the policies prescribe for a conflict. */
+  step(conflict: DerivedConflict, triage: TriageState): PolicyStep {
+    if (this.escalation.policies.length === 0) return { kind: 'nothing' }
+    const isReserved = (choice: Choice, except: readonly string[]): boolean =>
+      this.#reservingRule(conflict, choice) !== undefined || this.#isWatchedForPerson(conflict, choice, except)
+    return nextPolicyStep(conflict, triage, this.escalation, { isReserved })
+  }
+
+  /** Returns the rule of another open conflict that requires a person, and that this choice could end. */
+  #reservingRule(conflict: DerivedConflict, { kind }: Choice): string | undefined {
+    if (kind !== 'pick' && kind !== 'write') return undefined
+    const others = conflict.keys.flatMap((key) => this.#index.conflictsOn(key))
+    return others.find(({ id, decides }) => id !== conflict.id && decides === 'person')?.rule.name
+  }
+
+  /**
+   * Reports whether a choice changes values that a rule for persons watches. In a partition, another node may have a
+   * conflict under that rule which this node cannot see yet.
+   */
+  #isWatchedForPerson(conflict: DerivedConflict, choice: Choice, except: readonly string[]): boolean {
+    if (choice.kind !== 'pick' && choice.kind !== 'write') return false
+    const isWholeEntry = choice.operations !== undefined || sideOf(conflict, choice) === deletionSide
+    return this.#rules.set.rules.some((rule) => {
+      if (rule.decides !== 'person' || except.includes(rule.name)) return false
+      const { invariant } = this.#index.invariants.active.find((active) => active.rule === rule) ?? {}
+      const reads = ({ key, type, path }: Witness): boolean =>
+        watches(rule, key) &&
+        (invariant?.partOf(cellKey(type, path)) !== undefined || rule.kind.readsCell?.(type, path, rule) === true)
+      const readsAny = invariant !== undefined || rule.kind.readsCell !== undefined
+      return isWholeEntry ? readsAny && conflict.keys.some((key) => watches(rule, key)) : conflict.witnesses.some(reads)
+    })
+  }
+
+  #requireOpen(id: string): DerivedConflict {
+    const conflict = this.#index.read(id)
+    if (conflict === undefined) throw conflictNotFound(id)
+    if (conflict.state === 'closed') throw new SkeinError('conflict_closed', `conflict ${id} is closed`, { id })
+    return conflict
+  }
+
+  /** Throws `version_mismatch` unless the conflict is at this revision. */
+  checkRevision(conflict: DerivedConflict, seen: string): void {
+    const { id } = conflict
+    const revision = this.revision(conflict)
+    if (revision === seen) return
+    const message = `conflict ${id} has changed and is now at revision ${revision}`
+    throw new SkeinError('version_mismatch', message, { id, revision })
+  }
+
+  /** Changes the triage of an open conflict. `make` may throw to reject the change. */
+  changeTriage(id: string, make: (conflict: DerivedConflict) => TriageChange, author: Author): Committed<void> {
+    const conflict = this.#requireOpen(id)
+    const triageChange = make(conflict)
+    const triage = this.triage(conflict, author.nowMs)
+    if (isRepetition(triage, triageChange, author.agent)) return { result: undefined, dot: undefined, batch: 0 }
+    return this.#replica.transact(this.#space, author, (change) =>
+      stageTriage(this.writerOf(change, conflict), conflict, triage, triageChange, author.reason),
+    )
+  }
+
+  writerOf(change: ChangeSet, { subject, keys }: DerivedConflict): RecordWriter {
+    return new RecordWriter(change, this.#space, subject, keys)
+  }
+
+  /**
+   * Decides a conflict, in one delta. Repeating the same decision on the same revision has no effect. Like any write, a
+   * decision is rejected if it would violate an invariant.
+   */
+  resolve(id: string, resolution: Resolution, nowMs: number): Committed<void> {
+    const { choice, revision, agent, reason, automatic } = resolution
+    const isSame = (decision: Decision): boolean =>
+      decision.revision === revision &&
+      decision.agent === agent &&
+      choiceDigest(decision.choice) === choiceDigest(choice)
+    if (ConflictRecord.read(this.#space, id).decisions.some(isSame))
+      return { result: undefined, dot: undefined, batch: 0 }
+    const conflict = this.#requireOpen(id)
+    this.checkRevision(conflict, revision)
+    checkChoice(conflict, choice)
+    if (automatic !== true) this.#checkApprover(conflict, choice, agent)
+    if (choice.kind === 'dismiss' && (reason ?? '').trim() === '') {
+      throw new SkeinError('invalid_argument', 'resolve: dismiss requires a reason')
+    }
+    const author = { nowMs, agent, reason }
+    if (conflict.rule.kind === deletedSpace) resolveRescued(this.#replica, this.#space, id, choice, author)
+    return this.#replica.transact(this.#space, author, (change) => {
+      this.writerOf(change, conflict).addDecision(
+        conflict,
+        { choice, reason, revision },
+        acceptedReasons(conflict, choice),
+      )
+      if (conflict.rule.kind === question) {
+        const entry = taskEntry(change, this.#space, conflict.subject[1])
+        return decideTask(entry, `${choice.value as string | number}`, { agent, nowMs }, reason)
+      }
+      stageDecision(change, this.#view, conflict, choice)
+      const { error } = this.#index.invariants.admit(change) ?? {}
+      if (error !== undefined) throw error
+    })
+  }
+
+  /** Throws if the space lists its approvers, and the choice decides what a rule reserves for them. */
+  #checkApprover(conflict: DerivedConflict, choice: Choice, agent: string): void {
+    const { approvers } = this.escalation
+    if (approvers.length === 0 || includesAgent(approvers, agent)) return
+    const { id, decides } = conflict
+    const other = decides === 'person' ? undefined : this.#reservingRule(conflict, choice)
+    if (decides !== 'person' && other === undefined) return
+    const cause = other === undefined ? '' : ` because of rule ${other}`
+    const message = `conflict ${id} must be decided by a person${cause}, and ${agent} is not listed in approvers`
+    throw new SkeinError('not_permitted', message, { id, agent })
+  }
+
+  /** Records the outcome of a resolver or action, with the resolver's proposal. Does nothing if the conflict is gone. */
+  outcome(id: string, update: JobStatusUpdate, author: Author, proposal?: ProposalInput): Committed<void> {
+    const conflict = this.#index.read(id)
+    return this.#replica.transact(this.#space, author, (change) => {
+      if (conflict === undefined) return
+      const writer = this.writerOf(change, conflict)
+      const triage = this.triage(conflict, author.nowMs)
+      if (proposal !== undefined)
+        stageTriage(writer, conflict, triage, { kind: 'proposed', ...proposal }, author.reason)
+      // Only the last call of a resolver matters, however often the conflict has changed.
+      for (const [path] of isActionJob(update.name) ? none : conflict.record.list('job'))
+        if (jobNameAt(path)?.startsWith('ask ') === true && !jobNameAt(path)?.includes(conflict.signature))
+          writer.remove(path)
+      setJobStatus(writer, update)
+    })
+  }
+}
+
+export function conflictNotFound(id: string): SkeinError {
+  return new SkeinError('not_found', `conflict ${id} does not exist, or has ended without a decision`, { id })
+}
