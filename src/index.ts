@@ -35,18 +35,20 @@ export type {
   NodeConflicts,
   ProposeOptions,
   RaiseOptions,
+  ResolveAllOptions,
   ResolveOptions,
   SnoozeOptions,
   SpaceRules,
 } from './node/conflicts/conflicts-api.ts'
 export type { ConflictOptions } from './node/conflicts/conflict-filter.ts'
 export type {
-  BranchEvidence,
   Conflict,
+  ConflictReason,
+  ConflictSide,
   DecisionEvidence,
-  Difference,
-  PreviousValue,
-  PartEvidence,
+  DisputedValue,
+  EntryPreview,
+  PremiseChange,
 } from './conflicts/resolve/evidence.ts'
 export type { Choice, DecisionKind, EntryOperation } from './conflicts/record/choice.ts'
 export type {
@@ -56,7 +58,7 @@ export type {
   ConflictNotification,
   Proposal,
   Stage,
-} from './conflicts/record/case-triage.ts'
+} from './conflicts/record/triage.ts'
 export type { Attribution } from './conflicts/record/job-status.ts'
 export type { PolicyDeclaration, EscalationDeclaration } from './conflicts/resolve/escalation-policy.ts'
 export type {
@@ -76,9 +78,11 @@ export type {
 export type { ChatModelOptions } from './node/conflicts/chat-model.ts'
 export type { DetectorSide } from './conflicts/meaning/candidate-pairs.ts'
 export type { Passage, PassageSide } from './conflicts/meaning/edited-passages.ts'
-export type { ConflictVerdict } from './conflicts/record/raised-case-verdicts.ts'
-export type { ConflictEvent } from './conflicts/record/case-events.ts'
-export { defaultRules, type RuleDeclaration, type RuleSet } from './conflicts/rule-set.ts'
+export type { ConflictVerdict } from './conflicts/record/verdicts.ts'
+export type { ConflictEvent } from './conflicts/record/conflict-events.ts'
+export type { RuleImpact } from './conflicts/detect/rule-preview.ts'
+export type { BulkChoice, BulkResult } from './conflicts/resolve/bulk-choice.ts'
+export type { RuleDeclaration, RuleSet, RuleSetOptions } from './conflicts/rule-set.ts'
 export type { Decider, SafeOutcome, Severity } from './conflicts/rules/rule-interface.ts'
 
 // Types

@@ -7,7 +7,6 @@ import { compareUtf8 } from '@skein/core/bytes'
 import { PageItems } from '@skein/core/encoding'
 import {
   declareRules,
-  defaultRules,
   hasPermission,
   readEntry,
   record,
@@ -58,7 +57,6 @@ const tombstoneTtlMs = 365 * 86_400_000
  * has rules of its own.
  */
 const correctionRules = declareRules([
-  ...defaultRules,
   { rule: 'unique', name: 'corrections', prefix: memoryPrefix, field: 'replaces', severity: 'low' },
 ])
 

@@ -1,7 +1,7 @@
 /** The entry point `@skein/core/plugin`: what a plugin needs to define operations, tools and hooks. */
 export type { SessionReport, SyncEvent } from '../anti-entropy/outputs-and-limits.ts'
 export { auditHead } from '../conflicts/record/audit-log.ts'
-export { declareRules, defaultRules } from '../conflicts/rule-set.ts'
+export { declareRules } from '../conflicts/rule-set.ts'
 export { pathOf, type Sibling } from '../crdt/cell-model-and-merge.ts'
 export type { TypeName } from '../crdt/types/all-types.ts'
 export type { Arguments } from '../crdt/types/argument-validators.ts'

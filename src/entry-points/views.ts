@@ -2,14 +2,7 @@
  * The entry point `@skein/core/views`: formatting of responses, for the command line and the console. It runs in
  * browsers.
  */
-export {
-  choiceText,
-  currentText,
-  deciderLabels,
-  isSameDot,
-  safeOutcomeLabels,
-  verdictText,
-} from '../conflicts/format.ts'
+export { choiceText, deciderLabels, previewText, safeOutcomeLabels, verdictText } from '../conflicts/format.ts'
 export { findOutage, isExpected, isReachable, outageText } from '../node/fleet/reachability.ts'
 export {
   budgetPage,

@@ -7,9 +7,8 @@ import { idOfTask } from '../tasks/task-record.ts'
 import { SkeinError } from '../base/errors.ts'
 import { PageItems } from '../base/page-collector.ts'
 import type { AuditLine } from '../conflicts/record/audit-log.ts'
-import { keysOf } from '../conflicts/record/case.ts'
 import type { Choice, EntryOperation } from '../conflicts/record/choice.ts'
-import type { ConflictEvent } from '../conflicts/record/case-events.ts'
+import type { ConflictEvent } from '../conflicts/record/conflict-events.ts'
 import type { Conflict } from '../conflicts/resolve/evidence.ts'
 import type { EscalationDeclaration } from '../conflicts/resolve/escalation-policy.ts'
 import { declareRules, isSameRuleSet, type RuleSet } from '../conflicts/rule-set.ts'
@@ -32,19 +31,20 @@ import {
   hasPermission,
   isSpaceVisible,
   requirePermission,
-  requireWritePermission,
   requireSpaceVisible,
+  requireWritePermission,
   type Caller,
   type Permission,
 } from './auth/authorize.ts'
 import { auditText } from './views/audit.ts'
 import type { FleetView } from './fleet-view.ts'
-import { decodeBinaryArguments, encodeCursor, jsonOf, decodeCursor } from '../base/encoding/json.ts'
+import { decodeBinaryArguments, decodeCursor, encodeCursor, jsonOf } from '../base/encoding/json.ts'
 import type { Page, Paging } from './service.ts'
 import { awaitWriteConcern, parseWriteConcern, type WriteConcernResult } from './entries/write-concern.ts'
 import type { WriteRequest } from './entries/writes.ts'
 import type { actionResponse, renderedAuditLine } from './operations/conflict-responses.ts'
 import type { Serializable, ValueOf } from '../base/schema.ts'
+import { keysOf } from '../conflicts/conflict.ts'
 
 export type RenderedAuditLine = Serializable<ValueOf<typeof renderedAuditLine>>
 

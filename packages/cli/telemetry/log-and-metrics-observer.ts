@@ -395,18 +395,18 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   )
   metrics.gauge('conflicts_open', () => [
     [{ rule: 'field' }, 0],
-    ...[...node.conflicts.openIndex.byRule()].map(([rule, count]) => [{ rule }, count] as const),
+    ...[...node.conflicts.counts.byRule()].map(([rule, count]) => [{ rule }, count] as const),
   ])
   metrics.gauge('conflict_age_seconds', () => {
-    const oldest = node.conflicts.openIndex.oldest()
+    const oldest = node.conflicts.counts.oldest()
     return severities.map((severity) => [{ severity }, ageOf(oldest.get(severity))] as const)
   })
   metrics.gauge('escalations_open', () => {
-    const escalations = node.conflicts.openIndex.escalations()
+    const escalations = node.conflicts.counts.escalations()
     return escalationReasons.map((reason) => [{ reason }, escalations.get(reason)?.count ?? 0] as const)
   })
   metrics.gauge('escalation_age_seconds', () => {
-    const escalations = node.conflicts.openIndex.escalations()
+    const escalations = node.conflicts.counts.escalations()
     return escalationReasons.map((reason) => [{ reason }, ageOf(escalations.get(reason)?.sinceMs)] as const)
   })
   metrics.gauge('budget_available', () =>

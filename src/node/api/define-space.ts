@@ -6,8 +6,13 @@
  */
 import { checkOptions } from '../../base/check-options.ts'
 import { invalid } from '../../base/schema.ts'
-import type { EscalationDeclaration } from '../../conflicts/resolve/escalation-policy.ts'
-import { declareRules, fieldsNamedBy, type RuleDeclaration, type RuleSet } from '../../conflicts/rule-set.ts'
+import {
+  declareRules,
+  fieldsNamedBy,
+  type RuleDeclaration,
+  type RuleSet,
+  type RuleSetOptions,
+} from '../../conflicts/rule-set.ts'
 import { checkIndex, type IndexDeclaration, type QueryField } from '../../crdt/handles/query.ts'
 import { fieldTreeOf, mergeFields } from '../../crdt/handles/schema-fields.ts'
 import { checkSchemas, schemasUnder, suggestField } from '../../crdt/handles/schema-validation.ts'
@@ -33,10 +38,10 @@ type AllowedIndexes<Schemas, Indexes> = {
 }
 
 /**
- * The rules of a space, and the escalation policy for the conflicts that they detect. The highest version applies
+ * The rules that a space adds to the default ones, and the escalation policy for the conflicts that they detect. The highest version applies
  * fleet-wide.
  */
-interface RuleOptions<Schemas, Rules> extends EscalationDeclaration {
+interface RuleOptions<Schemas, Rules> extends RuleSetOptions {
   // The first branch is never taken. It lets the compiler infer `Rules`, which it then checks against the second.
   readonly rules?: [Rules] extends [never] ? Rules : NoInfer<AllowedRules<Schemas, Rules>>
   /** Starts at 1. Increment it whenever the rules change. */
@@ -73,28 +78,28 @@ export function defineSpace<
 export function defineSpace(input: object): unknown {
   const definition: SchemaOptions<SpaceSchemas, SpaceSchemas[string]> &
     RuleOptions<SpaceSchemas, readonly unknown[]> & { readonly indexes?: readonly object[] } = input
-  const allowed = ['schemas', 'schema', 'indexes', 'rules', 'version', 'approvers', 'due', 'policies'] as const
-  const {
-    schema,
-    schemas: byPrefix,
-    indexes,
-    rules,
-    version,
-    approvers,
-    due,
-    policies,
-  } = checkOptions(definition, allowed)
-  for (const [name, value] of Object.entries({ version, approvers, due, policies })) {
-    if (rules === undefined && value !== undefined) throw invalidOption(`${name} can only be set together with rules`)
-  }
+  const allowed = [
+    'schemas',
+    'schema',
+    'indexes',
+    'rules',
+    'version',
+    'disable',
+    'lastWriteWins',
+    'approvers',
+    'due',
+    'policies',
+  ] as const
+  const { schema, schemas: byPrefix, indexes, rules, version, ...ruleSetOptions } = checkOptions(definition, allowed)
+  const options = Object.fromEntries(Object.entries(ruleSetOptions).filter(([, value]) => value !== undefined))
+  const hasRuleSet = rules !== undefined || version !== undefined || Object.keys(options).length > 0
   if (schema !== undefined && byPrefix !== undefined)
     throw invalidOption("schema and schemas must not be combined: move the schema to schemas, under the prefix ''")
   const schemas = schema === undefined ? byPrefix : { '': schema }
-  const policy = { ...(approvers && { approvers }), ...(due && { due }), ...(policies && { policies }) }
   if (schemas !== undefined) checkSchemas(schemas)
   if (indexes !== undefined && !Array.isArray(indexes as unknown)) throw invalid('indexes', 'must be a list')
   const declared = {
-    ...(rules !== undefined && { rules: declareRules(rules, version, policy) }),
+    ...(hasRuleSet && { rules: declareRules(rules ?? [], version, options) }),
     ...(indexes !== undefined && { indexes: indexes.map((index) => checkIndex(index, schemas)) }),
   }
   if (schemas === undefined) return declared
@@ -103,8 +108,15 @@ export function defineSpace(input: object): unknown {
 }
 
 /** Rejects a rule that names a field which no schema of its keys has. Such a rule would never detect anything. */
-function checkRuleFields({ rules }: RuleSet, schemas: SpaceSchemas): void {
-  for (const [at, rule] of rules.entries()) {
+function checkRuleFields({ declared, lastWriteWins }: RuleSet, schemas: SpaceSchemas): void {
+  const all = mergeFields(schemasUnder(schemas, '').map(fieldTreeOf))
+  const unknown = lastWriteWins.find((name) => all?.has(name) === false)
+  if (all !== undefined && all.size > 0 && unknown !== undefined && '' in schemas)
+    throw invalid(
+      'lastWriteWins',
+      `must name fields of a schema, not ${unknown}.${suggestField(unknown, [...all.keys()])}`,
+    )
+  for (const [at, rule] of declared.entries()) {
     const known = mergeFields(schemasUnder(schemas, rule.prefix).map(fieldTreeOf))
     if (known === undefined || known.size === 0) continue
     for (const { setting, field } of fieldsNamedBy(rule)) {

@@ -84,23 +84,28 @@ export class ChatModel {
   }
 
   async resolve({ conflict, passages }: ResolverBody, signal: AbortSignal): Promise<ResolverResponse> {
-    const { summary, branches, canPick, verdicts = [] } = conflict
+    const { summary, premises, verdicts = [] } = conflict
+    const picks = conflict.sides.flatMap(({ name, canPick }, at) =>
+      canPick ? [[`side ${at + 1}`, { kind: 'pick', side: name }] as const] : [],
+    )
     const choices = new Map<string, Choice>([
-      ...(canPick ? branches : []).map(({ dot }, at) => [`side ${at + 1}`, { kind: 'pick', branch: dot }] as const),
+      ...picks,
       ['keep-both', { kind: 'keep-both' }],
       ['dismiss', { kind: 'dismiss' }],
     ])
-    const sides = branches.map(({ agent, at, reason, changes: subjectChanges, otherChanges }, index) => {
-      const changes = [...subjectChanges, ...otherChanges].map(({ key, path, act, value }) => ({
-        key,
-        path,
-        act,
-        value,
-      }))
-      return { side: index + 1, agent, at: new Date(at).toISOString(), reason, changes }
+    const sides = conflict.sides.map(({ name, at, values, result }, index) => {
+      const changes = values.map(({ key, path, value }) => ({ key, path, value }))
+      return { side: index + 1, agent: name, at: at && new Date(at).toISOString(), changes, result }
     })
     const options = [...choices.keys()]
-    const data = { summary, reported: verdicts.flatMap(({ reason }) => reason ?? []), sides, passages, options }
+    const data = {
+      summary,
+      reported: verdicts.flatMap(({ reason }) => reason ?? []),
+      sides,
+      premises,
+      passages,
+      options,
+    }
     const schema = object({ reason: string, option: { ...string, enum: options }, confidence: probability })
     const request = { instructions: resolverInstructions, data, schema, maxTokens: maxResolverTokens }
     const { reason, option, confidence } = await this.#complete(request, signal)

@@ -1,7 +1,7 @@
 /** The filters for conflicts, and their order by due time. */
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import type { Conflict } from '../../conflicts/resolve/evidence.ts'
-import { stages } from '../../conflicts/record/case-triage.ts'
+import { stages } from '../../conflicts/record/triage.ts'
 import { severities } from '../../conflicts/rules/rule-interface.ts'
 import { check, object, oneOf, string, boolean, type ValueOf } from '../../base/schema.ts'
 

@@ -8,36 +8,39 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { asFields, type Value } from '../../base/encoding/value.ts'
-import { externalTaskName, type ExternalTask } from '../../conflicts/resolve/external-tasks.ts'
+import { actionKey, externalTaskName, type ExternalTask } from '../../conflicts/resolve/external-tasks.ts'
 import { resolverAgent } from '../../conflicts/resolve/escalation-policy.ts'
 import { checkChoice } from '../../conflicts/resolve/stage-decision.ts'
-import { passagesOfCase } from '../../conflicts/resolve/text-versions.ts'
-import { withFullValues } from '../../conflicts/meaning/load-written-values.ts'
 import { ruleView } from '../../conflicts/rules/space-view.ts'
-import { jobNames } from '../../conflicts/record/case-triage.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
 import type { Space } from '../../replica/space.ts'
-import { taskName, keyOfTask } from '../../tasks/task-record.ts'
+import { keyOfTask, taskName } from '../../tasks/task-record.ts'
 import type { Outcome, TakenTask } from '../../tasks/task-operations.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
 import type { NodeCore } from '../node-core-interface.ts'
-import type { NodeConflicts } from './conflicts-api.ts'
+import type { ConflictView, NodeConflicts } from './conflicts-api.ts'
 import type { WriteSettings } from '../../crdt/handles/write-settings.ts'
 import { defaultCallLimits, type CallLimits } from '../egress/retrying-caller.ts'
 import { NonRetryableError, callEndpoint, type Endpoint } from '../egress/call-endpoint.ts'
 import { ChatModel } from './chat-model.ts'
 import { Detection, type DetectionHost } from './detector-tasks.ts'
 import { BudgetExhausted, TokenBudget, type BudgetHost } from './token-budget.ts'
-import { truncateText } from './notifier.ts'
-import type {
-  ActionBody,
-  ChatEndpoint,
-  DetectorBody,
-  Endpoints,
-  JobReport,
-  ResolverResponse,
-  ResolverBody,
+import {
+  truncateText,
+  type ActionBody,
+  type ChatEndpoint,
+  type DetectorBody,
+  type Endpoints,
+  type JobReport,
+  type ResolverBody,
+  type ResolverResponse,
 } from './notifier.ts'
+import type { Decision } from '../../conflicts/record/conflict-record.ts'
+import { passagesOfConflict } from '../../conflicts/resolve/text-versions.ts'
+import type { DerivedConflict } from '../../conflicts/conflict.ts'
+import { systemAgent } from '../../conflicts/system-keys.ts'
+import type { ProposalInput } from '../../conflicts/record/triage.ts'
+import { jobNames } from '../../conflicts/record/job-status.ts'
 
 interface Callee extends Pick<ExternalTask, 'kind' | 'name'> {
   readonly endpoint: Endpoint | ChatEndpoint
@@ -167,25 +170,37 @@ export class ConflictTaskWorker {
   }
 
   async #run(space: Space, { name, endpoint }: Callee, id: string, key: string): Promise<Value> {
-    const body: ActionBody = { event: 'compensate', action: name, key, conflict: await this.#view(space, id) }
+    const isCause = ({ marks }: Decision): boolean => actionKey(id, name, marks) === key
+    const decided = this.#node.machine.conflicts.of(space).index.asDecided(id, isCause)
+    if (decided === undefined) throw new Error('the conflict no longer exists')
+    const body: ActionBody = { event: 'compensate', action: name, key, conflict: await this.#view(space, decided) }
     const result = receiptOf(await this.#call(endpoint, key, body))
     this.#recordOutcome(space, id, jobNames.run(key), { state: 'done', result })
     return result ?? null
   }
 
-  async #callResolver(space: Space, { name, endpoint }: Callee, id: string, revision: string): Promise<null> {
-    const conflict = await this.#view(space, id)
-    const current = this.#node.machine.conflicts.cases(space).read(id)
-    const passages = current === undefined ? [] : passagesOfCase(ruleView(space), current)
+  async #callResolver(space: Space, { name, endpoint }: Callee, id: string, signature: string): Promise<null> {
+    const { index } = this.#node.machine.conflicts.of(space)
+    const asked = index.open(id)
+    // A node that lags, or is ahead, has other values in dispute than those that the task is about.
+    if (asked === undefined && index.read(id) !== undefined) return null
+    if (asked?.signature !== signature) throw new Error('the conflict has changed, or has not reached this node')
+    const passages = passagesOfConflict(ruleView(space), asked)
+    const conflict = await this.#view(space, asked)
     const body: ResolverBody = { event: 'resolve', resolver: name, conflict, passages }
-    const { choice, confidence, reason } = parseResolverResponse(await this.#call(endpoint, `${id} ${revision}`, body))
-    const stored = this.#node.machine.conflicts.cases(space).read(id)
-    if (stored === undefined) throw new Error('the conflict no longer exists')
-    // Validate the resolver's choice against the current case. The case may have gained branches during the call, but
-    // that cannot invalidate the choice, because branches are never removed.
-    checkChoice(stored, choice)
-    const by = { agent: resolverAgent(name), reason, proposal: { choice, revision, confidence } }
-    this.#recordOutcome(space, id, jobNames.ask(name, revision), { state: 'done' }, by)
+    const { choice, confidence, reason } = parseResolverResponse(await this.#call(endpoint, `${id} ${signature}`, body))
+    const current = index.open(id)
+    if (current?.signature !== signature) return null
+    checkChoice(current, choice)
+    const proposal = { choice, revision: conflict.revision, signature, confidence }
+    this.#recordOutcome(
+      space,
+      id,
+      jobNames.ask(name, signature),
+      { state: 'done' },
+      { agent: resolverAgent(name), reason },
+      proposal,
+    )
     return null
   }
 
@@ -216,12 +231,10 @@ export class ConflictTaskWorker {
     return budget
   }
 
-  async #view(space: Space, id: string): Promise<ResolverBody['conflict']> {
-    const cases = this.#node.machine.conflicts.cases(space)
-    const stored = cases.read(id)
-    const conflict = stored && cases.evidence(id, this.#node.now(), withFullValues(ruleView(space), stored))
-    if (conflict === undefined) throw new Error('the conflict no longer exists')
-    return { ...conflict, history: await this.#node.conflicts.history(id, { space: space.name }) }
+  async #view(space: Space, derived: DerivedConflict): Promise<ConflictView> {
+    const { decisions } = this.#node.machine.conflicts.of(space)
+    const conflict = decisions.evidence(derived, this.#node.now(), { hasDetails: true, hasFullValues: true })
+    return { ...conflict, history: await this.#node.conflicts.history(derived.id, { space: space.name }) }
   }
 
   #recordOutcome(
@@ -229,12 +242,16 @@ export class ConflictTaskWorker {
     id: string,
     name: string,
     jobStatus: { readonly state: 'done' | 'failed'; readonly result?: Value | undefined },
-    by: { readonly agent: string; readonly reason: string | undefined } = { agent: 'skein', reason: 'conflict job' },
+    by: { readonly agent: string; readonly reason: string | undefined } = {
+      agent: systemAgent,
+      reason: 'conflict job',
+    },
+    proposal?: ProposalInput,
   ): void {
     const node = this.#node
-    const cases = node.machine.conflicts.cases(space)
+    const { decisions } = node.machine.conflicts.of(space)
     node.requestCommit(
-      cases.outcome(id, { name, node: node.id, ...jobStatus }, { ...by, nowMs: node.now() }).batch,
+      decisions.outcome(id, { name, node: node.id, ...jobStatus }, { ...by, nowMs: node.now() }, proposal).batch,
       'os',
     )
   }
@@ -260,9 +277,9 @@ function receiptOf(response: unknown): Value | undefined {
   if (response === undefined) return undefined
   try {
     const bytes = encodeValue(response as Value)
-    if (bytes.length <= limits.caseValueBytes) return response as Value
+    if (bytes.length <= limits.conflictValueBytes) return response as Value
   } catch {
     // The response is not a valid value, so store it as text.
   }
-  return truncateText(JSON.stringify(response) ?? '', limits.caseValueBytes / 4)
+  return truncateText(JSON.stringify(response) ?? '', limits.conflictValueBytes / 4)
 }

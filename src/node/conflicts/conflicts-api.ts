@@ -1,33 +1,38 @@
 /**
- * The public API for a node's conflicts: list them with their evidence, watch for changes, and decide them. Cases are
- * read from their entries on demand, so even a hundred thousand take no memory.
+ * The public API for a node's conflicts: list them with their evidence, watch for changes, and decide them. Each is
+ * derived from its entries on demand.
  */
 import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { checkOptions } from '../../base/check-options.ts'
-import { sameDot } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
-import { caseType } from '../../conflicts/record/case-crdt-type.ts'
-import { isCaseFinished, closingDecision, type CaseDecision } from '../../conflicts/record/case.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
-import { selectTopBranches, type Conflict } from '../../conflicts/resolve/evidence.ts'
-import { isReservedAgent, type EscalationDeclaration } from '../../conflicts/resolve/escalation-policy.ts'
-import type { Purge } from '../../replica/purge-record.ts'
-import { roundOf } from '../../conflicts/record/case-triage.ts'
-import { checkChoice, checkRevision } from '../../conflicts/resolve/stage-decision.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
+import { isReservedAgent } from '../../conflicts/resolve/escalation-policy.ts'
+import { checkChoice } from '../../conflicts/resolve/stage-decision.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
-import { isSameRuleSet, type RuleDeclaration, type RuleSet } from '../../conflicts/rule-set.ts'
-import { caseIdOf, caseKey } from '../../conflicts/system-keys.ts'
-import { AuditVerifier, auditHead, auditLines, auditPages, pageLines } from '../../conflicts/record/audit-log.ts'
-import type { AuditLine, AuditReport } from '../../conflicts/record/audit-log.ts'
-import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
+import {
+  defaultRuleSet,
+  isSameRuleSet,
+  optionsOf,
+  type RuleDeclaration,
+  type RuleSet,
+  type RuleSetOptions,
+} from '../../conflicts/rule-set.ts'
+import {
+  AuditVerifier,
+  auditHead,
+  auditLines,
+  auditPages,
+  pageLines,
+  type AuditLine,
+  type AuditReport,
+} from '../../conflicts/record/audit-log.ts'
+import type { ConflictEvent } from '../../conflicts/record/conflict-events.ts'
 import type { Conflicts } from '../../conflicts/replica-conflict-manager.ts'
-import type { QueueChange } from '../../conflicts/resolve/space-cases.ts'
-import { escalationReason } from '../../conflicts/resolve/task-escalations.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Committed } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -35,18 +40,30 @@ import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import { nextTurn } from '../driver/group-commit.ts'
 import { Receipt, type ReceiptHost } from '../api/receipt.ts'
-import { checkKey, checkName, checkSettings } from '../../crdt/handles/write-settings.ts'
+import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { HistoryPage } from '../api/entry-history.ts'
 import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'
-import { OpenConflictIndex } from './open-conflict-index.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
 import { raiseSchema, type RaiseArguments } from './raise-options.ts'
-import { raiseCase } from '../../conflicts/meaning/raise-case.ts'
-import { agentRaisedRule } from '../../conflicts/rules/meaning.ts'
-import { check, listOf, object, string, integer, type ValueOf } from '../../base/schema.ts'
-import { asFields } from '../../base/encoding/value.ts'
+import { check, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
+import { checkBulkChoice, choiceFor, type BulkChoice, type BulkResult } from '../../conflicts/resolve/bulk-choice.ts'
+import { OpenConflictCounts } from './open-conflict-counts.ts'
+import { hasDot, newest } from '../../crdt/cell-model-and-merge.ts'
+import { plainRule } from '../../conflicts/rules/rule-interface.ts'
+import { raised } from '../../conflicts/rules/meaning.ts'
+import { raiseConflict } from '../../conflicts/meaning/raise-conflict.ts'
+import type { DerivedConflict } from '../../conflicts/conflict.ts'
+import { conflictNotFound, type Author, type Decisions } from '../../conflicts/resolve/decisions.ts'
+import type { TriageChange } from '../../conflicts/record/triage.ts'
+import type { SpaceConflicts } from '../../conflicts/space-conflicts.ts'
+import { ConflictRecord, recordPath, recordType, type Decision } from '../../conflicts/record/conflict-record.ts'
+import { recordIdOf, recordKey, recordPrefix } from '../../conflicts/system-keys.ts'
+import type { RuleImpact } from '../../conflicts/detect/rule-preview.ts'
+import { firstIndex } from '../../base/collections/binary-search.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { sleep } from '../../base/async/timers.ts'
 
 interface ConflictScan {
   readonly after?: { readonly space: string; readonly id: string } | undefined
@@ -78,6 +95,10 @@ export interface ResolveOptions extends ConflictCallOptions {
   readonly choice: Choice
 }
 
+export interface ResolveAllOptions extends Omit<ConflictOptions, 'state' | 'sort'>, Omit<ConflictCallOptions, 'space'> {
+  readonly choice: BulkChoice
+}
+
 export interface ProposeOptions extends ResolveOptions {
   /** The proposer's confidence, from 0 to 1. */
   readonly confidence?: number
@@ -88,13 +109,10 @@ export interface RaiseOptions extends RaiseArguments, Pick<ConflictCallOptions, 
 /** A change of an entry that is involved in a conflict. */
 export interface ConflictHistoryItem extends HistoryItem {
   readonly key: string
-  /** True if this change is one of the conflicting writes (branches). */
-  readonly isBranch: boolean
-  /**
-   * The conflicting writes (branches) whose writers had seen this change. At most `maxHistoryBranches` of them are
-   * checked.
-   */
-  readonly seenBy: readonly Dot[]
+  /** True if this change wrote one of the disputed values. */
+  readonly isDisputed: boolean
+  /** The names of the sides that had seen this change when they wrote their newest disputed value. */
+  readonly seenBy: readonly string[]
 }
 
 /** A conflict, together with the changes made to its entries shortly before and after it. */
@@ -111,9 +129,9 @@ export interface ConflictGap {
 export const conflictStats = object({
   space: string,
   open: integer,
-  closed: integer,
-  pending: { ...integer, description: 'Detected on this node, but not yet replicated as a case.' },
-  missed: { ...integer, description: 'Comparisons that had to be skipped.' },
+  closed: { ...integer, description: 'Decided conflicts whose records are still kept.' },
+  pending: { ...integer, description: 'Changes that this node has yet to evaluate.' },
+  unexamined: { ...integer, description: 'Writes that a detector failed on, or had no room for.' },
   rulesVersion: integer,
   rules: listOf(string),
   notEvaluated: {
@@ -127,8 +145,6 @@ export const conflictStats = object({
   },
 })
 export interface ConflictStats extends ValueOf<typeof conflictStats> {}
-
-type Decider = NonNullable<ConflictEvent['by']>
 
 /** An action that can compensate for an external effect. */
 export interface ActionStatus {
@@ -155,9 +171,10 @@ export interface AuditOptions {
 }
 
 /** The rules that raise conflicts in a space, and the escalation policy that resolves them. */
-export interface SpaceRules extends EscalationDeclaration {
-  /** 0 if no rules were declared, so that the default rules apply. */
+export interface SpaceRules extends RuleSetOptions {
+  /** 0 if nothing was declared. */
   readonly version: number
+  /** The declared rules. The default rules apply too, except those in `disable`. */
   readonly rules: readonly RuleDeclaration[]
   /** The names of the rules that this node does not evaluate, because they need a newer version of Skein. */
   readonly notEvaluated: readonly string[]
@@ -191,20 +208,26 @@ class ConflictWatch extends EventReader<ConflictEvent | ConflictGap> {
 const callOptions = ['space', 'agent', 'reason', 'durability'] as const
 const raiseOptions = [...callOptions, 'keys', 'dots', 'severity'] as const
 /**
- * A conflict's history has at most `itemsAround` items, of which at most `itemsBefore` precede the first branch. That
+ * A conflict's history has at most `itemsAround` items, of which at most `itemsBefore` precede the first disputed write. That
  * gives enough context and still fits on one screen. Untuned.
  */
 const itemsBefore = 10
 const itemsAround = 50
 /**
- * Limits on the work for a conflict's history: the number of entries whose history is read, and the number of branches
- * for which `seenBy` is computed. Each entry costs one log scan, and each branch costs up to one scan per origin.
+ * Limits on the work for a conflict's history: the number of entries whose history is read, and the number of sides
+ * for which `seenBy` is computed. Each entry costs one log scan, and each side costs up to one scan per origin.
  * Untuned.
  */
 const maxHistoryKeys = 8
-const maxHistoryBranches = 8
+const maxHistorySides = 8
 /** Open conflicts read per event loop tick. Untuned: a few milliseconds of work. */
 const conflictsPerTick = 64
+/** How a listing waits for a snapshot merge or an index build, either of which may hide conflicts. Untuned. */
+const completePollMs = 10
+const maxCompleteWaitMs = 30_000
+/** Decisions of `resolveAll` between two waits for the disk, and the problems that it lists. */
+const decisionsPerFlush = 250
+const maxListedProblems = 20
 
 interface ConflictsHost
   extends
@@ -233,11 +256,12 @@ export class NodeConflicts {
   readonly #conflicts: Conflicts
   readonly #watches = new Set<ConflictWatch>()
   /** @internal The open conflicts, for metrics. */
-  readonly openIndex: OpenConflictIndex = new OpenConflictIndex()
+  readonly counts: OpenConflictCounts
 
   constructor(node: ConflictsHost) {
     this.#node = node
     this.#conflicts = node.machine.conflicts
+    this.counts = new OpenConflictCounts(this.#conflicts)
   }
 
   /** Lists conflicts with their evidence, ordered by space name and then id unless `sort` is given. */
@@ -267,57 +291,62 @@ export class NodeConflicts {
       const order = after === undefined ? 1 : compareUtf8(space.name, after.space)
       if (order < 0) continue
       const from = order === 0 ? after?.id : undefined
-      const ids = isOpen ? this.#open(space, from) : this.#ids(space, from, { id })
-      for await (const conflict of this.#all(space, ids, from)) if (conflict.id.startsWith(id)) yield conflict
+      const { index, decisions } = this.#conflicts.of(space)
+      for await (const found of this.#ids(space, isOpen, id, from ?? '')) {
+        const conflict = isOpen ? index.open(found) : index.read(found)
+        if (conflict !== undefined) yield decisions.evidence(conflict, this.#node.now())
+      }
     }
   }
 
+  /** Returns an open or decided conflict. One that has ended without a decision is gone. */
   get(id: string, options: { readonly space?: string } = {}): Conflict | undefined {
     for (const space of this.#spaces(checkOptions(options, ['space']).space)) {
-      const conflict = this.#conflicts
-        .cases(this.#node.replica.read(space))
-        .evidenceWithPassages(checkId(id), this.#node.now())
-      if (conflict !== undefined) return conflict
+      const { index, decisions } = this.#conflicts.of(this.#node.replica.read(space))
+      const conflict = index.read(checkId(id))
+      if (conflict !== undefined) return decisions.evidence(conflict, this.#node.now(), { hasDetails: true })
     }
     return undefined
   }
 
   /**
    * Returns the changes to the conflict's entries around the time of the conflict, oldest first, as far back as this
-   * node's log reaches. Each item lists the branches that had seen it.
+   * node's log reaches. Each item lists the sides that had seen it.
    */
   async history(id: string, options: { readonly space?: string } = {}): Promise<readonly ConflictHistoryItem[]> {
     const conflict = this.get(id, options)
     return conflict === undefined ? [] : this.#historyAround(conflict)
   }
 
-  async #historyAround({ space: name, keys, branches }: Conflict): Promise<readonly ConflictHistoryItem[]> {
+  async #historyAround({ space: name, keys, sides }: Conflict): Promise<readonly ConflictHistoryItem[]> {
     const [space] = this.#spaces(name) as [Space]
-    const isBranch = (dot: Dot): boolean => branches.some((branch) => sameDot(branch.dot, dot))
+    const disputed = sides.flatMap(({ values }) => values.map((value) => value.dot))
     const all: (HistoryItem & { readonly key: string })[] = []
     for (const key of keys.slice(0, maxHistoryKeys)) {
       const { items } = await this.#node.history(space, key)
       for (const item of items) all.push({ key, ...item })
     }
     all.sort((a, b) => a.at - b.at)
-    const first = all.findIndex(({ dot }) => isBranch(dot))
+    const first = all.findIndex(({ dot }) => hasDot(disputed, dot))
     const from = first < 0 ? Math.max(0, all.length - itemsAround) : Math.max(0, first - itemsBefore)
     const items = all.slice(from, from + itemsAround)
     const origins = [...new Set(items.map(({ dot }) => dot.origin))]
-    const branchContexts = selectTopBranches(branches, maxHistoryBranches).map(({ dot }) => {
+    const contexts = sides.slice(-maxHistorySides).flatMap(({ name: side, values }) => {
+      const { dot } = values.at(-1) ?? {}
+      if (dot === undefined) return []
       const upTo = new Map(origins.map((origin) => [origin, this.#conflicts.of(space).sawUpTo(dot, origin)]))
-      return { dot, saw: ({ origin, seq }: Dot): boolean => seq <= (upTo.get(origin) ?? 0) }
+      return { side, saw: ({ origin, seq }: Dot): boolean => seq <= (upTo.get(origin) ?? 0) }
     })
     return items.map((item) => ({
       ...item,
-      isBranch: isBranch(item.dot),
-      seenBy: branchContexts.filter(({ saw }) => saw(item.dot)).map(({ dot }) => dot),
+      isDisputed: hasDot(disputed, item.dot),
+      seenBy: contexts.filter(({ saw }) => saw(item.dot)).map(({ side }) => side),
     }))
   }
 
   /**
-   * Reports a contradiction that no rule detected, and returns a receipt whose result is the conflict id. The id is
-   * derived from the entries and their writes, so a repeated report on any node only adds its reason to the same
+   * Reports a contradiction that no rule detected, and returns a receipt whose result is the conflict id. A repeated
+   * report on any node only adds its reason to the same conflict, and a report about one entry joins that entry's
    * conflict. The conflict does not block writes to its entries. A policy resolves it only if the policy names the rule
    * `raised`.
    */
@@ -330,28 +359,71 @@ export class NodeConflicts {
     const [space] = this.#spaces(name) as [Space]
     const node = this.#node
     const { agent, durability } = this.#writer(settings)
-    const head = {
-      rule: agentRaisedRule.name,
-      kind: agentRaisedRule.name,
-      severity: severity ?? agentRaisedRule.severity,
-      decides: agentRaisedRule.decides,
-    }
-    const report = { ...head, keys, dots, agent, verdict: { reason: settings.reason } }
-    const cases = this.#conflicts.cases(node.replica.read(space))
-    return this.#receipt(space, raiseCase(node.replica, space, cases, report, node.now()), durability)
+    const rule = { ...plainRule(raised), severity: severity ?? raised.severity }
+    const report = { rule, keys, dots, agent, verdict: { reason: settings.reason } }
+    return this.#receipt(space, raiseConflict(node.replica, node.replica.read(space), report, node.now()), durability)
   }
 
   /**
    * Decides a conflict in one delta, for the revision that was read. Repeating the same decision has no effect. Throws
-   * `version_mismatch` if the conflict has gained a branch or decision since, or if one of its entries has been
-   * written.
+   * `version_mismatch` if the conflict has been decided since, or if one of its entries has been written.
+   *
+   * The result is the state that the conflict is then in. It stays open if the entries still show a reason for it, such
+   * as a field in which the picked side has no value.
    */
-  resolve(id: string, options: ResolveOptions): Receipt {
+  resolve(id: string, options: ResolveOptions): Receipt<'open' | 'closed'> {
     const { revision, choice, ...rest } = checkOptions(options, ['revision', 'choice', ...callOptions])
     checkDecision(revision, choice)
-    return this.#write(id, rest, (space, agent, reason, nowMs) =>
-      this.#conflicts.cases(space).resolve(id, { choice, revision, agent, reason }, nowMs),
-    )
+    return this.#write(id, rest, ({ index, decisions }, { agent, reason, nowMs }) => {
+      const committed = decisions.resolve(id, { choice, revision, agent, reason }, nowMs)
+      return { ...committed, result: index.open(id) === undefined ? 'closed' : 'open' }
+    })
+  }
+
+  /**
+   * Decides every open conflict that matches the filters of `list`, each at the revision that it then has. A conflict to
+   * which the choice does not apply stays open, and is counted. Resolves when the decisions are stored.
+   */
+  async resolveAll(options: ResolveAllOptions): Promise<BulkResult> {
+    const { choice, agent, reason, durability, ...filter } = options
+    const settings = checkSettings({ agent, reason, durability } as WriteSettings)
+    checkOptions(filter, ['space', 'prefix', 'rule', 'stage', 'severity', 'owner', 'overdue', 'for'])
+    return this.resolveEach(this.list(filter), choice, settings)
+  }
+
+  /** @internal Does the work of `resolveAll` for these conflicts. */
+  async resolveEach(
+    conflicts: AsyncIterable<Conflict>,
+    choice: BulkChoice,
+    settings: Omit<ConflictCallOptions, 'space'>,
+  ): Promise<BulkResult> {
+    checkBulkChoice(choice)
+    if (choice.kind === 'dismiss' && (settings.reason ?? '').trim() === '')
+      throw new SkeinError('invalid_argument', 'resolve: dismiss requires a reason')
+    const problems: BulkResult['problems'][number][] = []
+    let [resolved, remaining] = [0, 0]
+    let receipts: Receipt<unknown>[] = []
+    const leave = ({ space, id }: Conflict, message: string): void => {
+      if (++remaining <= maxListedProblems) problems.push({ space, id, message })
+    }
+    for await (const conflict of conflicts) {
+      const { id, space, revision, state } = conflict
+      if (state !== 'open') continue
+      try {
+        const receipt = this.resolve(id, { ...settings, space, revision, choice: choiceFor(conflict, choice) })
+        if (receipt.result === 'closed') resolved++
+        else leave(conflict, 'the decision was applied, but the entries still show a conflict')
+        receipts.push(receipt)
+      } catch (error) {
+        if (!(error instanceof SkeinError) || error.retryable || error.code === 'closed') throw error
+        if (error.code !== 'conflict_closed' && error.code !== 'not_found') leave(conflict, error.message)
+      }
+      if (receipts.length < decisionsPerFlush) continue
+      await Promise.all(receipts.map(({ durable }) => durable))
+      receipts = []
+    }
+    await Promise.all(receipts.map(({ durable }) => durable))
+    return { resolved, remaining, problems }
   }
 
   /**
@@ -359,16 +431,14 @@ export class NodeConflicts {
    * acknowledgement ends with the next decision, so it does not apply if the conflict reopens.
    */
   ack(id: string, options: ConflictCallOptions = {}): Receipt {
-    return this.#updateTriage(id, checkOptions(options, callOptions), 'acknowledge', (stored) => ({
-      round: roundOf(stored),
-    }))
+    return this.#updateTriage(id, checkOptions(options, callOptions), () => ({ kind: 'acknowledged' }))
   }
 
   /** Assigns the conflict to an owner. While it has one, no policy resolves it. */
   assign(id: string, options: AssignOptions): Receipt {
     const { to, ...rest } = checkOptions(options, ['to', ...callOptions])
     if (to !== null) checkName(to, 'agent name', limits.agentBytes)
-    return this.#updateTriage(id, rest, 'assign', () => ({ to: to ?? undefined }))
+    return this.#updateTriage(id, rest, () => ({ kind: 'assigned', to }))
   }
 
   /**
@@ -390,7 +460,7 @@ export class NodeConflicts {
     }
     if (until > nowMs + limits.ttlMs)
       throw new SkeinError('invalid_argument', `snooze: the end time must be at most ${limits.ttlMs} ms from now`)
-    return this.#updateTriage(id, rest, 'snooze', (stored) => ({ until, round: roundOf(stored) }))
+    return this.#updateTriage(id, rest, () => ({ kind: 'snoozed', until }))
   }
 
   /** Proposes a decision. The proposal is recorded, and nothing else changes. */
@@ -405,31 +475,36 @@ export class NodeConflicts {
     if (confidence !== undefined && !(confidence >= 0 && confidence <= 1)) {
       throw new SkeinError('invalid_argument', 'confidence must be a number from 0 to 1')
     }
-    return this.#updateTriage(id, rest, 'propose', (stored) => {
-      checkRevision(stored, revision)
-      checkChoice(stored, choice)
-      return { proposal: { choice, revision, confidence } }
+    return this.#updateTriage(id, rest, (conflict, decisions) => {
+      decisions.checkRevision(conflict, revision)
+      checkChoice(conflict, choice)
+      return { kind: 'proposed', choice, revision, signature: conflict.signature, confidence }
     })
   }
 
-  #updateTriage(id: string, call: ConflictCallOptions, name: QueueChange['name'], args: QueueChange['args']): Receipt {
-    return this.#write(id, call, (space, agent, reason, nowMs) =>
-      this.#conflicts.cases(space).changeQueue(id, { name, args, agent, reason }, nowMs),
-    )
+  #updateTriage(
+    id: string,
+    call: ConflictCallOptions,
+    make: (conflict: DerivedConflict, decisions: Decisions) => TriageChange,
+  ): Receipt {
+    return this.#write(id, call, ({ decisions }, author) => {
+      const committed = decisions.changeTriage(id, (conflict) => make(conflict, decisions), author)
+      return { ...committed, result: undefined }
+    })
   }
 
-  #write(
+  #write<Result>(
     id: string,
     { space, ...settings }: ConflictCallOptions,
-    write: (space: Space, agent: string, reason: string | undefined, nowMs: number) => Committed<unknown>,
-  ): Receipt {
+    write: (conflicts: SpaceConflicts, author: Author) => Committed<Result>,
+  ): Receipt<Result> {
     const node = this.#node
     const { agent, reason, durability } = this.#writer(settings)
     const target = this.#spaces(space).find((candidate) =>
-      this.#conflicts.cases(node.replica.read(candidate)).read(checkId(id)),
+      this.#conflicts.of(node.replica.read(candidate)).index.read(checkId(id)),
     )
-    if (target === undefined) throw new SkeinError('not_found', `conflict ${id} does not exist`, { id })
-    return this.#receipt(target, { ...write(target, agent, reason, node.now()), result: undefined }, durability)
+    if (target === undefined) throw conflictNotFound(id)
+    return this.#receipt(target, write(this.#conflicts.of(target), { agent, reason, nowMs: node.now() }), durability)
   }
 
   /** Validates the write settings, and checks that the node accepts writes. */
@@ -469,41 +544,39 @@ export class NodeConflicts {
     return [...new Set([...own, ...named])].sort().map((name) => ({ name, isLocal: own.has(name) }))
   }
 
-  /** Counts conflicts, and lists the rules that are not evaluated. This reads all conflicts. */
+  /** Counts conflicts, and lists the rules that are not evaluated. This reads the records of all closed conflicts. */
   async stats(options: StatsOptions = {}): Promise<readonly ConflictStats[]> {
     const statuses: ConflictStats[] = []
     const { space: only, since } = checkOptions(options, ['space', 'since'])
     for (const space of this.#spaces(only)) {
-      // Collect the ids of all open conflicts, starting with those that were detected here but have no case yet. If
-      // such a case is written in the meantime, the loop below lists its id again, and the set removes the duplicate.
-      const open = new Set(
-        this.#conflicts.cases(space).pending.filter((id) => this.#conflicts.cases(space).read(id)?.state === 'open'),
-      )
-      for await (const id of this.#open(space)) open.add(id)
-      let closed = 0
-      for await (const id of this.#ids(space)) if (!open.has(id)) closed++
-      const { rules, version } = this.#conflicts.of(space).rules.set
+      const conflicts = this.#conflicts.of(space)
+      const isOpen = (id: string): boolean => {
+        const row = conflicts.index.rows.get(id)
+        return row !== undefined && conflicts.index.isOpen(row)
+      }
+      let [open, closed] = [0, 0]
+      for await (const id of this.#paced(space, conflicts.index.rows.sortedIds)) if (isOpen(id)) open++
+      const closedBy = { policy: 0, person: 0, agent: 0 }
+      const read = (entry: StoredEntry): { id: string; last: Pick<Decision, 'agent' | 'time'> | undefined } => {
+        const id = recordIdOf(entry.key) ?? ''
+        const last = newest(new ConflictRecord(id, entry.cells(recordType.id)).get(recordPath('latest')))
+        return { id, last: last && { agent: last.agent, time: last.time } }
+      }
+      for await (const { id, last } of this.#node.scans.entries(space, recordPrefix, '', read)) {
+        if (last === undefined || isOpen(id)) continue
+        closed++
+        if (timeToMs(last.time) >= (since ?? 0)) closedBy[conflicts.deciderOf(last.agent)]++
+      }
+      const { rules, version, notEvaluated } = conflicts.rules.set
       statuses.push({
-        space: space.name,
-        open: open.size,
-        closed,
-        ...this.#conflicts.of(space).stats,
+        ...{ space: space.name, open, closed, pending: conflicts.pending, unexamined: conflicts.groups.missed },
         rulesVersion: version,
-        rules: rules.map(({ name }) => name),
-        ...(since !== undefined && { closedBy: await this.#decided(space, since) }),
+        rules: [...new Set(rules.map(({ name }) => name))],
+        notEvaluated: [...notEvaluated, ...conflicts.groups.notEvaluated],
+        ...(since !== undefined && { closedBy }),
       })
     }
     return statuses
-  }
-
-  async #decided(space: Space, sinceMs: number): Promise<Readonly<Record<Decider, number>>> {
-    const counts = { policy: 0, person: 0, agent: 0 }
-    const read = (entry: StoredEntry): CaseDecision | undefined => closingDecision(entry.cells(caseType.id))
-    for await (const decision of this.#node.scans.entries(space, caseKey(''), '', read)) {
-      if (decision === undefined || timeToMs(decision.time) < sinceMs) continue
-      counts[this.#conflicts.of(space).deciderOf(decision.agent)]++
-    }
-    return counts
   }
 
   async #auditRows(): Promise<StoreSnapshot> {
@@ -573,11 +646,12 @@ export class NodeConflicts {
   /** The rules of a space, in the form in which they can be declared again. */
   rules(space: string): SpaceRules {
     const [target] = this.#spaces(space) as [Space]
-    const { version, rules, notEvaluated, bytes } = this.#conflicts.of(target).rules.set
+    const { set } = this.#conflicts.of(target).rules
+    const { version, declared, notEvaluated } = set
     return {
-      ...(asFields(asFields(tryDecodeValue(bytes))['escalation']) as EscalationDeclaration),
+      ...optionsOf(set),
       version,
-      rules: rules.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
+      rules: declared.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
         rule: kind.name,
         name,
         prefix,
@@ -588,6 +662,27 @@ export class NodeConflicts {
         ...structuredClone(settings),
       })) as readonly RuleDeclaration[],
       notEvaluated,
+    }
+  }
+
+  /**
+   * Counts, for each rule of a definition from `defineSpace`, how many existing entries it would flag or hold. Nothing is
+   * declared. With an invariant among the rules, this reads every entry.
+   */
+  async preview(
+    name: string,
+    { rules = defaultRuleSet }: { readonly rules?: RuleSet },
+  ): Promise<readonly RuleImpact[]> {
+    const [space] = this.#spaces(name) as [Space]
+    await this.#whenComplete(space)
+    const preview = this.#conflicts.of(space).preview(rules)
+    if (preview.needsEntries)
+      for await (const _ of this.#node.scans.entries(space, '', '', (entry) => preview.visit(entry))) continue
+    const steps = preview.finish()
+    for (let count = 1; ; count++) {
+      const step = steps.next()
+      if (step.done === true) return step.value
+      if (count % conflictsPerTick === 0) await this.#node.yieldToScheduler()
     }
   }
 
@@ -612,8 +707,8 @@ export class NodeConflicts {
   }
 
   /**
-   * @internal Sends a gap event to all conflict watches after a snapshot merge. The snapshot may have added cases, for
-   * which there are no individual events.
+   * @internal Sends a gap event to all conflict watches after a snapshot merge. The snapshot may have brought decisions,
+   * for which there are no individual events.
    */
   merged(): void {
     for (const watch of this.#watches) watch.skip()
@@ -621,27 +716,7 @@ export class NodeConflicts {
 
   /** @internal */
   publish(event: ConflictEvent): void {
-    this.openIndex.event(event, this.#node.now())
     for (const watch of this.#watches) watch.publish(event)
-  }
-
-  /**
-   * @internal Removes purged values from the conflicts of a space. This is called a second time after the log has been
-   * purged, because a case may have arrived in a snapshot or been detected in the meantime.
-   */
-  purged(space: Space, purge: Purge): void {
-    this.#conflicts.of(space).purged(purge)
-    // Purging a case emits no event, so update the index of open conflicts here.
-    for (const id of purge.keys.flatMap((key) => caseIdOf(key) ?? [])) {
-      const remaining = this.#conflicts.cases(space).evidence(id, this.#node.now())
-      if (remaining?.state === 'open')
-        this.openIndex.open(space.name, id, {
-          ...remaining,
-          ...escalationReason(remaining),
-          sinceMs: remaining.raisedAt,
-        })
-      else this.openIndex.remove(space.name, id)
-    }
   }
 
   /** @internal Called when the node closes. */
@@ -649,57 +724,46 @@ export class NodeConflicts {
     for (const watch of this.#watches) watch.close()
   }
 
-  /** Yields the ids of recorded conflicts in order. `id` filters by prefix, and `isOpen` omits closed conflicts. */
-  async *#ids(
-    space: Space,
-    afterId: string = '',
-    { id = '', isOpen = false }: { readonly id?: string; readonly isOpen?: boolean } = {},
-  ): AsyncGenerator<string, void, void> {
-    const after = afterId === '' ? '' : caseKey(afterId)
-    const read = (entry: StoredEntry): string | undefined =>
-      isOpen && isCaseFinished(entry.cells(caseType.id)) ? undefined : (caseIdOf(entry.key) ?? '')
-    for await (const caseId of this.#node.scans.entries(space, caseKey(id), after, read))
-      if (caseId !== undefined) yield caseId
+  /** Yields in order the ids of the conflicts that may be open and, unless `isOpen` is set, of those with a record. */
+  async *#ids(space: Space, isOpen: boolean, prefix: string, afterId: string): AsyncGenerator<string, void, void> {
+    await this.#whenComplete(space)
+    const all = this.#conflicts.of(space).index.rows.sortedIds
+    const first = firstIndex(all.length, (at) => (all[at] as string) > afterId && (all[at] as string) >= prefix)
+    const end = firstIndex(all.length, (at) => (all[at] as string) > `${prefix}\uffff`)
+    let next = first
+    const after = afterId === '' ? '' : recordKey(afterId)
+    const readId = ({ key }: StoredEntry): string => recordIdOf(key) ?? ''
+    for await (const id of isOpen ? none : this.#node.scans.entries(space, recordKey(prefix), after, readId)) {
+      const from = next
+      while (next < end && (all[next] as string) <= id) next++
+      yield* this.#paced(
+        space,
+        all.slice(from, next).filter((other) => other !== id),
+      )
+      yield id
+    }
+    yield* this.#paced(space, all.slice(next, end))
   }
 
-  /**
-   * Yields the ids of open conflicts. Once the index of open conflicts is complete, closed conflicts are no longer
-   * scanned.
-   */
-  async *#open(space: Space, afterId: string = ''): AsyncGenerator<string, void, void> {
-    // Wait one tick, so that the events of earlier writes reach the index.
-    await nextTurn()
-    const open = this.openIndex.ids(space.name)
-    if (open === undefined) return yield* this.#ids(space, afterId, { isOpen: true })
-    let count = 0
-    for (const id of open) {
-      if (id <= afterId) continue
-      if (++count % conflictsPerTick === 0) await nextTurn()
+  /** Yields ids while the space exists, and lets other work run in between. */
+  async *#paced(space: Space, ids: readonly string[]): AsyncGenerator<string, void, void> {
+    for (const [at, id] of ids.entries()) {
+      if ((at + 1) % conflictsPerTick === 0) await nextTurn()
       this.#node.checkReadable()
       if (space.deleted) return
+      this.#node.replica.read(space)
       yield id
     }
   }
 
-  /**
-   * Yields the conflicts with these ids, merged in id order with the conflicts that were detected here but have no case
-   * yet.
-   */
-  async *#all(space: Space, ids: AsyncIterable<string>, afterId: string = ''): AsyncGenerator<Conflict, void, void> {
-    const cases = this.#conflicts.cases(space)
-    const waiting = cases.pending.filter((id) => id > afterId).sort()
-    let next = 0
-    const evidence = (id: string): Iterable<Conflict> => {
-      const conflict = cases.evidence(id, this.#node.now())
-      return conflict === undefined ? [] : [conflict]
+  /** Throws `busy` rather than let a listing omit conflicts. */
+  async #whenComplete(space: Space): Promise<void> {
+    for (let waitedMs = 0; !space.deleted && !this.#conflicts.of(space).index.isComplete; waitedMs += completePollMs) {
+      if (waitedMs >= maxCompleteWaitMs)
+        throw new SkeinError('busy', `the entries of ${space.name} are still being checked against its rules`)
+      await sleep(completePollMs)
+      this.#node.checkReadable()
     }
-    for await (const id of ids) {
-      for (; next < waiting.length && (waiting[next] as string) <= id; next++) {
-        if (waiting[next] !== id) yield* evidence(waiting[next] as string)
-      }
-      yield* evidence(id)
-    }
-    for (const id of waiting.slice(next)) yield* evidence(id)
   }
 
   #spaces(name: string | undefined): readonly Space[] {

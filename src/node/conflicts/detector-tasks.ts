@@ -18,10 +18,8 @@ import { check, number, object, string, type ValueOf } from '../../base/schema.t
 import { asFields, asList, type Value } from '../../base/encoding/value.ts'
 import { externalTaskKey, readExternalTask, type ExternalTask } from '../../conflicts/resolve/external-tasks.ts'
 import { detectorAgent } from '../../conflicts/resolve/escalation-policy.ts'
-import { taskEntry } from '../../conflicts/resolve/task-escalations.ts'
 import { Candidates, groupOfKey, type CandidatePair } from '../../conflicts/meaning/candidate-pairs.ts'
 import type { PendingGroup } from '../../conflicts/meaning/unexamined-entry-groups.ts'
-import { raiseCase } from '../../conflicts/meaning/raise-case.ts'
 import { meaningSettings } from '../../conflicts/rules/meaning.ts'
 import type { ConflictRule } from '../../conflicts/rules/rule-interface.ts'
 import { isKey } from '../../crdt/handles/write-settings.ts'
@@ -34,6 +32,9 @@ import type { NodeCore } from '../node-core-interface.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import { NonRetryableError } from '../egress/call-endpoint.ts'
 import { truncateText, type DetectorBody } from './notifier.ts'
+import type { Reason } from '../../conflicts/conflict.ts'
+import { isReported, raiseConflict } from '../../conflicts/meaning/raise-conflict.ts'
+import { taskEntry } from '../../conflicts/resolve/task-entry.ts'
 
 /** Unfinished detector tasks that one node adds for an entry or subject. Untuned. */
 export const maxGroupTasks = 4
@@ -185,18 +186,17 @@ export class Detection {
   }
 
   /**
-   * Reports whether a case already exists for a contradiction between this pair of writes. Normally such a case has the
-   * same id as the pair. For a passage of text, however, the pair's id changes with every further edit. For a text, any
-   * open case that includes an edit from each of the two writers therefore also counts.
+   * Reports whether a contradiction between this pair of writes is already on record. For a passage of text, the pair's id
+   * changes with every further edit, so any open report with an edit from each of the two writers also counts.
    */
   #isReported(space: Space, rule: ConflictRule, { id, sides }: CandidatePair): boolean {
-    const cases = this.#node.machine.conflicts.cases(space)
-    const coversPair = (other: string): boolean => {
-      const open = cases.read(other)
-      return open?.rule === rule.name && sides.every(({ dots }) => dots.some((dot) => hasDot(open.branches, dot)))
-    }
+    const coversPair = (reason: Reason): boolean =>
+      reason.rule.name === rule.name && sides.every(({ dots }) => dots.some((dot) => hasDot(reason.witnesses, dot)))
+    const keys = sides.map(({ key }) => key)
+    if (isReported(space, rule, id, keys)) return true
     const isPassage = sides.some(({ dots }) => dots.length > 1)
-    return cases.isRecorded(id) || (isPassage && this.#node.conflictsOn(space, sides[0].key).some(coversPair))
+    const { index } = this.#node.machine.conflicts.of(space)
+    return isPassage && index.conflictsOn(sides[0].key).some(({ reasons }) => reasons.some(coversPair))
   }
 
   /**
@@ -210,7 +210,7 @@ export class Detection {
     callDetector: (body: DetectorBody) => Promise<unknown>,
   ): Promise<Value> {
     const node = this.#node
-    const { groups, cases } = node.machine.conflicts.of(node.replica.read(space))
+    const { groups } = node.machine.conflicts.of(node.replica.read(space))
     const fields = asFields(input)
     const rule = groups.rules.find(({ name }) => name === fields['rule'])
     const keys = [...new Set(asList(fields['keys']).slice(0, 2).filter(isKey) as string[])]
@@ -231,20 +231,16 @@ export class Detection {
     const result = { score, ...(model !== undefined && { model: truncateText(model, limits.ruleNameLength) }) }
     if (score < meaningSettings(rule).threshold) return result
     const verdict = { ...result, ...(reason !== undefined && { reason: truncateText(reason, limits.reasonBytes / 4) }) }
-    const { name, kind, severity, decides } = rule
     const dots = sides.flatMap((side) => side.dots)
     const report = {
-      rule: name,
-      kind: kind.name,
-      severity,
-      decides,
+      rule,
       keys,
       dots,
       agent: detectorAgent(detector),
       verdict,
     }
     try {
-      node.requestCommit(raiseCase(node.replica, node.replica.read(space), cases, report, node.now()).batch, 'os')
+      node.requestCommit(raiseConflict(node.replica, node.replica.read(space), report, node.now()).batch, 'os')
     } catch (error) {
       // One of the writes was purged during the call.
       if (!(error instanceof SkeinError && error.code === 'not_found')) throw error

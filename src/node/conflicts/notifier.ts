@@ -6,18 +6,18 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { caseType } from '../../conflicts/record/case-crdt-type.ts'
-import { isCaseFinished, keysOf } from '../../conflicts/record/case.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
 import type { Conflict } from '../../conflicts/resolve/evidence.ts'
-import { groupNotifications, defaultNotificationLimits } from '../../conflicts/resolve/notification-batching.ts'
-import type { NotificationLimits, NotificationPeriod } from '../../conflicts/resolve/notification-batching.ts'
-import { caseIdOf } from '../../conflicts/system-keys.ts'
-import type { Conflicts, ConflictWorkEvent } from '../../conflicts/replica-conflict-manager.ts'
+import {
+  defaultNotificationLimits,
+  groupNotifications,
+  type NotificationLimits,
+  type NotificationPeriod,
+} from '../../conflicts/resolve/notification-batching.ts'
+import type { ConflictWorkEvent, Conflicts } from '../../conflicts/replica-conflict-manager.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { jobKey, type ConflictCapabilities, type ConflictJob } from '../../conflicts/resolve/conflict-jobs.ts'
 import type { JobOutcome } from '../../conflicts/record/job-status.ts'
-import { escalationReason } from '../../conflicts/resolve/task-escalations.ts'
 import type { CandidatePair } from '../../conflicts/meaning/candidate-pairs.ts'
 import type { Passage } from '../../conflicts/meaning/edited-passages.ts'
 import type { ChatModelOptions } from './chat-model.ts'
@@ -27,7 +27,7 @@ import type { ConflictHistoryItem, ConflictView } from './conflicts-api.ts'
 import { EndpointCaller, defaultCallLimits, type CallLimits } from '../egress/retrying-caller.ts'
 import type { Endpoint } from '../egress/call-endpoint.ts'
 import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
-import type { OpenConflictIndex } from './open-conflict-index.ts'
+import { recordIdOf } from '../../conflicts/system-keys.ts'
 
 /** Conflicts in one notification. More are split over several. Untuned. */
 const maxNotificationConflicts = 1000
@@ -103,9 +103,9 @@ type ConflictSummary = Pick<Conflict, 'space' | 'id' | 'description' | 'severity
 export interface ResolverBody {
   readonly event: 'resolve'
   readonly resolver: string
-  /** Includes values too long for a stored case, if the entries or the log still have them. */
+  /** Includes values too long for a listing, if the entries or the log still have them. */
   readonly conflict: ConflictView
-  /** The passages of texts that the branches edited. */
+  /** The passages of texts that the sides edited. */
   readonly passages: readonly Passage[]
 }
 
@@ -140,7 +140,6 @@ export interface ActionBody {
 
 export interface NotifierHost {
   readonly conflicts: Conflicts
-  readonly openIndex: OpenConflictIndex
   readonly endpoints: Endpoints
   now(): number
   entries<T>(space: Space, prefix: string, read: (entry: StoredEntry) => T): AsyncIterable<T>
@@ -203,40 +202,21 @@ export class ConflictNotifier {
     clearTimeout(this.#flushTimer)
   }
 
-  /** Checks every case in a space for jobs that are due. Afterwards the index of open conflicts is complete. */
+  /** Builds the indexes of a space, and passes the record of every conflict to the state machine. */
   async #rescan(space: Space): Promise<void> {
-    const { conflicts, openIndex } = this.#host
-    const finishSearch = openIndex.search(space.name)
-    this.#host.buildIndexes(space)
+    const host = this.#host
+    host.buildIndexes(space)
     try {
-      const readCaseId = (entry: StoredEntry): string | undefined => {
-        space.entries.hasSystemRow(entry.key)
-        const id = caseIdOf(entry.key)
-        // Skip cases that are closed and need no further action. Do not skip one that the index of open conflicts still
-        // lists: a snapshot has closed it without updating the index, and the loop below must remove it from the index.
-        return id === undefined || (!openIndex.has(space.name, id) && isCaseFinished(entry.cells(caseType.id)))
-          ? undefined
-          : id
+      const readId = ({ key }: StoredEntry): string | undefined => {
+        space.entries.hasSystemRow(key)
+        return recordIdOf(key)
       }
-      for await (const id of this.#host.entries(space, systemPrefix, readCaseId)) {
-        if (id === undefined) continue
-        const stored = conflicts.cases(space).read(id)
-        if (stored === undefined) continue
-        const { rule, severity } = stored
-        if (stored.state === 'closed') openIndex.remove(space.name, id)
-        else
-          openIndex.open(space.name, id, {
-            rule,
-            severity,
-            ...escalationReason(stored),
-            sinceMs: conflicts.cases(space).triage(stored, this.#host.now()).raisedAt,
-            keys: keysOf(stored),
-          })
-        conflicts.jobs.examine(space, id, stored)
-      }
+      for await (const id of host.entries(space, systemPrefix, readId))
+        if (id !== undefined) host.conflicts.of(space).revisit(id, host.now())
+      if (space.deleted) return
       space.entries.markSystemKeysComplete()
-      finishSearch()
-      this.#host.step()
+      host.conflicts.of(space).revisited()
+      host.step()
     } catch (error) {
       // The node is closing, or the space was deleted.
       if (!(error instanceof SkeinError)) throw error
@@ -293,6 +273,8 @@ export class ConflictNotifier {
     const target = this.#targets[level]
     const { jobs: machine } = this.#host.conflicts
     const own = jobs.filter((job) => machine.isOwn(job))
+    // A job whose conflict has ended, or that another node has taken over, is only released.
+    if (own.length < jobs.length) machine.release(jobs.filter((job) => !own.includes(job)))
     if (target === undefined || own.length === 0) return
     // Remove duplicates: a conflict that was closed and reopened while its notification was queued has two jobs.
     const byId = new Map(own.map((job) => [job.id, job]))
@@ -306,12 +288,22 @@ export class ConflictNotifier {
       const about = { target: target.name, level, text, ...(url !== undefined && { url }) }
       const body: NotificationBody =
         others.length === 0
-          ? { event: 'conflict', ...about, dedupKey: conflict.id, conflict: await this.#viewOf(conflict) }
+          ? {
+              event: 'conflict',
+              ...about,
+              dedupKey: digestOf([conflict.id, own[0]?.about ?? []]),
+              conflict: await this.#viewOf(conflict),
+            }
           : { event: 'conflicts', ...about, ...summarize(own[0] as ConflictJob, conflicts) }
       // Stop retrying once the circuit breaker opens or this node no longer owns the jobs. Another node may be able to
       // reach the target.
       const shouldRetry = (): boolean => !target.caller.isBreakerOpen && own.some((job) => machine.isOwn(job))
-      await target.caller.call(digestOf(own.map(({ id, name }) => `${id} ${name}`)), body, signal, shouldRetry)
+      await target.caller.call(
+        digestOf(own.map(({ id, name, about = [] }) => [id, name, about])),
+        body,
+        signal,
+        shouldRetry,
+      )
       return { kind: 'done', result: target.name }
     })
   }
@@ -369,7 +361,10 @@ export class ConflictNotifier {
 
   #evidence({ space: name, id }: ConflictJob): Conflict | undefined {
     const space = this.#host.find(name)
-    return space && this.#host.conflicts.cases(space).evidence(id, this.#host.now())
+    if (space === undefined) return undefined
+    const { index, decisions } = this.#host.conflicts.of(space)
+    const conflict = index.read(id)
+    return conflict && decisions.evidence(conflict, this.#host.now())
   }
 }
 

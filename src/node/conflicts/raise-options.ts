@@ -15,7 +15,7 @@ export const raiseFields = {
   'dots?': {
     ...listOf(dot),
     minItems: 1,
-    maxItems: limits.caseBranches,
+    maxItems: limits.conflictWrites,
     description: 'The writes that contradict each other. The default is the newest live writes of each entry.',
   },
   reason: { ...string, minLength: 1, description: 'Why they contradict each other.' },

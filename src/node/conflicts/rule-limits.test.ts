@@ -51,7 +51,7 @@ test('a conflict is detected in a passage whose evidence is truncated within a s
   here.insert(14, '-')
   other.space('s').transact((change) => {
     change.text('n').delete(11, 6)
-    change.text('n').insert(11, `${'x'.repeat(limits.caseValueBytes / 4 - 1)}\u{1f600}`)
+    change.text('n').insert(11, `${'x'.repeat(limits.conflictValueBytes / 4 - 1)}\u{1f600}`)
   })
   receiveAll(node, other)
   expect(await node.conflicts.stats()).toMatchObject([{ open: 1 }])

@@ -116,7 +116,7 @@ export class JournalWriter implements NodeHooks {
       else journal.set(name, `${node}@${nowMs}`)
     } else if (event.kind === 'conflict') {
       const { change } = event.event
-      if (change === 'opened' || change === 'reopened') journal.rates.at(nowMs).conflictsOpened++
+      if (change === 'opened') journal.rates.at(nowMs).conflictsOpened++
       else if (change === 'closed') journal.rates.at(nowMs).conflictsClosed++
     } else if (event.kind === 'peer-report') this.#recordReport(event.report, nowMs)
     else if (event.kind === 'session') this.#recordSession(event.report, nowMs)

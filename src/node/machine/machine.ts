@@ -166,7 +166,6 @@ export class Machine {
       replica,
       livePeers: holders,
       event: (event) => this.#event({ kind: 'conflict', event }),
-      isBacklogSent: () => !this.#sync.isSending && !this.#sender.isBusy,
       requestWork: (event) => this.#event({ kind: 'conflict-work', event }),
       failed: (error) => this.#failed(error),
     })
@@ -281,7 +280,7 @@ export class Machine {
     // Fast path: usually nothing is queued for a link that has drained, so the step has no further work.
     if (input.kind === 'drained' && !this.#drained(input.link, nowMs)) return none
     this.#dispatch(input, nowMs)
-    if (this.conflicts.needsRepair) this.#guarded(() => this.conflicts.repair(this.#wall(nowMs)))
+    if (this.conflicts.wakeAt <= nowMs) this.#guarded(() => this.conflicts.step(nowMs, this.#wall(nowMs)))
     return this.#finishStep(nowMs)
   }
 
@@ -509,7 +508,7 @@ export class Machine {
 
   /** Whether anti-entropy or a burst of conflicts is blocked until a batch is stored. */
   get awaitsStore(): boolean {
-    return this.#sync.awaitsStore || this.conflicts.awaitsStore
+    return this.#sync.awaitsStore
   }
 
   /** Completes a step: runs whatever is due and collects the outputs of all components. */

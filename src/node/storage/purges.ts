@@ -9,8 +9,8 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import { purgeKey, purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/purge-record.ts'
-import { caseKey, queueKey, rescuedPrefix } from '../../conflicts/system-keys.ts'
-import { hasRescued, hasUndecidedValues, isDeletedSpace } from '../../conflicts/record/deleted-space-writes.ts'
+import { recordIdOf, recordKey, recordPrefix, rescuedPrefix } from '../../conflicts/system-keys.ts'
+import { hasRescued, hasUndecidedValues } from '../../conflicts/record/deleted-space-writes.ts'
 import { maxTimerMs } from '../../base/async/await-durable.ts'
 import { beginPurge, purgeLog, recordPurgesDone } from '../../replica/purge.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
@@ -20,10 +20,11 @@ import { nextTurn } from '../driver/group-commit.ts'
 import type { ReachOptions } from '../fleet/replication-progress.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
-import type { NodeConflicts } from '../conflicts/conflicts-api.ts'
 import { removeDroppedIndexes } from '../conflicts/secondary-index-builder.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'
+import type { StoredEntry } from '../../replica/entry.ts'
+import { ConflictRecord, recordType } from '../../conflicts/record/conflict-record.ts'
 
 export const purgeReport = object(
   { done: listOf(string), waiting: listOf(string) },
@@ -42,7 +43,6 @@ interface PurgeHost extends Pick<
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'now' | 'checkWritable' | 'requestCommit' | 'flush'
 > {
   readonly scans: Pick<EntryScans, 'entries'>
-  readonly conflicts: Pick<NodeConflicts, 'list'> & { purged(space: Space, purge: Purge): void }
 }
 
 export class Purges implements NodeHooks {
@@ -86,12 +86,14 @@ export class Purges implements NodeHooks {
     const node = this.#node
     node.checkWritable()
     const others: string[] = []
-    const concerned = node.conflicts.list({ space: space.name, state: 'all' })
     const rescues: string[] = []
-    for await (const conflict of concerned) {
-      const { id, keys } = conflict
-      if (isDeletedSpace(conflict) && hasRescued(space.entry(rescuedPrefix + id), key)) rescues.push(id)
-      else if (keys.includes(key)) others.push(caseKey(id), queueKey(id))
+    const read = (entry: StoredEntry): { readonly id: string; readonly isAboutKey: boolean } => {
+      const id = recordIdOf(entry.key) ?? ''
+      return { id, isAboutKey: new ConflictRecord(id, entry.cells(recordType.id)).keys.includes(key) }
+    }
+    for await (const { id, isAboutKey } of node.scans.entries(space, recordPrefix, '', read)) {
+      if (space.mayHold(rescuedPrefix + id) && hasRescued(space.entry(rescuedPrefix + id), key)) rescues.push(id)
+      else if (isAboutKey) others.push(recordKey(id))
     }
     for (const id of rescues) {
       // Reject the purge if this conflict still holds undecided values that were rescued from a deleted space. Those
@@ -101,7 +103,7 @@ export class Purges implements NodeHooks {
         const message = `conflict ${id} contains values of ${key} from a deleted space, and must be resolved before the purge`
         throw new SkeinError('entry_held', message, { key, conflict: id })
       }
-      others.push(caseKey(id), queueKey(id), rescuedPrefix + id)
+      others.push(recordKey(id), rescuedPrefix + id)
     }
     const { batch } = beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
     node.requestCommit(batch, 'os')
@@ -227,7 +229,7 @@ export class Purges implements NodeHooks {
       }
       // Remove the purged values from the conflicts only after the log has been purged. Until then, a newly detected
       // conflict could copy the values from the log again.
-      node.conflicts.purged(space, purge)
+      node.machine.conflicts.of(space).purged(purge)
     }
     const { replica, store, id } = node
     // A dropped index is no longer updated, so its rows may still contain the purged values.

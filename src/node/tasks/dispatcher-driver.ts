@@ -9,7 +9,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { roughSize } from '../../base/encoding/value.ts'
-import { escalationCaseId } from '../../conflicts/resolve/task-escalations.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../node-core-interface.ts'
@@ -20,10 +19,10 @@ import type { NodeConflicts } from '../conflicts/conflicts-api.ts'
 import type { ExclusiveWork } from '../arbiter/exclusive-tasks.ts'
 import type { NodeTasks } from './node-tasks.ts'
 import type { Observer } from '../metrics/observer-interface.ts'
-import { decideTask, compensateStep } from '../../tasks/decisions.ts'
-import type { DispatcherOperation, DispatcherOutput, AppliedTransaction } from '../../tasks/dispatcher/input-output.ts'
+import { compensateStep, decideTask } from '../../tasks/decisions.ts'
+import type { AppliedTransaction, DispatcherOperation, DispatcherOutput } from '../../tasks/dispatcher/input-output.ts'
 import type { ExclusiveTasks } from '../../tasks/dispatcher/exclusive-tasks.ts'
-import { requireTaskKey, TaskDispatcher } from '../../tasks/dispatcher/task-dispatcher.ts'
+import { TaskDispatcher, requireTaskKey } from '../../tasks/dispatcher/task-dispatcher.ts'
 import { openTaskEntry } from '../../tasks/dispatcher/open-task-record.ts'
 import { holderOf, phaseOf } from '../../tasks/task-state.ts'
 import type { Clocks, KindCounts, UntakenTasks } from '../../tasks/task-index.ts'
@@ -42,6 +41,7 @@ import { runOperation } from '../../base/async/run-generator.ts'
 import { addRuns, addTaskOrSchedule, nextScheduleCheck, scheduleState } from './schedules.ts'
 import { TaskListing } from './task-listing.ts'
 import { Waits } from './keyed-waits.ts'
+import { conflictId } from '../../conflicts/conflict.ts'
 
 /** A task with a running attempt. */
 interface RunningTask {
@@ -342,11 +342,12 @@ export class SpaceTasks {
   async decide(space: SpaceHandle, id: string, choice: string, reason?: string): Promise<void> {
     const key = requireTaskKey(id)
     const writer = { agent: space.agent, nowMs: this.#node.now() }
-    const escalation = this.#node.machine.conflicts.of(this.#of).escalationOfTask(key, this.#node.now())
+    const { index, decisions } = this.#node.machine.conflicts.of(this.#of)
+    const escalation = index.open(conflictId(this.#of.id, ['entry', key]))
     const work = (tx: Transaction): void => decideTask(openTaskEntry(tx, key), choice, writer, reason)
-    if (escalation?.state !== 'open') return space.transact(work).durable
+    if (escalation === undefined) return space.transact(work).durable
     // The escalation has an open conflict, so the decision is made by resolving that conflict.
-    const { id: conflict, revision } = escalation
+    const [conflict, revision] = [escalation.id, decisions.revision(escalation)]
     const { agent, durability } = space
     const call = { space: space.name, agent, durability, ...(reason !== undefined && { reason }) }
     await this.#node.conflicts.resolve(conflict, { ...call, revision, choice: { kind: 'write', value: choice } })
@@ -436,8 +437,8 @@ export class SpaceTasks {
     if (view.state === 'ready' || view.state === 'waiting')
       return this.dispatcher.breakers.explain(taskName(key), view, monotonicMs())
     const { escalation } = view
-    const conflict = escalation && escalationCaseId(this.#of.id, key, task)
-    return escalation && conflict !== undefined ? { ...view, escalation: { ...escalation, conflict } } : view
+    if (escalation === undefined) return view
+    return { ...view, escalation: { ...escalation, conflict: conflictId(this.#of.id, ['entry', key]) } }
   }
 
   #read(key: string): Task | undefined {

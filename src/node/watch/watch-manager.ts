@@ -256,13 +256,8 @@ export class Watchers implements NodeHooks {
     })
   }
 
-  /**
-   * Reports whether the entry is involved in an open conflict. The index of open conflicts may still list a conflict
-   * that was just resolved, so the conflict's own record is checked too.
-   */
   #isInConflict(space: Space, key: string): boolean {
-    const { conflicts } = this.#node.machine
-    return this.#node.conflictsOn(space, key).some((id) => conflicts.cases(space).isOpen(id))
+    return this.#node.conflictsOn(space, key).length > 0
   }
 
   /**

@@ -281,7 +281,7 @@ export class Writes {
    */
   #tracksEffects(name: string): boolean {
     const space = this.#node.replica.find(name)
-    return space !== undefined && this.#node.machine.conflicts.of(space).invariants.tracksEffects
+    return space !== undefined && this.#node.machine.conflicts.of(space).index.invariants.tracksEffects
   }
 
   #removeSpace(name: string): void {

@@ -1,7 +1,7 @@
 /** Faults in the detection, recording and resolution of conflicts. */
 import type { Fault } from '../fault.ts'
 
-const tests = ['src/conflicts/conflicts', 'src/conflicts/snapshot-conflicts', 'src/conflicts/record/case-events']
+const tests = ['src/conflicts/conflicts', 'src/conflicts/snapshot-conflicts', 'src/conflicts/record/conflict-events']
 const reserved = ['src/conflicts/conflicts-reserved.test.ts']
 const laterWrites = ['src/conflicts/conflicts-later-writes']
 
@@ -274,7 +274,7 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: a case that another node also wrote is reported twice',
-    file: 'src/conflicts/record/case-events.ts',
+    file: 'src/conflicts/record/conflict-events.ts',
     find: 'else if (siblings.length === 1) cell =',
     replace: 'else cell =',
     tests,

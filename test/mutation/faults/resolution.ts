@@ -1,7 +1,7 @@
 /** Faults in conflict resolution: the queue, policies, jobs, outgoing calls and the audit log. */
 import type { Fault } from '../fault.ts'
 
-const queue = ['src/conflicts/record/case-triage', 'src/conflicts/resolve/conflict-jobs']
+const queue = ['src/conflicts/record/triage', 'src/conflicts/resolve/conflict-jobs']
 const jobs = ['src/conflicts/resolve/conflict-jobs']
 const notifier = ['src/node/conflicts/notifier']
 const audit = ['src/conflicts/record/audit-log']
@@ -9,7 +9,7 @@ const audit = ['src/conflicts/record/audit-log']
 export const resolutionFaults: readonly Fault[] = [
   {
     name: 'resolution: triage state still applies after the case is reopened',
-    file: 'src/conflicts/record/case-triage.ts',
+    file: 'src/conflicts/record/triage.ts',
     find: "return attributed?.value['round'] === round ? attributed : undefined",
     replace: 'return attributed',
     tests: queue,
@@ -23,7 +23,7 @@ export const resolutionFaults: readonly Fault[] = [
   },
   {
     name: 'resolution: a proposal on another revision counts',
-    file: 'src/conflicts/record/case-triage.ts',
+    file: 'src/conflicts/record/triage.ts',
     find: 'isStale: on !== revision',
     replace: 'isStale: false',
     tests: queue,

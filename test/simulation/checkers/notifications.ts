@@ -1,6 +1,6 @@
 /** A notification was sent for each case that is open at the end, and exactly once if there were no faults. */
 import type { Case } from '../../../src/conflicts/record/case.ts'
-import { jobNames, roundOf, type TriageState } from '../../../src/conflicts/record/case-triage.ts'
+import { jobNames, roundOf, type TriageState } from '../../../src/conflicts/record/triage.ts'
 import type { Host } from '../../../packages/testing/sim/node-driver.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import { casesOf } from './conflicts-on-record.ts'

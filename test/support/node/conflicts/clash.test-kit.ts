@@ -1,7 +1,7 @@
 /** Real nodes with conflicts on several entries, as the starting point for tests of the APIs. */
 import { onTestFinished } from 'vitest'
 import type { Conflict } from '../../../../src/conflicts/resolve/evidence.ts'
-import type { ConflictEvent } from '../../../../src/conflicts/record/case-events.ts'
+import type { ConflictEvent } from '../../../../src/conflicts/record/conflict-events.ts'
 import { tasks, until } from './node-conflicts.test-kit.ts'
 import type { SpaceDefinition } from '../../../../src/node/api/define-space.ts'
 import type { SkeinNode } from '../../../../src/node/node.ts'

@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { onTestFinished } from 'vitest'
 import type { Conflict } from '../../../../src/conflicts/resolve/evidence.ts'
-import type { ConflictEvent } from '../../../../src/conflicts/record/case-events.ts'
+import type { ConflictEvent } from '../../../../src/conflicts/record/conflict-events.ts'
 import type { Store } from '../../../../src/store/store-interface.ts'
 import type { Transport } from '../../../../src/transport/transport-interface.ts'
 import { defineSpace, type SpaceDefinition } from '../../../../src/node/api/define-space.ts'
