@@ -24,7 +24,7 @@ import { idOfTask } from '../tasks/task-record.ts'
 import { ActiveRules } from './active-rules.ts'
 import { conflictId, keysOf, type DerivedConflict, type Reason } from './conflict.ts'
 import { ConflictIndex, type Transition } from './detect/conflict-index.ts'
-import type { ConflictRows } from './detect/conflict-rows.ts'
+import type { ConflictRow, ConflictRows } from './detect/conflict-rows.ts'
 import { EditCollisions } from './detect/edit-collisions.ts'
 import { violationError, type Admission } from './detect/invariants.ts'
 import { markRecord } from './detect/mark-changes.ts'
@@ -329,7 +329,7 @@ export class SpaceConflicts {
     this.#audit({ what: 'closed', ...fact }, nowMs)
     const row = this.index.rows.get(id)
     const sinceMs = row?.sinceMs || nowMs
-    const transition = row && this.index.refresh(row, nowMs)
+    const transition = row && this.#refresh(row, nowMs)
     if (transition !== undefined && transition.kind !== 'closed') return this.#report(transition, nowMs)
     const by = this.deciderOf(agent)
     this.#config.event({ ...this.#describe(decided), change: 'closed', local: own, by, waitedMs: nowMs - sinceMs })
@@ -389,10 +389,8 @@ export class SpaceConflicts {
     let rejection = tryWrite(() => this.#recordCollisions(wallMs))
     dependents.step()
     for (const row of firstItems(rows.dirty, maxRowsPerStep)) {
-      const transition = this.index.refresh(row, wallMs)
+      const transition = this.#refresh(row, wallMs)
       if (transition !== undefined) this.#report(transition, wallMs)
-      const [kind, key] = row.subject
-      if (kind === 'entry' && crossedPicks(this.space.entry(key)).length > 0) this.#crossed.add(key)
     }
     rejection ??= tryWrite(() => this.#undoCrossedPicks(wallMs))
     if (this.#retention.size > 0) rejection ??= tryWrite(() => this.#retention.step(wallMs))
@@ -401,6 +399,12 @@ export class SpaceConflicts {
     if (rows.dirty.size + dependents.size > 0 || (rejection === undefined && this.#retention.size > 0)) return 0
     if (rejection !== undefined) return retryMs
     return this.#edits.isEmpty ? Infinity : editsLeftMs
+  }
+
+  #refresh(row: ConflictRow, wallMs: number): Transition | undefined {
+    const [kind, key] = row.subject
+    if (kind === 'entry' && crossedPicks(this.space.entry(key)).length > 0) this.#crossed.add(key)
+    return this.index.refresh(row, wallMs)
   }
 
   /** Every node that finds a collision records it. They all write the same cells. */

@@ -1,10 +1,10 @@
 /** The driver of one simulated node, with a clock that may be skewed. The node can be killed, frozen and restarted. */
 import {
   budgetRows,
-  caseIdOf,
-  casePrefix,
+  conflictRowRanges,
+  recordIdOf,
+  recordPrefix,
   entryKeyOf,
-  findingRows,
   isSystemKey,
   metaKey,
   prng,
@@ -231,7 +231,7 @@ export class Host implements NetworkHost {
       for (const tableId of tablesToOpen) {
         for (const [key, value] of this.disk.list(tableRange(tableId))) machine.replica.load(key, value)
       }
-      for (const [key, value] of this.disk.list(findingRows)) machine.conflicts?.load(key, value)
+      for (const rows of conflictRowRanges) for (const [key, value] of this.disk.list(rows)) machine.conflicts?.load(key, value)
       machine.conflicts?.start()
       for (const [key] of this.disk.list(budgetRows)) machine.rights?.load(key)
       if (clonedIncarnation !== undefined) {
@@ -483,12 +483,12 @@ export class Host implements NetworkHost {
       }
       const keys = this.#guarded(() => [
         ...this.disk.list(spaceRange(table.entry, space.number)).map(([rowKey]) => entryKeyOf(rowKey)),
-        ...space.entries.unstored(casePrefix),
+        ...space.entries.unstored(recordPrefix),
       ])
       for (const key of keys ?? []) {
         if (isSystemKey(key)) space.entries.hasSystemRow(key)
-        const id = caseIdOf(key)
-        if (id !== undefined) jobs.examine(space, id, run.machine.conflicts?.cases(space).read(id))
+        const id = recordIdOf(key)
+        if (id !== undefined) run.machine.conflicts?.of(space).revisit(id, this.nowMs)
       }
       if (keys !== undefined) space.entries.markSystemKeysComplete()
       this.#guarded(() => buildIndexes(space, (range) => this.disk.list(range)))

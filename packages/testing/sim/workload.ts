@@ -7,7 +7,7 @@ import { SkeinError } from '@skein/core/common'
 import {
   canPick,
   canWriteValue,
-  caseIdOf,
+  recordIdOf,
   declareRules,
   entryKeyOf,
   prng,
@@ -130,7 +130,6 @@ export function makeWrite(
   }
 }
 
-const rules = declareRules([{ rule: 'field' }, { rule: 'delete' }, { rule: 'claim' }, { rule: 'types' }])
 const extendedRules = declareRules([
   { rule: 'field', safe: 'hold' },
   { rule: 'delete' },
@@ -159,7 +158,7 @@ function decide(
   if (!chance.chance(0.25)) return undefined
   const ids = new Set(conflicts.cases(space).pending)
   for (const [key] of host.disk.list(spaceRange(table.entry, space.number))) {
-    const id = caseIdOf(entryKeyOf(key))
+    const id = recordIdOf(entryKeyOf(key))
     if (id !== undefined) ids.add(id)
   }
   const open = [...ids].flatMap((id) => conflicts.cases(space).read(id) ?? []).filter(({ state }) => state === 'open')
