@@ -5,21 +5,27 @@ import type { OriginId, Vector } from '../../../src/crdt/version-vector.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import type { CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 import { record } from '../../../src/crdt/types/record.ts'
-import { typeOf } from '../../../src/crdt/types/all-types.ts'
+import { requireOperation, typeOf } from '../../../src/crdt/types/all-types.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
-import type { EscalationDeclaration } from '../../../src/conflicts/resolve/escalation-policy.ts'
-import { jobNames, roundOf, type ProposalInput } from '../../../src/conflicts/record/triage.ts'
-import { declareRules, type RuleDeclaration } from '../../../src/conflicts/rule-set.ts'
-import { caseIdOf } from '../../../src/conflicts/system-keys.ts'
+import { noteConditionalWrites } from '../../../src/crdt/based-on.ts'
+import { summarizeEntry } from '../../../src/crdt/entry-summary.ts'
+import { versionOf } from '../../../src/crdt/entry-version.ts'
+import type { ProposalInput, TriageChange } from '../../../src/conflicts/record/triage.ts'
+import { declareRules, type RuleDeclaration, type RuleSetOptions } from '../../../src/conflicts/rule-set.ts'
+import type { SpaceConflicts } from '../../../src/conflicts/space-conflicts.ts'
+import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
 import { LeafRanges, SnapshotStaging } from '../../../src/replica/snapshot-merge.ts'
 import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
-import { Conflicts, findingRows, type ConflictWorkEvent } from '../../../src/conflicts/replica-conflict-manager.ts'
+import {
+  Conflicts,
+  conflictRowRanges,
+  type ConflictWorkEvent,
+} from '../../../src/conflicts/replica-conflict-manager.ts'
 import type { ConflictEvent } from '../../../src/conflicts/record/conflict-events.ts'
-import type { QueueChange } from '../../../src/conflicts/resolve/space-cases.ts'
 import type { ConflictCapabilities, ConflictJob } from '../../../src/conflicts/resolve/conflict-jobs.ts'
-import { taskEntry } from '../../../src/conflicts/resolve/task-escalations.ts'
-import type { JobOutcome } from '../../../src/conflicts/record/job-status.ts'
+import { taskEntry } from '../../../src/conflicts/resolve/task-entry.ts'
+import { jobNames, type JobOutcome } from '../../../src/conflicts/record/job-status.ts'
 import { beginAttempt, endAttempt } from '../../../src/tasks/task-transitions.ts'
 import { phaseOf } from '../../../src/tasks/task-state.ts'
 import { parseTask, type AttemptEnd } from '../../../src/tasks/task-record.ts'
@@ -38,7 +44,7 @@ export interface Written {
   readonly seen: Vector
 }
 
-/** External work by a site: notifying a target, calling a resolver for a revision, or running an action under a key. */
+/** External work by a site: notifying a target, calling a resolver for a signature, or running an action under a key. */
 export type ExternalJob =
   | ({ readonly kind: 'notify' } & ConflictJob)
   | { readonly kind: 'ask' | 'run'; readonly name: string; readonly key: string }
@@ -47,10 +53,14 @@ export type ExternalJobOutcome =
   | JobOutcome
   | {
       readonly kind: 'proposed'
-      readonly proposal: ProposalInput
+      readonly proposal: Pick<ProposalInput, 'choice' | 'confidence'>
       readonly agent: string
       readonly reason: string | undefined
     }
+
+type TriageInput =
+  | Exclude<TriageChange, { readonly kind: 'proposed' }>
+  | ({ readonly kind: 'proposed' } & Pick<ProposalInput, 'choice' | 'confidence'>)
 
 export class Site {
   readonly number: number
@@ -67,6 +77,8 @@ export class Site {
   readonly jobs: ConflictJob[] = []
   /** True if the site is down: it exchanges nothing, and other sites do not count it as live. */
   isDown: boolean = false
+  /** True to leave marked rows unevaluated, as a node does between applying a change and the end of its step. */
+  isPaused: boolean = false
   #capabilities: ConflictCapabilities | undefined
   #needsRescan = false
   readonly #history: History
@@ -110,12 +122,35 @@ export class Site {
     if (event.kind === 'rescan') this.#needsRescan = true
   }
 
-  /** Re-examines every case if a rescan was requested, as the node's driver does. */
+  /** The conflict handling of the site's space. */
+  get layer(): SpaceConflicts {
+    return this.conflicts.of(this.space)
+  }
+
+  /** Evaluates recent changes, as a node does at the end of each step. */
+  step(): void {
+    if (!this.isPaused) this.conflicts.step(this.#history.nowMs, this.#history.nowMs)
+  }
+
+  /** Builds the indexes and revisits every record if a rescan was requested, as the node's driver does. */
   rescan(): void {
-    if (!this.#needsRescan) return
+    if (!this.#needsRescan || this.space.deleted) return
     this.#needsRescan = false
     this.buildIndexes()
-    for (const id of this.ids()) this.conflicts.jobs.examine(this.space, id, this.conflicts.cases(this.space).read(id))
+    for (const id of this.recordIds()) this.layer.revisit(id, this.#history.nowMs)
+    this.layer.revisited()
+    this.step()
+  }
+
+  /** Runs scans and evaluations until none is pending. Policies and notifications need `due`. */
+  settle(): void {
+    for (let steps = 0; steps === 0 || this.#needsRescan || this.layer.pending > 0; steps++) {
+      if (steps === 1_000) throw new Error('the evaluation does not finish')
+      if (this.isPaused || this.space.deleted) return
+      this.rescan()
+      this.buildIndexes()
+      this.step()
+    }
   }
 
   buildIndexes(): void {
@@ -150,6 +185,8 @@ export class Site {
       if (!task || !phase || phase.kind !== 'open' || (phase.last?.end?.at ?? 0) + phase.waitMs > nowMs) continue
       const { conflict, key } = task.inputs[0] as { readonly conflict: string; readonly key: string }
       const job = { kind: kind === 'action' ? 'run' : 'ask', name, key } as const
+      const asked = this.layer.index.open(conflict)
+      if (job.kind === 'ask' && asked?.signature !== key) continue
       const response = outcome(job)
       done.push(job)
       const isSuccess = response.kind === 'done' || response.kind === 'proposed'
@@ -158,7 +195,12 @@ export class Site {
       const by = response.kind === 'proposed' ? response : { agent: 'skein', reason: 'conflict job' }
       if (isSuccess || (response.kind === 'failed' && job.kind === 'ask')) {
         const update = { name: jobName, state: isSuccess ? 'done' : 'failed', node: this.node, result } as const
-        this.conflicts.cases(this.space).outcome(conflict, update, { nowMs, ...by })
+        const { decisions } = this.layer
+        const proposal =
+          response.kind === 'proposed' && asked !== undefined
+            ? { ...response.proposal, revision: decisions.revision(asked), signature: key }
+            : undefined
+        decisions.outcome(conflict, update, { nowMs, agent: by.agent, reason: by.reason }, proposal)
       }
       const error = { at: nowMs, error: typeof result === 'string' ? result : '' }
       const end: AttemptEnd =
@@ -181,8 +223,10 @@ export class Site {
     commit(this.replica, this.rows)
     ;[this.replica, this.conflicts] = this.#open()
     this.space = this.replica.open('s')
-    for (const [key, value] of this.rows.list(findingRows)) this.conflicts.load(key, value)
+    for (const range of conflictRowRanges)
+      for (const [key, value] of this.rows.list(range)) this.conflicts.load(key, value)
     this.conflicts.start()
+    this.step()
   }
 
   commit(): void {
@@ -210,15 +254,29 @@ export class Site {
     })
   }
 
-  /** Writes as an application does, subject to held entries and invariants. Returns false if the write was rejected. */
-  change(agent: string, work: (change: ChangeSet) => void): boolean {
+  /** Sets fields of a record in a write that is based on the present versions of the entries in `read`. */
+  writeBasedOn(read: readonly string[], key: string, fields: object, agent: string = `agent-${this.node[0]}`): boolean {
+    const work = (change: ChangeSet): void =>
+      void change.run(this.space.entry(key), record, requireOperation(record, 'set'), { fields })
+    return this.change(agent, work, read)
+  }
+
+  /**
+   * Writes as an application does, subject to held entries and invariants. `read` lists the entries on whose present
+   * versions the write is based. Returns false if the write was rejected.
+   */
+  change(agent: string, work: (change: ChangeSet) => void, read: readonly string[] = []): boolean {
     this.#history.nowMs++
     this.rejection = undefined
+    const { space } = this
+    const versions = read.map((key) => [key, versionOf(summarizeEntry(space.entry(key)).heads)] as const)
     try {
-      this.replica.transact(this.space, { nowMs: this.#history.nowMs, agent, reason: undefined }, (change) => {
+      this.replica.transact(space, { nowMs: this.#history.nowMs, agent, reason: undefined }, (change) => {
         work(change)
-        this.conflicts.admit(this.space, change)
+        this.layer.admit(change)
+        if (read.length > 0) noteConditionalWrites(change, Object.fromEntries(versions), (key) => space.entry(key))
       })
+      this.step()
       return true
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
@@ -232,9 +290,10 @@ export class Site {
     return this.change(`agent-${this.node[0]}`, (change) => change.delete(this.space.entry(key), typeOf))
   }
 
-  declare(rules: readonly RuleDeclaration[], version?: number, escalation?: EscalationDeclaration): string {
-    const set = declareRules(rules, version, escalation)
-    return this.conflicts.of(this.space).declare(set, ++this.#history.nowMs, 'owner').result
+  declare(rules: readonly RuleDeclaration[], version?: number, options?: RuleSetOptions): string {
+    const { result } = this.layer.declare(declareRules(rules, version, options), ++this.#history.nowMs, 'owner')
+    this.step()
+    return result
   }
 
   /** Receives up to `max` deltas of one origin from the other site. */
@@ -243,7 +302,7 @@ export class Site {
       const entry = other.space.logs.get(origin)?.entry(seq)
       if (entry === undefined) return
       this.replica.receive(this.space, { origin, seq }, entry.body, this.#history.nowMs)
-      this.conflicts.repair(this.#history.nowMs)
+      this.step()
     }
   }
 
@@ -277,12 +336,20 @@ export class Site {
       space.finishSnapshotMerge()
     })
     this.conflicts.merged(this.space, this.#history.nowMs)
-    this.conflicts.repair(this.#history.nowMs)
+    this.step()
   }
 
   /** Performs the work that is due at the current time. */
   due(): void {
     this.conflicts.due(this.#history.nowMs, this.#history.nowMs)
+    this.step()
+  }
+
+  /** Prunes the logs as far as they can be. */
+  prune(): void {
+    this.commit()
+    while (this.replica.prune(this.#history.nowMs + 1e12, { retentionMs: 0, retentionBytes: 0 }).more) this.commit()
+    this.commit()
   }
 
   read(key: string, type: CrdtType): unknown {
@@ -293,46 +360,82 @@ export class Site {
     return this.space.entry(key).at(cellKey(type.id, path)).length
   }
 
-  /** Returns the ids of the cases in the space and of this node's pending findings. */
+  /** Returns the ids of the conflicts that are open, or closed by a decision that is still on record. */
   ids(): string[] {
+    this.settle()
+    const { index } = this.layer
+    return [...new Set([...index.rows.sortedIds, ...this.recordIds()])].filter((id) => index.read(id)).sort()
+  }
+
+  recordIds(): string[] {
     this.commit()
-    const ids = new Set(this.conflicts.cases(this.space).pending)
-    for (const key of this.keys()) {
-      const id = caseIdOf(key)
-      if (id !== undefined) ids.add(id)
-    }
-    return [...ids].sort()
+    return this.keys().flatMap((key) => recordIdOf(key) ?? [])
   }
 
   keys(): string[] {
     return this.rows.list(spaceRange(table.entry, this.space.number)).map(([rowKey]) => entryKeyOf(rowKey))
   }
 
+  /** Returns a conflict with its details. */
+  get(id: string): Conflict | undefined {
+    const conflict = this.layer.index.read(id)
+    return conflict && this.layer.decisions.evidence(conflict, this.#history.nowMs, { hasDetails: true })
+  }
+
   all(): Conflict[] {
-    return this.ids().map((id) => this.conflicts.cases(this.space).evidence(id, this.#history.nowMs) as Conflict)
+    return this.ids().map((id) => this.get(id) as Conflict)
   }
 
   open(): Conflict[] {
     return this.all().filter(({ state }) => state === 'open')
   }
 
-  /** Applies a triage operation to the only case. Returns false if it changed nothing. */
-  triage(name: QueueChange['name'], args: object, agent: string = `agent-${this.node[0]}`, reason?: string): boolean {
-    const [id = ''] = this.ids()
-    const queueChange: QueueChange = {
-      name,
-      agent,
-      reason,
-      args: (conflict) => ({ round: roundOf(conflict), ...args }),
-    }
-    return this.conflicts.cases(this.space).changeQueue(id, queueChange, ++this.#history.nowMs).dot !== undefined
+  /** Returns the open conflict, and throws unless there is exactly one. */
+  only(): Conflict {
+    const open = this.open()
+    if (open.length === 1) return open[0] as Conflict
+    throw new Error(`expected one open conflict, but found ${JSON.stringify(open.map(({ summary }) => summary))}`)
   }
 
-  resolve(id: string, choice: Choice, reason: string = 'a test', agent: string = `agent-${this.node[0]}`): string {
-    const conflict = this.conflicts.cases(this.space).read(id)
-    const revision = conflict?.revision ?? ''
-    return this.conflicts.cases(this.space).resolve(id, { choice, revision, agent, reason }, ++this.#history.nowMs)
-      .result
+  /** Returns the conflicts without the times that are local to this site, so that equal replicas give equal results. */
+  shared(): Omit<Conflict, 'raisedAt' | 'dueAt' | 'overdue'>[] {
+    return this.all().map(({ raisedAt: _, dueAt: __, overdue: ___, ...conflict }) => conflict)
+  }
+
+  /** Changes the triage of the only conflict. A proposal is on its present revision. Returns false if nothing changed. */
+  triage(change: TriageInput, agent: string = `agent-${this.node[0]}`, reason?: string): boolean {
+    const [id = ''] = this.ids()
+    const { decisions } = this.layer
+    const { dot } = decisions.changeTriage(
+      id,
+      (conflict) =>
+        change.kind === 'proposed'
+          ? { ...change, revision: decisions.revision(conflict), signature: conflict.signature }
+          : change,
+      { agent, reason, nowMs: ++this.#history.nowMs },
+    )
+    this.step()
+    return dot !== undefined
+  }
+
+  /** Decides a conflict at its present revision, and returns its state afterwards. */
+  resolve(
+    id: string,
+    choice: Choice,
+    reason: string = 'a test',
+    agent: string = `agent-${this.node[0]}`,
+  ): 'open' | 'closed' {
+    const { index, decisions } = this.layer
+    const conflict = index.read(id)
+    const revision = conflict === undefined ? '' : decisions.revision(conflict)
+    decisions.resolve(id, { choice, revision, agent, reason }, ++this.#history.nowMs)
+    this.step()
+    return index.open(id) === undefined ? 'closed' : 'open'
+  }
+
+  /** Picks a side of the only open conflict. */
+  pick(side: string, agent?: string): 'open' | 'closed' {
+    return this.resolve(this.only().id, { kind: 'pick', side }, undefined, agent)
   }
 }
 
@@ -365,15 +468,17 @@ export class History {
     }
   }
 
-  /** Exchanges deltas and advances time until no site has work left. */
+  /** Exchanges deltas and advances time until no live site has work left. */
   heal(): void {
     for (let rounds = 0; rounds < 100; rounds++) {
       this.exchange()
-      for (const site of this.sites) site.buildIndexes()
-      if (this.sites.every((site) => site.conflicts.wakeAt === Infinity)) return
-      for (const site of this.sites) site.due()
-      this.exchange()
-      for (const site of this.sites) site.commit()
+      const written = this.written.length
+      const live = this.sites.filter((site) => !site.isDown)
+      for (const site of live) site.settle()
+      for (const site of live) site.commit()
+      if (this.written.length > written) continue
+      if (live.every((site) => site.conflicts.jobs.wakeAt === Infinity)) return
+      for (const site of live) site.due()
       this.nowMs += 1_000
     }
     throw new Error('the sites did not reach quiescence')
@@ -389,9 +494,10 @@ export class History {
       this.exchange()
       for (const site of this.sites) {
         if (site.isDown) continue
-        site.rescan()
+        site.settle()
         site.due()
         done.push(...site.runJobs((job) => outcome(job, site)))
+        site.step()
         site.commit()
       }
       this.nowMs += 1_000
@@ -413,17 +519,18 @@ export const remove =
   (site) =>
     void site.remove(key)
 
-/** The rule and the initial state before a partition. */
+/** The rules and the initial state before a partition. The default rules apply too. */
 export interface InitialState {
-  readonly rule: RuleDeclaration
+  readonly rule?: RuleDeclaration | readonly RuleDeclaration[]
+  readonly options?: RuleSetOptions
   readonly before?: Work
 }
 
-/** Returns three sites that have replicated the rule and the initial state. */
-export function begin({ rule, before }: InitialState): [History, Site, Site, Site] {
+/** Returns three sites that have replicated the rules and the initial state. */
+export function begin({ rule, options, before }: InitialState = {}): [History, Site, Site, Site] {
   const history = new History(3)
   const [left, right, third] = history.sites as [Site, Site, Site]
-  third.declare([rule])
+  if ((rule ?? options) !== undefined) third.declare([rule ?? []].flat(), 1, options)
   before?.(third)
   history.heal()
   return [history, left, right, third]

@@ -10,9 +10,11 @@ export const key = 'd'
 /** Runs an operation on the text, and returns its result. */
 export function run(history: History, site: Site, agent: string, name: string, args: object, reason?: string): unknown {
   const operation = text.operations[name] as TypeOperation
-  return site.replica.transact(site.space, { nowMs: ++history.nowMs, agent, reason }, (change) =>
+  const { result } = site.replica.transact(site.space, { nowMs: ++history.nowMs, agent, reason }, (change) =>
     change.run(site.space.entry(key), text, operation, args as Record<string, unknown>),
-  ).result
+  )
+  site.step()
+  return result
 }
 
 /** Returns the document as a new client would receive it. */
