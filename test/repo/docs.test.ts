@@ -374,7 +374,7 @@ describe('the documents', () => {
       [
         'docs/guide/start.md',
         'docs/guide/effects.md',
-        'docs/guide/conflicts.md',
+        'docs/reference/conflicts.md',
         'docs/agents/manifests.md',
         'docs/guide/managed-agents.md',
       ],

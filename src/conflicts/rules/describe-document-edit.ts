@@ -38,7 +38,7 @@ export interface LocationChange {
 }
 
 /**
- * Names longer than this are replaced by their digests. Names become part of a case's subject, and an operator would
+ * Names longer than this are replaced by their digests. Names become part of a conflict's evidence, and an operator would
  * rarely read a longer one. Untuned.
  */
 const maxNameLength = 128
@@ -65,7 +65,7 @@ function nameShortener(): (name: string) => string {
 type Content = Value | Container
 
 /**
- * Values nested deeper than this are omitted, because the values are recorded in cases as evidence, which has a depth
+ * Values nested deeper than this are omitted, because the values are recorded in conflicts as evidence, which has a depth
  * limit.
  */
 const maxDepth = 16

@@ -200,7 +200,7 @@ export class Detection {
   }
 
   /**
-   * Executes one task: calls the detector, and raises a case if the score reaches the threshold. Returns the task's
+   * Executes one task: calls the detector, and raises a conflict if the score reaches the threshold. Returns the task's
    * result.
    */
   async evaluate(

@@ -1,6 +1,6 @@
 /**
  * Preserves writes that were concurrent with the deletion of their space. After another node has deleted a space, this
- * class scans the local copy for values that the deleting node had not seen, and saves them in a conflict case
+ * class scans the local copy for values that the deleting node had not seen, and saves them in a conflict
  * (conflicts/record/deleted-space-writes.ts).
  *
  * It saves one batch of values at a time, and waits until that batch is stored. The space's rows are kept until the

@@ -213,7 +213,7 @@ export type MachineEvent =
    * A deleted space has been searched for writes that were concurrent with its deletion. Its rows may now be removed.
    */
   | { readonly kind: 'rescued'; readonly space: string }
-  /** A conflict was recorded, gained a branch, or was closed. */
+  /** A conflict has opened, changed or closed, or an agent has acted on it. */
   | { readonly kind: 'conflict'; readonly event: ConflictEvent }
   | { readonly kind: 'conflict-work'; readonly event: ConflictWorkEvent }
   /** An agent appeared, changed its presence, or left. */
