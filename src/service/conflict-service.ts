@@ -4,14 +4,16 @@
  */
 import { taskPrefix } from '../base/reserved-keys.ts'
 import { idOfTask } from '../tasks/task-record.ts'
+import { asFields, asList } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { PageItems } from '../base/page-collector.ts'
 import type { AuditLine } from '../conflicts/record/audit-log.ts'
 import type { Choice, EntryOperation } from '../conflicts/record/choice.ts'
 import type { ConflictEvent } from '../conflicts/record/conflict-events.ts'
 import type { Conflict } from '../conflicts/resolve/evidence.ts'
-import type { EscalationDeclaration } from '../conflicts/resolve/escalation-policy.ts'
-import { declareRules, isSameRuleSet, type RuleSet } from '../conflicts/rule-set.ts'
+import type { RuleImpact } from '../conflicts/detect/rule-preview.ts'
+import type { BulkResult } from '../conflicts/resolve/bulk-choice.ts'
+import { isSameRuleSet, type RuleSet, type RuleSetOptions } from '../conflicts/rule-set.ts'
 import type { Receipt } from '../node/api/receipt.ts'
 import { byDueTime, filterOf, type ConflictOptions, type DueSortKey } from '../node/conflicts/conflict-filter.ts'
 import type {
@@ -20,16 +22,18 @@ import type {
   ConflictHistoryItem,
   ConflictStats,
   RaiseOptions,
+  ResolveAllOptions,
   SpaceRules,
   StatsOptions,
 } from '../node/conflicts/conflicts-api.ts'
 import { isDeletedSpace } from '../conflicts/record/deleted-space-writes.ts'
 import type { SkeinNode } from '../node/node.ts'
-import { rejectSelfApproval, type EscalationConflict } from './auth/self-approval.ts'
+import { rejectSelfApproval } from './auth/self-approval.ts'
 import {
   agentOf,
   hasPermission,
   isSpaceVisible,
+  redactError,
   requirePermission,
   requireSpaceVisible,
   requireWritePermission,
@@ -44,7 +48,7 @@ import { awaitWriteConcern, parseWriteConcern, type WriteConcernResult } from '.
 import type { WriteRequest } from './entries/writes.ts'
 import type { actionResponse, renderedAuditLine } from './operations/conflict-responses.ts'
 import type { Serializable, ValueOf } from '../base/schema.ts'
-import { keysOf } from '../conflicts/conflict.ts'
+import { conflictId } from '../conflicts/conflict.ts'
 
 export type RenderedAuditLine = Serializable<ValueOf<typeof renderedAuditLine>>
 
@@ -54,8 +58,12 @@ export interface ActionResponse extends Omit<ValueOf<typeof actionResponse>, 'co
   readonly conflict?: Conflict
 }
 
+export interface RaiseResponse extends Omit<ActionResponse, 'result'> {
+  readonly result: string
+}
+
 /** Rules as the caller sent them, not validated yet. */
-export type RulesInput = EscalationDeclaration & { readonly rules: unknown; readonly version?: number }
+export type RulesInput = RuleSetOptions & { readonly rules: unknown; readonly version?: number }
 
 /** Conflicts scanned before yielding to other callers. Untuned; a few milliseconds of work. */
 const scanBatchSize = 20
@@ -80,12 +88,8 @@ export class ConflictService {
     { limit = 100, cursor }: Paging,
   ): Promise<Page<Conflict>> {
     const matches = filterOf(filter)
-    const { space, prefix = '' } = filter
-    if (space !== undefined) {
-      requirePermission(caller, 'read', space, prefix, true)
-      this.#checkSpace(space)
-      this.#node.firstCatchUp.check(space)
-    } else this.#node.firstCatchUp.checkDiscovered()
+    const { space } = filter
+    this.#checkListing(caller, filter)
     if (filter.sort !== undefined) return this.#byDueTime(caller, filter, id, { limit, cursor })
     const listing = ['c1', space ?? null]
     const page = new PageItems<Conflict>(limit)
@@ -107,15 +111,21 @@ export class ConflictService {
     return { items: page.items, cursor: undefined }
   }
 
-  /** All open conflicts that the caller may read. */
-  async *open(caller: Caller): AsyncGenerator<Conflict, void, void> {
+  #checkListing(caller: Caller, { space, prefix = '' }: ConflictOptions): void {
+    if (space === undefined) return this.#node.firstCatchUp.checkDiscovered()
+    requirePermission(caller, 'read', space, prefix, true)
+    this.#checkSpace(space)
+    this.#node.firstCatchUp.check(space)
+  }
+
+  /** Yields the open conflicts that match the filter and that the caller may read. Other callers run in between. */
+  async *open(caller: Caller, filter: ConflictOptions = {}): AsyncGenerator<Conflict, void, void> {
+    const matches = filterOf(filter)
     let scanned = 0
-    for await (const conflict of this.#node.conflicts.scan(
-      {},
-      { isSpaceVisible: (name) => isSpaceVisible(caller, name) },
-    )) {
+    const isVisible = (name: string): boolean => isSpaceVisible(caller, name)
+    for await (const conflict of this.#node.conflicts.scan(filter, { isSpaceVisible: isVisible })) {
+      if (matches(conflict) && hasPermissionOnAll(caller, 'read', conflict)) yield conflict
       if (++scanned % scanBatchSize === 0) await this.#node.yieldToScheduler(caller.id)
-      if (hasPermissionOnAll(caller, 'read', conflict)) yield conflict
     }
   }
 
@@ -188,8 +198,6 @@ export class ConflictService {
     const permission = action === 'propose' && !hasPermissionOnAll(caller, 'resolve', conflict) ? 'write' : 'resolve'
     requirePermissionOnAll(caller, permission, conflict)
     const { choice } = options as { readonly choice?: Choice }
-    // A decision on a dangling reference may also write the missing entry, which the conflict does not list.
-    for (const { key } of choice?.operations ?? []) requirePermission(caller, permission, space, key)
     // Check proposals for self-approval too, because a policy may accept a proposal automatically.
     if (action === 'resolve' || action === 'propose') rejectSelfApproval(caller, conflict, choice?.value)
     const agent = agentOf(caller, requestedAgent)
@@ -204,25 +212,46 @@ export class ConflictService {
       }
     }
     const { conflicts } = this.#node
-    const act = conflicts[action].bind(conflicts) as (id: string, options: object) => Receipt
+    const act = conflicts[action].bind(conflicts) as (id: string, options: object) => Receipt<ActionResponse['result']>
     const receipt = act(id, { ...withBytes(options), space, ...(agent !== undefined && { agent }) })
-    const { version, changed } = receipt
-    const response = { version, changed, space }
+    const { version, changed, result } = receipt
+    const response = { version, changed, space, ...(result !== undefined && { result }) }
     if (once !== undefined) once.session.retain(once.number, response)
     const durability = await awaitWriteConcern(this.#fleet, space, version, () => receipt.durable, writeConcern)
-    const after = this.#find(caller, id, space)
+    // The conflict may have ended while the write was replicated.
+    const after = this.#read(space, id)
     return {
       ...response,
       ...durability,
-      ...(hasPermissionOnAll(caller, 'read', after) && { conflict: jsonOf(after) as Conflict }),
+      ...(after !== undefined && hasPermissionOnAll(caller, 'read', after) && { conflict: jsonOf(after) as Conflict }),
     }
   }
 
+  /**
+   * Decides the conflicts that a listing with these filters shows to the caller. Those that it may read but not decide
+   * stay open, and are counted. No bulk choice can decide a task escalation, so none can approve a task.
+   */
+  async resolveAll(caller: Caller, request: ResolveAllOptions): Promise<BulkResult> {
+    const { choice, agent: requestedAgent, reason, durability, ...filter } = request
+    this.#checkListing(caller, filter)
+    const agent = agentOf(caller, requestedAgent)
+    const settings = {
+      ...(agent !== undefined && { agent }),
+      ...(reason !== undefined && { reason }),
+      ...(durability !== undefined && { durability }),
+    }
+    return this.#node.conflicts.resolveEach(this.open(caller, filter), choice, settings, (conflict, decide) => {
+      requirePermissionOnAll(caller, 'resolve', conflict)
+      try {
+        return decide()
+      } catch (error) {
+        throw redactError(caller, error, conflict.space)
+      }
+    })
+  }
+
   /** Raises a conflict. Requires the `read` and `write` permissions on all its entries. */
-  async raise(
-    caller: Caller,
-    request: WriteRequest & RaiseOptions,
-  ): Promise<ActionResponse & { readonly result: string }> {
+  async raise(caller: Caller, request: WriteRequest & RaiseOptions): Promise<RaiseResponse> {
     const { once, wait, timeoutMs, agent: requestedAgent, ...options } = request
     const { space, keys } = options
     for (const key of keys) {
@@ -233,9 +262,7 @@ export class ConflictService {
     const writeConcern = parseWriteConcern(wait, timeoutMs)
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) {
-      const response = replay.response as unknown as Omit<ActionResponse, keyof WriteConcernResult> & {
-        readonly result: string
-      }
+      const response = replay.response as unknown as Omit<RaiseResponse, keyof WriteConcernResult>
       return {
         ...response,
         ...(await awaitWriteConcern(this.#fleet, space, response.version, replay.durable, writeConcern)),
@@ -256,9 +283,13 @@ export class ConflictService {
   }
 
   /** Returns the conflict for a task's current escalation. */
-  ofTask(name: string, key: string): EscalationConflict | undefined {
+  ofTask(name: string, key: string): Conflict | undefined {
     const space = this.#node.replica.find(name)
-    return space && this.#node.machine.conflicts.of(space).escalationOfTask(key, this.#node.now())
+    return space && this.#read(name, conflictId(space.id, ['entry', key]))
+  }
+
+  #read(space: string, id: string): Conflict | undefined {
+    return this.#node.replica.find(space) && this.#node.conflicts.get(id, { space })
   }
 
   async stats(options: StatsOptions): Promise<readonly ConflictStats[]> {
@@ -297,8 +328,10 @@ export class ConflictService {
   #render(line: AuditLine): RenderedAuditLine {
     const { space: name, id, rule } = line
     const space = rule === '' ? undefined : this.#node.replica.find(name)
-    const conflict = space && this.#node.machine.conflicts.cases(space).read(id)
-    const keys = conflict === undefined ? [rule === '' ? id : rule] : keysOf(conflict)
+    // The line keeps the keys, because a conflict that has ended can no longer be read.
+    const recorded = asList(asFields(line.details)['keys']).filter((key) => typeof key === 'string')
+    const known = recorded.length > 0 ? recorded : space && this.#node.machine.conflicts.of(space).index.read(id)?.keys
+    const keys = known ?? [rule === '' ? id : rule]
     const subject = keys.map((key) => (key.startsWith(taskPrefix) ? idOfTask(key) : key)).join(', ')
     return { ...(jsonOf(line) as AuditLine), subject, summary: auditText(line, subject) }
   }
@@ -307,20 +340,17 @@ export class ConflictService {
     return jsonOf(this.#node.conflicts.rules(name)) as SpaceRules
   }
 
-  /**
-   * Validates rules for a space, which need not exist yet. Throws if they are invalid, or if other rules of the same or
-   * a newer version are in force.
-   */
-  validateRules(name: string, { rules, version, ...escalation }: RulesInput): RuleSet {
-    const set = declareRules(rules, version, escalation)
+  /** Throws if other rules of the same or a newer version are in force. The space need not exist. */
+  checkVersion(name: string, rules: RuleSet): void {
     const space = this.#node.replica.find(name)
-    if (space !== undefined && !this.#node.conflicts.accepts(space, set)) {
-      const currentVersion = this.#node.conflicts.rules(name).version
-      throw new SkeinError('rules_superseded', `space ${name} already has rules of version ${currentVersion}`, {
-        version: currentVersion,
-      })
-    }
-    return set
+    if (space === undefined || this.#node.conflicts.accepts(space, rules)) return
+    const { version } = this.#node.conflicts.rules(name)
+    throw new SkeinError('rules_superseded', `space ${name} already has rules of version ${version}`, { version })
+  }
+
+  /** Counts the existing entries that each rule would flag or hold. Empty if the space does not exist. */
+  async preview(name: string, rules: RuleSet): Promise<readonly RuleImpact[]> {
+    return this.#node.replica.find(name) === undefined ? [] : this.#node.conflicts.preview(name, { rules })
   }
 
   isInForce(name: string, rules: RuleSet): boolean {

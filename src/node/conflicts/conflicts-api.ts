@@ -391,11 +391,12 @@ export class NodeConflicts {
     return this.resolveEach(this.list(filter), choice, settings)
   }
 
-  /** @internal Does the work of `resolveAll` for these conflicts. */
+  /** @internal Does the work of `resolveAll` for these conflicts. `guard` runs each decision, or throws to skip it. */
   async resolveEach(
     conflicts: AsyncIterable<Conflict>,
     choice: BulkChoice,
     settings: Omit<ConflictCallOptions, 'space'>,
+    guard: <Result>(conflict: Conflict, decide: () => Result) => Result = (_, decide) => decide(),
   ): Promise<BulkResult> {
     checkBulkChoice(choice)
     if (choice.kind === 'dismiss' && (settings.reason ?? '').trim() === '')
@@ -410,7 +411,9 @@ export class NodeConflicts {
       const { id, space, revision, state } = conflict
       if (state !== 'open') continue
       try {
-        const receipt = this.resolve(id, { ...settings, space, revision, choice: choiceFor(conflict, choice) })
+        const receipt = guard(conflict, () =>
+          this.resolve(id, { ...settings, space, revision, choice: choiceFor(conflict, choice) }),
+        )
         if (receipt.result === 'closed') resolved++
         else leave(conflict, 'the decision was applied, but the entries still show a conflict')
         receipts.push(receipt)

@@ -15,11 +15,11 @@ const decisionFields: SchemaFields = {
   choice: {
     ...object({
       kind: oneOf(decisionKinds),
-      'branch?': { ...dot, description: 'For pick: the `dot` of the branch to keep' },
+      'side?': { ...string, description: 'For pick: the `name` of the side to keep' },
       'value?': anything,
       'action?': string,
     }),
-    description: 'Such as {kind: "pick", branch}, {kind: "write", value} or {kind: "dismiss"}',
+    description: 'Such as {kind: "pick", side}, {kind: "write", value} or {kind: "dismiss"}',
   },
   reason: string,
 }
@@ -29,7 +29,7 @@ export const conflictTools: readonly OperationTool[] = [
     name: 'show_conflict',
     operation: 'conflict',
     access: 'read',
-    description: 'Show a conflict with both sides, the previous values, and proposals.',
+    description: 'Show a conflict: its reasons, its sides, and the result of picking each.',
     fields: { conflict },
     defaults,
   },

@@ -1,12 +1,11 @@
 /** Response schemas for conflicts. */
 import { auditFields } from '../../conflicts/record/audit-log.ts'
-import { listOf, object, string, boolean } from '../../base/schema.ts'
-import { dot } from '../../conflicts/record/choice.ts'
+import { listOf, object, oneOf, string, boolean } from '../../base/schema.ts'
 import { historyFields, writeResponseFields } from './common-response-schemas.ts'
 import { conflict } from '../../conflicts/resolve/evidence.ts'
 
 export const conflictHistory = {
-  ...listOf(object({ key: string, ...historyFields, isBranch: boolean, seenBy: listOf(dot) })),
+  ...listOf(object({ key: string, ...historyFields, isDisputed: boolean, seenBy: listOf(string) })),
   description:
     'The changes to the entries around the time of the conflict, oldest first, as far back as the log of this node reaches.',
 }
@@ -18,4 +17,7 @@ export const renderedAuditLine = object({
 })
 
 export const actionFields = { ...writeResponseFields, space: string, 'conflict?': conflict }
-export const actionResponse = object(actionFields)
+export const actionResponse = object({
+  ...actionFields,
+  'result?': oneOf(['open', 'closed'], 'For `resolve`: `open` if the entries still show a reason for the conflict.'),
+})

@@ -1,6 +1,6 @@
 /** Renders audit lines as sentences, for the console and the command line. */
-import { countText, durationText, valueText } from '../../base/text/format.ts'
-import { isObject, type Value } from '../../base/encoding/value.ts'
+import { durationText, valueText } from '../../base/text/format.ts'
+import { isObject } from '../../base/encoding/value.ts'
 import type { AuditLine } from '../../conflicts/record/audit-log.ts'
 import type { Choice } from '../../conflicts/record/choice.ts'
 import { choiceText } from '../../conflicts/format.ts'
@@ -10,40 +10,33 @@ import { choiceText } from '../../conflicts/format.ts'
  * that only newer Skein versions know gets a generic text.
  */
 export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'details' | 'at'>, about: string): string {
-  const rows = (Array.isArray(details) ? details : []) as readonly (readonly Value[])[]
   const fields = isObject(details) ? details : {}
   switch (what) {
-    case 'found':
-      return `detected that ${countText(rows.length, 'write')} to ${about} ${rows.length === 1 ? 'needs' : 'need'} a decision`
     case 'opened':
       return `opened a conflict on ${about}`
-    case 'extended':
-      return `added a side to the conflict on ${about}`
-    case 'reopened':
-      return `reopened the conflict on ${about}`
+    case 'ended':
+      return `saw the conflict on ${about} end without a decision`
     case 'closed':
-      return details === null
-        ? `closed the conflict on ${about}, because its sides agree`
-        : `decided on ${about}: ${choiceText(fields as unknown as Choice)}`
+      return `decided on ${about}: ${choiceText(fields as unknown as Choice)}`
     case 'acknowledged':
       return `acknowledged the conflict on ${about}`
     case 'assigned':
-      return details === null ? `unassigned ${about}` : `assigned ${about} to ${valueText(details)}`
-    case 'snoozed':
-      return typeof details === 'number'
-        ? `snoozed ${about} for ${durationText(Math.max(0, details - at))}`
-        : `ended the snooze of ${about}`
+      return fields['to'] === null ? `unassigned ${about}` : `assigned ${about} to ${valueText(fields['to'])}`
+    case 'snoozed': {
+      const forMs = Number(fields['until']) - at
+      return forMs > 0 ? `snoozed ${about} for ${durationText(forMs)}` : `ended the snooze of ${about}`
+    }
     case 'proposed': {
       const { confidence } = fields
       const confidenceText = typeof confidence === 'number' ? `, confidence ${Math.round(100 * confidence)} %` : ''
       return `proposed for ${about}: ${choiceText(fields as unknown as Choice)}${confidenceText}`
     }
     case 'notified':
-      return `notified targets of ${about}: ${rows.map(([, , state = '']) => valueText(state)).join(', ')}`
+      return `sent a notification about ${about}`
     case 'compensated':
-      return `ran a compensation for ${about}: ${rows.map(([, , ...more]) => more.filter(Boolean).map(valueText).join(', ')).join('; ')}`
+      return `ran a compensation for ${about}${fields['result'] === undefined ? '' : `: ${valueText(fields['result'])}`}`
     case 'missing':
-      return `found no node with ${rows.map((row) => row.map(valueText).join(' ')).join(', ')}`
+      return `found no node that can ${valueText(fields['job'])} for ${about}`
     case 'wanted':
       return `set the desired state of ${about}: ${valueText(details)}`
     case 'unwanted':
