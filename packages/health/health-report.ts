@@ -335,7 +335,8 @@ function lagProblems(service: Service): readonly HealthProblem[] {
 /** Reports effects that may have run twice, and the number of other conflicts that await a human decision. */
 function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained): readonly HealthProblem[] {
   const open = waiting.filter(({ task }) => task === undefined || !isExplained({ kind: 'escalation', taskId: task.id }))
-  const isDuplicate = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'duplicate_effect'
+  const isDuplicate = ({ reasons, task }: Conflict): boolean =>
+    reasons.some(({ kind }) => kind === 'effect') || task?.escalation?.reason === 'duplicate_effect'
   const [duplicates, others] = [open.filter(isDuplicate), open.filter((conflict) => !isDuplicate(conflict))]
   const endsAt = (group: readonly Conflict[]): Partial<HealthProblem> => ({
     count: group.length,
@@ -345,7 +346,7 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
   const names = listText(
     duplicates.flatMap(({ keys }) => keys.map((key) => (key.startsWith(taskPrefix) ? idOfTask(key) : key))),
   )
-  const agents = listText([...new Set(duplicates.flatMap(({ branches }) => branches.map(({ agent }) => agent)))])
+  const agents = listText([...new Set(duplicates.flatMap(({ sides }) => sides.flatMap(({ agent }) => agent ?? [])))])
   const remedy = 'Compare the effects at the provider, undo any duplicate, and record a decision.'
   const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['inbox']
   const count = `${countText(others.length, 'decision')} ${others.length === 1 ? 'is' : 'are'} pending`

@@ -1,12 +1,19 @@
 /** Commands that list, show and resolve conflicts: concurrent changes that merging alone cannot reconcile. */
-import { durationText, oneLine, sentence, valueText } from '@skein/core/common'
-import type { Choice, Conflict, Dot } from '@skein/core'
+import { countText, durationText, oneLine, sentence, valueText } from '@skein/core/common'
+import type { BulkChoice, Choice, Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
 import { dotOf, severities } from '@skein/core/records'
-import { choiceText, currentText, deciderLabels, verdictText } from '@skein/core/views'
+import { choiceText, previewText, deciderLabels, verdictText } from '@skein/core/views'
 import type { ActionResponse, ArgumentsOf, ConflictView } from '@skein/core/plugin'
-import { historyTexts } from '@skein/core/history-text'
 import { pagesOf, type Client, type AsTyped } from '../http-client.ts'
-import { CommandRejectedError, UsageError, countOption, parseOperations, reasonOption, parseValue } from '../command.ts'
+import {
+  CommandRejectedError,
+  UsageError,
+  countOption,
+  parseOperations,
+  reasonOption,
+  parseValue,
+  rejectWithout,
+} from '../command.ts'
 import type { CommandResult, Call, Cell, Command, Options, Tone } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { agoText, short } from '../terminal.ts'
@@ -26,7 +33,7 @@ const choiceOptions: Options = {
     placeholder: 'REVISION',
     help: 'The revision that you reviewed, from `conflicts show`. A prefix is enough.',
   },
-  pick: { placeholder: 'SIDE', help: 'Keep this side: its number in `conflicts show`, or ORIGIN-SEQ.' },
+  pick: { placeholder: 'SIDE', help: 'Keep this side: its name or number in `conflicts show`.' },
   value: { placeholder: 'VALUE', help: 'Write this value instead.' },
   write: {
     placeholder: 'OPERATIONS',
@@ -38,17 +45,28 @@ const choiceOptions: Options = {
   dismiss: { help: 'Dismiss it as not a conflict. Requires --reason.' },
 }
 
-const listOptions: Options = {
+const filterOptions: Options = {
   prefix: { placeholder: 'PREFIX', help: 'Only conflicts involving a key that starts with PREFIX.' },
   rule: { placeholder: 'RULE', help: 'Only conflicts detected by this rule.' },
-  state: { placeholder: 'STATE', help: '`open` (the default), `closed` or `all`.' },
   stage: {
     placeholder: 'STAGE',
-    help: '`open`, `acknowledged`, `assigned`, `proposed`, `snoozed`, `resolved` or `dismissed`.',
+    help: '`open`, `acknowledged`, `assigned`, `proposed`, `snoozed`, `resolved` or `disunexamined`.',
   },
   severity: { placeholder: 'SEVERITY', help: '`low`, `medium`, `high` or `critical`.' },
   owner: { placeholder: 'AGENT', help: 'Only conflicts assigned to this agent.' },
   overdue: { help: 'Only overdue conflicts.' },
+}
+
+const bulkOptions: Options = {
+  all: { help: 'Decide all open conflicts that match the filters.' },
+  'keep-last': { help: 'With --all: keep the side that wrote last.' },
+  'keep-first': { help: 'With --all: keep the side that wrote first.' },
+  ...filterOptions,
+}
+
+const listOptions: Options = {
+  ...filterOptions,
+  state: { placeholder: 'STATE', help: '`open` (the default), `closed` or `all`.' },
   limit: { placeholder: 'N', help: 'List at most N conflicts (default 100).' },
 }
 
@@ -73,18 +91,18 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts stats',
     summary: 'count the conflicts in each space, and list the rules that this node cannot evaluate',
     description:
-      'PENDING: detected on this node, but not yet replicated as a case. MISSED: comparisons skipped, for example because one side had been pruned from the log.',
+      'CLOSED: decided within the last week. PENDING: changes that this node has yet to evaluate. UNEXAMINED: writes that a detector failed on, or had no room for.',
     args: [{ name: 'SPACE', optional: true }],
     options: {},
     examples: ['skein conflicts stats', 'skein conflicts stats orders --json'],
     async run(call) {
       const { spaces } = await call.client().call('conflictStats', { space: call.args[0] })
-      const rows = spaces.map(({ space, open, closed, pending, missed, rules, notEvaluated }): Cell[] => [
+      const rows = spaces.map(({ space, open, closed, pending, unexamined, rules, notEvaluated }): Cell[] => [
         space,
-        ...[open, closed, pending, missed, rules.length].map(String),
+        ...[open, closed, pending, unexamined, rules.length].map(String),
         { text: notEvaluated.join(', '), tone: 'bad' },
       ])
-      const columns = ['space', 'open', 'closed', 'pending', 'missed', 'rules', 'not evaluated']
+      const columns = ['space', 'open', 'closed', 'pending', 'unexamined', 'rules', 'not evaluated']
       return { data: spaces, text: { columns, rows, none: 'no spaces' } }
     },
   },
@@ -92,7 +110,7 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts show',
     summary: 'show a conflict and the evidence needed to decide it',
     description:
-      'A prefix of the id is enough. --json and `skein ui` also show what each side had seen, the previous values, and the surrounding changes.',
+      'A prefix of the id is enough. --json and `skein ui` also show the surrounding changes, and which of them each side had seen.',
     args: [id],
     options: spaceOption,
     examples: ['skein conflicts show 7d2f03aa', 'skein conflicts show 7d2f03aa --json'],
@@ -131,30 +149,17 @@ export const conflictCommands: readonly Command[] = [
   },
   {
     name: 'conflicts resolve',
-    summary: 'decide a conflict',
+    summary: 'decide a conflict, or all that match',
     description:
-      'Specify exactly one of --pick, --value, --write, --keep-both, --compensate and --dismiss. The command fails if the conflict has changed since the given revision. You can also decide in the web console: run `skein ui`.',
-    args: [id],
-    options: { ...choiceOptions, ...actionOptions },
+      'Specify exactly one of --pick, --value, --write, --keep-both, --compensate and --dismiss. The command fails if the conflict has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
+    args: [{ ...id, optional: true }],
+    options: { ...choiceOptions, ...actionOptions, ...bulkOptions },
     examples: [
-      "skein conflicts resolve 7d2f03aa --revision 9c1e22ab --pick 1 --reason 'asked the bank'",
+      "skein conflicts resolve 7d2f03aa --revision 9c1e22ab --pick ada --reason 'asked the bank'",
       `skein conflicts resolve 7d2f03aa --revision 9c1e22ab --write '{"key": "stock", "type": "counter", "op": "incr", "by": 2}'`,
+      "skein conflicts resolve --all --space orders --severity low --keep-last --reason 'after the outage' --yes",
     ],
-    async run(call) {
-      const conflict = await fetchConflict(call, await resolveId(call))
-      const choice = parseChoice(call, conflict)
-      return actionResult(
-        await call.client().call('resolve', {
-          ...(await actionArgs(call, conflict.id)),
-          revision: resolveRevision(call, conflict),
-          choice,
-        }),
-        (updated) =>
-          updated.state === 'closed'
-            ? `decided: ${choiceText(choice, updated.branches)}`
-            : 'decided, but a concurrent change has reopened the conflict: review it again',
-      )
-    },
+    run: (call) => (call.has('all') ? resolveAll(call) : resolveOne(call)),
   },
   {
     name: 'conflicts ack',
@@ -222,7 +227,7 @@ const severityTones: Readonly<Record<Conflict['severity'], Tone>> = {
 
 /** Formats the conflict's stage, owner and due time. */
 function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, nowMs: number): string {
-  if (stage === 'resolved' || stage === 'dismissed') return stage
+  if (stage === 'resolved' || stage === 'disunexamined') return stage
   const phrases = [
     stage === 'snoozed' && snoozed !== undefined ? `snoozed for ${durationText(snoozed.untilMs - nowMs)}` : stage,
     ...(owner === undefined || stage === 'snoozed' ? [] : [`owned by ${owner}`]),
@@ -231,38 +236,81 @@ function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, nowMs: n
   return oneLine(phrases.join(', '))
 }
 
-/** Formats a conflict: its summary, sides, verdicts, proposals and decisions, and the command that resolves it. */
-export function conflictLines(conflict: Conflict, nowMs: number): string[] {
-  const { id, revision, space, severity, rule, summary, branches, proposals, decisions, task, verdicts = [] } = conflict
-  const because = (reason: string | undefined): string => (reason === undefined ? '' : ` (${reason})`)
-  const sides = branches.map(({ agent, at, reason, changes, otherChanges }, index) => {
-    const [description] = historyTexts([{ cleared: false, changes: [...changes, ...otherChanges] }])
-    return `side ${index + 1}, ${agent} at ${new Date(at).toISOString()}: ${description}${because(reason)}`
+/** Formats a field of an entry. Only the path of a record names something that a user wrote. */
+function fieldText(key: string, path: unknown): string {
+  return Array.isArray(path) && path.length > 0 && path.every((name) => typeof name === 'string')
+    ? `${key} ${path.join('.')}`
+    : key
+}
+
+function jsonText(value: unknown): string {
+  return JSON.stringify(value)
+}
+
+function previewsText(previews: readonly EntryPreview[]): string {
+  return previews.map(previewText).join(', ')
+}
+
+/** Formats a side: its disputed values or its versions of a text, and what picking it would leave. */
+function sideLines({ name, agent, at, values, result }: ConflictSide, index: number, conflict: Conflict): string[] {
+  const versions = (conflict.passages ?? []).flatMap(({ sides }) =>
+    sides.filter(({ dots }) => dots.some((dot) => values.some((value) => isSameDot(value.dot, dot)))),
+  )
+  const written = values.flatMap(({ key, type, path, value, omittedBytes }) => {
+    if (type === 'text' || type === 'doc') return versions.length > 0 ? [] : `edited ${key}`
+    if (type === 'claim') return `held ${key}`
+    const field = type === 'record' ? fieldText(key, path) : key
+    if (omittedBytes > 0) return `${field} = (${countText(omittedBytes, 'byte')})`
+    return value === undefined ? `removed ${field}` : `${field} = ${jsonText(value)}`
   })
-  const versions = (conflict.passages ?? []).flatMap(({ merged, sides: writers }) => [
-    ...writers.map(({ agent, dots: [dot], text }) => {
-      const index = branches.findIndex((branch) => branch.dot.origin === dot?.origin && branch.dot.seq === dot.seq)
-      return `side ${index + 1}, ${agent}: ${JSON.stringify(text)}`
-    }),
-    `now: ${JSON.stringify(merged)}`,
-  ])
-  const current = task === undefined ? currentText(conflict) : ''
+  const did =
+    agent === undefined ? ['deleted the entry'] : [...new Set(written), ...versions.map(({ text }) => jsonText(text))]
+  const shown = result?.filter(({ exists, value }) => versions.length === 0 || !exists || value !== undefined) ?? []
+  return [
+    `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${did.join(', ')}`,
+    ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
+  ]
+}
+
+function isSameDot(a: Dot, b: Dot): boolean {
+  return a.origin === b.origin && a.seq === b.seq
+}
+
+function premiseText({ key, path, read, actual, agent, at }: PremiseChange): string {
+  const before = read === undefined ? 'was read' : `was read as ${jsonText(read)}`
+  const change = actual === undefined ? 'changed it' : `set it to ${jsonText(actual)}`
+  return `premise: ${fieldText(key, path)} ${before}, but ${agent} had ${change} at ${new Date(at).toISOString()}`
+}
+
+/** Formats a conflict: its reasons, sides, verdicts, proposals and decisions, and the command that resolves it. */
+export function conflictLines(conflict: Conflict, nowMs: number): string[] {
+  const { id, revision, space, severity, summary, reasons, sides, proposals, decisions, task } = conflict
+  const { verdicts = [], premises = [], passages = [] } = conflict
+  const because = (reason: string | undefined): string => (reason === undefined ? '' : ` (${reason})`)
+  const current = conflict.current.filter(({ key }) => !passages.some((passage) => passage.key === key))
+  const pickable = sides.filter((side) => side.canPick).map(({ name }) => name)
   const decide =
     task?.escalation === undefined
-      ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${conflict.canPick ? '--pick 1' : '--keep-both'}`
+      ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${pickable.length > 0 ? `--pick ${pickable.join('|')}` : '--keep-both'}`
       : `tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`
   return [
-    `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}, detected by rule ${rule}`,
+    `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}`,
     summary,
-    ...(task !== undefined ? [`input: ${valueText(task.input)}`] : versions.length > 0 ? versions : sides),
+    ...reasons.map(({ rule, description }) => `rule ${rule}: ${description}`),
+    ...(task === undefined
+      ? sides.flatMap((side, index) => sideLines(side, index, conflict))
+      : [`input: ${valueText(task.input)}`]),
+    ...(conflict.isTruncated ? ['More values are in dispute than are shown.'] : []),
     ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
-    ...(current === '' ? [] : [`now: ${current}`]),
+    ...premises.map(premiseText),
+    ...(current.length === 0 ? [] : [`now: ${previewsText(current)}`]),
+    ...passages.map(({ merged }) => `now: ${jsonText(merged)}`),
     ...verdicts.map(verdictText),
     ...proposals.map(({ agent, choice, reason }) => {
-      return `proposed by ${agent}: ${choiceText(choice, branches)}${because(reason)}`
+      return `proposed by ${agent}: ${choiceText(choice)}${because(reason)}`
     }),
     ...decisions.map(({ agent, choice, reason }) => {
-      return `decided by ${agent}: ${choiceText(choice, branches)}${because(reason)}`
+      return `decided by ${agent}: ${choiceText(choice)}${because(reason)}`
     }),
     ...(conflict.state === 'open'
       ? [
@@ -273,14 +321,58 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
   ].map(oneLine)
 }
 
+function parseFilters(call: Call) {
+  const [prefix, rule, stage, severity, owner] = ['prefix', 'rule', 'stage', 'severity', 'owner'].map((name) =>
+    call.text(name),
+  )
+  return { prefix, rule, stage, severity, owner, overdue: call.has('overdue') || undefined }
+}
+
+async function resolveOne(call: Call): Promise<CommandResult> {
+  for (const option of Object.keys(bulkOptions)) rejectWithout(call, option, '--all')
+  if (call.args[0] === undefined) throw new UsageError('specify the ID of a conflict, or --all')
+  const conflict = await fetchConflict(call, await resolveId(call))
+  const choice = parseChoice(call, conflict)
+  const revision = resolveRevision(call, conflict)
+  const response = await call.client().call('resolve', { ...(await actionArgs(call, conflict.id)), revision, choice })
+  return actionResult(response, ({ state, reasons, contradictory }) => {
+    const decided = `decided: ${choiceText(choice)}`
+    if (state === 'closed') return decided
+    const causes = contradictory ? ['a concurrent decision differs'] : reasons.map(({ description }) => description)
+    const next = `Review it again: ${programName} conflicts show ${short(conflict.id)}`
+    return [decided, `The conflict is still open: ${causes.join('; ')}.`, next].map(oneLine).join('\n')
+  })
+}
+
+const bulkChoices = ['pick', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] as const
+
+async function resolveAll(call: Call): Promise<CommandResult> {
+  if (call.args[0] !== undefined) throw new UsageError('ID and --all must not be combined')
+  for (const option of ['revision', 'value', 'write', 'compensate', 'undo', 'wait']) rejectWithout(call, option, 'ID')
+  const kind = selectOne(call, bulkChoices)
+  const [side, reason] = [call.text('pick'), call.text('reason')]
+  if (kind === 'dismiss' && reason === undefined) throw new UsageError('--dismiss requires --reason')
+  const choice: BulkChoice = { kind, ...(side !== undefined && { side }) }
+  const filters = { ...parseFilters(call), space: call.text('space') }
+  if (!call.has('yes')) {
+    let count = 0
+    for await (const _ of listConflicts(call.client(), filters)) count++
+    if (count === 0) return { data: { resolved: 0, remaining: 0, problems: [] }, text: 'no conflicts match' }
+    await call.confirm(`Decide ${countText(count, 'conflict')} with --${kind}${side === undefined ? '' : ` ${side}`}?`)
+  }
+  const result = await call.client().call('resolveAll', { ...filters, choice, reason })
+  const { resolved, remaining, problems } = result
+  const lines = [
+    `decided ${countText(resolved, 'conflict')}${remaining === 0 ? '' : `; ${remaining} still open`}`,
+    ...problems.map(({ id, space, message }) => `${short(id)} in ${space}: ${message}`),
+    ...(remaining > problems.length ? [`and ${remaining - problems.length} more`] : []),
+  ]
+  return { data: result, text: lines.map(oneLine).join('\n') }
+}
+
 async function list(call: Call): Promise<CommandResult> {
   const limit = countOption(call, 'limit', 100)
-  const query = {
-    space: call.args[0],
-    overdue: call.has('overdue') || undefined,
-    severity: call.text('severity'),
-    ...Object.fromEntries(['prefix', 'rule', 'state', 'stage', 'owner'].map((name) => [name, call.text(name)])),
-  }
+  const query = { ...parseFilters(call), space: call.args[0], state: call.text('state') }
   const conflicts: Conflict[] = []
   let hasMore = false
   // The node lists conflicts in id order. Query one severity at a time, highest first, so that `--limit` never cuts off
@@ -295,15 +387,15 @@ async function list(call: Call): Promise<CommandResult> {
   }
   const nowMs = Date.now()
   const rows = conflicts.toSorted(bySeverity).map((conflict): Cell[] => {
-    const { severity, space, rule, keys, branches, raisedAt } = conflict
-    const agents = [...new Set(branches.map(({ agent }) => agent))].join(', ')
+    const { severity, space, reasons, keys, sides, raisedAt } = conflict
+    const agents = [...new Set(sides.flatMap(({ agent }) => agent ?? []))].join(', ')
     const stage = stageText(conflict, nowMs)
     return [
       short(conflict.id),
       { text: severity, tone: severityTones[severity] },
       space,
       keys.join(', '),
-      rule,
+      reasons.map(({ rule }) => rule).join(', '),
       agents,
       agoText(nowMs - raisedAt),
       conflict.overdue ? { text: stage, tone: 'bad' } : stage,
@@ -380,23 +472,26 @@ function stageSummary(conflict: Conflict): string {
 
 const choices = ['pick', 'value', 'write', 'keep-both', 'compensate', 'dismiss']
 
-function parseChoice(call: Call, { branches }: Conflict): Choice {
-  const selected = choices.filter((name) => call.has(name))
-  const [kind] = selected
-  if (selected.length !== 1)
-    throw new UsageError(`specify exactly one of ${choices.map((name) => `--${name}`).join(', ')}`)
-  const text = call.text(kind ?? '') ?? ''
+function selectOne<Name extends string>(call: Call, names: readonly Name[]): Name {
+  const [selected, another] = names.filter((name) => call.has(name))
+  if (selected !== undefined && another === undefined) return selected
+  throw new UsageError(`specify exactly one of ${names.map((name) => `--${name}`).join(', ')}`)
+}
+
+function parseChoice(call: Call, { sides }: Conflict): Choice {
+  const kind = selectOne(call, choices)
+  const text = call.text(kind) ?? ''
   const undone = call.text('undo')
   if (undone !== undefined && kind !== 'compensate') throw new UsageError('--undo requires --compensate')
   switch (kind) {
     case 'pick':
-      return { kind, branch: parseSide('pick', text, branches) }
+      return { kind, side: parseSide('pick', text, sides) }
     case 'value':
       return { kind: 'write', value: parseValue(text) as NonNullable<Choice['value']> }
     case 'write':
       return { kind, operations: parseOperations(text) }
     case 'compensate':
-      return { kind, action: text, ...(undone !== undefined && { branch: parseSide('undo', undone, branches) }) }
+      return { kind, action: text, ...(undone !== undefined && { side: parseSide('undo', undone, sides) }) }
     case 'dismiss':
       return { kind }
     default:
@@ -411,11 +506,12 @@ function parseDot(text: string): Dot {
   return dot
 }
 
-function parseSide(option: string, text: string, branches: Conflict['branches']): Dot {
-  const byName = branches.find(({ dot: { origin, seq } }) => text === `${origin}-${seq}`)
-  const side = byName ?? (/^\d+$/.test(text) ? branches[Number(text) - 1] : undefined)
-  if (side === undefined) throw new UsageError(`--${option} must be a side from 1 to ${branches.length}, not ${text}`)
-  return side.dot
+/** Returns the name of the side that has this name or number. */
+function parseSide(option: string, text: string, sides: readonly ConflictSide[]): string {
+  const side = sides.find(({ name }) => name === text) ?? (/^\d+$/.test(text) ? sides[Number(text) - 1] : undefined)
+  if (side !== undefined) return side.name
+  const names = sides.map(({ name }) => name).join(', ')
+  throw new UsageError(`--${option} must be one of ${names}, or a number from 1 to ${sides.length}, not ${text}`)
 }
 
 /**

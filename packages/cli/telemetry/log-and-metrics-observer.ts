@@ -8,7 +8,6 @@ import {
   type SyncEvent,
 } from '@skein/core/plugin'
 import type { Observer, SkeinNode, TransportEvent } from '@skein/core'
-import { limits } from '@skein/core/common'
 import { escalationReasons, readyFraction, type Sweep } from '@skein/core/tasks'
 import { timeToMs } from '@skein/core/encoding'
 import { severities } from '@skein/core/records'
@@ -282,7 +281,6 @@ function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void 
         escalationReason: reason,
         by,
         repeats = 0,
-        similar = 0,
         local,
         waitedMs,
       } = event.event
@@ -292,7 +290,9 @@ function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void 
         metrics.histogram('escalation_wait_seconds', { reason, by })(waitedMs / 1000)
       }
       if (reason !== undefined && change === 'opened') metrics.counter('escalations_total', { reason })()
-      if (repeats > 0 || similar >= limits.similarConflicts) metrics.counter('conflict_repeats_total', { rule })()
+      if (repeats > 0) metrics.counter('conflict_repeats_total', { rule })()
+      // A partition can leave a low conflict on every entry. The metrics count those.
+      if (severity === 'low') return undefined
       return log.node.info({ space, id, rule, severity }, `conflict ${change}`)
     }
     case 'failed':

@@ -66,15 +66,15 @@ export const metricTable = {
   ),
   conflicts_total: counter(
     ['rule', 'outcome'],
-    'Conflict state changes observed by this node: opened, extended by a branch, reopened, closed, or updated by an operator or agent.',
+    'Conflict state changes observed by this node: opened, changed, closed (with or without a decision), or updated by an operator or agent.',
   ),
   conflicts_closed_total: counter(
     ['rule', 'by'],
-    'Closed conflicts, by who closed them: a policy, an approver listed in the space, or an agent. Those closed by `policy` needed no attention.',
+    'Decided conflicts, by who decided them: a policy, an approver listed in the space, or an agent. Those closed by `policy` needed no attention.',
   ),
   conflict_repeats_total: counter(
     ['rule'],
-    'Recurring conflicts: on the same subject, or with the same rule and key prefix. They indicate a cause that should be fixed.',
+    'Conflicts that opened on a subject with an earlier decision. They indicate a cause that should be fixed.',
   ),
   conflicts_open: gauge(['rule'], 'Open conflicts.'),
   conflict_age_seconds: gauge(['severity'], 'Age of the oldest open conflict of each severity, or 0.'),
