@@ -209,7 +209,7 @@ tests:
             exp_annotations:
               summary: 'A conflict or escalation has been open for 8h 50m 0s.'
               runbook_url: docs/guide/troubleshooting.md#skeindecisionoverdue
-              console_url: '#/inbox'
+              console_url: '#/conflicts'
     promql_expr_test: *one
 
   - name: drift keeps recurring, although it is repaired quickly each time

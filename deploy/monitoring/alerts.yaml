@@ -73,7 +73,7 @@ groups:
         annotations:
           summary: 'A conflict or escalation has been open for {{ $value | humanizeDuration }}.'
           runbook_url: docs/guide/troubleshooting.md#skeindecisionoverdue
-          console_url: '#/inbox'
+          console_url: '#/conflicts'
 
       - alert: SkeinDriftTarget
         expr: |

@@ -1,46 +1,47 @@
 /** Titles and summaries of conflicts, and hooks that load the open ones. See docs/reference/conflicts.md. */
 import { repairApprovalPrompt, verdictText } from '@skein/core/views'
 import type { Conflict } from '@skein/core'
-import { sentence } from '@skein/core/common'
+import { listText, sentence } from '@skein/core/common'
 import { taskPrefix } from '@skein/core/reserved-keys'
-import type { ResponseOf } from '@skein/core/plugin'
-import { useQuery, type Loaded } from './use-query.ts'
+import { queryNode } from './connection.ts'
+import { useLoaded, type Loaded } from './use-query.ts'
 import { valueText, type Shape } from './components.ts'
 
 /** Titles of task escalations, by reason. */
 const escalationTitles: Readonly<Record<string, (task: string) => string>> = {
   unknown: (task) => `Did ${task} happen?`,
-  twice: (task) => `Did ${task} happen twice?`,
+  duplicate_effect: (task) => `Did ${task} happen twice?`,
   approve: (task) => `Approve ${task}?`,
-  spent: (task) => `${task} has exhausted its attempts`,
+  attempts_exhausted: (task) => `${task} has exhausted its attempts`,
   input: (task) => `${task} was added with two different inputs`,
 }
 
 /** Returns a short title that states the decision needed. */
-export function titleOf({ task, subject, keys, description }: Conflict): string {
-  // The conflict of a closed escalation no longer includes the task, so fall back to the task id in the conflict's
-  // `subject`.
-  const [name, reason] = subject
-  const id =
-    task?.id ?? (typeof name === 'string' && name.startsWith(taskPrefix) ? name.slice(taskPrefix.length) : undefined)
-  if (reason === 'ask' && task !== undefined) return task.summary.replace(/\.$/, '')
-  const repair = reason === 'approve' ? repairApprovalPrompt(task) : undefined
-  if (repair !== undefined) return repair.title
-  if (id === undefined) return `${keys.join(', ')}: ${description}`
-  return escalationTitles[valueText(reason)]?.(id) ?? `${id} awaits a decision`
+export function titleOf({ kind, task, keys, description }: Conflict): string {
+  if (kind !== 'question') return `${listText(keys)}: ${description}`
+  // A closed conflict no longer includes its task.
+  if (task === undefined) return `${keys[0]?.slice(taskPrefix.length)} was escalated`
+  const reason = task.escalation?.reason ?? ''
+  if (reason === 'ask') return task.summary.replace(/\.$/, '')
+  return repairOf(task)?.title ?? escalationTitles[reason]?.(task.id) ?? `${task.id} awaits a decision`
 }
 
+const repairOf = (task: Conflict['task']): ReturnType<typeof repairApprovalPrompt> =>
+  task?.escalation?.reason === 'approve' ? repairApprovalPrompt(task) : undefined
+
 /** Returns the part of the summary that the title does not cover. */
-export function detailOf({ summary, description, subject, task, verdicts }: Conflict): string {
+export function detailOf({ kind, summary, description, sides, task, verdicts }: Conflict): string {
   if (verdicts !== undefined) return sentence(verdicts.map(verdictText).join('; '))
-  const [, reason] = subject
-  const repair = reason === 'approve' ? repairApprovalPrompt(task) : undefined
+  const reason = task?.escalation?.reason
+  const repair = repairOf(task)
   if (repair !== undefined) return `${repair.detail}.`
   // For an approval, show the task's input, because that is what the user is asked to approve.
   if (task !== undefined && reason === 'approve') return `${task.summary} Input: ${valueText(task.input).slice(0, 200)}`
   if (task !== undefined) return reason === 'ask' ? `Asked by ${task.id}` : task.summary
-  const [, rest = summary] = /^[^\s:]+: (.*)$/s.exec(summary) ?? []
-  return rest.replace(`: ${description}.`, '.')
+  if (kind === 'question') return ''
+  if (summary.includes(` concurrently: ${description}`)) return summary.replace(`: ${description}`, '')
+  const agents = [...new Set(sides.flatMap(({ agent }) => agent ?? []))]
+  return summary.endsWith(`: ${description}.`) ? `Written by ${listText(agents)}.` : summary
 }
 
 /** A conflict due within this time is marked urgent. Untuned. */
@@ -59,17 +60,18 @@ export function markOf(conflict: Conflict, nowMs: number): Shape {
  * Returns the key by which similar conflicts are grouped: space, rule, and key prefix, such as `.skein/task/refund/` or
  * `order-`.
  */
-export function similarityKeyOf({ space, rule, keys, subject, task }: Conflict): string {
-  const repair = subject[1] === 'approve' ? repairApprovalPrompt(task) : undefined
+function similarityKeyOf({ space, rule, keys, task }: Conflict): string {
+  const repair = repairOf(task)
   if (repair !== undefined) return [space, rule, repair.alike].join('\n')
   const [, common = ''] = /^(.*[/-])/s.exec(keys[0] ?? '') ?? []
-  return [space, rule, common, rule === 'question' ? valueText(subject[1]) : ''].join('\n')
+  return [space, rule, common, task?.escalation?.reason ?? ''].join('\n')
 }
 
-export type OpenConflicts = ResponseOf<'conflicts'>
+/** An id is unique only within its space. */
+export const identityOf = ({ space, id }: Conflict): string => `${space} ${id}`
 
-/** Maximum number of conflicts that the console loads. A larger backlog is better handled with the CLI or a policy. */
-export const maxOpenConflicts = 500
+/** Maximum number of conflicts in one request. A larger backlog is better handled with the CLI or a policy. */
+export const maxListedConflicts = 500
 
 /**
  * Interval for polling the open conflicts. Watching is not enough, because no event is sent when a conflict becomes
@@ -77,22 +79,37 @@ export const maxOpenConflicts = 500
  */
 const everyMs = 60_000
 
-/**
- * Loads open conflicts, earliest due first. With the audience `approvers`, these are the conflicts that await a human
- * decision. With `others`, they are all the rest.
- */
-export const useOpenConflicts = (
-  isEnabled = true,
-  audience: 'approvers' | 'others' = 'approvers',
-): Loaded<OpenConflicts> =>
-  useQuery(
-    isEnabled ? 'conflicts' : undefined,
-    { for: audience, sort: 'due', limit: maxOpenConflicts },
-    { after: [{ do: 'watchConflicts' }], everyMs },
-  )
+/** An open conflict, with whom it waits for. */
+export type OpenConflict = Conflict & { readonly queue: 'person' | 'others' | 'snoozed' }
 
-/**
- * Loads the conflicts that the inbox lists. The previous/next links on a conflict's screen use this too, so that both
- * have the same order.
- */
-export const useInboxConflicts = (): readonly Conflict[] | undefined => useOpenConflicts().value?.conflicts
+export interface OpenConflicts {
+  /** Ordered by queue, those that need a person first, and then by due time. */
+  readonly conflicts: readonly OpenConflict[]
+  readonly isTruncated: boolean
+}
+
+/** Loads the open conflicts. The list and the previous/next links of a conflict share it, and so have the same order. */
+export const useOpenConflicts = (): Loaded<OpenConflicts> =>
+  useLoaded('open conflicts', loadOpenConflicts, { after: [{ do: 'watchConflicts' }], everyMs })
+
+/** Asks for each audience separately, so that a backlog for agents cannot crowd out what needs a person. */
+async function loadOpenConflicts(): Promise<OpenConflicts> {
+  const load = (audience: 'approvers' | 'others') =>
+    queryNode('conflicts', { for: audience, sort: 'due', limit: maxListedConflicts })
+  const [person, others] = await Promise.all([load('approvers'), load('others')])
+  // A conflict that becomes overdue between the two responses is in both.
+  const listed = new Set(person.conflicts.map(identityOf))
+  const rest = others.conflicts.filter((conflict) => !listed.has(identityOf(conflict)))
+  const queued = (queue: OpenConflict['queue']) => (conflict: Conflict) => ({ ...conflict, queue })
+  return {
+    conflicts: [
+      ...person.conflicts.map(queued('person')),
+      ...rest.filter(({ stage }) => stage !== 'snoozed').map(queued('others')),
+      ...rest.filter(({ stage }) => stage === 'snoozed').map(queued('snoozed')),
+    ],
+    isTruncated: person.cursor !== undefined || others.cursor !== undefined,
+  }
+}
+
+/** Returns the key of the row that a conflict shares with similar ones. */
+export const groupKeyOf = (conflict: OpenConflict): string => `${conflict.queue}\n${similarityKeyOf(conflict)}`

@@ -1,4 +1,4 @@
-/** The `/` search: finds a screen, decision, agent or node by name, and entries and tasks by their text. */
+/** The `/` search: finds a screen, conflict, agent or node by name, and entries and tasks by their text. */
 import { taskPrefix } from '@skein/core/reserved-keys'
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
@@ -29,7 +29,7 @@ interface NavItem {
 
 export const navItems: readonly NavItem[] = [
   { name: 'overview', label: 'Overview', key: 'o' },
-  { name: 'inbox', label: 'Decisions', key: 'i' },
+  { name: 'conflicts', label: 'Conflicts', key: 'c' },
   { name: 'fleet', label: 'Fleet', key: 'f' },
   { name: 'tasks', label: 'Tasks', key: 't' },
   { name: 'data', label: 'Data', key: 'd' },
@@ -118,7 +118,7 @@ function useSearchResults(typed: string): { readonly results: readonly SearchRes
       .slice(0, maxResultsPerKind)
       .map(
         ({ id, summary, space }) =>
-          ({ icon: 'inbox', label: summary, description: space, href: to(['conflict', id], { space }) }) as const,
+          ({ icon: 'conflicts', label: summary, description: space, href: to(['conflict', id], { space }) }) as const,
       ),
     ...(entries.value?.entries ?? []).map(
       ({ space, key, excerpt }) =>

@@ -18,8 +18,8 @@ import { setTheme, themeOf, type Theme } from './theme.ts'
 /** Maps each detail screen to its navigation item. */
 const parents: Readonly<Record<string, string>> = {
   timeline: 'overview',
-  conflict: 'inbox',
-  similar: 'inbox',
+  conflict: 'conflicts',
+  similar: 'conflicts',
   agents: 'fleet',
   agent: 'fleet',
   node: 'fleet',
@@ -167,9 +167,9 @@ function NotLoaded(): VNode {
     <//>`
 }
 
-/** The number of open decisions, shown in the navigation because they require action. */
+/** The number of open conflicts, whoever is to decide them. */
 function Badge({ data }: { readonly data: string }): VNode | null {
-  const open = useHealth(data === 'inbox').value?.decisions ?? 0
+  const open = useHealth(data === 'conflicts').value?.conflicts ?? 0
   return open === 0 ? null : html`<b aria-label=${`${open} open`}>${open}</b>`
 }
 

@@ -11,7 +11,7 @@ export const screens: Readonly<Record<string, () => Promise<ComponentType>>> = {
   node: async () => (await import('./node.ts')).NodeScreen,
   overview: () => Promise.resolve(OverviewScreen),
   timeline: async () => (await import('./timeline-screen.ts')).TimelineScreen,
-  inbox: async () => (await import('./inbox.ts')).InboxScreen,
+  conflicts: async () => (await import('./conflicts.ts')).ConflictsScreen,
   drift: async () => (await import('./drift.ts')).DriftScreen,
   audit: async () => (await import('./audit.ts')).AuditScreen,
   data: async () => (await import('./data.ts')).DataScreen,

@@ -7,7 +7,7 @@ import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Conflict } from '@skein/core'
 import { withUserName } from '../name-prompt.ts'
-import { detailOf, similarityKeyOf, titleOf, useOpenConflicts, type OpenConflicts } from '../conflict-summary.ts'
+import { detailOf, groupKeyOf, titleOf, useOpenConflicts, type OpenConflict, type OpenConflicts } from '../conflict-summary.ts'
 import { TextField, Consequences, RadioOptions } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
@@ -19,8 +19,8 @@ import { useOptions, type DecisionOption } from './decision-form.ts'
 
 export function BulkResolveScreen(): VNode {
   const open = useOpenConflicts()
-  useKeys({ Escape: { label: 'back to the inbox', press: () => go(to(['inbox'])) } })
-  return html`<nav class="crumb" aria-label="Path"><a href=${to(['inbox'])}>Inbox</a></nav>
+  useKeys({ Escape: { label: 'back to the list', press: () => go(to(['conflicts'])) } })
+  return html`<nav class="crumb" aria-label="Path"><a href=${to(['conflicts'])}>Conflicts</a></nav>
     <${QueryResult} from=${open}
       >${({ conflicts }: OpenConflicts) => html`<${ConflictGroup} conflicts=${conflicts} />`}<//
     >`
@@ -30,17 +30,18 @@ export function BulkResolveScreen(): VNode {
  * Shows a group of conflicts. The node's first response determines which conflicts are shown, and at which revisions.
  * Later responses are used only to detect which of those conflicts have changed.
  */
-function ConflictGroup({ conflicts }: { readonly conflicts: readonly Conflict[] }): VNode {
+function ConflictGroup({ conflicts }: { readonly conflicts: readonly OpenConflict[] }): VNode {
   const [shown] = useState(() => {
-    const first = conflicts.find(({ id }) => id === route.value.path[0])
+    const { path, query } = route.value
+    const first = conflicts.find(({ id, space }) => id === path[0] && space === (query['space'] ?? space))
     return first === undefined
       ? []
-      : conflicts.filter((conflict) => similarityKeyOf(conflict) === similarityKeyOf(first))
+      : conflicts.filter((conflict) => groupKeyOf(conflict) === groupKeyOf(first))
   })
   const [first] = shown
   if (first === undefined)
-    return html`<${Heading} title="Already decided" />
-      <${Empty} title="No such decision is pending"><a class="link" href=${to(['inbox'])}>Back to the inbox</a><//>`
+    return html`<${Heading} title="No longer open" />
+      <${Empty} title="The conflict was decided, or has ended by itself"><a class="link" href=${to(['conflicts'])}>Back to the list</a><//>`
   return html`<${Decide} shown=${shown} first=${mostCommonOf(shown)} conflicts=${conflicts} />`
 }
 
@@ -56,7 +57,7 @@ function mostCommonOf(conflicts: readonly Conflict[]): Conflict {
   return groups.toSorted((a, b) => b.length - a.length)[0]?.[0] as Conflict
 }
 
-type Outcome = 'sending' | 'decided' | Problem
+type Outcome = 'sending' | 'decided' | 'open' | Problem
 
 interface DecideProps {
   readonly shown: readonly Conflict[]
@@ -71,13 +72,16 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
   const [key, setKey] = useState('')
   const [reason, setReason] = useState('')
   const outcomes = useSignal<Readonly<Record<string, Outcome>>>({})
-  // Omit the options that pick one side of a conflict or need typed input, such as a receipt. They cannot apply to a
-  // whole group of conflicts.
-  const options = useOptions(first).filter(({ field, choice }) => field === undefined && choice.branch === undefined)
+  // A group can neither share typed input, such as a receipt, nor pick a side that some of its conflicts lack.
+  const isShared = ({ field, choice: { kind, side } }: DecisionOption): boolean =>
+    field === undefined &&
+    (side === undefined ||
+      (kind === 'pick' && shown.every(({ sides }) => sides.some(({ name, canPick }) => canPick && name === side))))
+  const options = useOptions(first).filter(isShared)
   const option = options.find((candidate) => candidate.key === key)
   const isBusy = Object.values(outcomes.value).includes('sending')
   const hasChanged = ({ id, revision }: Conflict): boolean =>
-    outcomes.value[id] === undefined && conflicts.find((conflict) => conflict.id === id)?.revision !== revision
+    outcomes.value[id] === undefined && conflicts.find((conflict) => conflict.id === id && conflict.space === first.space)?.revision !== revision
   const targets = rows.filter(
     (conflict) => chosen.includes(conflict.id) && outcomes.value[conflict.id] === undefined && !hasChanged(conflict),
   )
@@ -90,7 +94,7 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
       setOutcome('sending')
       const args = { conflict: id, space, revision, choice, reason: trimmedReason, ...agentArgument() }
       await write('resolve', args).then(
-        () => setOutcome('decided'),
+        ({ conflict }) => setOutcome(conflict?.state === 'open' ? 'open' : 'decided'),
         (problem: Problem) => setOutcome(problem),
       )
     }
@@ -109,11 +113,11 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
     setChosen(chosen.includes(id) ? chosen.filter((chosenId) => chosenId !== id) : [...chosen, id])
   const atypicalCount = rows.length - shown.filter(isTypical).length
   return html`<${Heading}
-      title=${count(shown.length, 'similar decision')}
+      title=${count(shown.length, 'similar conflict')}
       subtitle=${atypicalCount === 0 ? errorOf(first) : `${count(atypicalCount, 'of them has', 'of them have')} a different error, and ${atypicalCount === 1 ? 'is' : 'are'} not selected.`}
     />
     <div class="split wide">
-      <ul class="inbox">
+      <ul class="conflict-list">
         ${rows.map(
           (conflict) =>
             html`<li class="row" key=${conflict.id}>
@@ -153,5 +157,6 @@ function OutcomeLabel({ data }: { readonly data: Outcome | 'changed' | undefined
   if (data === undefined) return null
   if (data === 'sending') return html`<${StateLabel} is="run">sending<//>`
   if (data === 'decided') return html`<${StateLabel} is="ok">decided<//>`
+  if (data === 'open') return html`<${StateLabel} is="warn">still open<//>`
   return html`<${StateLabel} is="warn">${data === 'changed' ? 'has changed: review it' : data.detail}<//>`
 }

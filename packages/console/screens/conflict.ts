@@ -6,17 +6,17 @@ import type { Conflict } from '@skein/core'
 import { deciderLabels, safeOutcomeLabels } from '@skein/core/views'
 import { withUserName } from '../name-prompt.ts'
 import { useWrite } from '../use-write.ts'
-import { detailOf, isUrgent, markOf, titleOf, useInboxConflicts } from '../conflict-summary.ts'
+import { detailOf, identityOf, isUrgent, markOf, titleOf, useOpenConflicts } from '../conflict-summary.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
 import { nodeNow } from '../connection.ts'
 import { useQuery } from '../use-query.ts'
 import { isUserPermitted, myName } from '../user-name.ts'
-import { QueryResult, TerminalCommand, Failure, Heading, StateLabel, Time, count } from '../components.ts'
+import { QueryResult, TerminalCommand, Empty, Failure, Heading, StateLabel, Time } from '../components.ts'
 import { go, route, to } from '../route.ts'
 import { Decide, takeDecided } from './decision-form.ts'
 import { SurroundingHistory, ConflictEvidence } from './evidence.ts'
-import { Snooze } from './inbox.ts'
+import { Snooze } from './conflicts.ts'
 
 const after = [{ do: 'watchConflicts' }]
 
@@ -39,8 +39,29 @@ export function ConflictScreen(): VNode {
         >
       </p>`
     }
-    <${QueryResult} from=${loaded}>${(conflict: Conflict) => html`<${ConflictDetails} conflict=${conflict} />`}<//>
+    ${
+      loaded.problem?.code === 'not_found'
+        ? html`<${Ended} last=${loaded.value} />`
+        : html`<${QueryResult} from=${loaded}>${(conflict: Conflict) => html`<${ConflictDetails} conflict=${conflict} />`}<//>`
+    }
   `
+}
+
+const back = (): void => go(to(['conflicts']))
+
+/** Shown for a conflict that the node does not have. `last` is the conflict as this page last loaded it. */
+function Ended({ last }: { readonly last: Conflict | undefined }): VNode {
+  useKeys({ Escape: { label: 'back to the list', press: back } })
+  const [key] = last?.task === undefined ? (last?.keys ?? []) : []
+  return html`<nav class="crumb" aria-label="Path"><a href=${to(['conflicts'])}>Conflicts</a></nav>
+    <${Heading} title=${last ? 'This conflict has ended by itself' : 'This conflict is not open'} subtitle=${last && titleOf(last)} />
+    <${Empty} title="There is nothing to decide">
+      <p>
+        ${last ? 'Its entries no longer show it.' : 'It has ended without a decision, its record has expired, or it has not reached this node.'}${' '}
+        A conflict ends when its cause does, for example when a later write replaces the disputed values.
+      </p>
+      ${last && key && html`<a class="link" href=${to(['data', last.space, key])}>See ${key} and its history</a>`}
+    <//>`
 }
 
 function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }): VNode {
@@ -51,7 +72,6 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   const { id, space, owner, dueAt, state, decides, safe, task } = conflict
   const isOpen = state === 'open'
   const assign = (): void => withUserName(() => void run('assign', { conflict: id, space, to: myName() }))
-  const back = (): void => go(to(['inbox']))
   const follow = (other: Conflict | undefined) => () => {
     if (other !== undefined) go(to(['conflict', other.id], { space: other.space }))
   }
@@ -59,7 +79,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   useKeys({
     j: { label: 'next', press: follow(next) },
     k: { label: 'previous', press: follow(previous) },
-    Escape: { label: 'back to the inbox', press: back },
+    Escape: { label: 'back to the list', press: back },
     ...(canAct && {
       a: { label: 'assign to me', press: assign },
       s: { label: 'snooze', press: () => (isSnoozing.value = true) },
@@ -67,7 +87,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   })
   return html`
     <div class="crumb">
-      <a href=${to(['inbox'])}>Inbox</a> <span class="faint">/</span> ${position}
+      <a href=${to(['conflicts'])}>Conflicts</a>${position && html` <span class="faint">/</span> ${position}`}
       <span class="trailing"
         ><span><kbd>k</kbd> <kbd>j</kbd> previous, next</span><span><kbd>esc</kbd> back</span></span
       >
@@ -142,16 +162,10 @@ interface Neighbours {
   readonly next: Conflict | undefined
 }
 
-/** Returns the conflicts before and after this one in the inbox. */
-function useNeighbours({ id }: Conflict): Neighbours {
-  const waiting = useInboxConflicts()
-  const open = waiting ?? []
-  const index = open.findIndex((conflict) => conflict.id === id)
-  const position =
-    waiting === undefined
-      ? ''
-      : index < 0
-        ? 'not awaiting an approver'
-        : `${index + 1} of ${count(open.length, 'decision')}`
+/** Returns the conflicts before and after this one in the list. */
+function useNeighbours(conflict: Conflict): Neighbours {
+  const { conflicts: open = [], isTruncated } = useOpenConflicts().value ?? {}
+  const index = open.findIndex((other) => identityOf(other) === identityOf(conflict))
+  const position = index < 0 ? '' : `${index + 1} of ${open.length}${isTruncated ? ' and more' : ''}`
   return { position, previous: open[index - 1], next: open[index + 1] }
 }

@@ -38,7 +38,7 @@ function AllSpaces({ all, hasMore }: { readonly all: readonly SpaceStatus[]; rea
   const title = `${hasMore ? 'The first ' : ''}${count(all.length, 'space')} ${all.length === 1 ? 'holds' : 'hold'} ${entriesText(entries)}`
   return html`<${Heading}
       title=${all.length === 0 ? 'There is no data yet' : title}
-      subtitle=${all.length > 0 && 'The counts include system entries, such as tasks and conflicts.'}
+      subtitle=${all.length > 0 && 'The counts include system entries, such as tasks and decisions.'}
     />
     ${
       all.length === 0
@@ -104,7 +104,7 @@ function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; re
 
 /**
  * Returns the heading for a space's entry list. `matchCount` is the number of matching entries, if it is known.
- * `totalCount` is the number of all entries in the space, including Skein's own, such as conflict cases.
+ * `totalCount` is the number of all entries in the space, including Skein's own, such as the records of conflicts.
  */
 function titleOf(space: string, matchCount: number | undefined, totalCount: number | undefined): string {
   const { prefix, where, order } = route.value.query

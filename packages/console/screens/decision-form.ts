@@ -6,7 +6,7 @@ import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import { tryParseJson, type Value } from '@skein/core/common'
-import type { Choice, Conflict } from '@skein/core'
+import type { Choice, Conflict, EntryPreview } from '@skein/core'
 import { choiceText } from '@skein/core/views'
 import { withUserName } from '../name-prompt.ts'
 import { useWrite } from '../use-write.ts'
@@ -16,8 +16,9 @@ import { useKeys } from '../shortcuts.ts'
 import { connection } from '../connection.ts'
 import { useQuery } from '../use-query.ts'
 import { isUserPermitted } from '../user-name.ts'
-import { Failure, StatusIcon, Time, count, valueText, type Shape } from '../components.ts'
+import { Failure, StatusIcon, Time, valueText, type Shape } from '../components.ts'
 import { go, to } from '../route.ts'
+import { EntryPreviews } from './entry-previews.ts'
 
 export interface DecisionOption extends RadioOption {
   /** The label of the submit button. */
@@ -26,6 +27,8 @@ export interface DecisionOption extends RadioOption {
   /** If set, the option requires typed input, such as a value or a receipt, and this is the label of its text field. */
   readonly field?: string
   readonly effects: readonly (readonly [Shape, string])[]
+  /** The entries as the choice would leave them, if that is known beforehand. */
+  readonly result?: readonly EntryPreview[] | undefined
 }
 
 interface Props {
@@ -70,6 +73,11 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     if (problem?.code === 'not_permitted') isProposal.value = true
   }, [problem])
 
+  /** The newest decision that was on record while the conflict was open. If it is still the newest, none closed it. */
+  const lastWhileOpen = useRef<string>(undefined)
+  const lastDecision = JSON.stringify(conflict.decisions.at(-1)?.dot ?? null)
+  if (state === 'open') lastWhileOpen.current = lastDecision
+  const isStillOpen = !isProposal.value && outcome.value?.conflict?.state === 'open'
   const hasChanged = chosen.value.key !== '' && chosen.value.shown !== shown
   const option = hasChanged ? undefined : options.find(({ key }) => key === chosen.value.key)
   const isComplete =
@@ -90,7 +98,9 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     const response = await run(isProposal.value ? 'propose' : 'resolve', args)
     if (response === undefined) return
     outcome.value = response
-    if (isProposal.value || !hasNext) return
+    if (isProposal.value) return
+    if (response.conflict?.state === 'open') return select('')
+    if (!hasNext) return
     lastDecided = conflict
     next()
   }
@@ -133,7 +143,11 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
           'Ctrl+Enter': { label: 'decide', press: send },
         },
   )
-  if (state === 'closed') return html`<${ClosedPanel} conflict=${conflict} isMine=${outcome.value !== undefined} />`
+  if (state === 'closed') {
+    const isMine = outcome.value?.conflict?.state === 'closed'
+    const title = lastWhileOpen.current === lastDecision ? 'Ended by itself' : isMine ? 'Decided' : 'Already decided'
+    return html`<${ClosedPanel} conflict=${conflict} title=${title} />`
+  }
   if (!isUserPermitted('resolve'))
     return html`<div class="panel">
       <h2>You cannot decide this</h2>
@@ -147,11 +161,20 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
         <${StatusIcon} is="warn" /><span><b>The conflict has changed.</b> Nothing was sent. Review it again.</span>
       </p>`
     }
+    ${
+      isStillOpen &&
+      html`<p class="banner" role="status">
+        <${StatusIcon} is="warn" /><span><b>Your decision was applied, but the conflict is still open.</b> The entries
+          still show the reasons listed here.</span>
+      </p>`
+    }
     ${problem && html`<${Failure} problem=${problem} />`}
     <${RadioOptions} legend="Decision" data=${options} chosen=${option?.key} choose=${select} />
     <${Proposals} conflict=${conflict} />
+    ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
     ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
     ${option && html`<${Consequences} data=${option.effects} />`}
+    ${option?.result && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"
       label=${['Reason, for the audit log', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
@@ -220,56 +243,56 @@ function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
 const maxPicks = 9
 
 function sideOptions(
-  { branches, canPick, canWriteValue, safe, duplicateRisk }: Conflict,
+  { sides, current, canWriteValue, safe, duplicateRisk }: Conflict,
   actions: readonly string[],
 ): readonly DecisionOption[] {
   const unblockEffects = safe === 'hold' ? ([['ok', 'The entry accepts writes again.']] as const) : []
   const externalEffects =
     duplicateRisk === 'high' ? ([['warn', 'External effects of the other side are not undone.']] as const) : []
-  const picks = canPick
-    ? branches.slice(0, maxPicks).map(({ dot, agent }, index): DecisionOption => {
-        const side = index + 1
-        const effects = [['ok', `The entry keeps what ${agent} wrote.`], ...externalEffects, ...unblockEffects] as const
-        return {
-          key: `${side}`,
-          label: `Keep side ${side}`,
-          description: `written by ${agent}`,
-          submitLabel: `Keep side ${side}`,
-          choice: { kind: 'pick', branch: dot },
-          effects,
-        }
-      })
-    : []
+  // The key of a pick is the number of its side's column.
+  const picks = sides.slice(0, maxPicks).flatMap(({ name, agent, canPick, result }, index): DecisionOption[] => {
+    if (!canPick) return []
+    const label = agent === undefined ? 'Keep the deletion' : `Keep the side of ${name}`
+    const effect =
+      agent === undefined
+        ? (['warn', 'The entry is deleted, with the concurrent update.'] as const)
+        : (['ok', `What ${name} wrote stays. Only its rival values are removed.`] as const)
+    const effects = [effect, ...externalEffects, ...unblockEffects]
+    return [{ key: `${index + 1}`, label, submitLabel: label, choice: { kind: 'pick', side: name }, effects, result }]
+  })
   // Offer each configured compensating action for each side, to undo that side's external effect. The number keys of
-  // these options continue after those of the "Keep side" options.
+  // these options continue after those of the picks.
   const undo = (duplicateRisk === 'high' ? actions : []).flatMap((action) =>
-    branches.map((branch, index) => ({ action, branch, side: index + 1 })),
+    sides.flatMap(({ name, agent }) => (agent === undefined ? [] : [{ action, side: name }])),
   )
-  const undos = undo.slice(0, maxPicks - picks.length).map(({ action, branch, side }, index): DecisionOption => {
+  const lastKey = Number(picks.at(-1)?.key ?? 0)
+  const undos = undo.slice(0, maxPicks - lastKey).map(({ action, side }, index): DecisionOption => {
     const effects = [
       ['warn', `The action “${action}” runs once. It has external effects, which cannot be undone here.`],
       ...unblockEffects,
     ] as const
-    const choice = { kind: 'compensate', action, branch: branch.dot } as const
+    const choice = { kind: 'compensate', action, side } as const
     return {
-      key: `${picks.length + index + 1}`,
-      label: `Undo side ${side}`,
+      key: `${lastKey + index + 1}`,
+      label: `Undo the effect of ${side}`,
       description: `with “${action}”`,
-      submitLabel: `Undo side ${side} with “${action}”`,
+      submitLabel: `Undo the effect of ${side} with “${action}”`,
       choice,
       effects,
+      result: current,
     }
   })
-  const both = branches.length === 2 ? 'Keep both sides' : `Keep all ${count(branches.length, 'side')}`
+  const both = sides.length === 1 ? 'Keep it as it is' : sides.length === 2 ? 'Keep both sides' : `Keep all ${sides.length} sides`
   return [
     ...picks,
     ...undos,
     {
       key: 'b',
       label: both,
-      submitLabel: 'Keep all sides',
+      submitLabel: both,
       choice: { kind: 'keep-both' },
       effects: [['ok', 'Nothing is changed or undone.'], ...unblockEffects],
+      result: current,
     },
     ...(canWriteValue
       ? [
@@ -290,6 +313,7 @@ function sideOptions(
       submitLabel: 'Dismiss the conflict',
       choice: { kind: 'dismiss' },
       effects: [['ok', 'Nothing is changed or undone.'], ...unblockEffects],
+      result: current,
     },
   ]
 }
@@ -298,19 +322,22 @@ function Proposals({ conflict }: { readonly conflict: Conflict }): VNode {
   return html`${conflict.proposals.map(
     ({ agent, choice, confidence, reason, isStale }) =>
       html`<p class="note">
-        <b>${agent} proposes: ${choiceText(choice, conflict.branches)}</b
+        <b>${agent} proposes: ${choiceText(choice)}</b
         >${confidence !== undefined && `, confidence ${Math.round(100 * confidence)} %`}${isStale && ', before the conflict changed'}${reason && `: “${reason}”`}
       </p>`,
   )}`
 }
 
-function ClosedPanel({ conflict, isMine }: { readonly conflict: Conflict; readonly isMine: boolean }): VNode {
-  const { decisions, compensations } = conflict
+function Decisions({ conflict, label }: { readonly conflict: Conflict; readonly label?: string }): VNode {
+  return html`${conflict.decisions.map(({ agent, at, choice, reason }) => html`<p class="note">${label}<b>${agent}: ${choiceText(choice)}</b>${reason && `, “${reason}”`}, <${Time} at=${at} /></p>`)}`
+}
+
+function ClosedPanel({ conflict, title }: { readonly conflict: Conflict; readonly title: string }): VNode {
+  const { compensations } = conflict
   return html`<div class="panel" role="status">
-    <h2>${isMine ? 'Decided' : 'Already decided'}</h2>
-    ${decisions.map(({ agent, at, choice, reason }) => html`<p class="note"><b>${agent}: ${choiceText(choice, conflict.branches)}</b>${reason && `, “${reason}”`}, <${Time} at=${at} /></p>`)}
-    ${decisions.length === 0 && html`<p class="soft">The sides have since converged.</p>`}
+    <h2>${title}</h2>
+    <${Decisions} conflict=${conflict} />
     ${compensations.map(({ state, receipt, failure }) => html`<p><${StatusIcon} is=${state === 'done' ? 'ok' : state === 'failed' ? 'danger' : 'run'} /> ${state === 'failed' ? `Compensation failed: ${failure}` : state === 'done' ? `Compensated${receipt === undefined ? '' : `: ${valueText(receipt)}`}` : 'Compensation in progress'}</p>`)}
-    <button type="button" class="btn" onClick=${() => go(to(['inbox']))}>Back to the inbox <kbd>esc</kbd></button>
+    <div class="buttons"><button type="button" class="btn" onClick=${() => go(to(['conflicts']))}>Back to the list <kbd>esc</kbd></button></div>
   </div>`
 }

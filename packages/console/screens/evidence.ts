@@ -1,16 +1,17 @@
 /**
- * The evidence for a decision. Shows either the conflict's sides (its concurrent writes) next to each other, or the
- * escalated task, followed by the surrounding history.
+ * The evidence for a decision. Shows either the conflict's reasons and its sides next to each other, or the escalated
+ * task, followed by the surrounding history.
  */
 import type { VNode } from 'preact'
-import type { BranchEvidence, Conflict, ConflictHistoryItem, Difference } from '@skein/core'
-import { attemptRow, currentText, isSameDot } from '@skein/core/views'
+import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
+import { attemptRow } from '@skein/core/views'
 import { historyTexts } from '@skein/core/history-text'
 import { html } from '../html.ts'
 import { useQuery } from '../use-query.ts'
-import { Time, ValueBlock, count, valueText } from '../components.ts'
+import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
 import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
+import { EntryPreviews } from './entry-previews.ts'
 
 const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | undefined =>
   useQuery('conflictHistory', { conflict: id, space }, { after: [{ do: 'watchConflicts' }] }).value?.items
@@ -18,25 +19,66 @@ const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | u
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
   if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
+  const { isTruncated, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
+  const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
+    <${Reasons} conflict=${conflict} />
+    <${Premises} conflict=${conflict} />
     <${Sides} conflict=${conflict} items=${items ?? []} />
-    ${conflict.isTruncated && html`<p class="soft small">Further sides were not retained.</p>`}
-    ${conflict.duplicateRisk === 'high' && html`<p class="note"><b>Each side may have had external effects.</b> ${conflict.advice}</p>`}
+    ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
+    ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`
 }
 
-const writtenText = (difference: Difference, { dot }: BranchEvidence): string => {
-  const write = difference.branches.find((branch) => isSameDot(branch.dot, dot))
-  if (write === undefined) return '–'
-  if (write.act === 'delete' || write.act === 'drop') return 'deleted'
-  return write.value === undefined ? 'changed' : valueText(write.value)
+function Reasons({ conflict }: { readonly conflict: Conflict }): VNode {
+  return html`<ul class="reasons" aria-label="Reasons">
+    ${conflict.reasons.map(
+      ({ rule, severity, description }) =>
+        html`<li>${description} <span class="faint">rule “${rule}”, ${severity}</span></li>`,
+    )}
+  </ul>`
 }
 
-function fieldLabel({ key, path }: Difference, { keys }: Conflict): string {
-  const field =
-    path === null ? 'value' : Array.isArray(path) ? path.map(valueText).join('.') || 'value' : valueText(path)
-  return keys.length > 1 ? `${key} ${field}` : field
+/** Shows what the author of a stale write read, and what was true by the time of the write. */
+function Premises({ conflict: { premises = [] } }: { readonly conflict: Conflict }): VNode | null {
+  if (premises.length === 0) return null
+  const shown = (value: unknown, fallback: string): VNode =>
+    value === undefined ? html`<span class="faint">${fallback}</span>` : html`<code>${valueText(value)}</code>`
+  return html`<div class="scroll premises" tabindex="0" role="group" aria-label="Premises">
+    <table class="sides">
+      ${thead('Based on', 'The author read', 'True by then')}
+      <tbody>
+        ${premises.map(
+          ({ key, path, read, actual, agent, at }) =>
+            html`<tr class="differs">
+              <th scope="row">${key} ${fieldName(path)}</th>
+              <td>${shown(read, 'absent, or no longer in the log')}</td>
+              <td>${shown(actual, 'changed')}<span class="author">by ${agent}, <${Time} at=${at} /></span></td>
+            </tr>`,
+        )}
+      </tbody>
+    </table>
+  </div>`
 }
+
+const fieldName = (path: DisputedValue['path']): string => (Array.isArray(path) ? path.map(valueText).join('.') : '')
+
+/** Names the row of a value. Only a record has fields: the paths of other types mean nothing to a reader. */
+function rowName({ key, type, path }: DisputedValue, { keys }: Conflict): string {
+  const name = type === 'record' ? fieldName(path) || 'value' : type === 'register' ? 'value' : type
+  return keys.length > 1 ? `${key} ${name}` : name
+}
+
+function writtenText({ type, value, omittedBytes }: DisputedValue): string {
+  if (omittedBytes > 0) return `${count(omittedBytes, 'byte')}, too long to show`
+  if (type === 'claim') return 'held'
+  return value === undefined ? 'changed' : valueText(value)
+}
+
+type Dot = DisputedValue['dot']
+
+const hasWritten = ({ values }: ConflictSide, { origin, seq }: Dot): boolean =>
+  values.some(({ dot }) => dot.origin === origin && dot.seq === seq)
 
 /** The numbered badge of one side of a conflict. The badge of side 1 is filled, and the others are outlined. */
 function Side({ number }: { readonly number: number }): VNode {
@@ -50,43 +92,45 @@ function Sides({
   readonly conflict: Conflict
   readonly items: readonly ConflictHistoryItem[]
 }): VNode {
-  const { branches, differences, passages = [] } = conflict
-  const differing = passages.length > 0 ? [] : differences.filter(({ agreed }) => !agreed)
-  const equal = differences.filter(({ agreed }) => agreed)
-  const row = (name: string, cell: (branch: BranchEvidence) => unknown, isDiffering = false): VNode =>
+  const { sides, current, passages = [] } = conflict
+  const valuesOf = ({ values }: ConflictSide): readonly DisputedValue[] =>
+    values.filter(({ key }) => !passages.some((passage) => passage.key === key))
+  const names = new Set(sides.flatMap(valuesOf).map((value) => rowName(value, conflict)))
+  const written = (side: ConflictSide, name: string): unknown => {
+    if (side.agent === undefined) return 'deleted'
+    const texts = new Set(valuesOf(side).flatMap((value) => (rowName(value, conflict) === name ? writtenText(value) : [])))
+    return texts.size > 0 && html`<code>${[...texts].join(', ')}</code>`
+  }
+  const reasonOf = (side: ConflictSide): string | undefined =>
+    items.findLast(({ dot, reason }) => reason !== undefined && hasWritten(side, dot))?.reason
+  const row = (name: string, cell: (side: ConflictSide) => unknown, isDiffering = false): VNode =>
     html`<tr class=${isDiffering ? 'differs' : ''}>
       <th scope="row">${name}</th>
-      ${branches.map((branch) => html`<td>${cell(branch)}</td>`)}
+      ${sides.map((side) => html`<td>${cell(side) || '–'}</td>`)}
     </tr>`
   return html`<div class="scroll" tabindex="0" role="group" aria-label="Sides">
     <table class="sides">
       <thead>
         <tr>
           <td></td>
-          ${branches.map(({ agent }, index) => html`<th scope="col"><${Side} number=${index + 1} /> ${agent}</th>`)}
+          ${sides.map(({ name, agent }, index) => html`<th scope="col"><${Side} number=${index + 1} /> ${agent === undefined ? 'the deletion' : name}</th>`)}
         </tr>
       </thead>
       <tbody>
-        ${passages.map(({ sides }) => row('version', ({ dot }) => sides.find(({ dots }) => dots.some((own) => isSameDot(own, dot)))?.text, true))}
-        ${differing.map((difference) => row(fieldLabel(difference, conflict), (branch) => html`<code>${writtenText(difference, branch)}</code>`, true))}
-        ${branches.some(({ reason }) => reason !== undefined) && row('reason', ({ reason }) => reason ?? 'not given')}
-        ${row('time', ({ at }) => html`<${Time} at=${at} />`)}
-        ${row('had seen', (branch) => seenText(branch, conflict, items))}
+        ${passages.map((passage) => row('version', (side) => passage.sides.find(({ dots }) => dots.some((dot) => hasWritten(side, dot)))?.text, true))}
+        ${Array.from(names, (name) => row(name, (side) => written(side, name), true))}
+        ${sides.some(reasonOf) && row('reason', reasonOf)}
+        ${row('time', ({ at }) => at !== undefined && html`<${Time} at=${at} />`)}
+        ${row('had seen', (side) => side.agent !== undefined && seenText(side, conflict, items))}
         ${
-          conflict.state === 'open' &&
-          differing.some(({ current }) => current.length > 0) &&
-          html`<tr class="soft">
-            <th scope="row">now</th>
-            <td colspan=${branches.length}>${currentText(conflict)}</td>
-          </tr>`
+          sides.some(({ result }) => result !== undefined) &&
+          row('if kept', ({ result }) => result && html`<${EntryPreviews} data=${result} current=${current} />`)
         }
         ${
-          equal.length > 0 &&
-          html`<tr class="soft">
-            <th scope="row">in both</th>
-            <td colspan=${branches.length}>
-              ${equal.map((difference) => `${fieldLabel(difference, conflict)} ${writtenText(difference, branches[0] as BranchEvidence)}`).join(', ')}
-            </td>
+          current.length > 0 &&
+          html`<tr>
+            <th scope="row">now</th>
+            <td colspan=${sides.length}><${EntryPreviews} data=${current} current=${current} /></td>
           </tr>`
         }
       </tbody>
@@ -94,37 +138,28 @@ function Sides({
   </div>`
 }
 
-/**
- * Describes what the writer of one side of a conflict had seen when writing: how many earlier changes, and which of the
- * other sides.
- */
-function seenText(branch: BranchEvidence, { branches }: Conflict, items: readonly ConflictHistoryItem[]): string {
-  const seen = (item: ConflictHistoryItem): boolean => item.seenBy.some((dot) => isSameDot(dot, branch.dot))
-  const seenItems = items.filter(seen)
-  const sides = branches.flatMap(({ dot }, index) =>
-    seenItems.some((item) => isSameDot(item.dot, dot)) ? [index + 1] : [],
-  )
-  const others = branches.flatMap(({ dot }, index) =>
-    isSameDot(dot, branch.dot) || sides.includes(index + 1) ? [] : [index + 1],
-  )
+/** Describes what the agent of one side had seen when writing: how many earlier changes, and which other sides. */
+function seenText(side: ConflictSide, { sides }: Conflict, items: readonly ConflictHistoryItem[]): string {
   if (items.length === 0) return 'unknown: the history has been pruned'
-  const before = seenItems.length - sides.length
-  const phrases = [
-    before > 0 ? count(before, 'earlier change') : '',
-    sides.length > 0 ? `side ${sides.join(', ')}` : '',
-  ]
-  const text = phrases.filter((phrase) => phrase !== '').join(' and ')
+  const seenItems = items.filter(({ seenBy }) => seenBy.includes(side.name))
+  const others = sides.filter((other) => other !== side && other.agent !== undefined)
+  const isSeen = (other: ConflictSide): boolean => seenItems.some(({ dot }) => hasWritten(other, dot))
+  const numbers = (group: readonly ConflictSide[]): string => group.map((each) => sides.indexOf(each) + 1).join(', ')
+  const [seen, unseen] = [others.filter(isSeen), others.filter((other) => !isSeen(other))]
+  const before = seenItems.filter(({ isDisputed }) => !isDisputed).length
+  const phrases = [before > 0 && count(before, 'earlier change'), seen.length > 0 && `side ${numbers(seen)}`]
+  const text = phrases.filter(Boolean).join(' and ')
   if (text === '') return 'no other changes'
-  return others.length === 0 ? text : `${text}, not side ${others.join(', ')}`
+  return unseen.length === 0 ? text : `${text}, not side ${numbers(unseen)}`
 }
 
 function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
-  const { task, space, branches } = conflict
+  const { task, space, sides } = conflict
   if (task === undefined) {
     return html`<div>
       <p class="soft">
-        The task is no longer escalated. The escalation followed a change by
-        ${branches.map(({ agent }) => agent).join(', ')}.
+        The task is no longer escalated. The escalation followed a change by${' '}
+        ${sides.map(({ name }) => name).join(', ')}.
       </p>
     </div>`
   }
@@ -176,12 +211,12 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
 const maxItems = 20
 
 /**
- * Shows the changes to the conflict's entries before and after the conflicting writes, and how often similar conflicts
- * occurred.
+ * Shows the changes to the conflict's entries before and after the conflicting writes, and how often the same subject
+ * was decided before.
  */
 export function SurroundingHistory({ conflict }: { readonly conflict: Conflict }): VNode | null {
   const items = useHistory(conflict)
-  const { keys, space, similar, kind } = conflict
+  const { keys, space, repeats, kind } = conflict
   if (kind === 'question' || items === undefined) return null
   const texts = historyTexts(items)
   const recent = items.map((item, index) => ({ item, text: texts[index] })).slice(-maxItems)
@@ -203,15 +238,15 @@ export function SurroundingHistory({ conflict }: { readonly conflict: Conflict }
         )}
       </tbody>
     </table>
-    ${similar > 0 && html`<p class="note"><b>${count(similar, 'similar conflict')} ${similar === 1 ? 'was' : 'were'} closed in the preceding day.</b> A decision does not fix their root cause.</p>`}
+    ${repeats > 0 && html`<p class="note"><b>This was decided ${count(repeats, 'time')} before.</b> A decision does not fix the cause.</p>`}
   </section>`
 }
 
-function seenByText({ dot, seenBy, isBranch }: ConflictHistoryItem, { branches }: Conflict): string {
-  if (isBranch) return `side ${branches.findIndex((branch) => isSameDot(branch.dot, dot)) + 1}`
-  const sides = branches.flatMap((branch, index) =>
-    seenBy.some((seenDot) => isSameDot(seenDot, branch.dot)) ? [index + 1] : [],
-  )
-  if (sides.length === branches.length) return 'seen by all sides'
-  return sides.length === 0 ? 'seen by no side' : `seen by side ${sides.join(', ')}`
+function seenByText({ dot, seenBy, isDisputed }: ConflictHistoryItem, { sides }: Conflict): string {
+  const numbers = (has: (side: ConflictSide) => boolean): readonly number[] =>
+    sides.flatMap((side, index) => (has(side) ? [index + 1] : []))
+  if (isDisputed) return `side ${numbers((side) => hasWritten(side, dot)).join(', ')}`
+  const seeing = numbers(({ name }) => seenBy.includes(name))
+  if (seeing.length === sides.length) return 'seen by all sides'
+  return seeing.length === 0 ? '' : `seen by side ${seeing.join(', ')}`
 }

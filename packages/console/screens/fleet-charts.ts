@@ -118,7 +118,7 @@ function ConflictChart({ axis, spanMs }: { readonly axis: TimeAxis; readonly spa
   const width = barWidth(axis)
   return html`<h2>Conflict rate <span>last ${spanText(spanMs)}</span></h2>
     <p>
-      ${summary}${opened > 0 && html`, ${sum('conflictsClosed')} closed. <a class="link" href=${to(['inbox'])}>Review</a>`}
+      ${summary}${opened > 0 && html`, ${sum('conflictsClosed')} closed. <a class="link" href=${to(['conflicts'])}>Review</a>`}
     </p>
     <${Chart} label=${summary} axis=${axis} ticks=${ticks}>
       ${rates.map(({ atMs, changes: count, conflictsOpened }) => {

@@ -312,7 +312,7 @@ export class ConflictNotifier {
     const { consoleUrl } = this.#host.endpoints
     if (consoleUrl === undefined || first === undefined) return undefined
     const route =
-      others.length > 0 ? 'inbox' : `conflict/${first.id}?${new URLSearchParams({ space: first.space }).toString()}`
+      others.length > 0 ? 'conflicts' : `conflict/${first.id}?${new URLSearchParams({ space: first.space }).toString()}`
     return `${consoleUrl.replace(/\/*$/, '/')}#/${route}`
   }
 

@@ -1,82 +1,90 @@
-/** The inbox: open and closed conflicts. */
+/** The list of conflicts: all open ones, those that need a person first, and the recently decided. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import type { Conflict } from '@skein/core'
+import type { ResponseOf } from '@skein/core/plugin'
 import { withUserName } from '../name-prompt.ts'
 import { useWrite } from '../use-write.ts'
 import {
   detailOf,
   isUrgent,
-  similarityKeyOf,
+  groupKeyOf,
+  identityOf,
   markOf,
-  maxOpenConflicts,
+  maxListedConflicts,
   titleOf,
   useOpenConflicts,
+  type OpenConflict,
   type OpenConflicts,
 } from '../conflict-summary.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
 import { nodeNow } from '../connection.ts'
-import { useQuery } from '../use-query.ts'
+import { useHealth, useQuery } from '../use-query.ts'
 import { isUserPermitted, myName } from '../user-name.ts'
 import { QueryResult, TerminalCommand, Empty, Failure, Heading, StatusIcon, Time, count } from '../components.ts'
 import { go, route, to } from '../route.ts'
 
-type Tab = 'approvers' | 'mine' | 'snoozed' | 'others' | 'closed'
+const tabs = { open: 'Open', mine: 'Mine', closed: 'Decided' } as const
+type Tab = keyof typeof tabs
 
-const tabs: Readonly<Record<Tab, { readonly label: string; readonly has: (conflict: Conflict) => boolean }>> = {
-  approvers: { label: 'For approvers', has: () => true },
-  mine: { label: 'Mine', has: ({ owner }) => owner !== undefined && owner === myName() },
-  snoozed: { label: 'Snoozed', has: ({ stage }) => stage === 'snoozed' },
-  others: { label: 'For agents and policies', has: ({ stage }) => stage !== 'snoozed' },
-  closed: { label: 'Closed', has: () => true },
+const queueTitles: Readonly<Record<OpenConflict['queue'], string>> = {
+  person: 'For a person',
+  others: 'For agents and policies',
+  snoozed: 'Snoozed',
 }
+
+const isMine = ({ owner }: Conflict): boolean => owner !== undefined && owner === myName()
 
 const after = [{ do: 'watchConflicts' }]
 const maxClosedRows = 50
 
-export function InboxScreen(): VNode {
+export function ConflictsScreen(): VNode {
   const chosen = route.value.query['tab'] ?? ''
-  const tab = (Object.hasOwn(tabs, chosen) ? chosen : 'approvers') as Tab
+  const tab = (Object.hasOwn(tabs, chosen) ? chosen : 'open') as Tab
   const open = useOpenConflicts()
-  const others = useOpenConflicts(tab === 'snoozed' || tab === 'others', 'others')
-  const shown = tab === 'snoozed' || tab === 'others' ? others : open
+  const { conflicts = [], isTruncated = false } = open.value ?? {}
+  const total = useHealth(isTruncated).value?.conflicts ?? conflicts.length
+  const mine = conflicts.filter(isMine)
+  const sizes = { open: total, mine: mine.length, closed: 0 }
   return html`<${QueryResult} from=${open}>
-      ${({ conflicts }: OpenConflicts) => {
-        const urgent = conflicts.filter((conflict) => isUrgent(conflict, nodeNow())).length
-        const due =
-          urgent === 0 ? '' : `, ${urgent === conflicts.length ? '' : `${urgent} of them `}due within 15 minutes`
-        const title = `${count(conflicts.length, 'decision')} ${conflicts.length === 1 ? 'is' : 'are'} pending${due}`
-        return html`<${Heading} title=${conflicts.length === 0 ? 'No pending decisions' : title} />`
-      }}
+      ${({ conflicts: listed }: OpenConflicts) =>
+        total === 0
+          ? html`<${Heading} title="No open conflicts" />`
+          : html`<${Heading} title=${count(total, 'open conflict')} subtitle=${attentionText(listed)} />`}
     <//>
     <nav class="tabs" aria-label="Conflicts">
-      ${Object.entries(tabs).map(([name, { label, has }]) => {
-        const size = name === 'approvers' || name === 'mine' ? (open.value?.conflicts.filter(has).length ?? 0) : 0
-        return html`<a href=${to(['inbox'], { tab: name })} aria-current=${name === tab ? 'true' : undefined}
-          >${label}${size > 0 && html`<b>${size}</b>`}</a
-        >`
-      })}
+      ${Object.entries(tabs).map(
+        ([name, label]) =>
+          html`<a href=${to(['conflicts'], { tab: name })} aria-current=${name === tab ? 'true' : undefined}
+            >${label}${sizes[name as Tab] > 0 && html`<b>${sizes[name as Tab]}</b>`}</a
+          >`,
+      )}
     </nav>
     ${
       tab === 'closed'
         ? html`<${Closed} />`
-        : html`<${QueryResult} from=${shown}>
-            ${({ conflicts, cursor }: OpenConflicts) =>
-              html`<${List} key=${tab} conflicts=${conflicts.filter(tabs[tab].has)} tab=${tab} />
-                ${cursor !== undefined && html`<p class="more">Showing the first ${conflicts.length}. The CLI lists all.</p>`}`}
-          <//>`
+        : open.value &&
+          html`<${List} key=${tab} conflicts=${tab === 'mine' ? mine : conflicts} tab=${tab} />
+            ${isTruncated && html`<p class="more">Only the ${conflicts.length} that are due first were loaded. The CLI lists all.</p>`}`
     }
     <footer><${TerminalCommand} argv=${['skein', 'conflicts']} /></footer>`
+}
+
+function attentionText(conflicts: readonly OpenConflict[]): string {
+  const waiting = conflicts.filter(({ queue }) => queue === 'person').length
+  const urgent = conflicts.filter((conflict) => isUrgent(conflict, nodeNow())).length
+  const due = urgent === 0 ? '' : ` ${count(urgent, 'is', 'are')} due within 15 minutes.`
+  return `${waiting === 0 ? 'None needs' : count(waiting, 'needs', 'need')} a person.${due}`
 }
 
 const closedAt = ({ decisions, raisedAt }: Conflict): number => decisions.at(-1)?.at ?? raisedAt
 
 function Closed(): VNode {
-  const closed = useQuery('conflicts', { state: 'closed', limit: maxOpenConflicts }, { after })
+  const closed = useQuery('conflicts', { state: 'closed', limit: maxListedConflicts }, { after })
   return html`<${QueryResult} from=${closed}>
-    ${({ conflicts }: OpenConflicts) => {
+    ${({ conflicts }: ResponseOf<'conflicts'>) => {
       const newest = conflicts.toSorted((a, b) => closedAt(b) - closedAt(a)).slice(0, maxClosedRows)
       return html`<${List} conflicts=${newest} tab="closed" />
         ${conflicts.length > maxClosedRows && html`<p class="more">There are more. <a class="link" href=${to(['audit'], { show: 'decisions' })}>All decisions</a></p>`}`
@@ -84,28 +92,30 @@ function Closed(): VNode {
   <//>`
 }
 
-/** If more than this many conflicts are similar, the inbox collapses them into one row. */
+/** If more than this many conflicts are similar, the list collapses them into one row. */
 const maxUngrouped = 5
 
-function List({ conflicts, tab }: { readonly conflicts: readonly Conflict[]; readonly tab: Tab }): VNode {
+/** A decided conflict is in no queue, and has a row of its own. */
+type Listed = OpenConflict | (Conflict & { readonly queue?: undefined })
+
+function List({ conflicts, tab }: { readonly conflicts: readonly Listed[]; readonly tab: Tab }): VNode {
   const chosenId = useSignal('')
   const snoozing = useSignal<Conflict | undefined>(undefined)
   const { run, problem } = useWrite()
-  const groups = Map.groupBy(conflicts, similarityKeyOf)
-  const isCollapsed = (conflict: Conflict): boolean =>
-    (groups.get(similarityKeyOf(conflict))?.length ?? 0) > maxUngrouped
-  const rows = conflicts.filter(
-    (conflict) => !isCollapsed(conflict) || groups.get(similarityKeyOf(conflict))?.[0] === conflict,
-  )
+  const keyOf = (conflict: Listed): string => (conflict.queue === undefined ? identityOf(conflict) : groupKeyOf(conflict))
+  const groups = Map.groupBy(conflicts, keyOf)
+  const groupOf = (conflict: Listed): readonly Listed[] => groups.get(keyOf(conflict)) ?? []
+  const isCollapsed = (conflict: Listed): boolean => groupOf(conflict).length > maxUngrouped
+  const rows = conflicts.filter((conflict) => !isCollapsed(conflict) || groupOf(conflict)[0] === conflict)
   const index = Math.max(
     0,
-    rows.findIndex(({ id }) => id === chosenId.value),
+    rows.findIndex((conflict) => identityOf(conflict) === chosenId.value),
   )
   const chosen = rows[index]
   const move = (by: number) => () => {
     const next = Math.max(0, Math.min(rows.length - 1, index + by))
-    chosenId.value = rows[next]?.id ?? ''
-    document.querySelectorAll('.inbox > li')[next]?.scrollIntoView({ block: 'nearest' })
+    chosenId.value = rows[next] === undefined ? '' : identityOf(rows[next])
+    document.querySelectorAll('.conflict-list > li')[next]?.scrollIntoView({ block: 'nearest' })
   }
   const open = (conflict: Conflict | undefined): void => {
     if (conflict === undefined) return
@@ -131,11 +141,18 @@ function List({ conflicts, tab }: { readonly conflicts: readonly Conflict[]; rea
         s: { label: 'snooze', press: withChosen((conflict) => (snoozing.value = conflict)) },
       }),
   })
-  if (conflicts.length === 0) return html`<${EmptyTab} tab=${tab} />`
+  if (conflicts.length === 0) return html`<${Empty} title=${empty[tab]} />`
   return html`${problem && html`<${Failure} problem=${problem} />`}
-    <ul class="inbox">
-      ${rows.map((conflict) => html`<${Row} key=${conflict.id} conflict=${conflict} isChosen=${conflict === chosen} groupSize=${isCollapsed(conflict) ? (groups.get(similarityKeyOf(conflict))?.length ?? 0) : 1} />`)}
-    </ul>
+    ${Array.from(
+      Map.groupBy(rows, ({ queue }) => queue),
+      ([queue, queued]) =>
+        html`<section key=${queue} aria-label=${queue && queueTitles[queue]}>
+          ${queue && html`<div class="section"><h2>${queueTitles[queue]}</h2></div>`}
+          <ul class="conflict-list">
+            ${queued.map((conflict) => html`<${Row} key=${identityOf(conflict)} conflict=${conflict} isChosen=${conflict === chosen} groupSize=${isCollapsed(conflict) ? groupOf(conflict).length : 1} />`)}
+          </ul>
+        </section>`,
+    )}
     ${snoozing.value !== undefined && html`<${Snooze} conflict=${snoozing.value} close=${() => (snoozing.value = undefined)} />`}`
 }
 
@@ -148,7 +165,7 @@ interface RowProps {
 
 function Row({ conflict, isChosen, groupSize }: RowProps): VNode {
   const nowMs = nodeNow()
-  const { id, space, dueAt, snoozed, state, decisions } = conflict
+  const { id, space, dueAt, snoozed, state, decisions, reasons } = conflict
   const isClosed = state === 'closed'
   const at = isClosed ? closedAt(conflict) : (snoozed?.untilMs ?? dueAt)
   const assignee = isClosed ? decisions.at(-1)?.agent : conflict.owner
@@ -159,28 +176,14 @@ function Row({ conflict, isChosen, groupSize }: RowProps): VNode {
     >
     <span class="assignee ${assignee === undefined ? 'faint' : 'soft'}">${assignee ?? 'unassigned'}</span>
     <${Time} relative at=${at} class=${`due ${isUrgent(conflict, nowMs) ? 'danger strong' : 'soft'}`} />
-    <p>${detailOf(conflict)}</p>
+    <p>${detailOf(conflict)}${reasons.length > 1 && ` ${count(reasons.length - 1, 'more reason')}.`}</p>
   </li>`
 }
 
 const empty: Readonly<Record<Tab, string>> = {
-  approvers: 'No decisions await an approver.',
+  open: 'No entry is in dispute, and no task awaits a decision.',
   mine: 'Nothing is assigned to you.',
-  snoozed: 'Nothing is snoozed.',
-  others: 'Agents and policies have nothing to decide.',
-  closed: 'No conflict has been closed yet.',
-}
-
-function EmptyTab({ tab }: { readonly tab: Tab }): VNode {
-  const spaces = useQuery('conflictStats').value?.spaces
-  const hasRules = spaces?.some(({ rules }) => rules.some((rule) => rule !== 'question')) ?? true
-  return html`<${Empty} title=${empty[tab]}>
-    ${
-      !hasRules &&
-      html`<p>No space has rules yet. Rules define which concurrent changes count as conflicts:</p>
-        <${TerminalCommand} argv=${['skein', 'spaces', 'rules', 'orders', 'rules.json']} />`
-    }
-  <//>`
+  closed: 'No conflict has been decided recently.',
 }
 
 const snoozeDurations = [
