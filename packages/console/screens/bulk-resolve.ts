@@ -94,7 +94,7 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
       setOutcome('sending')
       const args = { conflict: id, space, revision, choice, reason: trimmedReason, ...agentArgument() }
       await write('resolve', args).then(
-        ({ conflict }) => setOutcome(conflict?.state === 'open' ? 'open' : 'decided'),
+        ({ result }) => setOutcome(result === 'open' ? 'open' : 'decided'),
         (problem: Problem) => setOutcome(problem),
       )
     }

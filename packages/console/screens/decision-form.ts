@@ -40,7 +40,7 @@ interface Props {
 
 interface DecisionResponse {
   readonly durable: boolean
-  readonly conflict?: Conflict
+  readonly result?: Conflict['state']
 }
 
 let lastDecided: Conflict | undefined
@@ -77,7 +77,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const lastWhileOpen = useRef<string>(undefined)
   const lastDecision = JSON.stringify(conflict.decisions.at(-1)?.dot ?? null)
   if (state === 'open') lastWhileOpen.current = lastDecision
-  const isStillOpen = !isProposal.value && outcome.value?.conflict?.state === 'open'
+  const isStillOpen = outcome.value?.result === 'open'
   const hasChanged = chosen.value.key !== '' && chosen.value.shown !== shown
   const option = hasChanged ? undefined : options.find(({ key }) => key === chosen.value.key)
   const isComplete =
@@ -99,7 +99,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     if (response === undefined) return
     outcome.value = response
     if (isProposal.value) return
-    if (response.conflict?.state === 'open') return select('')
+    if (response.result === 'open') return select('')
     if (!hasNext) return
     lastDecided = conflict
     next()
@@ -144,7 +144,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
         },
   )
   if (state === 'closed') {
-    const isMine = outcome.value?.conflict?.state === 'closed'
+    const isMine = outcome.value?.result === 'closed'
     const title = lastWhileOpen.current === lastDecision ? 'Ended by itself' : isMine ? 'Decided' : 'Already decided'
     return html`<${ClosedPanel} conflict=${conflict} title=${title} />`
   }

@@ -27,7 +27,7 @@ describeInBrowser('one node', (stage) => {
   }
 
   test('a screen takes the focus as soon as it renders, so that no later keystroke is lost', async () => {
-    await using tab = await openScreen('inbox')
+    await using tab = await openScreen('conflicts')
     const hasFocus = await tab.page.evaluate(`new Promise((resolve) => {
       const before = document.querySelector('h1')
       new MutationObserver(() => {
@@ -59,7 +59,7 @@ describeInBrowser('one node', (stage) => {
 
   test('on a phone, search finds an order by part of its number', async () => {
     await node.space('shop').record('order-04417').set({ address: 'Rua 5', status: 'paid' }).durable
-    await using tab = await openScreen('inbox', 390)
+    await using tab = await openScreen('conflicts', 390)
     const { page } = tab
     await page.getByRole('button', { name: 'Search' }).last().click()
     await page.keyboard.type('4417')
@@ -73,10 +73,10 @@ describeInBrowser('one node', (stage) => {
     const { tasks } = node.space('desk')
     for (let at = 0; at < 7; at++)
       await tasks.add(`ticket/${at}`, { input: null, ask: { question: `Close ${at}?`, options: ['yes', 'no'] } })
-    await using tab = await openScreen('inbox')
+    await using tab = await openScreen('conflicts')
     const { page } = tab
     await page.getByRole('link', { name: /^7 similar/ }).click()
-    await page.getByRole('heading', { name: '7 similar decisions' }).waitFor()
+    await page.getByRole('heading', { name: '7 similar conflicts' }).waitFor()
     await tasks.decide('ticket/3', 'no')
     await page.getByText('has changed').waitFor()
     await page.keyboard.press('1')

@@ -28,8 +28,8 @@ describeWithFleet('decisions', (stage) => {
     await rm(dir, { recursive: true, force: true })
   })
 
-  test('a double refund is decided with the keyboard, and the next decision opens', async () => {
-    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/inbox`)
+  test('a double refund is decided with the keyboard, and the next conflict opens', async () => {
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/conflicts`)
     const { page } = tab
     await page.getByText('refund-4417: one idempotency key has two').waitFor()
     await page.keyboard.press('Enter')
@@ -37,7 +37,7 @@ describeWithFleet('decisions', (stage) => {
     // Nothing is selected, so nothing is sent.
     await page.keyboard.press('Control+Enter')
     await page.keyboard.press('2')
-    await page.getByText('The entry keeps what').waitFor()
+    await page.getByText('Only its rival values are removed').waitFor()
     // Escape leaves the field, and not the page.
     await page.getByLabel('Reason, for the audit log').fill('the first one was a mistake')
     await page.keyboard.press('Escape')
@@ -58,8 +58,8 @@ describeWithFleet('decisions', (stage) => {
     await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/conflict/${conflict.id}`)
     const { page } = tab
     await page.keyboard.press('1')
-    await page.getByText('The entry keeps what').waitFor()
-    // A new side clears the selection.
+    await page.getByText('Only its rival values are removed').waitFor()
+    // A new value clears the selection.
     await stage.fleet.network.partition([1], { mode: 'reset' })
     while (stage.fleet.one.peers.list().some(({ linked }) => linked)) await new Promise((next) => setTimeout(next, 20))
     await stage.fleet.one.space('shop').record('order-311').set({ due: '1 May' }).durable
@@ -86,7 +86,7 @@ describeWithFleet('decisions', (stage) => {
       return fetch(`${http}/v1/tasks/shop${path}`, { method: 'POST', headers, body: JSON.stringify(body) })
     }
     await post('', { task: 'refund/10', input: 1, approve: true, effect: { visibilityDelayMs: 0 } })
-    await using tab = await openTab(stage.browser, `${http}/#/inbox`)
+    await using tab = await openTab(stage.browser, `${http}/#/conflicts`)
     const { page } = tab
     await page.getByText('Approve refund/10?').click()
     await heading(page, 'Approve refund/10')

@@ -1,5 +1,5 @@
 /**
- * A small fleet with content on every console screen: open decisions, working and stuck agents, tasks, drift and
+ * A small fleet with content on every console screen: open conflicts, working and stuck agents, tasks, drift and
  * data. `node test/e2e/console/fleet.ts` runs it until Ctrl-C, for console development.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -70,7 +70,7 @@ const longRunning = ['ship/7', 'mail/o-4417']
 
 const areLinked = (node: SkeinNode): boolean => node.peers.list().some(({ linked }) => linked)
 
-/** Reports whether the four decisions exist, and all tasks have reached their steady state. */
+/** Reports whether the four conflicts exist, and all tasks have reached their steady state. */
 async function isQuiescent(node: SkeinNode): Promise<boolean> {
   const pages = await Promise.all(['shop', 'fleet'].map((space) => node.space(space).tasks.list()))
   const states = new Map(pages.flatMap(({ tasks }) => tasks.map(({ id, state }) => [id, state])))
@@ -78,8 +78,8 @@ async function isQuiescent(node: SkeinNode): Promise<boolean> {
     ([id, state]) => state === 'ready' || (state === 'running' && !longRunning.includes(id)),
   )
   const hasSwept = ['agent', 'machine'].every((kind) => states.get(`${kind}:sweep/all`) === 'waiting')
-  const decisions = await Array.fromAsync(node.conflicts.list())
-  return !isMoving && hasSwept && states.get('deliver/6') === 'blocked' && decisions.length === 4
+  const conflicts = await Array.fromAsync(node.conflicts.list())
+  return !isMoving && hasSwept && states.get('deliver/6') === 'blocked' && conflicts.length === 4
 }
 
 /** Two agents refund one order on both sides of a partition, and give another order two due dates. */

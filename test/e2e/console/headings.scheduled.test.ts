@@ -13,14 +13,7 @@ const screens: Readonly<
     readonly [commands: readonly string[], expectedNumbers: (outputs: readonly never[]) => readonly number[]]
   >
 > = {
-  inbox: [
-    ['conflicts'],
-    ([conflicts = []]: readonly (readonly Row[])[]) => {
-      const isWaiting = ({ stage, decides, overdue }: Row) => stage !== 'snoozed' && (decides !== 'agent' || overdue)
-      const waiting = conflicts.filter(isWaiting)
-      return [waiting.length, waiting.filter(({ dueAt }) => Number(dueAt) < Date.now() + 15 * 60_000).length, 15]
-    },
-  ],
+  conflicts: [['conflicts'], ([conflicts = []]: readonly (readonly Row[])[]) => [conflicts.length]],
   fleet: [
     ['activity', 'peers'],
     ([output, peers]: readonly { readonly agents: readonly Row[]; readonly length: number }[]) => [

@@ -109,7 +109,7 @@ describeInBrowser('four fleets', (stage) => {
       await expect.poll(() => page.evaluate<readonly string[]>(firstLines)).toEqual(lists)
       await expect
         .poll(() => page.locator('.side .nav-items a').allTextContents())
-        .toEqual(['Overview', expect.stringMatching('Decisions'), 'Fleet', 'Tasks', 'Data', ...optionalItems])
+        .toEqual(['Overview', expect.stringMatching('Conflicts'), 'Fleet', 'Tasks', 'Data', ...optionalItems])
       if (name === 'unhealthy') await page.getByRole('link', { name: 'No worker handles refnud tasks' }).waitFor()
       for (const [colorScheme, width] of [
         ['light', 1280],

@@ -40,7 +40,7 @@ describeWithFleet('every screen', (stage) => {
     routes = [
       'overview',
       'timeline',
-      'inbox',
+      'conflicts',
       `conflict/${conflict?.id}`,
       'fleet',
       'agents',

@@ -179,7 +179,7 @@ export async function openTenQuestions(port = 0): Promise<TenQuestions> {
 
 if (import.meta.main) {
   await using stage = await openTenQuestions(Number(process.argv[2] ?? 0))
-  console.log(`Answer the ten questions in the inbox: ${stage.url}`)
+  console.log(`Answer the ten questions under Conflicts: ${stage.url}`)
   const isStopped = new Promise((resolve) => process.once('SIGINT', resolve)).then(() => true)
   let answers = await stage.graded()
   while (answers.answered < 10 && !(await Promise.race([isStopped, sleep(1_000, false)]))) {

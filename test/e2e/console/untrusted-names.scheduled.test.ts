@@ -29,7 +29,7 @@ describeInBrowser('one node', (stage) => {
   })
 
   test('the options of a question may have names like `constructor`', async () => {
-    await using tab = await openTab(stage.browser, `${server.url}/#/inbox`)
+    await using tab = await openTab(stage.browser, `${server.url}/#/conflicts`)
     const { page } = tab
     await page.getByText('Which one?').first().click()
     // The options appear once the current state has been fetched.
@@ -48,7 +48,7 @@ describeInBrowser('one node', (stage) => {
   })
 
   test('a side of a conflict that had seen all others is shown as such', async () => {
-    await using tab = await openTab(stage.browser, `${server.url}/#/inbox`)
+    await using tab = await openTab(stage.browser, `${server.url}/#/conflicts`)
     await tab.page.getByText('refund-9: one idempotency key has two').click()
     const row = tab.page.getByRole('row', { name: 'had seen' })
     await row.getByText('side 1', { exact: true }).waitFor()

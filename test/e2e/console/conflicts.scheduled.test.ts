@@ -1,0 +1,142 @@
+/** The list of conflicts and a conflict's page, for what the default rules find after a partition. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { defaultPlugins } from '../../../packages/cli/daemon/plugins.ts'
+import { cluster, type Cluster } from '../../../packages/testing/cluster/index.ts'
+import { defineSpace } from '../../../src/node/api/define-space.ts'
+import { createHttp, type HttpServer } from '../../../src/service/http/create-http-api.ts'
+import { openTab, type Tab } from './browser.ts'
+import { describeInBrowser } from './suite.ts'
+
+const board = defineSpace({
+  rules: [{ rule: 'exclusive', prefix: 'order', field: 'status', values: [['sent', 'void']], decides: 'person' }],
+})
+const cards = [1, 2, 3, 4, 5, 6].map((number) => `card/${number}`)
+
+describeInBrowser('conflicts', (stage) => {
+  let fleet: Cluster
+  let server: HttpServer
+  const spaceOf = (agent: 'ada' | 'bob') => fleet.nodes[agent === 'ada' ? 0 : 1].space('board', board).as({ agent })
+  beforeAll(async () => {
+    fleet = await cluster(2, { node: () => ({ plugins: defaultPlugins() }) })
+    server = await createHttp({ node: fleet.nodes[0], auth: 'none', port: 0 })
+    const [ada, bob] = [spaceOf('ada'), spaceOf('bob')]
+    for (const key of ['order', 'draft', 'note']) ada.record(key).set({ status: 'new', owner: 'eve' })
+    ada.record('policy').set({ refunds: 'allowed' })
+    await fleet.converged()
+    await fleet.partition([0], [1])
+    const { version } = bob.record('policy').get()
+    ada.record('policy').set({ refunds: 'frozen' })
+    ada.record('draft').delete()
+    ada.record('order').set({ status: 'sent', owner: 'ada', parcel: 7 })
+    for (const key of ['note', 'plan', ...cards]) ada.record(key).set({ owner: 'ada' })
+    // A premise is stale only if it changed before the write.
+    await sleep(5)
+    bob
+      .as({ basedOn: { policy: version } })
+      .record('refund')
+      .set({ approved: true })
+    bob.record('draft').set({ status: 'ready' })
+    bob.record('order').set({ status: 'void', owner: 'bob' })
+    for (const key of ['note', 'plan', ...cards]) bob.record(key).set({ owner: 'bob' })
+    bob.record('plan').set({ size: 1 })
+    ada.as({ agent: 'cyd' }).record('plan').set({ size: 2 })
+    await fleet.heal()
+    await fleet.converged()
+  })
+  afterAll(async () => {
+    await server.close()
+    await fleet.close()
+  })
+
+  /** Opens the list, or the page of the conflict on `key`. */
+  async function open(key?: string): Promise<Tab> {
+    const conflicts = await Array.fromAsync(fleet.nodes[0].conflicts.list())
+    const id = conflicts.find(({ keys }) => key !== undefined && keys.includes(key))?.id
+    const tab = await openTab(stage.browser, `${server.url}/#/${key === undefined ? 'conflicts' : `conflict/${id}`}`)
+    await tab.page.evaluate("localStorage.setItem('skein-name', 'eve')")
+    await tab.page.reload()
+    await tab.page.locator('h1').waitFor()
+    return tab
+  }
+  const cells = ({ page }: Tab, name: string | RegExp): Promise<string[]> =>
+    page.getByRole('row', { name }).getByRole('cell').allInnerTexts()
+
+  test('the badge and the list count every open conflict, and those that need a person come first', async () => {
+    await using tab = await open()
+    const { page } = tab
+    await page.getByRole('heading', { name: '11 open conflicts' }).waitFor()
+    await page.getByRole('link', { name: 'Conflicts 11 open' }).waitFor()
+    expect(await page.locator('main h2').allInnerTexts()).toEqual(['For a person', 'For agents and policies'])
+    const titles = await page.getByRole('region', { name: 'For a person' }).getByRole('link').allInnerTexts()
+    expect(titles).toEqual([expect.stringMatching(/^order: /)])
+    expect(tab.errors).toEqual([])
+  })
+
+  test('a page shows every reason, and the record that a choice then leaves', async () => {
+    await using tab = await open('order')
+    const { page } = tab
+    expect(await page.getByRole('list', { name: 'Reasons' }).getByRole('listitem').count()).toBe(2)
+    expect(await cells(tab, /^status/)).toEqual(['sent', 'void'])
+    const result = async (key: string): Promise<string[]> => {
+      await page.keyboard.press(key)
+      await page.getByRole('button', { name: key === 'b' ? /^Keep both/ : /^Keep the side/ }).waitFor()
+      return (await page.getByRole('group', { name: 'Result' }).getByRole('listitem').allInnerTexts()).sort()
+    }
+    expect(await result('b')).toEqual(['owner: bob', 'parcel: 7', 'status: void'])
+    expect(await result('1')).toEqual(['owner: ada', 'parcel: 7', 'status: sent'])
+    await page.keyboard.press('Control+Enter')
+    await page.getByText('Decided: order').waitFor()
+    expect(spaceOf('ada').record('order').get().value).toEqual({ owner: 'ada', parcel: 7, status: 'sent' })
+    expect(tab.errors).toEqual([])
+  })
+
+  test('a deletion is a side, and can be picked', async () => {
+    await using tab = await open('draft')
+    const { page } = tab
+    await page.getByRole('columnheader', { name: '2 the deletion' }).waitFor()
+    expect(await cells(tab, /^if kept/)).toEqual(['status: ready', '(does not exist)'])
+    await page.keyboard.press('2')
+    await page.getByRole('button', { name: /^Keep the deletion/ }).click()
+    await expect.poll(() => spaceOf('ada').record('draft').get().exists).toBe(false)
+  })
+
+  test('a stale premise shows what its author read, and what was true by then', async () => {
+    await using tab = await open('refund')
+    const row = tab.page.getByRole('group', { name: 'Premises' }).getByRole('row', { name: /^policy refunds/ })
+    expect(await row.getByRole('cell').allInnerTexts()).toEqual(['allowed', expect.stringMatching(/^frozen\sby ada/)])
+  })
+
+  test('a decision that leaves the conflict open says so, and the page stays', async () => {
+    await using tab = await open('plan')
+    const { page } = tab
+    await page.getByText('Keep the side of ada').click()
+    await page.keyboard.press('Control+Enter')
+    await page.getByText('the conflict is still open').waitFor()
+    await expect.poll(() => page.getByRole('row', { name: /^owner/ }).count()).toBe(0)
+    expect(await page.getByRole('radio', { checked: true }).count()).toBe(0)
+    // The earlier decision is still on record, but it is not what ends the conflict.
+    spaceOf('ada').record('plan').set({ size: 3 })
+    await page.getByText(/ended by itself/i).waitFor()
+  })
+
+  test('a conflict that a later write ends says so', async () => {
+    await using tab = await open('note')
+    spaceOf('bob').record('note').set({ owner: 'eve' })
+    await tab.page.getByRole('heading', { name: 'This conflict has ended by itself' }).waitFor()
+    await tab.page.reload()
+    await tab.page.getByRole('heading', { name: 'This conflict is not open' }).waitFor()
+    expect(tab.errors).toEqual([])
+  })
+
+  test('one side is picked in all similar conflicts', async () => {
+    await using tab = await open()
+    const { page } = tab
+    await page.getByRole('link', { name: /^6 similar/ }).click()
+    await page.getByText('Keep the side of ada').click()
+    await page.getByLabel('Reason for all').fill('ada was first')
+    await page.keyboard.press('Control+Enter')
+    await expect.poll(() => page.getByText('decided', { exact: true }).count()).toBe(6)
+    for (const key of cards) expect(spaceOf('ada').record(key).get().value).toEqual({ owner: 'ada' })
+  })
+})
