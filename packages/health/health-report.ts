@@ -126,7 +126,12 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
   const findings = await Promise.all(checks.map((check) => check.inspect(service, caller, { spaces, isIsolated })))
   const isExplained: IsExplained = (symptom) => findings.some((finding) => finding.explains?.(symptom) === true)
-  const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(needsHumanDecision)
+  let conflicts = 0
+  const waiting: Conflict[] = []
+  for await (const conflict of service.conflicts.open(caller)) {
+    conflicts++
+    if (needsHumanDecision(conflict)) waiting.push(conflict)
+  }
   const problems = [
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
@@ -146,6 +151,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     now,
     ...headline,
     highlights: findings.flatMap(({ highlights = [] }) => highlights),
+    conflicts,
     decisions: waiting.length,
     screens: await screensFor(service, caller, spaces, checks),
     problems: [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((group) =>
@@ -348,7 +354,7 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
   )
   const agents = listText([...new Set(duplicates.flatMap(({ sides }) => sides.flatMap(({ agent }) => agent ?? [])))])
   const remedy = 'Compare the effects at the provider, undo any duplicate, and record a decision.'
-  const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['inbox']
+  const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['conflicts']
   const count = `${countText(others.length, 'decision')} ${others.length === 1 ? 'is' : 'are'} pending`
   return [
     ...(first === undefined
@@ -364,8 +370,8 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
       : [
           createProblem(
             'decision',
-            [count, 'The affected work is blocked.', 'Review the inbox.'],
-            ['inbox'],
+            [count, 'The affected work is blocked.', 'Review the open conflicts.'],
+            ['conflicts'],
             endsAt(others),
           ),
         ]),

@@ -12,6 +12,7 @@ export const health = object({
     ...listOf(object({ summary: string, page: listOf(string) })),
     description: 'What plugins report as working.',
   },
+  conflicts: { ...integer, description: 'The number of open conflicts.' },
   decisions: { ...integer, description: 'The number of decisions that await an operator.' },
   screens: { ...listOf(string), description: 'The optional console screens that have content.' },
   problems: listOf(
