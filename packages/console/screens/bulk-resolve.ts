@@ -7,7 +7,14 @@ import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Conflict } from '@skein/core'
 import { withUserName } from '../name-prompt.ts'
-import { detailOf, groupKeyOf, titleOf, useOpenConflicts, type OpenConflict, type OpenConflicts } from '../conflict-summary.ts'
+import {
+  detailOf,
+  groupKeyOf,
+  titleOf,
+  useOpenConflicts,
+  type OpenConflict,
+  type OpenConflicts,
+} from '../conflict-summary.ts'
 import { TextField, Consequences, RadioOptions } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
@@ -34,14 +41,14 @@ function ConflictGroup({ conflicts }: { readonly conflicts: readonly OpenConflic
   const [shown] = useState(() => {
     const { path, query } = route.value
     const first = conflicts.find(({ id, space }) => id === path[0] && space === (query['space'] ?? space))
-    return first === undefined
-      ? []
-      : conflicts.filter((conflict) => groupKeyOf(conflict) === groupKeyOf(first))
+    return first === undefined ? [] : conflicts.filter((conflict) => groupKeyOf(conflict) === groupKeyOf(first))
   })
   const [first] = shown
   if (first === undefined)
     return html`<${Heading} title="No longer open" />
-      <${Empty} title="The conflict was decided, or has ended by itself"><a class="link" href=${to(['conflicts'])}>Back to the list</a><//>`
+      <${Empty} title="The conflict was decided, or has ended by itself"
+        ><a class="link" href=${to(['conflicts'])}>Back to the list</a><//
+      >`
   return html`<${Decide} shown=${shown} first=${mostCommonOf(shown)} conflicts=${conflicts} />`
 }
 
@@ -81,7 +88,8 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
   const option = options.find((candidate) => candidate.key === key)
   const isBusy = Object.values(outcomes.value).includes('sending')
   const hasChanged = ({ id, revision }: Conflict): boolean =>
-    outcomes.value[id] === undefined && conflicts.find((conflict) => conflict.id === id && conflict.space === first.space)?.revision !== revision
+    outcomes.value[id] === undefined &&
+    conflicts.find((conflict) => conflict.id === id && conflict.space === first.space)?.revision !== revision
   const targets = rows.filter(
     (conflict) => chosen.includes(conflict.id) && outcomes.value[conflict.id] === undefined && !hasChanged(conflict),
   )

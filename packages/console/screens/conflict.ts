@@ -42,7 +42,9 @@ export function ConflictScreen(): VNode {
     ${
       loaded.problem?.code === 'not_found'
         ? html`<${Ended} last=${loaded.value} />`
-        : html`<${QueryResult} from=${loaded}>${(conflict: Conflict) => html`<${ConflictDetails} conflict=${conflict} />`}<//>`
+        : html`<${QueryResult} from=${loaded}
+            >${(conflict: Conflict) => html`<${ConflictDetails} conflict=${conflict} />`}<//
+          >`
     }
   `
 }
@@ -54,7 +56,10 @@ function Ended({ last }: { readonly last: Conflict | undefined }): VNode {
   useKeys({ Escape: { label: 'back to the list', press: back } })
   const [key] = last?.task === undefined ? (last?.keys ?? []) : []
   return html`<nav class="crumb" aria-label="Path"><a href=${to(['conflicts'])}>Conflicts</a></nav>
-    <${Heading} title=${last ? 'This conflict has ended by itself' : 'This conflict is not open'} subtitle=${last && titleOf(last)} />
+    <${Heading}
+      title=${last ? 'This conflict has ended by itself' : 'This conflict is not open'}
+      subtitle=${last && titleOf(last)}
+    />
     <${Empty} title="There is nothing to decide">
       <p>
         ${last ? 'Its entries no longer show it.' : 'It has ended without a decision, its record has expired, or it has not reached this node.'}${' '}

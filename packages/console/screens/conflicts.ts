@@ -102,7 +102,8 @@ function List({ conflicts, tab }: { readonly conflicts: readonly Listed[]; reado
   const chosenId = useSignal('')
   const snoozing = useSignal<Conflict | undefined>(undefined)
   const { run, problem } = useWrite()
-  const keyOf = (conflict: Listed): string => (conflict.queue === undefined ? identityOf(conflict) : groupKeyOf(conflict))
+  const keyOf = (conflict: Listed): string =>
+    conflict.queue === undefined ? identityOf(conflict) : groupKeyOf(conflict)
   const groups = Map.groupBy(conflicts, keyOf)
   const groupOf = (conflict: Listed): readonly Listed[] => groups.get(keyOf(conflict)) ?? []
   const isCollapsed = (conflict: Listed): boolean => groupOf(conflict).length > maxUngrouped
@@ -143,17 +144,17 @@ function List({ conflicts, tab }: { readonly conflicts: readonly Listed[]; reado
   })
   if (conflicts.length === 0) return html`<${Empty} title=${empty[tab]} />`
   return html`${problem && html`<${Failure} problem=${problem} />`}
-    ${Array.from(
-      Map.groupBy(rows, ({ queue }) => queue),
-      ([queue, queued]) =>
-        html`<section key=${queue} aria-label=${queue && queueTitles[queue]}>
-          ${queue && html`<div class="section"><h2>${queueTitles[queue]}</h2></div>`}
-          <ul class="conflict-list">
-            ${queued.map((conflict) => html`<${Row} key=${identityOf(conflict)} conflict=${conflict} isChosen=${conflict === chosen} groupSize=${isCollapsed(conflict) ? groupOf(conflict).length : 1} />`)}
-          </ul>
-        </section>`,
-    )}
-    ${snoozing.value !== undefined && html`<${Snooze} conflict=${snoozing.value} close=${() => (snoozing.value = undefined)} />`}`
+  ${Array.from(
+    Map.groupBy(rows, ({ queue }) => queue),
+    ([queue, queued]) =>
+      html`<section key=${queue} aria-label=${queue && queueTitles[queue]}>
+        ${queue && html`<div class="section"><h2>${queueTitles[queue]}</h2></div>`}
+        <ul class="conflict-list">
+          ${queued.map((conflict) => html`<${Row} key=${identityOf(conflict)} conflict=${conflict} isChosen=${conflict === chosen} groupSize=${isCollapsed(conflict) ? groupOf(conflict).length : 1} />`)}
+        </ul>
+      </section>`,
+  )}
+  ${snoozing.value !== undefined && html`<${Snooze} conflict=${snoozing.value} close=${() => (snoozing.value = undefined)} />`}`
 }
 
 interface RowProps {

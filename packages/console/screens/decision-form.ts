@@ -164,8 +164,10 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     ${
       isStillOpen &&
       html`<p class="banner" role="status">
-        <${StatusIcon} is="warn" /><span><b>Your decision was applied, but the conflict is still open.</b> The entries
-          still show the reasons listed here.</span>
+        <${StatusIcon} is="warn" /><span
+          ><b>Your decision was applied, but the conflict is still open.</b> The entries still show the reasons listed
+          here.</span
+        >
       </p>`
     }
     ${problem && html`<${Failure} problem=${problem} />`}
@@ -282,7 +284,8 @@ function sideOptions(
       result: current,
     }
   })
-  const both = sides.length === 1 ? 'Keep it as it is' : sides.length === 2 ? 'Keep both sides' : `Keep all ${sides.length} sides`
+  const both =
+    sides.length === 1 ? 'Keep it as it is' : sides.length === 2 ? 'Keep both sides' : `Keep all ${sides.length} sides`
   return [
     ...picks,
     ...undos,
@@ -338,6 +341,8 @@ function ClosedPanel({ conflict, title }: { readonly conflict: Conflict; readonl
     <h2>${title}</h2>
     <${Decisions} conflict=${conflict} />
     ${compensations.map(({ state, receipt, failure }) => html`<p><${StatusIcon} is=${state === 'done' ? 'ok' : state === 'failed' ? 'danger' : 'run'} /> ${state === 'failed' ? `Compensation failed: ${failure}` : state === 'done' ? `Compensated${receipt === undefined ? '' : `: ${valueText(receipt)}`}` : 'Compensation in progress'}</p>`)}
-    <div class="buttons"><button type="button" class="btn" onClick=${() => go(to(['conflicts']))}>Back to the list <kbd>esc</kbd></button></div>
+    <div class="buttons">
+      <button type="button" class="btn" onClick=${() => go(to(['conflicts']))}>Back to the list <kbd>esc</kbd></button>
+    </div>
   </div>`
 }

@@ -53,7 +53,9 @@ function Premises({ conflict: { premises = [] } }: { readonly conflict: Conflict
             html`<tr class="differs">
               <th scope="row">${key} ${fieldName(path)}</th>
               <td>${shown(read, 'absent, or no longer in the log')}</td>
-              <td>${shown(actual, 'changed')}<span class="author">by ${agent}, <${Time} at=${at} /></span></td>
+              <td>
+                ${shown(actual, 'changed')}<span class="author">by ${agent}, <${Time} at=${at} /></span>
+              </td>
             </tr>`,
         )}
       </tbody>
@@ -98,7 +100,9 @@ function Sides({
   const names = new Set(sides.flatMap(valuesOf).map((value) => rowName(value, conflict)))
   const written = (side: ConflictSide, name: string): unknown => {
     if (side.agent === undefined) return 'deleted'
-    const texts = new Set(valuesOf(side).flatMap((value) => (rowName(value, conflict) === name ? writtenText(value) : [])))
+    const texts = new Set(
+      valuesOf(side).flatMap((value) => (rowName(value, conflict) === name ? writtenText(value) : [])),
+    )
     return texts.size > 0 && html`<code>${[...texts].join(', ')}</code>`
   }
   const reasonOf = (side: ConflictSide): string | undefined =>
