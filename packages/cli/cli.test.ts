@@ -723,6 +723,8 @@ describe('errors', () => {
     expect(err).toMatch(/connection refused\nStart a node with `.*skein\.js up`/)
     const machine = await run(['status', '--node', 'http://127.0.0.1:1', '--json'])
     expect(JSON.parse(machine.out)).toMatchObject({ code: 'unreachable' })
+    const stopped = await run(['status', '--node', './stopped'])
+    expect(stopped.err).toMatch(/Start it with `.*skein\.js up --dir \.\/stopped`/)
   })
 
   test('the error for a directory in use names its process, and that for an address in use says what to do', async () => {

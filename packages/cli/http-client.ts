@@ -8,7 +8,7 @@
 import type { ClientRequest, IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { urlToHttpOptions } from 'node:url'
-import { asFields, asString, errorTable, tryParseJson } from '@skein/core/common'
+import { asFields, asString, errorTable, shellQuote, tryParseJson } from '@skein/core/common'
 import type { ConnectOptions, SkeinClient } from '@skein/client'
 import type { ArgumentsOf, CallName, PagedCallName, ResponseOf, WriteOutcome } from '@skein/core/plugin'
 import { UnreachableError, CommandRejectedError, UsageError } from './command.ts'
@@ -486,11 +486,14 @@ class NodeAddress {
   #unreachable(error: Error): UnreachableError {
     if (error instanceof UnreachableError) return error
     const { code = '' } = error as NodeJS.ErrnoException
+    const isDirectory = resolveNodeAddress(this.name) !== this.name
     return new UnreachableError(
       // The operating system reports this when the host itself does not respond.
       code === 'EHOSTUNREACH' ? 'timeout' : 'unreachable',
       `cannot reach the node at ${this.name}: ${reasons[code] ?? error.message}`,
-      `Start a node with \`${programName} up\`, or set its address with --node or SKEIN_NODE.`,
+      isDirectory
+        ? `Start it with \`${programName} up --dir ${shellQuote(this.name)}\`.`
+        : `Start a node with \`${programName} up\`, or set its address with --node or SKEIN_NODE.`,
     )
   }
 }
