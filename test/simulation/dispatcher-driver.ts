@@ -60,7 +60,7 @@ export class DispatcherDriver {
   /** Keys of tasks that a step of the machine has changed. */
   readonly #changed = new Set<string>()
   readonly #waits = new Map<object, Reply>()
-  /** By claim: when the money for its task was missing. */
+  /** By claim: when the money for its task was missing. Cleared once the node has received enough rights. */
   readonly #unpaid = new Map<string, number>()
   /** The claim that this node took last. An attempt follows at once, or fails. */
   #taken: string | undefined
@@ -122,6 +122,12 @@ export class DispatcherDriver {
   get #within(): readonly NodeId[] {
     const { replicaSets: holders } = this.#life.machine
     return this.#members.filter((member) => holders?.reaches(this.space, member)).map(({ node }) => node)
+  }
+
+  /** Whether this node has the rights to pay for one task. */
+  get #canPay(): boolean {
+    const { rights } = this.writing('worker').budget(spend.budget).get().value
+    return (rights[this.#life.machine.replica.origin] ?? 0) >= spend.amount
   }
 
   /** The member has reported that these dots are on its disk. */
@@ -249,6 +255,7 @@ export class DispatcherDriver {
   }
 
   #carryOut(output: DispatcherOutput, reply: Reply): void {
+    if (this.#unpaid.size > 0 && this.#canPay) this.#unpaid.clear()
     switch (output.kind) {
       case 'stored': {
         const { batch } = output.write as Applied
