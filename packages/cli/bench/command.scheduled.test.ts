@@ -24,7 +24,9 @@ afterAll(() => fleet.close())
 
 function bench(...words: string[]) {
   const duration = words.includes('--duration') ? [] : ['--duration', '500ms']
-  return skein(['bench', '--node', fleet.url(0), ...duration, ...words])
+  return skein(['bench', '--node', fleet.url(0), ...duration, ...words], {
+    environment: { SKEIN_TOKEN: fleet.token(0) },
+  })
 }
 
 async function benchSpaces(): Promise<string[]> {
@@ -35,7 +37,8 @@ async function benchSpaces(): Promise<string[]> {
 /** Starts a long run, and resolves once it is measuring. */
 async function startLongRun() {
   const words = [join(root, 'bin/skein.js'), 'bench', '--node', fleet.url(0), '--duration', '10m', '--json']
-  const child = spawn(process.execPath, words, { stdio: ['ignore', 'pipe', 'ignore'] })
+  const env = { ...process.env, SKEIN_TOKEN: fleet.token(0) }
+  const child = spawn(process.execPath, words, { env, stdio: ['ignore', 'pipe', 'ignore'] })
   const ended = Promise.all([text(child.stdout), once(child, 'close')])
   await expect.poll(async () => (await fleet.nodes[0].call('benchProgress', {})).progress?.converged).toBeGreaterThan(0)
   return { child, ended }
@@ -51,7 +54,7 @@ test('the commands in docs/guide/benchmarking.md run, and leave only their repor
   })
   expect(commands.length).toBeGreaterThan(3)
   for (const words of commands) {
-    const environment = { SKEIN_NODE: fleet.url(0), TMPDIR: dir.path }
+    const environment = { SKEIN_NODE: fleet.url(0), SKEIN_TOKEN: fleet.token(0), TMPDIR: dir.path }
     const { code, out, err } = await skein(words, { cwd: dir.path, environment })
     expect(code, `${words.join(' ')}: ${out}${err}`).toBe(0)
     if (words.includes('--json')) expect(JSON.parse(out)).toMatchObject({ ok: true, lag: { count: 100 } })

@@ -80,7 +80,7 @@ export async function trial({ clients, facts, faults, seed, log }: Plan): Promis
   const ports = [await freePort(), await freePort()]
   await using pair = await cluster(2, {
     processes: true,
-    node: (at) => ({ args: ['--http', `127.0.0.1:${ports[at]}`] }),
+    node: (at) => ({ args: ['--http', `127.0.0.1:${ports[at]}`, '--http-auth', 'none'] }),
   })
   const opened = await Promise.all(clients.map((open, at) => open(pair.url(at % 2))))
   const open = opened.flatMap((client, at) => (client === undefined ? [] : [{ client, count: facts[at] ?? 0 }]))
