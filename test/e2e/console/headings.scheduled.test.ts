@@ -14,7 +14,7 @@ const screens: Readonly<
   >
 > = {
   conflicts: [['conflicts'], ([conflicts = []]: readonly (readonly Row[])[]) => [conflicts.length]],
-  fleet: [
+  agents: [
     ['activity', 'peers'],
     ([output, peers]: readonly { readonly agents: readonly Row[]; readonly length: number }[]) => [
       output?.agents.length ?? 0,

@@ -2,6 +2,9 @@
  * Produces the replication status of a large fleet during a partition. The nodes are real, but run on a virtual clock:
  * one process cannot run 100 nodes in real time on a small machine, and their failure detectors would suspect each other.
  */
+import { mkdtempDisposable } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { vi } from 'vitest'
 import { MemoryNetwork } from '../../../packages/testing/cluster/memory-network.ts'
@@ -38,14 +41,18 @@ async function settle<Result>(work: Promise<Result>): Promise<Result> {
 
 /** All nodes write in turn. The last `lostCount` are then partitioned. Returns the status of the first node. */
 export async function statusOfPartitionedFleet(size: number, lostCount: number): Promise<ReplicationStatus> {
+  // The nodes need directories, because a diskless member is dropped instead of being reported as unreachable.
+  await using home = await mkdtempDisposable(join(tmpdir(), 'skein-large-fleet-'))
   vi.useFakeTimers({ toFake: ['Date', 'performance', 'setTimeout', 'clearTimeout', 'setInterval', 'clearInterval'] })
   const network = new MemoryNetwork()
   const nodes: SkeinNode[] = []
   try {
     for (let index = 0; index < size; index++) {
       const transports = [network.transport({ address: `memory:${index}` })]
-      const join = index === 0 ? [] : [`memory:${index - 1}`]
-      nodes.push(await settle(openNode({ memory: true, name: `h${index + 1}`, observer: {}, transports, join })))
+      const name = `h${index + 1}`
+      const storage = { dir: join(home.path, name), durability: 'os' } as const
+      const seeds = index === 0 ? [] : [`memory:${index - 1}`]
+      nodes.push(await settle(openNode({ ...storage, name, observer: {}, transports, join: seeds })))
     }
     const first = nodes[0] as SkeinNode
     await runUntil(() => nodes.every(({ peers }) => peers.names().size === size))
@@ -73,8 +80,7 @@ export async function statusOfPartitionedFleet(size: number, lostCount: number):
     }
   } finally {
     await network.close()
-    // The writes of the partitioned nodes are lost.
-    await settle(Promise.allSettled(nodes.map((node) => node.close())))
+    await settle(Promise.all(nodes.map((node) => node.close())))
     vi.useRealTimers()
   }
 }
