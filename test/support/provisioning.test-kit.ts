@@ -13,6 +13,9 @@ import { openFleet, soon, type Fleet, type RunningController } from './controlle
 import { temporaryDir } from './service/http/server.test-kit.ts'
 import { expect, vi } from 'vitest'
 
+/** The value of the shop's secret `links`. */
+export const linkSecret = 'a link secret of at least 32 characters'
+
 /** Each agent is a loop that completes its tasks. */
 class Agents implements ResourceAdapter {
   readonly visibilityDelayMs = 0
@@ -86,7 +89,7 @@ export async function openShop(mail?: SendEmail): Promise<Shop> {
   await writeFile(folder.path('read'), 'rk_test_1')
   await writeFile(folder.path('write'), 'sk_test_1')
   await writeFile(folder.path('signing'), 'whsec_1')
-  await writeFile(folder.path('links'), 'a link secret of at least 32 characters')
+  await writeFile(folder.path('links'), linkSecret)
   const { space } = fleet
   const agents = new Agents(space)
   stack.defer(() => agents.running.forEach(({ stop }) => stop.abort()))

@@ -1,5 +1,6 @@
+import { createHmac } from 'node:crypto'
 import { test, expect } from 'vitest'
-import { welcomed, openShop, type Shop } from '../../support/provisioning.test-kit.ts'
+import { linkSecret, welcomed, openShop, type Shop } from '../../support/provisioning.test-kit.ts'
 import { soon } from '../../support/controller.test-kit.ts'
 import type { NodeId } from '../../../src/wire/frame-types.ts'
 
@@ -111,15 +112,13 @@ test('a node that its peers reject for clock skew provisions nothing', async () 
 test('a customer resubscribes through the link before this node has learned of the cancellation', async () => {
   await using shop = await openShop()
   shop.plan()
-  await shop.start()
+  await shop.start({ linkSecret: { secret: 'links' } })
   const first = await shop.buy('ada@shop.example')
   await welcomed(shop, 'ada@shop.example')
   const [one] = shop.stripe.state.subscriptions
   one!.status = 'canceled'
-  const { back: secret, ...others } = shop.space.record(`.skein/pays/${first}`).get().value ?? {}
-  const back = JSON.stringify(secret).slice(1, -1)
-  // The network is partitioned, and the email with the link was sent on the other side.
-  shop.space.as({ allowReserved: true }).record(`.skein/pays/${first}`).replace(others)
+  // The network is partitioned, and the email with the link was sent on the other side, so its record is missing here.
+  const back = createHmac('sha256', linkSecret).update(`resubscribe ${first}`).digest('hex')
   const again = await shop.buy('ada@shop.example', { back: `?client_reference_id=${back}` })
   // Without a webhook, events are polled, newest first.
   await expect.poll(async () => (await shop.space.tasks.get(`skein:hire/${again}`))?.state, soon).toBe('done')
