@@ -43,7 +43,15 @@ function settingsOf(index: number): string {
     models: { pools: { basic: ['key-1', 'key-2'] }, model: 'model-1', url: `${models.url}/v1` },
     telegram: { url: telegram.url },
   }
-  const agents = { host: nameOf(index), repair: 'now', secrets, adapters: systems, sandbox: 'none', escalate: [] }
+  const agents = {
+    host: nameOf(index),
+    repair: 'now',
+    secrets,
+    adapters: systems,
+    sandbox: 'none',
+    allow: 'any',
+    escalate: [],
+  }
   writeFileSync(file, JSON.stringify({ name: nameOf(index), agents }))
   return file
 }
@@ -192,6 +200,7 @@ for (const index of [one, two, three, four, five]) {
   cluster.member(index).program = join(import.meta.dirname, '../../../packages/agents/main.ts')
 }
 await cluster.startAll()
+await cluster.awaitFullMesh()
 log(`five nodes run in ${home}`)
 
 const rules = [
