@@ -220,6 +220,7 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
   try {
     for (const member of cluster.members) member.program = before.program
     await cluster.startAll()
+    await cluster.awaitFullMesh()
     await fill(run.requester(0))
     for (const key of budgets) await reader.do({ f: 'grant', key, amount: 100 }, { node: 0 })
     await applications.open(before, run.requester(0))

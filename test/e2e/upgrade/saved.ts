@@ -126,11 +126,6 @@ export async function fill(request: Requester): Promise<void> {
       { about: 'ada', key: 'town', value: { name: 'Oslo' } },
     ],
   })
-  const manifests = [
-    { agent: 'ada', tenant: 'acme', plan: 'free' },
-    { plan: 'free', runtime: { command: ['node', 'agent.mjs'] } },
-  ]
-  await request('POST', '/v1/agents/later', { manifests })
 }
 
 /** Reads what `fill` has written. */

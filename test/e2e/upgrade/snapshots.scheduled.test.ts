@@ -10,11 +10,14 @@ import { current, previousReleaseCommit, versionAt, type Version } from './versi
 
 const bulk = '/v1/spaces/saved'
 
-/** Writes enough cells for several chunks, and for an empty node to request a snapshot instead of deltas. */
+/**
+ * Writes enough cells for several chunks. The log exceeds `bootstrapLogBytes`, or else the sender's deltas would race
+ * with the empty node's request for a snapshot.
+ */
 async function fillBulk(request: Requester, agent: string): Promise<void> {
   for (let round = 0; round < 8; round++) {
     const operations = Array.from({ length: 100 }, (_, at) => {
-      const fields = { round, at, text: 'é'.repeat(at), nested: { agent } }
+      const fields = { round, at, text: 'é'.repeat(16 * at), nested: { agent } }
       return { key: `${agent}/😀/${round}/${at}`, type: 'record', op: 'set', fields }
     })
     await request('POST', `${bulk}/transact`, { operations }, agent)
@@ -35,7 +38,8 @@ test('[AE5] an empty node of either version catches up from a snapshot of the ot
     cluster.member(index).program = version.program
     return requesterOf(cluster.member(index))
   })
-  await cluster.restart(0)
+  await cluster.startAll()
+  await cluster.awaitFullMesh()
   await fill(requesters[0] as Requester)
   for (const [from, to] of [
     [0, 1],
