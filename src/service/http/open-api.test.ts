@@ -311,6 +311,11 @@ test('an existing path rejects other methods, and lists those that it allows', a
     expect(await response.json()).toMatchObject({ code: 'method_not_allowed' })
   }
   expect((await fetch(`${it.server.url}/v1/nothing`, { method: 'PATCH' })).status).toBe(404)
+  // A fixed segment takes precedence over the parameter of `GET /v1/tasks/{space}/{task}`.
+  for (const method of ['GET', 'PATCH']) {
+    const response = await fetch(`${it.server.url}/v1/tasks/s/begin`, { method })
+    expect([response.status, response.headers.get('allow')]).toEqual([405, 'POST'])
+  }
   // The method is rejected before the body is parsed.
   const malformed = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: '{' }
   expect((await fetch(`${it.server.url}/v1/status?x=1`, malformed)).status).toBe(405)

@@ -257,7 +257,12 @@ export async function createApp(
   const callOf = ({ raw }: FastifyRequest, reply: FastifyReply): HttpCall => {
     return { service, events, reply, caller: callers.get(raw) ?? anonymous, recheck: () => callerOf(raw, 0) }
   }
-  for (const route of routes) addRoute(app, route, callOf)
+  const fixedPaths = routes.map(routePath).filter((path) => !path.endsWith('}'))
+  const parentsOfFixedPaths = new Set(fixedPaths.map(parentOf))
+  for (const route of routes) {
+    const path = routePath(route)
+    addRoute(app, route, callOf, path.endsWith('}') && parentsOfFixedPaths.has(parentOf(path)))
+  }
   const plugins: readonly Plugin[] = service.node.plugins
   for (const { loadConsole } of plugins) if (loadConsole !== undefined) serveConsole(app, loadConsole)
   const mcp = new McpRoute(service, slots.streams, mcpServer)
@@ -308,10 +313,16 @@ function checkQuery(url: string): void {
   }
 }
 
+function parentOf(path: string): string {
+  return path.slice(0, path.lastIndexOf('/'))
+}
+
+/** `hasFixedSibling` means that the route's last parameter also matches the last segment of another route. */
 function addRoute(
   app: FastifyInstance,
   route: Route,
   callOf: (request: FastifyRequest, reply: FastifyReply) => HttpCall,
+  hasFixedSibling: boolean,
 ): void {
   const argumentsOf = argumentReader(route)
   app.route({
@@ -321,17 +332,25 @@ function addRoute(
     // --spider`.
     exposeHeadRoute: route.open === true,
     config: { open: route.open === true },
-    handler: async (request, reply) => route.respond(callOf(request, reply), argumentsOf(request)),
+    handler: async (request, reply) => {
+      if (hasFixedSibling) checkMethod(app, request, reply)
+      return route.respond(callOf(request, reply), argumentsOf(request))
+    },
   })
 }
 
 /**
- * Rejects a request that matched no route if its path exists with other methods. Registering a rejecting route for each
- * path instead would double the time to build the router.
+ * Rejects a request whose path exists only with other methods. As in OpenAPI, a fixed segment takes precedence over a
+ * parameter. Registering a rejecting route for each path instead would double the time to build the router.
  */
 function checkMethod(app: FastifyInstance, { method, url }: FastifyRequest, reply: FastifyReply): void {
-  const allowed = routeMethods.filter((candidate) => app.findRoute({ method: candidate, url }) !== null)
-  if (allowed.length === 0) return
+  const matches = routeMethods.flatMap((candidate) => {
+    const found = app.findRoute({ method: candidate, url })
+    return found === null ? [] : [{ method: candidate, parameters: Object.keys(found.params).length }]
+  })
+  const fewest = Math.min(...matches.map(({ parameters }) => parameters))
+  const allowed = matches.filter(({ parameters }) => parameters === fewest).map((match): string => match.method)
+  if (allowed.length === 0 || allowed.includes(method)) return
   reply.header('allow', allowed.join(', '))
   const message = `${method} is not allowed on ${url.split('?')[0]}: use ${allowed.join(' or ')}`
   throw new SkeinError('method_not_allowed', message)
