@@ -2,9 +2,10 @@
  * Reads and writes the memories of a space. Every API (HTTP, the client stream and the MCP tools) goes through these
  * functions. `packages/memory/storage-layout.ts` defines the records.
  */
-import type { Fields } from '@skein/core/common'
+import { limits, type Fields } from '@skein/core/common'
 import { compareUtf8 } from '@skein/core/bytes'
 import { PageItems } from '@skein/core/encoding'
+import { checkName } from '@skein/core/handles'
 import {
   declareRules,
   hasPermission,
@@ -253,6 +254,7 @@ async function* readCooperatively(
  */
 function readableSpace(service: Service, caller: Caller, name: string): SpaceHandle | undefined {
   requirePermissionInSpace(caller, 'read', name)
+  checkName(name, 'space name', limits.spaceNameBytes)
   service.node.checkReadable()
   service.node.firstCatchUp.check(name)
   return service.node.replica.find(name) === undefined ? undefined : service.node.space(name)

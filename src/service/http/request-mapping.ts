@@ -102,8 +102,9 @@ export function argumentReader(route: EndpointSpec): (request: FastifyRequest) =
     if (isUnkeyed && raw.headers['idempotency-key'] !== undefined)
       throw invalid('Idempotency-Key', 'is not supported by this route, so it would not prevent a second execution')
     if (typeof route.body === 'string') args[route.body] = body ?? undefined
-    else if (body !== undefined && body !== null) {
-      if (typeof body !== 'object' || Array.isArray(body)) throw invalid('the body', 'must be an object')
+    else if (body !== undefined) {
+      if (typeof body !== 'object' || body === null || Array.isArray(body))
+        throw invalid('the body', 'must be an object')
       for (const [name, value] of Object.entries(body)) {
         if (!inBody.has(name)) throw invalid(name, 'is not a field of this request body')
         args[name] = value

@@ -40,7 +40,7 @@ const planReport = {
 const indexParameters = object({
   space: string,
   'prefix?': prefix,
-  fields: { ...listOf(string), description: 'The fields to sort by, the most significant first.' },
+  fields: { ...listOf(string), minItems: 1, description: 'The fields to sort by, the most significant first.' },
   'agent?': authorship['agent?'],
 })
 
