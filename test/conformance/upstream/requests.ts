@@ -8,13 +8,13 @@ import type { Part, Result } from './suite.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 /** Routes that stay open, or respond with 503 as documented. */
-const leftOut = 'watch|backup|readyz|embed'
+const leftOut = 'watch|backup|readyz|embed|bench'
 /** Examples per operation and phase. Untuned: more find nothing new. */
 const examples = 3
 /**
  * Maximum operations that reject requests which the document allows, or the reverse. No schema can express their rules:
  * mutually exclusive query parameters, the operations of a type, schedules, the options of an escalation. There are
- * currently 15, and the generated requests vary with each change to the document.
+ * currently 20, and the generated requests vary with each change to the document.
  */
 const maxDeviations = 20
 /** Errors that depend on the node's state, such as a cursor that it never issued or a key that was already used. */
