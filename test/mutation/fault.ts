@@ -15,7 +15,7 @@ export interface Seeds {
   /** Also corrupts stored rows in some seeds. */
   readonly damage?: boolean
   /** Restricts the agents to this workload, instead of a mix of all writes. */
-  readonly work?: 'tasks' | 'exclusive'
+  readonly work?: 'tasks' | 'exclusive' | 'conflicts'
 }
 
 /** A run of `npm run test:suite -- crash` that must detect the fault. */

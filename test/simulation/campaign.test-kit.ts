@@ -5,6 +5,7 @@ import { rules } from './rules.ts'
 import { shrink } from '../../packages/testing/sim/shrink.ts'
 import { describe, type Scenario } from '../../packages/testing/sim/scenario.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
+import { disputes } from './disputes.ts'
 import { simulatedEffects } from './effects.ts'
 import { program } from './jobs.ts'
 import { tickets, withCopies } from './tickets.ts'
@@ -28,15 +29,16 @@ const twiceEvery = 50
 
 /**
  * The work of the agents: a mix of all writes, tasks, or tasks that only one side of a partition may do. With `tickets`, nodes also shut down cleanly and continue
- * under their last origin.
+ * under their last origin. With `conflicts`, agents share a few records under changing rules and policies.
  */
-export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets'
+export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets' | 'conflicts'
 
 export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   mixed: { checkers: allCheckers },
   tasks: { program, checkers: [...allCheckers, simulatedEffects()] },
   exclusive: { program, checkers: [...allCheckers, simulatedEffects(true)] },
   tickets: { checkers: [...allCheckers, tickets] },
+  conflicts: { program: disputes, checkers: allCheckers },
 }
 
 export function scenarioFor(work: Work, seed: number, corruptionRate: number = 0): Scenario {

@@ -3,9 +3,9 @@
  * and the finishing attempt writes a marker in the same transaction.
  */
 import type { ChangeSet } from '../../src/crdt/change-set.ts'
+import { conflictId } from '../../src/conflicts/conflict.ts'
 import type { Conflicts } from '../../src/conflicts/replica-conflict-manager.ts'
-import { taskEntry } from '../../src/conflicts/resolve/task-escalations.ts'
-import { keysOf } from '../../src/conflicts/record/case.ts'
+import { taskEntry } from '../../src/conflicts/resolve/task-entry.ts'
 import { isDeletedSpace } from '../../src/conflicts/record/deleted-space-writes.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import type { Space } from '../../src/replica/space.ts'
@@ -14,7 +14,7 @@ import { decideTask } from '../../src/tasks/decisions.ts'
 import { phaseOf } from '../../src/tasks/task-state.ts'
 import type { Task } from '../../src/tasks/task-record.ts'
 import type { CheckerContext } from '../../packages/testing/sim/checker-interface.ts'
-import { openCases } from './checkers/notifications.ts'
+import { openConflicts } from './checkers/conflicts.ts'
 import type { Host } from '../../packages/testing/sim/node-driver.ts'
 import type { Program, Writer } from '../../packages/testing/sim/program-interface.ts'
 import { taskOf } from './entries.ts'
@@ -34,11 +34,12 @@ export const program: Program = {
   decide(conflicts: Conflicts, space: Space, { agent, nowMs, below }: Writer) {
     const key = jobs.find((one) => isAsking(taskOf(space, one)))
     const task = key === undefined ? undefined : taskOf(space, key)
-    const known = key === undefined ? undefined : conflicts.of(space).escalationOfTask(key, nowMs)
-    if (below(2) === 0 || task === undefined || known?.state !== 'open') return undefined
-    const { id, revision } = known
+    const { index, decisions } = conflicts.of(space)
+    const conflict = key === undefined ? undefined : index.open(conflictId(space.id, ['entry', key]))
+    if (below(2) === 0 || task === undefined || conflict === undefined) return undefined
     const choice = { kind: 'write', value: answerTo(task, below) } as const
-    return conflicts.cases(space).resolve(id, { choice, revision, agent, reason: 'by chance' }, nowMs)
+    const revision = decisions.revision(conflict)
+    return decisions.resolve(conflict.id, { choice, revision, agent, reason: 'by chance' }, nowMs)
   },
 }
 
@@ -59,9 +60,9 @@ export function checkEscalations(context: CheckerContext, host: Host, name: stri
   if (space === undefined) return
   const asking = keys.filter((key) => isAsking(taskOf(space, key)))
   // The writes to a task that the deleter of its space had not seen are a conflict about the space.
-  const open = Array.from(openCases(host, name), ({ known }) => known)
-    .filter((known) => !isDeletedSpace(known))
-    .map((known) => keysOf(known).join())
+  const open = openConflicts(host, name)
+    .filter((conflict) => !isDeletedSpace(conflict))
+    .map((conflict) => conflict.keys.join())
     .filter((key) => keys.includes(key))
   context.count(`task: ${asking.length > 0 ? 'some ask' : 'none asks'} at the end`)
   if (asking.toSorted().join() === open.toSorted().join()) return

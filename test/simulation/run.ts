@@ -32,6 +32,7 @@ const help = `npm run test:suite -- simulation [options]
   --tasks       the agents share tasks and do effects, in place of the mix of all writes
   --exclusive   they do effects that only one side of a partition may do
   --tickets     nodes shut down cleanly and resume their origin, while directories are copied and restored
+  --conflicts   the agents share a few records, and decide their conflicts under changing rules and policies
   --damage      rows are also corrupted, in some of the seeds
   --first       ends at the first seed that fails, and looks for no shorter scenario
   --workers N   processes side by side (2)
@@ -79,6 +80,7 @@ async function main(args: readonly string[]): Promise<number> {
       tasks: flag,
       exclusive: flag,
       tickets: flag,
+      conflicts: flag,
       first: flag,
       help: flag,
     }
@@ -97,7 +99,8 @@ async function main(args: readonly string[]): Promise<number> {
       usage(`--${name} is a whole number, not ${String(given)}`)
     return Number(given)
   }
-  const work = (['exclusive', 'tasks', 'tickets'] as const).find((name) => values[name] === true) ?? 'mixed'
+  const work =
+    (['exclusive', 'tasks', 'tickets', 'conflicts'] as const).find((name) => values[name] === true) ?? 'mixed'
   const corruptionRate = values['damage'] === true ? defaultCorruptionRate : 0
   if (values['seed'] !== undefined) return one(whole('seed', 1), corruptionRate, work)
   if (values['shrink'] !== undefined) {

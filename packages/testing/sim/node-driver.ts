@@ -231,7 +231,8 @@ export class Host implements NetworkHost {
       for (const tableId of tablesToOpen) {
         for (const [key, value] of this.disk.list(tableRange(tableId))) machine.replica.load(key, value)
       }
-      for (const rows of conflictRowRanges) for (const [key, value] of this.disk.list(rows)) machine.conflicts?.load(key, value)
+      for (const rows of conflictRowRanges)
+        for (const [key, value] of this.disk.list(rows)) machine.conflicts?.load(key, value)
       machine.conflicts?.start()
       for (const [key] of this.disk.list(budgetRows)) machine.rights?.load(key)
       if (clonedIncarnation !== undefined) {
@@ -471,26 +472,30 @@ export class Host implements NetworkHost {
    * job is on disk.
    */
   #conflictWork(run: NodeRun, event: ConflictWorkEvent): void {
-    const jobs = run.machine.conflicts?.jobs
-    if (jobs === undefined) return
+    const { conflicts } = run.machine
+    if (conflicts === undefined) return
     if (event.kind === 'rescan') {
       const { space } = event
+      if (space.deleted) return
       // If a snapshot is being merged into the space, postpone the scan. The snapshot's cells appear in the entries
       // only after the whole snapshot has been applied.
       if (space.snapshotMerge !== undefined) {
-        const again = (): void => (this.current === run && !space.deleted ? this.#conflictWork(run, event) : undefined)
+        const again = (): void => {
+          if (this.current === run) this.#conflictWork(run, event)
+          if (this.current === run) this.#scheduleWake(run)
+        }
         return this.#context.plan(this.#context.now + 1, again)
       }
-      const keys = this.#guarded(() => [
-        ...this.disk.list(spaceRange(table.entry, space.number)).map(([rowKey]) => entryKeyOf(rowKey)),
-        ...space.entries.unstored(recordPrefix),
-      ])
-      for (const key of keys ?? []) {
-        if (isSystemKey(key)) space.entries.hasSystemRow(key)
-        const id = recordIdOf(key)
-        if (id !== undefined) run.machine.conflicts?.of(space).revisit(id, this.nowMs)
-      }
-      if (keys !== undefined) space.entries.markSystemKeysComplete()
+      this.#guarded(() => {
+        const stored = this.disk.list(spaceRange(table.entry, space.number)).map(([rowKey]) => entryKeyOf(rowKey))
+        for (const key of new Set([...stored, ...space.entries.unstored(recordPrefix)])) {
+          if (isSystemKey(key)) space.entries.hasSystemRow(key)
+          const id = recordIdOf(key)
+          if (id !== undefined) conflicts.of(space).revisit(id, this.nowMs)
+        }
+        space.entries.markSystemKeysComplete()
+        conflicts.of(space).revisited()
+      })
       this.#guarded(() => buildIndexes(space, (range) => this.disk.list(range)))
       this.#guarded(() => {
         for (const [key, row] of this.disk.list(spaceRange(table.leaf, space.number))) space.tree.loadLeaf(key, row)
@@ -505,7 +510,7 @@ export class Host implements NetworkHost {
       const isWaiting = run.storedBatch < batch || this.#context.now < this.frozenUntil
       if (isWaiting) return this.#context.plan(this.#context.now + notifyMs, notify)
       this.#context.notified(this, job)
-      this.#guarded(() => jobs.finish([job], { kind: 'done' }, this.nowMs))
+      this.#guarded(() => conflicts.jobs.finish([job], { kind: 'done' }, this.nowMs))
       this.wrote()
     }
     this.#context.plan(this.#context.now + notifyMs, notify)

@@ -19,7 +19,7 @@ export interface Writer {
 }
 
 export interface Program {
-  /** The rules for all spaces. Without rules, nothing counts as a conflict. */
+  /** The rules that are declared in each space that has none. The default rules apply in any case. */
   readonly rules: RuleSet | undefined
   /**
    * Called before each write of the scenario. It may resolve a conflict instead, and then returns the committed

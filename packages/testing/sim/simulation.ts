@@ -315,7 +315,7 @@ export class Simulation implements CheckerContext {
       if (!host.settled) return `node ${host.index} has rows that wait for the disk`
       const { conflicts, replica } = (host.current as NodeRun).machine
       const hasPendingConflicts = replica.spaces.some((space) => (conflicts?.of(space).pending ?? 0) > 0)
-      if (hasPendingConflicts) return `node ${host.index} has conflict findings that are not recorded yet`
+      if (hasPendingConflicts) return `node ${host.index} has not evaluated all changes for conflicts yet`
       if (replica.deletions.unrescued.size > 0) return `node ${host.index} is still scanning a deleted space`
     }
     for (const host of this.#survivors) {

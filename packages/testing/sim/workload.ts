@@ -5,14 +5,8 @@
  */
 import { SkeinError } from '@skein/core/common'
 import {
-  canPick,
-  canWriteValue,
-  recordIdOf,
   declareRules,
-  entryKeyOf,
   prng,
-  spaceRange,
-  table,
   typeNamed,
   typeOf,
   types,
@@ -95,7 +89,9 @@ export function makeWrite(
     return host.transact((nodeRun) => {
       const { replica } = nodeRun.machine
       const space = replica.open(name)
-      if (program?.rules !== undefined) nodeRun.machine.conflicts?.of(space).declare(program.rules, host.nowMs, agent)
+      const layer = nodeRun.machine.conflicts?.of(space)
+      if (program?.rules !== undefined && layer?.rules.set.version === 0)
+        layer.declare(program.rules, host.nowMs, agent)
       const reason = chance.chance(0.2) ? 'because' : undefined
       const below = (count: number): number => chance.below(count)
       const writer = { agent, node: host.index, space: name, nowMs: host.nowMs, monotonicMs: host.at, below }
@@ -113,7 +109,7 @@ export function makeWrite(
             operate(change, space, chance, options, agent, summary, fences)
           }
         }
-        if (options.extendedRules) conflicts?.admit(space, change)
+        if (options.extendedRules) layer?.admit(change)
       }
       const { dot, batch } = decided ?? replica.transact(space, { nowMs: host.nowMs, agent, reason }, write)
       const issuedFences = dot === undefined ? [] : fences
@@ -130,6 +126,7 @@ export function makeWrite(
   }
 }
 
+const rules = declareRules([{ rule: 'field' }, { rule: 'delete' }, { rule: 'claim' }])
 const extendedRules = declareRules([
   { rule: 'field', safe: 'hold' },
   { rule: 'delete' },
@@ -154,29 +151,24 @@ function decide(
 ): Committed<unknown> | undefined {
   if (!options.rules || conflicts === undefined) return undefined
   const { nowMs } = host
-  conflicts.of(space).declare(options.extendedRules ? extendedRules : rules, nowMs, agent)
+  const layer = conflicts.of(space)
+  layer.declare(options.extendedRules ? extendedRules : rules, nowMs, agent)
   if (!chance.chance(0.25)) return undefined
-  const ids = new Set(conflicts.cases(space).pending)
-  for (const [key] of host.disk.list(spaceRange(table.entry, space.number))) {
-    const id = recordIdOf(entryKeyOf(key))
-    if (id !== undefined) ids.add(id)
-  }
-  const open = [...ids].flatMap((id) => conflicts.cases(space).read(id) ?? []).filter(({ state }) => state === 'open')
+  const { index, decisions } = layer
+  const open = index.rows.sortedIds.flatMap((id) => index.open(id) ?? [])
   if (open.length === 0) return undefined
-  const conflict = chance.pick(open)
-  const { id, revision, branches } = conflict
+  const { id, revision, sides, canWriteValue } = decisions.evidence(chance.pick(open), nowMs)
+  const pickable = sides.filter(({ canPick }) => canPick)
   const drawn = chance.pick(['pick', 'pick', 'write', 'keep-both', 'dismiss'] as const)
-  const isWritable = canWriteValue(conflict) && conflicts.cases(space).closeReason(conflict) === undefined
-  // A version of a text can be picked only while its edits are known, and the simulator prunes logs at random.
-  const isPickable = canPick(conflict) && conflict.kind !== 'text'
-  const kind = (drawn === 'pick' && !isPickable) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
+  const kind =
+    (drawn === 'pick' && pickable.length === 0) || (drawn === 'write' && !canWriteValue) ? 'keep-both' : drawn
   const choice = {
     kind,
-    ...(kind === 'pick' && { branch: chance.pick(branches) }),
+    ...(kind === 'pick' && { side: chance.pick(pickable).name }),
     ...(kind === 'write' && { value: 'decided' }),
   }
-  summary.push(`settles ${id.slice(0, 8)}: ${kind}`)
-  return conflicts.cases(space).resolve(id, { choice, revision, agent, reason: 'by chance' }, nowMs)
+  summary.push(`decides ${id.slice(0, 8)}: ${JSON.stringify(choice)}`)
+  return decisions.resolve(id, { choice, revision, agent, reason: 'by chance' }, nowMs)
 }
 
 function operate(

@@ -7,8 +7,7 @@ import { budgetsAndFences } from './budgets.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import { clocks } from './clocks.ts'
 import { disks } from './disks.ts'
-import { conflictsOnRecord } from './conflicts-on-record.ts'
-import { laterWrites } from './later-writes.ts'
+import { conflicts } from './conflicts.ts'
 import { claimsOfDisk } from './claims-of-disk.ts'
 import { equalVectors } from './equal-vectors.ts'
 import { expiry } from './expiry.ts'
@@ -31,8 +30,7 @@ export const allCheckers: readonly ((context: CheckerContext) => Checker)[] = [
   expiry,
   claimsOfDisk,
   clocks,
-  conflictsOnRecord,
-  laterWrites,
+  conflicts,
   notifications,
   presence,
 ]

@@ -1,19 +1,20 @@
-/** A notification was sent for each case that is open at the end, and exactly once if there were no faults. */
-import type { Case } from '../../../src/conflicts/record/case.ts'
-import { jobNames, roundOf, type TriageState } from '../../../src/conflicts/record/triage.ts'
-import type { Host } from '../../../packages/testing/sim/node-driver.ts'
+/** A notification was sent for each conflict that is open at the end, and once per incident if there were no faults. */
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
-import { casesOf } from './conflicts-on-record.ts'
+import { openConflicts } from './conflicts.ts'
 
 /** Smaller clock errors do not change which node sends the notification. */
 const aboutRightMs = 1_000
 
 export function notifications(context: CheckerContext): Checker {
+  const notified = new Set<string>()
   const counts = new Map<string, number>()
   return {
-    notified: (_, { space, id, name }) => {
-      const about = `${space} ${id} ${name}`
-      counts.set(about, (counts.get(about) ?? 0) + 1)
+    notified: (_, { space, id, name, about = [] }) => {
+      notified.add(`${space} ${id}`)
+      for (const mark of about) {
+        const incident = `${space} ${id} ${name} ${mark}`
+        counts.set(incident, (counts.get(incident) ?? 0) + 1)
+      }
     },
     pendingWork: () => {
       if (!context.options.rules || !context.options.notifies) return undefined
@@ -21,10 +22,10 @@ export function notifications(context: CheckerContext): Checker {
         context
           .holders(name)
           .slice(0, 1)
-          .flatMap((host) => [...openCases(host, name)]),
+          .flatMap((host) => openConflicts(host, name)),
       )
-      const untold = open.find(({ triage }) => !triage.notifications.some(({ state }) => state === 'done'))
-      return untold && `nobody was told of conflict ${untold.known.id.slice(0, 8)}`
+      const untold = open.find((conflict) => !conflict.notifications.some(({ state }) => state === 'done'))
+      return untold && `nobody was told of conflict ${untold.id.slice(0, 8)}`
     },
     quiescent: () => {
       const { options } = context
@@ -32,35 +33,19 @@ export function notifications(context: CheckerContext): Checker {
       if (!options.rules || !options.notifies || context.cloned || context.corrupt) return
       for (const name of context.spaceNames) {
         for (const host of context.holders(name)) {
-          for (const { known } of openCases(host, name)) {
-            const about = `${name} ${known.id} ${jobNames.notify(0, roundOf(known))}`
+          for (const { id, rule } of openConflicts(host, name)) {
             context.count('conflict: open, and somebody was told')
-            if (counts.has(about)) continue
-            context.violate('told', `node ${host.index}: nobody was notified of ${known.rule} ${known.id.slice(0, 8)}`)
+            if (notified.has(`${name} ${id}`)) continue
+            context.violate('told', `node ${host.index}: nobody was notified of ${rule} ${id.slice(0, 8)}`)
           }
         }
       }
       if (!isCalm(context)) return
       for (const [about, times] of counts) {
         context.count('conflict: told where nothing goes wrong')
-        if (times > 1) context.violate('told', `${about.slice(0, 40)} was sent ${times} times`)
+        if (times > 1) context.violate('told', `${about} was sent ${times} times`)
       }
     },
-  }
-}
-
-interface OpenCase {
-  readonly known: Case
-  readonly triage: TriageState
-}
-
-/** The open cases, as that node sees them. */
-export function* openCases(host: Host, name: string): Generator<OpenCase> {
-  const space = host.replica?.find(name)
-  const conflicts = host.current?.machine.conflicts
-  if (space === undefined || conflicts === undefined) return
-  for (const known of casesOf(host, space)) {
-    if (known.state === 'open') yield { known, triage: conflicts.cases(space).triage(known, host.nowMs) }
   }
 }
 
