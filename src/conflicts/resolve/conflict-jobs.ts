@@ -75,7 +75,7 @@ interface TrackedConflict {
    * rendezvous hash order.
    */
   readonly waits: Map<string, number>
-  /** Wall-clock time at which the conflict was first checked. */
+  /** Wall-clock time at which the conflict was first checked with its present values. */
   seenMs: number | undefined
   /** When the disputed values last changed. Infinity until the check that follows the change. */
   changedAtMs: number
@@ -191,14 +191,18 @@ export class ConflictJobs {
   /** Schedules a check of a conflict whose record has changed, or that has ended. */
   examine(space: Space, id: string): void {
     const hasWork = !this.isIdle(space) || actionTasks(ConflictRecord.read(space, id)).length > 0
-    if (hasWork) this.#watch(space, id)
+    if (hasWork || this.#tracked.has(`${space.id} ${id}`)) this.#watch(space, id)
   }
 
   /** Schedules a check of an open conflict that was evaluated again. `isNew` if its disputed values have changed. */
   changed(space: Space, id: string, isNew: boolean): void {
-    if (this.isIdle(space)) return
-    // The time of the change is taken at the next check, which is when the clock is read.
-    if (isNew) this.#track(space, id).changedAtMs = Infinity
+    if (this.isIdle(space) && !this.#tracked.has(`${space.id} ${id}`)) return
+    if (isNew) {
+      // Both times are taken at the next check, which is when the clock is read.
+      const subject = this.#track(space, id)
+      subject.changedAtMs = Infinity
+      subject.seenMs = undefined
+    }
     this.#watch(space, id)
   }
 
@@ -338,7 +342,8 @@ export class ConflictJobs {
 
   /**
    * Ensures that the task for a resolver or action exists; any node may add it. If no live node starts the task, sets
-   * the job's status to `missing`. Returns when to check next, or Infinity if no check is scheduled.
+   * the job's status to `missing`. If a resolver's task has ended without an outcome, sets it to `failed`, so that later
+   * policies need not wait. Returns when to check next, or Infinity if no check is scheduled.
    */
   #ensureTask(
     subject: TrackedConflict,
@@ -353,15 +358,17 @@ export class ConflictJobs {
     const phase = existing && phaseOf(existing).kind
     if (phase === 'open' || phase === 'running') this.#config.externalTasks(space)
     const jobStatus = readJobStatus(conflict, name)
-    if (isTerminal(jobStatus) || phase === 'done' || phase === 'cancelled' || phase === 'escalated') return Infinity
+    const hasEnded = phase === 'done' || phase === 'cancelled' || phase === 'escalated'
+    if (isTerminal(jobStatus) || (hasEnded && task.kind === 'action')) return Infinity
     if (phase === 'running') return nowMs + missingMs
-    const extraMs = existing === undefined ? 0 : missingMs
+    const extraMs = existing === undefined || hasEnded ? 0 : missingMs
     const turnMs = this.#turnAt(subject, `${name} ${existing?.attempts.length}`, id, nowMs, nowMs) + extraMs
     if (turnMs > nowMs) return turnMs
     const rejection = tryWrite(() => {
       this.#config.replica.transact(space, { nowMs: wallMs, ...writer }, (change) => {
         if (existing === undefined) return addExternalTask(taskEntry(change, space, externalTaskKey(task)), task)
-        const update: JobStatusUpdate = { name, node: this.#config.node, state: 'missing', result: task.name }
+        const state = hasEnded ? 'failed' : 'missing'
+        const update: JobStatusUpdate = { name, node: this.#config.node, state, result: task.name }
         setJobStatus(this.#config.conflicts(space).decisions.writerOf(change, conflict), update)
       })
     })
@@ -383,6 +390,8 @@ export class ConflictJobs {
     const { name } = job
     const { node } = this.#config
     const jobStatus = readJobStatus(conflict, name)
+    // A later incident has a job of the same name, for which this node must wait for its turn again.
+    if (jobStatus !== undefined) waits.delete(name)
     if (isTerminal(jobStatus)) return Infinity
     const dueMs = Math.max(atMs, this.#backoffs.get(jobKey(job))?.untilMs ?? -Infinity)
     if (dueMs > nowMs) return dueMs
@@ -396,7 +405,6 @@ export class ConflictJobs {
     // gets its own timer, so that its wait starts from zero.
     const wait = jobStatus === undefined ? name : `${name} ${jobStatus.node}`
     if (jobStatus !== undefined && !this.#isLost(space, jobStatus, wallMs)) {
-      waits.delete(name)
       waits.delete(wait)
       return nowMs + graceMs
     }
@@ -463,8 +471,11 @@ export class ConflictJobs {
     let batch = 0
     for (const [name, spaceJobs] of Map.groupBy(jobs, ({ space }) => space)) {
       const space = replica.find(name)
-      if (space === undefined) continue
-      const owned = spaceJobs.filter((job) => this.#readStatus(space, job.id, job.name)?.node === node)
+      if (space === undefined) {
+        this.release(spaceJobs)
+        continue
+      }
+      const owned = spaceJobs.filter((job) => this.#readStatus(space, job)?.node === node)
       if (state === undefined) this.#backOff(owned, wallMs + this.#clockOffsetMs)
       for (let at = 0; at < owned.length; at += limits.conflictsPerDelta) {
         const chunk = owned.slice(at, at + limits.conflictsPerDelta)
@@ -472,10 +483,8 @@ export class ConflictJobs {
       }
       // Remove the jobs from `#inProgress` only after their outcome is written. If the write throws, the jobs stay
       // listed, which prevents this node from running them again.
-      for (const job of spaceJobs) {
-        this.#inProgress.delete(jobKey(job))
-        this.examine(space, job.id)
-      }
+      this.release(spaceJobs)
+      for (const job of spaceJobs) this.examine(space, job.id)
     }
     return batch
   }
@@ -499,21 +508,27 @@ export class ConflictJobs {
     }
   }
 
-  /** Forgets jobs that this node has claimed but no longer owns, so that it can claim them for a later incident. */
+  /** Forgets jobs that this node has claimed but no longer owns. The job of a later incident is kept. */
   release(jobs: readonly ConflictJob[]): void {
-    for (const job of jobs) this.#inProgress.delete(jobKey(job))
+    for (const job of jobs) {
+      const { about } = this.#inProgress.get(jobKey(job)) ?? {}
+      if (about?.some((mark) => job.about?.includes(mark)) !== false) this.#inProgress.delete(jobKey(job))
+    }
   }
 
   /** Reports whether this node still owns the job and should run it now. */
   isOwn(job: ConflictJob): boolean {
     const space = this.#config.replica.find(job.space)
-    const jobStatus = space && this.#readStatus(space, job.id, job.name)
+    const jobStatus = space && this.#readStatus(space, job)
     return jobStatus?.state === 'taken' && jobStatus.node === this.#config.node && this.#inProgress.has(jobKey(job))
   }
 
-  #readStatus(space: Space, id: string, name: string): JobStatus | undefined {
+  /** Returns undefined if the incident of the job is over. The status of that name then belongs to a later one. */
+  #readStatus(space: Space, { id, name, about }: ConflictJob): JobStatus | undefined {
     const conflict = this.#config.conflicts(space).index.read(id)
-    return conflict && readJobStatus(conflict, name)
+    return conflict === undefined || (about !== undefined && !conflict.hasAnyOf(about))
+      ? undefined
+      : readJobStatus(conflict, name)
   }
 
   #claim(space: Space, claims: readonly JobClaim[], nowMs: number, wallMs: number): void {

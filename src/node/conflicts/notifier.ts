@@ -276,7 +276,7 @@ export class ConflictNotifier {
     // A job whose conflict has ended, or that another node has taken over, is only released.
     if (own.length < jobs.length) machine.release(jobs.filter((job) => !own.includes(job)))
     if (target === undefined || own.length === 0) return
-    // Remove duplicates: a conflict that was closed and reopened while its notification was queued has two jobs.
+    // Remove duplicates: a conflict whose strictest rule changed while its notification was queued has two jobs.
     const byId = new Map(own.map((job) => [job.id, job]))
     const conflicts = [...byId.values()].flatMap((job) => this.#evidence(job) ?? []).filter(needsNotification)
     await this.#runJobs(target.name, own, async (signal) => {
@@ -294,7 +294,7 @@ export class ConflictNotifier {
               dedupKey: digestOf([conflict.id, own[0]?.about ?? []]),
               conflict: await this.#viewOf(conflict),
             }
-          : { event: 'conflicts', ...about, ...summarize(own[0] as ConflictJob, conflicts) }
+          : { event: 'conflicts', ...about, ...summarize(own, conflicts) }
       // Stop retrying once the circuit breaker opens or this node no longer owns the jobs. Another node may be able to
       // reach the target.
       const shouldRetry = (): boolean => !target.caller.isBreakerOpen && own.some((job) => machine.isOwn(job))
@@ -400,13 +400,14 @@ function chatText(conflicts: readonly Conflict[]): string {
 
 /** The summary of several conflicts of one kind. */
 function summarize(
-  { rule, group }: ConflictJob,
+  jobs: readonly ConflictJob[],
   conflicts: readonly Conflict[],
 ): Pick<NotificationBody & { readonly event: 'conflicts' }, 'dedupKey' | 'rule' | 'group' | 'count' | 'conflicts'> {
   const summaries = conflicts.map(({ space, id, description, severity, keys, duplicateRisk, dueAt }) => {
     return { space, id, description, severity, keys, duplicateRisk, dueAt }
   })
-  const dedupKey = digestOf(conflicts.map(({ id }) => id).sort())
+  const { rule, group } = jobs[0] as ConflictJob
+  const dedupKey = digestOf(jobs.map(({ id, about = [] }) => digestOf([id, about])).sort())
   return { dedupKey, rule, group, count: conflicts.length, conflicts: summaries }
 }
 
