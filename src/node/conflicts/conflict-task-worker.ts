@@ -133,6 +133,12 @@ export class ConflictTaskWorker {
       const seconds = (performance.now() - startMs) / 1000
       this.#onReport({ kind, name: callee.name, outcome, count: 1, seconds, ...(error !== undefined && { error }) })
     }
+    if (kind === 'resolve') {
+      const { index } = this.#node.machine.conflicts.of(space)
+      if (!index.isComplete) return { laterMs: pauseMs }
+      // Delivery is causal, so this node has every write that the task is about. Another signature is a later one.
+      if (index.open(conflict)?.signature !== key) return { result: null }
+    }
     try {
       const result = await {
         compensate: () => this.#run(space, callee, conflict, key),
@@ -181,10 +187,7 @@ export class ConflictTaskWorker {
 
   async #callResolver(space: Space, { name, endpoint }: Callee, id: string, signature: string): Promise<null> {
     const { index } = this.#node.machine.conflicts.of(space)
-    const asked = index.open(id)
-    // A node that lags, or is ahead, has other values in dispute than those that the task is about.
-    if (asked === undefined && index.read(id) !== undefined) return null
-    if (asked?.signature !== signature) throw new Error('the conflict has changed, or has not reached this node')
+    const asked = index.open(id) as DerivedConflict
     const passages = passagesOfConflict(ruleView(space), asked)
     const conflict = await this.#view(space, asked)
     const body: ResolverBody = { event: 'resolve', resolver: name, conflict, passages }
