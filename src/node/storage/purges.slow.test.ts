@@ -12,6 +12,12 @@ import { conflictFleet, until } from '../../../test/support/node/conflicts/node-
 import { defineSpace } from '../api/define-space.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinNode } from '../node.ts'
+import { partitionedFleet } from '../../../test/support/transport/partition.test-kit.ts'
+import type { SpaceHandle } from '../api/space-handle.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
+import { recordKey } from '../../conflicts/system-keys.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import type { Choice } from '../../conflicts/record/choice.ts'
 
 interface Piece {
   readonly origin: never
@@ -30,7 +36,13 @@ function written(node: SkeinNode): Piece[] {
   return pieces
 }
 
-test('[PU5] a finding that is not yet recorded in a case does not retain purged values', async () => {
+async function storedText(node: SkeinNode): Promise<string> {
+  await node.flush()
+  const pages = await Array.fromAsync(node.store.range({ gte: Uint8Array.of(0), lt: Uint8Array.of(255) }))
+  return Buffer.concat(pages.flat(2) as Uint8Array[]).toString('latin1')
+}
+
+test('[PU5] a purge that arrives with the rival value leaves no conflict and no copy', async () => {
   const store = openMemoryStore()
   const { open } = conflictFleet({
     store: () => store,
@@ -52,22 +64,99 @@ test('[PU5] a finding that is not yet recorded in a case does not retain purged 
       expect(node.replica.receive(node.replica.open('s'), { origin, seq }, body, Date.now())).toBe('applied')
     }
   }
-  // Deliver both in one step, so that no case is written in between.
+  // Deliver both in one step, so that nothing is evaluated in between.
   receive(before)
   receive(after)
   await until(() => (space.purged('t').done.includes(node.id) ? true : undefined))
-  await until(() => (node.conflicts.openIndex.on('s', 'u').length > 0 ? true : undefined))
-  await node.flush()
+  await until(() => (space.record('u').get().conflicts.length > 0 ? true : undefined))
   const conflicts = await Array.fromAsync(node.conflicts.list({ state: 'all' }))
   expect(JSON.stringify(conflicts)).not.toContain('secret-of-right')
   expect(conflicts.map(({ keys }) => keys)).toEqual([['u']])
-  using rows = store.snapshot()
-  let text = ''
-  for await (const page of rows.range({ gte: Uint8Array.of(0), lt: Uint8Array.of(255) })) {
-    for (const [, row] of page) text += Buffer.from(row).toString('latin1')
-  }
+  const text = await storedText(node)
   expect(text).toContain('harmless')
   expect(text).not.toContain('secret-of-right')
+})
+
+const rules = [
+  { rule: 'unique', prefix: 'user/', field: 'mail' },
+  { rule: 'effect', prefix: 'pay/', receipt: 'receipt', key: 'order' },
+] as const
+
+/** Each incident leaves the word `secret` in the listed entries only. */
+const incidents: Record<
+  string,
+  { keys: readonly string[]; write(space: SpaceHandle, side: number): unknown; choice: Choice }
+> = {
+  'rival values': {
+    keys: ['card'],
+    write: (space, side) => space.record('card').set({ number: `secret ${side}` }),
+    choice: { kind: 'pick', side: 'agent-0' },
+  },
+  'overlapping edits': {
+    keys: ['plan'],
+    write: (space, side) => space.text('plan').replace('Monday', `secret ${side}`),
+    choice: { kind: 'keep-both' },
+  },
+  'a duplicate value': {
+    keys: ['user/0', 'user/1'],
+    write: (space, side) => space.record(`user/${side}`).set({ mail: 'secret' }),
+    choice: { kind: 'keep-both' },
+  },
+  'an overwritten receipt': {
+    keys: ['pay/0'],
+    write: (space, side) => {
+      if (side === 1) return
+      for (const receipt of ['secret 1', 'secret 2']) space.record('pay/0').set({ order: 'secret', receipt })
+    },
+    choice: { kind: 'keep-both' },
+  },
+}
+
+test.each(
+  Object.keys(incidents).flatMap(
+    (name) =>
+      [
+        [name, 'open'],
+        [name, 'closed'],
+      ] as const,
+  ),
+)('[PU5] a purge erases %s from every node while the conflict is %s', async (name, state) => {
+  const { keys, write, choice } = incidents[name]!
+  const { nodes, partition, heal } = await partitionedFleet(2)
+  const [node] = nodes as [SkeinNode]
+  node.space('s', defineSpace({ rules })).text('plan').insert(0, 'Deploy on Monday.')
+  await heal()
+  partition([0])
+  for (const [side, each] of nodes.entries()) write(each.space('s'), side)
+  await heal()
+  const { id, revision } = await vi.waitUntil(async () => (await Array.fromAsync(node.conflicts.list()))[0], 20_000)
+  if (state === 'open') node.conflicts.ack(id)
+  else expect(node.conflicts.resolve(id, { revision, choice }).result).toBe('closed')
+  await heal()
+  for (const key of keys) await node.space('s').purge(key)
+  await until(() => keys.every((key) => node.space('s').purged(key).done.length === 2) || undefined)
+  for (const each of nodes) {
+    expect((await storedText(each)).match(/.{0,80}secret.{0,20}/gs)).toBeNull()
+    expect(await Array.fromAsync(each.conflicts.list({ state: 'all' }))).toEqual([])
+  }
+})
+
+test('[PU5] a purge erases the values that a deleted record has left in the log', async () => {
+  const { nodes, partition, heal } = await partitionedFleet(2)
+  const [node] = nodes as [SkeinNode]
+  node.space('s').flag('ready').enable()
+  await heal()
+  partition([0])
+  for (const [side, each] of nodes.entries()) incidents['rival values']!.write(each.space('s'), side)
+  await heal()
+  await node.conflicts.resolveAll({ choice: { kind: 'keep-last' } })
+  const [{ id }] = (await Array.fromAsync(node.conflicts.list({ state: 'closed' }))) as [Conflict]
+  const space = node.replica.open('s')
+  node.replica.transact(space, { nowMs: Date.now(), agent: 'skein', reason: 'retention' }, (change) =>
+    change.delete(space.entry(recordKey(id)), typeOf),
+  )
+  await node.space('s').purge('card')
+  expect(await storedText(node)).not.toContain('secret')
 })
 
 test('[PU6] invalid records of purges are ignored', async () => {

@@ -24,6 +24,7 @@ import { removeDroppedIndexes } from '../conflicts/secondary-index-builder.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
+import { conflictId } from '../../conflicts/conflict.ts'
 import { ConflictRecord, recordType } from '../../conflicts/record/conflict-record.ts'
 
 export const purgeReport = object(
@@ -85,7 +86,9 @@ export class Purges implements NodeHooks {
   async purge(space: Space, key: string, reason: string | undefined, agent: string): Promise<PurgeReport> {
     const node = this.#node
     node.checkWritable()
-    const others: string[] = []
+    // The log may still have a record that retention has deleted.
+    const own = (['entry', 'claim'] as const).map((kind) => recordKey(conflictId(space.id, [kind, key])))
+    const others = [...own]
     const rescues: string[] = []
     const read = (entry: StoredEntry): { readonly id: string; readonly isAboutKey: boolean } => {
       const id = recordIdOf(entry.key) ?? ''
@@ -93,7 +96,7 @@ export class Purges implements NodeHooks {
     }
     for await (const { id, isAboutKey } of node.scans.entries(space, recordPrefix, '', read)) {
       if (space.mayHold(rescuedPrefix + id) && hasRescued(space.entry(rescuedPrefix + id), key)) rescues.push(id)
-      else if (isAboutKey) others.push(recordKey(id))
+      else if (isAboutKey && !own.includes(recordKey(id))) others.push(recordKey(id))
     }
     for (const id of rescues) {
       // Reject the purge if this conflict still holds undecided values that were rescued from a deleted space. Those
