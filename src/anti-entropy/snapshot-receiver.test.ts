@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { limits } from '../base/limits.ts'
 import type { Prng } from '../base/prng.ts'
 import { counter } from '../crdt/types/counter.ts'
@@ -78,13 +78,15 @@ describe('snapshot transfer', () => {
     for (const member of [a, b]) member.write('conflict', register, 'set', { value: member.node })
     fleet.link(a, b)
     fleet.pass(5000)
-    const merged: string[] = []
-    c.space.observer = { merged: ({ key, isCopy }) => void (isCopy || merged.push(key)) }
+    const changed: string[] = []
+    c.replica.shared.entryMerged = (_, { key }) => void changed.push(key)
+    using copies = vi.spyOn(c.space, 'copyEntry')
     fleet.link(a, c)
     fleet.pass(5000)
     expect(differences(fleet)).toEqual([])
     expect(c.events).toEqual([])
-    expect(merged).toEqual(['conflict', 'expiring', 'large'])
+    const copied = copies.mock.calls.map(([{ key }]) => key)
+    expect(changed.filter((key) => !copied.includes(key))).toEqual(['conflict', 'expiring', 'large'])
     expect(c.space.entries.count).toBe(34)
     expect(rowsIn(c.rows, table.expiry)).toBe(1)
     expect(rowsIn(c.rows, table.chunk)).toBeGreaterThan(1)

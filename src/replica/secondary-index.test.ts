@@ -26,7 +26,7 @@ const byValue: IndexDefinition = {
 const ignore = (): void => undefined
 const observer: IndexObserver = {
   indexed: ignore,
-  existenceChanged: ignore,
+  entryRemoved: ignore,
   built: ignore,
   scanNeeded: ignore,
   hasBacklog: false,

@@ -55,18 +55,13 @@ class Node {
     const report = (...what: unknown[]): void => void this.reports.push(what)
     const observer = {
       indexed: (_: unknown, key: string, change: unknown) => report(key, change),
-      existenceChanged: report,
+      entryRemoved: report,
       built: () => undefined,
       scanNeeded: () => report('scan needed'),
       hasBacklog: false,
     }
     this.space.indexes.define(indexes, observer, this.#starts === 1)
-    this.space.observer = {
-      merged: ({ key, cells }) => {
-        for (const { type, path, mine, theirs, merged } of cells)
-          report(key, type, path, [mine, theirs, merged].map(plain))
-      },
-    }
+    this.replica.shared.entryMerged = (_, entry, seen) => report(entry.key, entry.types(), seen)
   }
 
   commit(): void {

@@ -1,7 +1,6 @@
 /** Mistakes in a space definition. Each must fail to compile, and must also be rejected at run time. */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { defaultRules } from '../../conflicts/rule-set.ts'
 import { defineSpace } from './define-space.ts'
 
 const values = [['paid', 'cancelled']]
@@ -40,7 +39,7 @@ test('a rule must name fields that the schemas of its keys have', () => {
   ).toThrow('rules[0].field must name a field of a schema for the prefix order/, not staus. Did you mean status?')
   expect(() =>
     // @ts-expect-error Misspelt field.
-    defineSpace({ schemas, rules: [...defaultRules, { rule: 'effect', prefix: 'order/7', receipt: 'reciept' }] }),
+    defineSpace({ schemas, rules: [{ rule: 'delete' }, { rule: 'effect', prefix: 'order/7', receipt: 'reciept' }] }),
   ).toThrow('Did you mean receipt?')
   expect(() =>
     // @ts-expect-error A field of another prefix.
@@ -60,12 +59,18 @@ test('a rule may name a field of any schema under its prefix, and any field wher
   const { rules } = defineSpace({
     schemas,
     rules: [
-      ...defaultRules,
       { rule: 'field', name: 'orders', prefix: 'order/', fields: ['status', 'note'] },
       { rule: 'effect', prefix: 'ledger/', receipt: 'payment' },
       { rule: 'unique', prefix: 'other/', field: 'whatever' },
-      { rule: 'stale', prefix: 'any/', field: 'whatever' },
+      { rule: 'bound', prefix: 'any/', max: 1, field: 'whatever' },
     ],
   })
-  expect(rules?.rules).toHaveLength(defaultRules.length + 4)
+  expect(rules?.declared).toHaveLength(4)
+})
+
+test('only a default rule can be disabled, and lastWriteWins must name fields of the schema', () => {
+  // @ts-expect-error Not a default rule.
+  expect(() => defineSpace({ disable: ['unique'] })).toThrow('disable[0] must be')
+  expect(() => defineSpace({ schema: Order, lastWriteWins: ['staus'] })).toThrow('Did you mean status?')
+  expect(defineSpace({ schema: Order, lastWriteWins: ['status'] }).rules?.lastWriteWins).toEqual(['status'])
 })

@@ -13,27 +13,48 @@ import type { ConflictGap } from './conflicts-api.ts'
 import { conflictFleet, tasks, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
 import { defineSpace } from '../api/define-space.ts'
 import type { SkeinNode } from '../node.ts'
-import { OpenConflictIndex } from './open-conflict-index.ts'
-import { SpaceCases } from '../../conflicts/resolve/space-cases.ts'
+import { Decisions } from '../../conflicts/resolve/decisions.ts'
+import { Evaluator } from '../../conflicts/detect/evaluator.ts'
+import { partitionedFleet } from '../../../test/support/transport/partition.test-kit.ts'
+import type { SpaceHandle } from '../api/space-handle.ts'
 
 const { clash, open } = conflictFleet({
   store: openMemoryStore,
   transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
 })
 
+/** Two nodes, with the agents `agent-0` and `agent-1`. `collide` runs `write` on both during a partition, in that order. */
+async function partitionedPair(): Promise<{
+  readonly nodes: readonly [SkeinNode, SkeinNode]
+  readonly collide: (write: (space: SpaceHandle, side: number) => unknown) => Promise<void>
+}> {
+  const { nodes, partition, heal } = await partitionedFleet(2)
+  nodes[0]?.space('s').flag('ready').enable()
+  const collide = async (write: (space: SpaceHandle, side: number) => unknown): Promise<void> => {
+    await heal()
+    partition([0])
+    for (const [side, node] of nodes.entries()) {
+      write(node.space('s'), side)
+      // The next side's writes must have later timestamps.
+      const nowMs = Date.now()
+      await until(() => Date.now() > nowMs + 1 || undefined)
+    }
+    await heal()
+  }
+  return { nodes: nodes as [SkeinNode, SkeinNode], collide }
+}
+
 test('[M9] a decision on one node closes the conflict on all nodes', async () => {
   const [left, right, conflict] = await clash()
-  expect(conflict).toMatchObject({ kind: 'field', state: 'open', subject: ['t-1', 2, []] })
+  expect(conflict).toMatchObject({ kind: 'field', state: 'open', keys: ['t-1'] })
   const there = await until(() => right.conflicts.get(conflict.id))
-  expect(there.branches.map(({ agent }) => agent).sort()).toEqual(['agent-a', 'agent-b'])
+  expect(there.sides.map(({ agent }) => agent).sort()).toEqual(['agent-a', 'agent-b'])
   const [listed] = await Array.fromAsync(right.conflicts.list({ space: 's', rule: 'field' }))
   expect(listed?.id).toBe(conflict.id)
-  const branch = there.branches.find(({ agent }) => agent === 'agent-a')?.dot
-  if (branch === undefined) throw new Error('no branch')
   const changes = [left, right].map((node) => node.space('s').watch().next())
   const receipt = right.conflicts.resolve(conflict.id, {
     revision: there.revision,
-    choice: { kind: 'pick', branch },
+    choice: { kind: 'pick', side: 'agent-a' },
     agent: 'person-1',
     reason: 'asked',
   })
@@ -49,24 +70,46 @@ test('[M9] a decision on one node closes the conflict on all nodes', async () =>
   expect(await Array.fromAsync(left.conflicts.list())).toEqual([])
   expect(await Array.fromAsync(left.conflicts.list({ state: 'all' }))).toHaveLength(1)
   expect(await left.conflicts.stats()).toMatchObject([
-    { space: 's', open: 0, closed: 1, pending: 0, rulesVersion: 1, rules: ['field', 'effect'], notEvaluated: [] },
+    {
+      space: 's',
+      open: 0,
+      closed: 1,
+      pending: 0,
+      rulesVersion: 1,
+      rules: ['field', 'effect', 'delete', 'claim', 'stale', 'text'],
+      notEvaluated: [],
+    },
   ])
 })
 
-test('a watch reports an open conflict without decoding its case', async () => {
-  const [left, right] = await clash()
-  // Wait until the case is written, and no longer only a pending finding.
-  await expect.poll(async () => (await left.conflicts.stats())[0]?.pending).toBe(0)
-  await expect.poll(async () => (await right.conflicts.stats())[0]?.pending).toBe(0)
+test('a watch reports an open conflict without evaluating it again', async () => {
+  const [left] = await clash()
   const space = left.space('s')
   await using watch = space.watch({ prefix: 't-1' })
-  // The write ends the concurrency, but the case stays open until the entry has been unchanged for a second.
-  space.record('t-1').set({ status: 'done' })
-  const read = vi.spyOn(SpaceCases.prototype, 'read')
-  onTestFinished(() => read.mockRestore())
-  const next = watch.next()
-  expect(read).not.toHaveBeenCalled()
-  expect((await next).value).toMatchObject({ key: 't-1', conflict: true })
+  space.record('t-1').set({ note: 'the status is still in dispute' })
+  await expect.poll(async () => (await left.conflicts.stats())[0]?.pending).toBe(0)
+  using evaluate = vi.spyOn(Evaluator.prototype, 'evaluate')
+  expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: true })
+  expect(evaluate).not.toHaveBeenCalled()
+})
+
+test('[M9] a conflict that is overwritten is gone, and a later one on the entry has the same id', async () => {
+  const { nodes, collide } = await partitionedPair()
+  const [node] = nodes
+  const events = node.conflicts.watch()
+  const next = async (): Promise<unknown> => (await events.next()).value
+  await collide((space) => space.record('t').set({ status: space.agent }))
+  const { id } = (await next()) as ConflictEvent
+  const { revision = '' } = node.conflicts.get(id) ?? {}
+  await node.conflicts.ack(id).durable
+  expect(await next()).toMatchObject({ change: 'acknowledged', local: true })
+  node.space('s').record('t').set({ status: 'agreed' })
+  expect(node.conflicts.get(id)).toBeUndefined()
+  expect(() => node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })).toThrow('has ended')
+  expect(await next()).toMatchObject({ id, change: 'closed', local: false })
+  await collide((space) => space.record('t').set({ status: space.agent }))
+  expect(await next()).toMatchObject({ id, change: 'opened' })
+  expect(node.conflicts.get(id)).toMatchObject({ stage: 'open', acknowledged: undefined })
 })
 
 test('[M9] spaces with equal deltas have different conflicts', async () => {
@@ -189,68 +232,132 @@ test('[M27] the audit log of each node is complete and intact', async () => {
 test('[M9] open conflicts are counted by rule, with the age of the oldest', async () => {
   const [left, right, { id, revision, raisedAt }] = await clash()
   for (const node of [left, right]) {
-    await until(() => (node.conflicts.openIndex.byRule().get('field') === 1 ? true : undefined))
-    expect(node.conflicts.openIndex.oldest().get('medium')).toBeGreaterThanOrEqual(raisedAt - 1000)
+    await until(() => (node.conflicts.counts.byRule().get('field') === 1 ? true : undefined))
+    expect(node.conflicts.counts.oldest().get('medium')).toBeGreaterThanOrEqual(raisedAt - 1000)
   }
   left.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'a test' })
-  await until(() => (right.conflicts.openIndex.byRule().size === 0 ? true : undefined))
-  expect(left.conflicts.openIndex.byRule().size).toBe(0)
+  await until(() => (right.conflicts.counts.byRule().size === 0 ? true : undefined))
+  expect(left.conflicts.counts.byRule().size).toBe(0)
 })
 
-/** Raises conflicts on a single node: each of these entries is written based on a plan that has since changed. */
-function outdated(node: SkeinNode, keys: readonly string[]): void {
-  const space = node.space('s', defineSpace({ version: 1, rules: [{ rule: 'stale', field: 'basedOn' }] }))
-  space.record('plan').set({ state: 'go' })
-  const { version } = space.record('plan').get()
-  space.record('plan').set({ state: 'stop' })
-  for (const key of keys) space.record(key).set({ basedOn: { plan: version } })
+/** Opens conflicts on a single node: each of these entries gets a second receipt. */
+function payTwice(node: SkeinNode, keys: readonly string[]): void {
+  const space = node.space('s', tasks)
+  for (const key of keys) for (const receipt of ['r1', 'r2']) space.record(`refund-${key}`).set({ receipt })
 }
 
 test('[M9] listing open conflicts reads no closed ones and includes the latest changes', async () => {
   const node = await open('agent-a', [])
-  outdated(node, [])
-  await until(() => node.conflicts.openIndex.ids('s'))
-  outdated(node, ['a', 'b', 'c'])
+  payTwice(node, ['a', 'b', 'c'])
   const ids = async (): Promise<string[]> => (await Array.fromAsync(node.conflicts.list())).map(({ id }) => id)
-  const pending = node.machine.conflicts.cases(node.replica.open('s')).pending.toSorted()
-  const [first, second, third] = pending as [string, string, string]
-  // This writes the case, whose event has not been delivered yet.
-  node.conflicts.ack(second)
-  expect(await ids()).toEqual([first, second, third])
+  const [first, second, third] = (await ids()) as [string, string, string]
   for (const id of [first, third]) {
     const { revision = '' } = node.conflicts.get(id) ?? {}
     node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   }
-  const evidence = vi.spyOn(SpaceCases.prototype, 'evidence')
-  await until(() => (node.conflicts.openIndex.byRule().get('stale') === 1 ? true : undefined))
+  using evidence = vi.spyOn(Decisions.prototype, 'evidence')
   expect(await ids()).toEqual([second])
   expect(await node.conflicts.stats()).toMatchObject([{ open: 1, closed: 2 }])
-  expect(evidence.mock.calls.map(([id]) => id)).toEqual([second])
+  expect(evidence.mock.calls.map(([{ id }]) => id)).toEqual([second])
 })
 
-test('[M9] the open conflicts are known after the last search has ended', () => {
-  const openIndex = new OpenConflictIndex()
-  expect(openIndex.ids('s')).toBeUndefined()
-  const ends = [openIndex.search('s'), openIndex.search('s')] as const
-  ends[0]()
-  expect(openIndex.ids('s')).toBeUndefined()
-  ends[1]()
-  expect(openIndex.ids('s')).toEqual([])
-  for (const id of ['c', 'a', 'b']) openIndex.open('s', id, { rule: 'r', severity: 'low', sinceMs: 0, keys: [id] })
-  expect(openIndex.ids('s')).toEqual(['a', 'b', 'c'])
-  openIndex.remove('s', 'b')
-  expect(openIndex.ids('s')).toEqual(['a', 'c'])
-  openIndex.ended('s')
-  expect(openIndex.ids('s')).toBeUndefined()
-})
-
-test('[M9] purging an entry closes its conflicts', async () => {
+test('[M9] purging an entry ends its conflicts', async () => {
   const node = await open('agent-a', [])
-  outdated(node, ['a', 'b'])
-  await until(() => (node.conflicts.openIndex.byRule().get('stale') === 2 ? true : undefined))
-  await node.space('s').purge('a')
-  expect(node.conflicts.openIndex.byRule().get('stale')).toBe(1)
-  expect(node.space('s').record('plan').get().conflicts).toHaveLength(1)
+  payTwice(node, ['a', 'b'])
+  await until(() => (node.conflicts.counts.byRule().get('effect') === 2 ? true : undefined))
+  await node.space('s').purge('refund-a')
+  expect(node.conflicts.counts.byRule().get('effect')).toBe(1)
+  expect(node.space('s').record('refund-b').get().conflicts).toHaveLength(1)
+})
+
+test('[M9] resolveAll decides the conflicts that match, and says why others stay open', async () => {
+  const { nodes, collide } = await partitionedPair()
+  const [node, other] = nodes
+  const space = node.space('s')
+  // More than one flush holds.
+  const cards = Array.from({ length: 260 }, (_, at) => `card/${at}`)
+  space.record('card/deleted').set({ result: 'none' })
+  await collide((there, side) => {
+    for (const key of [...cards, 'order']) there.record(key).set({ result: there.agent, [there.agent]: true })
+    if (side === 0) there.delete('card/deleted')
+    else there.record('card/deleted').set({ result: 'late' })
+  })
+  expect(await node.conflicts.resolveAll({ prefix: 'card/', choice: { kind: 'keep-first' }, agent: 'ops' })).toEqual({
+    resolved: cards.length,
+    remaining: 1,
+    problems: [
+      {
+        space: 's',
+        id: space.record('card/deleted').get().conflicts[0],
+        message: expect.stringContaining('does not apply') as string,
+      },
+    ],
+  })
+  const openKeys = async (): Promise<string[]> =>
+    (await Array.fromAsync(other.conflicts.list())).flatMap(({ keys }) => keys).sort()
+  await expect.poll(openKeys).toEqual(['card/deleted', 'order'])
+  const card = { value: { result: 'agent-0', 'agent-0': true, 'agent-1': true }, concurrent: [] }
+  expect(cards.map((key) => other.space('s').record(key).get())).toMatchObject(cards.map(() => card))
+  const deletions = await other.conflicts.resolveAll({ choice: { kind: 'pick', side: 'deletion' } })
+  expect(deletions).toMatchObject({ resolved: 1, remaining: 1 })
+  expect(other.space('s').has('card/deleted')).toBe(false)
+})
+
+test('[M22] resolveAll leaves to the approvers what requires a person, and rejects invalid calls', async () => {
+  const node = await open('agent-a', [])
+  payTwice(node, ['a', 'b'])
+  node.space(
+    's',
+    defineSpace({ version: 2, rules: [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }], approvers: ['ops'] }),
+  )
+  const dismiss = { choice: { kind: 'dismiss' }, reason: 'test payments' } as const
+  for (const invalid of [
+    { reason: undefined },
+    { choice: { kind: 'pick' } },
+    { choice: { kind: 'write' } },
+    { state: 'all' },
+    { prefx: 'x' },
+  ]) {
+    const call = node.conflicts.resolveAll({ ...dismiss, agent: 'ops', ...invalid } as never)
+    await expect(call).rejects.toMatchObject({ code: 'invalid_argument' })
+  }
+  const problem = { message: expect.stringContaining('must be decided by a person') as string }
+  expect(await node.conflicts.resolveAll(dismiss)).toMatchObject({ resolved: 0, problems: [problem, problem] })
+  expect(await node.conflicts.resolveAll({ ...dismiss, agent: 'ops' })).toEqual({
+    resolved: 2,
+    remaining: 0,
+    problems: [],
+  })
+  expect(await node.conflicts.stats({ since: 0 })).toMatchObject([{ open: 0, closedBy: { person: 2 } }])
+})
+
+test('preview counts what rules would flag or hold, changes nothing, and agrees with the declaration', async () => {
+  const { nodes, collide } = await partitionedPair()
+  const [node] = nodes
+  const space = node.space('s')
+  for (const [at, mail] of ['a', 'a', 'b'].entries()) space.record(`user/${at}`).set({ mail, age: 100 * at })
+  await collide((there, side) => there.record('order').set({ status: side === 0 ? 'shipped' : 'cancelled' }))
+  const definition = defineSpace({
+    rules: [
+      { rule: 'unique', prefix: 'user/', field: 'mail', safe: 'hold' },
+      { rule: 'bound', prefix: 'user/', field: 'age', max: 150, safe: 'keep-last' },
+      { rule: 'exclusive', field: 'status', values: [['shipped', 'cancelled']] },
+    ],
+  })
+  const { root } = space.status()
+  const impacts = await node.conflicts.preview('s', definition)
+  expect(impacts.filter(({ flagged }) => flagged > 0)).toEqual([
+    { rule: 'unique', flagged: 2, held: 2 },
+    { rule: 'bound', flagged: 1, held: 0 },
+    { rule: 'exclusive', flagged: 1, held: 1 },
+    { rule: 'field', flagged: 1, held: 0 },
+  ])
+  const flagged = async (): Promise<string[]> =>
+    (await Array.fromAsync(node.conflicts.list())).map(({ rule, keys }) => `${rule} ${keys.join()}`).sort()
+  expect([space.status().root, await flagged()]).toEqual([root, ['field order']])
+  node.space('s', definition)
+  expect(await flagged()).toEqual(['bound user/2', 'exclusive order', 'unique user/0,user/1'])
+  await expect(node.conflicts.preview('none', definition)).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
 test('[M9] open conflicts are counted again after a restart, and the audit log continues', async () => {
@@ -263,12 +370,12 @@ test('[M9] open conflicts are counted again after a restart, and the audit log c
   await using other = await openNode({ memory: true, listen, agent: 'agent-b' })
   other.space('s').record('t-1').set({ status: 'done' })
   const joined = await openNode({ dir, agent: 'agent-a', join: other.status().addresses })
-  await until(() => (joined.conflicts.openIndex.byRule().get('field') === 1 ? true : undefined))
+  await until(() => (joined.conflicts.counts.byRule().get('field') === 1 ? true : undefined))
   const { next } = await joined.conflicts.verifyAudit()
   expect(next).toBeGreaterThan(1)
   await joined.close()
   await using again = await openNode({ dir, agent: 'agent-a' })
-  await until(() => (again.conflicts.openIndex.byRule().get('field') === 1 ? true : undefined))
+  await until(() => (again.conflicts.counts.byRule().get('field') === 1 ? true : undefined))
   const [conflict] = await Array.fromAsync(again.conflicts.list())
   if (conflict === undefined) throw new Error('no conflict')
   again.conflicts.ack(conflict.id)
@@ -292,19 +399,25 @@ test('[M2] a bound applies to the sum over a prefix, even after a restart', asyn
   left.space('s').counter('spent-a').incr(35)
   there.counter('spent-b').incr(35)
   const { id } = (await events.next()).value as ConflictEvent
-  expect(left.conflicts.get(id)).toMatchObject({ kind: 'bound', subject: ['spent-'], state: 'open' })
+  expect(left.conflicts.get(id)).toMatchObject({ kind: 'bound', keys: ['spent-a', 'spent-b'], state: 'open' })
 })
 
-test('[M2] a write is compared with the version that its writer had read', async () => {
-  const node = await open('agent-a', [])
-  const space = node.space('s', defineSpace({ version: 1, rules: [{ rule: 'stale', field: 'basedOn' }] }))
-  space.record('plan').set({ state: 'go' })
-  const { version } = space.record('plan').get()
-  space.record('mail-1').set({ basedOn: { plan: version } })
-  space.record('plan').set({ state: 'stop' })
-  space.record('mail-2').set({ basedOn: { plan: version } })
-  const conflicts = await Array.fromAsync(node.conflicts.list())
-  expect(conflicts.map(({ subject }) => subject)).toEqual([['mail-2', 'plan']])
+test('[M2] a write on a stale premise shows what its author read, and what was true by then', async () => {
+  const { nodes, collide } = await partitionedPair()
+  nodes[0].space('s').record('plan').set({ state: 'go' })
+  const { version } = nodes[0].space('s').record('plan').get()
+  const send = (space: SpaceHandle, key: string): unknown =>
+    space
+      .as({ basedOn: { plan: version } })
+      .record(key)
+      .set({ sent: true })
+  await send(nodes[0].space('s'), 'mail-1')
+  await collide((space, side) => (side === 0 ? space.record('plan').set({ state: 'stop' }) : send(space, 'mail-2')))
+  for (const node of nodes) {
+    const conflicts = await Array.fromAsync(node.conflicts.list())
+    expect(conflicts).toMatchObject([{ kind: 'stale', keys: ['mail-2', 'plan'] }])
+    expect(node.conflicts.get(conflicts[0]?.id ?? '')?.premises).toMatchObject([{ read: 'go', actual: 'stop' }])
+  }
 })
 
 test('[M10] system entries are hidden from listings, watches and handles', async () => {
@@ -375,13 +488,15 @@ test('[M9] invalid calls fail with their error codes', async () => {
     code: 'invalid_argument',
   })
   rejects(() => node.space('s', defineSpace({ rules: [{ rule: 'claim' }] })), 'invalid_argument')
-  rejects(() => defineSpace({ version: 2 }), 'invalid_argument')
+  rejects(() => defineSpace({ version: 0 }), 'invalid_argument')
   rejects(() => defineSpace({ rule: [] } as never), 'invalid_argument')
   rejects(() => node.space('s', { rules: [{ rule: 'claim' }] } as never), 'invalid_argument')
   rejects(() => node.space('s', { schema: { '~standard': {} } } as never), 'invalid_argument')
   node.space('s', defineSpace({ rules: [{ rule: 'claim' }], version: 2 }))
   node.space('s', tasks)
-  expect(await node.conflicts.stats()).toMatchObject([{ rulesVersion: 2, rules: ['claim'] }])
+  expect(await node.conflicts.stats()).toMatchObject([
+    { rulesVersion: 2, rules: ['claim', 'field', 'delete', 'stale', 'text'] },
+  ])
 })
 
 test('[M20] an application that declares older rules gets an error event', async () => {

@@ -14,7 +14,7 @@ import { SkeinNode } from '../node.ts'
 type Nodes = readonly [SkeinNode, SkeinNode, SkeinNode, SkeinNode]
 
 const soon = { timeout: 30_000 }
-const casesOf = (node: SkeinNode) => Array.fromAsync(node.conflicts.list({ state: 'all' }))
+const conflictsOf = (node: SkeinNode) => Array.fromAsync(node.conflicts.list({ state: 'all' }))
 
 async function contentOf(node: SkeinNode, space: string): Promise<Record<string, unknown>> {
   const entries = await Array.fromAsync(node.space(space).entries())
@@ -32,19 +32,19 @@ async function stores({ store }: SkeinNode, text: string): Promise<boolean> {
   return (await rowsOf(store)).some(([, value]) => Buffer.from(value).includes(text))
 }
 
-/** Waits until every node has exactly one case, the same one, that names these entries. */
-async function commonCase(nodes: readonly SkeinNode[], keys: readonly string[]): Promise<Conflict> {
+/** Waits until every node has exactly one conflict, the same one, that names these entries. */
+async function commonConflict(nodes: readonly SkeinNode[], keys: readonly string[]): Promise<Conflict> {
   const summaries = async () => {
-    const cases = await Promise.all(nodes.map(casesOf))
-    const revisions = new Set(cases.flat().map(({ id, revision }) => id + revision))
-    return { revisions: revisions.size, keys: cases.map((ofNode) => ofNode.map((conflict) => conflict.keys)) }
+    const conflicts = await Promise.all(nodes.map(conflictsOf))
+    const revisions = new Set(conflicts.flat().map(({ id, revision }) => id + revision))
+    return { revisions: revisions.size, keys: conflicts.map((ofNode) => ofNode.map((conflict) => conflict.keys)) }
   }
   await expect.poll(summaries, soon).toEqual({ revisions: 1, keys: nodes.map(() => [keys]) })
-  return (await casesOf(nodes[0] as SkeinNode))[0] as Conflict
+  return (await conflictsOf(nodes[0] as SkeinNode))[0] as Conflict
 }
 
 test.each(['live', 'reused'])(
-  '[M45] writes that the deleter had not seen become one case, and keep-both restores them: %s',
+  '[M45] writes that the deleter had not seen become one conflict, and keep-both restores them: %s',
   async (variant) => {
     const { nodes, partition, heal } = await partitionedFleet(4)
     const [a, , c, d] = nodes as Nodes
@@ -57,21 +57,22 @@ test.each(['live', 'reused'])(
     await c.space('s').record('result-2').set({ answer: 42 }).reached({ peers: 1 })
     await d.space('s').record('x').set({ note: 'unseen' }).reached({ peers: 1 })
     await heal()
-    const { id, revision, ...conflict } = await commonCase(nodes, ['result-2', 'x'])
-    expect(conflict).toMatchObject({ kind: 'deleted-space', state: 'open', canPick: false })
-    expect(conflict.branches.map(({ agent }) => agent)).toEqual(expect.arrayContaining(['agent-2', 'agent-3']))
+    const { id, revision, ...conflict } = await commonConflict(nodes, ['result-2', 'x'])
+    expect(conflict).toMatchObject({ kind: 'deleted-space', state: 'open' })
+    expect(conflict.sides.filter(({ canPick }) => canPick)).toEqual([])
+    expect(conflict.sides.map(({ agent }) => agent)).toEqual(expect.arrayContaining(['agent-2', 'agent-3']))
     for (const node of nodes) {
       expect(await contentOf(node, 's')).toEqual({ new: { v: 1 } })
       await expect.poll(() => stores(node, 'seen by the deleter'), soon).toBe(false)
     }
-    const current = (await casesOf(a))[0]?.revision ?? revision
-    const pick = { kind: 'pick', branch: conflict.branches[0]!.dot } as const
+    const current = (await conflictsOf(a))[0]?.revision ?? revision
+    const pick = { kind: 'pick', side: conflict.sides[0]!.name } as const
     expect(() => a.conflicts.resolve(id, { revision: current, choice: pick })).toThrow('must be keep-both')
     a.conflicts.resolve(id, { revision: current, choice: { kind: 'keep-both' } })
     await heal()
     for (const node of nodes) {
       expect(await contentOf(node, 's')).toEqual({ new: { v: 1 }, 'result-2': { answer: 42 }, x: { note: 'unseen' } })
-      expect(await casesOf(node)).toMatchObject([{ state: 'closed' }])
+      expect(await conflictsOf(node)).toMatchObject([{ state: 'closed' }])
     }
   },
   120_000,
@@ -93,7 +94,7 @@ test('[M45] restoring replaces no later write, and keeps values of any size and 
   b.space('s').list('list').insert(0, 'a', 'b')
   b.space('s').counter('sum').incr(3)
   await heal()
-  const { id, revision } = await commonCase(nodes, [...large.map(([key]) => key), 'list', 'sum', 'taken', 'typed'])
+  const { id, revision } = await commonConflict(nodes, [...large.map(([key]) => key), 'list', 'sum', 'taken', 'typed'])
   b.space('s').counter('sum').incr(4)
   b.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
   await heal()
@@ -118,12 +119,12 @@ test('[M45] rescued writes survive a second deletion that had not seen them, and
   await a.deleteSpace('s')
   await a.space('s').register('second').set(0).reached({ peers: 1 })
   partition([0])
-  await commonCase([b, c], ['late'])
+  await commonConflict([b, c], ['late'])
   await a.deleteSpace('s')
-  await expect.poll(async () => (partition([]), (await casesOf(a)).length), soon).toBe(1)
+  await expect.poll(async () => (partition([]), (await conflictsOf(a)).length), soon).toBe(1)
   await expect.poll(() => nodes.some(({ replica }) => replica.deletions.unrescued.size > 0), soon).toBe(false)
   await heal()
-  const { id, revision } = await commonCase(nodes, ['late'])
+  const { id, revision } = await commonConflict(nodes, ['late'])
   a.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'obsolete' })
   await heal()
   for (const node of nodes) {
@@ -143,7 +144,7 @@ test('[M45] a deletion without concurrent writes raises nothing and leaves nothi
   await heal()
   for (const node of nodes) {
     await expect.poll(() => stores(node, 'to be deleted'), soon).toBe(false)
-    expect([await node.spaceNames(), await casesOf(node)]).toEqual([[], []])
+    expect([await node.spaceNames(), await conflictsOf(node)]).toEqual([[], []])
   }
 }, 120_000)
 
@@ -158,10 +159,10 @@ async function rescuedAfter(write: (space: ReturnType<SkeinNode['space']>) => vo
   a.space('s').text('taken').insert(0, 'later')
   write(b.space('s'))
   await heal()
-  await commonCase(nodes, keys)
+  await commonConflict(nodes, keys)
   await expect.poll(() => b.replica.deletions.unrescued.size, soon).toBe(0)
   await heal()
-  return { a, b, heal, ...(await commonCase(nodes, keys)) }
+  return { a, b, heal, ...(await commonConflict(nodes, keys)) }
 }
 
 test('[M45] an edit of a text is restored with that text, and never into another one', async () => {
@@ -195,7 +196,7 @@ test('[M45] a purge drops no other rescued value, and after the decision it leav
   expect(await contentOf(b, 's')).toEqual({ other: 1, taken: 'later' })
 }, 120_000)
 
-test('[M45] a decision requires permission on the whole space, because the case may not list all entries', async () => {
+test('[M45] a decision requires permission on the whole space, because the conflict may not list all entries', async () => {
   await using folder = await temporaryDir()
   const { a, id, revision } = await rescuedAfter((space) => void space.register('mine').set(1), ['mine'])
   const tokens = new TokenStore(folder.path('tokens.json'))
@@ -260,7 +261,7 @@ test('[M46] a node that crashes after any batch of a rescue loses no write', asy
     if (restarted.replica.tombstones.has('s')) {
       interrupted += restarted.replica.deletions.unrescued.size
       await expect.poll(() => rowsOf(copy, oldRows), soon).toEqual([])
-      const { id, revision } = await commonCase([restarted], Object.keys(written))
+      const { id, revision } = await commonConflict([restarted], Object.keys(written))
       restarted.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
     }
     expect(await contentOf(restarted, 's')).toMatchObject(written)
@@ -277,7 +278,7 @@ test('[M45] spending that the deleter had not seen is reported, and does not bec
   await a.deleteSpace('s')
   await c.space('s').budget('money').spend(30).reached({ peers: 1 })
   await heal()
-  const { id, revision } = await commonCase(nodes, ['money'])
+  const { id, revision } = await commonConflict(nodes, ['money'])
   a.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' }, agent: 'pat' })
   expect(await contentOf(a, 's')).toEqual({})
 })

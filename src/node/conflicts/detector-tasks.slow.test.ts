@@ -51,6 +51,7 @@ test('[M41] concurrent writes are evaluated once, in full, and both nodes get th
   const { asked, judge } = recordingDetector()
   const { nodes, partition, heal } = await nodePair({
     rules: [{ ...rule, prefix: 'plan' }],
+    disable: ['field'],
     conflicts: { detectors: { judge } },
   })
   const long = [deploy, freeze].map((text) => text.padEnd(20_000, ' etc.'))
@@ -82,8 +83,10 @@ test('[M41] concurrent writes are evaluated once, in full, and both nodes get th
           keys: ['plan'],
           state: 'open',
           safe: 'keep-both',
-          canPick: true,
-          branches: [{ changes: [{ value: undefined }] }, { changes: [{ value: undefined }] }],
+          sides: long.map(() => ({
+            canPick: true,
+            values: [{ omittedBytes: expect.toSatisfy((size) => size > 20_000) as number }],
+          })),
           verdicts: [{ agent: 'detector:judge', model: 'tiny-1', score: 0.93, reason: 'Friday is in this week' }],
         },
       ])
@@ -110,10 +113,10 @@ test('[M41] edits of one passage are evaluated as each writer left it, even if t
     ['The price is ninety-nine dollars.', 'The price is ten cents.'],
   ])
   expect(asked.map(({ merged }) => merged)).toContain('The price is ninety-nine cents.')
-  await expect.poll(() => allConflicts(nodes[0]), eventually).toMatchObject([{ keys: ['report'], branches: [{}, {}] }])
+  await expect.poll(() => allConflicts(nodes[0]), eventually).toMatchObject([{ keys: ['report'], sides: [{}, {}] }])
 })
 
-test('[M41] memories about one subject are compared, and removing one closes the conflict', async () => {
+test('[M41] memories about one subject are compared, and removing one ends the conflict', async () => {
   const { asked, judge } = recordingDetector()
   const rules = [
     { ...rule, prefix: 'memory/', separator: '//', fields: ['value'], except: ['memory/payments//private'] },
@@ -137,7 +140,7 @@ test('[M41] memories about one subject are compared, and removing one closes the
     { state: 'open', keys: ['memory/payments//a', 'memory/payments//c'] },
   ])
   node.space('s').record(entryOf('payments', 'a')).replace({ removed: true })
-  await expect.poll(() => allConflicts(node), eventually).toMatchObject([{ decisions: [{ agent: 'policy:evidence' }] }])
+  await expect.poll(() => allConflicts(node), eventually).toEqual([])
 })
 
 test('[M41] both sides of a partition evaluate the same pair, and produce one conflict', async () => {
@@ -186,7 +189,7 @@ test('[M41] writes that arrive in a snapshot are evaluated too', async () => {
   expect((await pruned.history(pruned.replica.open('s'), 'plan')).items).toEqual([])
   const setup = { rules: [rule], conflicts: { detectors: { judge: () => ({ score: 1 }) } } }
   const joining = await soloNode(setup, { memory: true, listen, join: pruned.status().addresses })
-  await expect.poll(() => allConflicts(joining), eventually).toMatchObject([{ branches: [{}, {}] }])
+  await expect.poll(() => allConflicts(joining), eventually).toMatchObject([{ sides: [{}, {}] }])
 })
 
 test('[M42] a detector that hangs delays no write, and a hot key leaves a bounded backlog', async () => {
@@ -221,6 +224,7 @@ test('[M42] a detector that flags everything holds no entry, and triggers no pol
   ]
   const { nodes, partition, heal } = await nodePair({
     rules,
+    disable: ['field'],
     policies,
     conflicts: { detectors: { judge: () => ({ score: 1 }) } },
   })
@@ -244,14 +248,14 @@ test.each([
   ['returns nothing', () => undefined],
   ['returns a score out of range', () => ({ score: 7 })],
   ['returns NaN', () => ({ score: Number.NaN })],
-])('[M42] a detector that %s raises nothing, and the pair counts as missed', async (_, judge) => {
+])('[M42] a detector that %s raises nothing, and the pair counts as unexamined', async (_, judge) => {
   const node = await soloNode({
     rules: [rule],
     conflicts: { limits: { attempts: 1 }, detectors: { judge: judge as never } },
   })
   contradict(node)
   await examined(node)
-  expect(await node.conflicts.stats()).toMatchObject([{ open: 0, missed: 1, notEvaluated: [] }])
+  expect(await node.conflicts.stats()).toMatchObject([{ open: 0, unexamined: 1, notEvaluated: [] }])
 })
 
 test('a node without the detector lists the rule as not evaluated', async () => {
@@ -260,7 +264,7 @@ test('a node without the detector lists the rule as not evaluated', async () => 
   expect(await node.conflicts.stats()).toMatchObject([{ notEvaluated: ['meaning'] }])
 })
 
-test('[M44] a resolver gets long values and the passage of a text, and the stored conflict does not grow', async () => {
+test('[M44] a resolver gets long values and the passage of a text, and a listing does not', async () => {
   const asked = new Map<string | undefined, ResolverBody>()
   const model = (body: ResolverBody): ResolverResponse => {
     asked.set(body.conflict.keys[0], body)
@@ -278,14 +282,12 @@ test('[M44] a resolver gets long values and the passage of a text, and the store
   partition()
   ada.text('report').replace(sentence, deploy)
   bob.text('report').replace(sentence, freeze)
-  // The first value is overwritten, so only the log has it.
-  const values = ['A'.repeat(20_000), 'A'.repeat(20_001), 'B'.repeat(5_000)] as const
+  const values = ['A'.repeat(20_000), 'B'.repeat(5_000)] as const
   ada.register('plan').set(values[0])
-  ada.register('plan').set(values[1])
-  bob.register('plan').set(values[2])
+  bob.register('plan').set(values[1])
   await heal()
   const valuesAsked = (): unknown[] | undefined =>
-    asked.get('plan')?.conflict.branches.map(({ changes }) => changes[0]?.value)
+    asked.get('plan')?.conflict.sides.map((side) => side.values[0]?.value)
   await expect.poll(() => valuesAsked()?.toSorted(), eventually).toEqual(values)
   await expect.poll(() => asked.get('report')?.passages[0]?.sides.length, eventually).toBe(2)
   const [passage] = asked.get('report')?.passages ?? []

@@ -18,7 +18,7 @@ const rules = [
 ] as const
 const shop = defineSpace({ rules })
 
-async function cases(node: SkeinNode): Promise<readonly string[]> {
+async function openConflicts(node: SkeinNode): Promise<readonly string[]> {
   const conflicts = await Array.fromAsync(node.conflicts.list({ space: 'shop' }))
   return conflicts.map(({ kind, keys, id }) => `${kind} ${keys.join()} ${id}`).sort()
 }
@@ -47,8 +47,8 @@ test('[M31] a new node that writes before its first sync with a pruned fleet rai
   fresh.space('shop').record('user-2').set({ mail: 'a@b.c' })
   fresh.driver.feed({ kind: 'discovered', node: old.id as NodeId, address: old.status().addresses[0] ?? '' })
   const expected = [expect.stringMatching(/^effect pay-1,pay-2 /), expect.stringMatching(/^unique user-1,user-2 /)]
-  for (const node of [old, fresh]) await expect.poll(() => cases(node), { timeout: 60_000 }).toEqual(expected)
-  expect(await cases(fresh)).toEqual(await cases(old))
+  for (const node of [old, fresh]) await expect.poll(() => openConflicts(node), { timeout: 60_000 }).toEqual(expected)
+  expect(await openConflicts(fresh)).toEqual(await openConflicts(old))
   await until(() => (fresh.replica.find('shop')?.indexes.nextScan() === undefined ? true : undefined))
   expect(() => fresh.space('shop').record('user-3').set({ mail: 'a@b.c' })).toThrow(
     expect.objectContaining({ code: 'constraint_violation' }),
@@ -67,12 +67,12 @@ test('[M30] rules for existing data are built in the background, kept over a res
         .set({ mail: `${at % 2_500}@b.c` })
     node.space('shop', shop)
     await expect
-      .poll(() => cases(node), { timeout: 60_000 })
+      .poll(() => openConflicts(node), { timeout: 60_000 })
       .toEqual([expect.stringMatching(/^unique user-0,user-2500 /)])
     await until(() => (node.replica.find('shop')?.indexes.nextScan() === undefined ? true : undefined), 60_000)
   }
   await using node = await openNode({ dir })
-  expect(() => node.space('shop').record('user-x').set({ mail: '999@b.c' })).toThrow(/user-x and user-999/)
+  expect(() => node.space('shop').record('user-x').set({ mail: '999@b.c' })).toThrow(/user-999 and user-x/)
   node.space('shop', defineSpace({ version: 2, rules: [] }))
   await expect.poll(async () => (await indexRows(node)).length, { timeout: 60_000 }).toBe(0)
 })
@@ -80,7 +80,7 @@ test('[M30] rules for existing data are built in the background, kept over a res
 test('a purge removes the values of an entry from the indexes', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('shop', shop)
-  space.record('pay-1').set({ order: 9, receipt: 'first secret' })
+  space.record('pay-1').set({ order: 'first secret', receipt: 'secret too' })
   space.record('user-1').set({ mail: 'second secret' })
   expect(await indexRows(node)).toMatch(/first secret.*second secret/s)
   for (const key of ['pay-1', 'user-1']) await space.purge(key)

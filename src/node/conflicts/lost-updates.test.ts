@@ -7,6 +7,7 @@ import { openMemoryStore } from '../../store/memory-store.ts'
 import { openWsTransport } from '../../transport/ws.ts'
 import { defineSpace, type SpaceDefinition } from '../api/define-space.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
+import { nextTurn } from '../driver/group-commit.ts'
 import type { SkeinNode } from '../node.ts'
 import type { ConflictOptions } from './conflict-filter.ts'
 import { noEndpoints, type Endpoints, type ResolverBody } from './notifier.ts'
@@ -37,7 +38,7 @@ async function synced({ ada, bob }: Pair): Promise<void> {
   await expect.poll(() => ada.status().root === bob.status().root).toBe(true)
 }
 
-const casesOn = (node: SkeinNode, filter: ConflictOptions = {}): Promise<Conflict[]> =>
+const conflictsOn = (node: SkeinNode, filter: ConflictOptions = {}): Promise<Conflict[]> =>
   Array.fromAsync(node.conflicts.list(filter))
 
 test('[M16] the policy keep-last never reverts a shipped order', async () => {
@@ -53,9 +54,11 @@ test('[M16] the policy keep-last never reverts a shipped order', async () => {
     for await (const _ of arrived) break
     await ada.record(key).set({ status: 'shipped' }).reached({ peers: 1 })
   }
-  for (const node of nodes) {
-    await expect.poll(async () => (await casesOn(node, { state: 'closed' })).length).toBe(keys.length)
-  }
+  // Once the policy has decided a later conflict, it has had its turn at the orders.
+  ada.record('later').set({ status: 'packed' })
+  bob.record('later').set({ status: 'labelled' })
+  await expect.poll(() => conflictsOn(nodes[0], { prefix: 'later', stage: 'resolved' })).toHaveLength(1)
+  for (const node of nodes) expect(await conflictsOn(node, { prefix: 'order' })).toEqual([])
   await synced(pair)
   expect(keys.map((key) => bob.record(key).get().value)).toEqual(keys.map(() => ({ status: 'shipped' })))
 })
@@ -71,7 +74,7 @@ test('[M17] the policy keep-last keeps the fields that only one agent wrote', as
     ada.record(key).set({ status: 'done', result: 'an hour of work', updatedAt: 1 })
     bob.record(key).set({ label: 'urgent', updatedAt: 2 })
   }
-  await expect.poll(async () => (await casesOn(nodes[1], { stage: 'resolved' })).length).toBe(keys.length)
+  await expect.poll(async () => (await conflictsOn(nodes[1], { stage: 'resolved' })).length).toBe(keys.length)
   await synced(pair)
   const card = { value: { status: 'done', result: 'an hour of work', label: 'urgent' }, concurrent: [] }
   expect(keys.map((key) => bob.record(key).get())).toMatchObject(keys.map(() => card))
@@ -89,34 +92,33 @@ test('[M22] a policy for one rule waits while another rule reserves the entry fo
   const { ada, bob, nodes } = pair
   ada.record('order').set({ status: 'shipped' })
   bob.record('order').set({ status: 'cancelled' })
-  await expect.poll(async () => (await casesOn(nodes[0], { state: 'all' })).length).toBe(2)
+  await expect.poll(async () => (await conflictsOn(nodes[0], { state: 'all' })).length).toBe(1)
   // Once the policy has decided later conflicts, it has had its turn at the order.
   for (const key of ['later', 'latest']) {
-    ada.record(key).set({ status: 'packed' })
-    bob.record(key).set({ status: 'labelled' })
-    await expect.poll(() => casesOn(nodes[0], { prefix: key, stage: 'resolved' })).toHaveLength(1)
+    ada.record(key).set({ label: 'urgent' })
+    bob.record(key).set({ label: 'fragile' })
+    await expect.poll(() => conflictsOn(nodes[0], { prefix: key, stage: 'resolved' })).toHaveLength(1)
   }
-  expect(await casesOn(nodes[0], { prefix: 'order' })).toHaveLength(2)
-  const [{ id, revision, branches }] = (await casesOn(nodes[0], { rule: 'exclusive' })) as [Conflict]
-  const shipped = branches.find(({ changes }) => changes[0]?.value === 'shipped') as Conflict['branches'][number]
-  nodes[0].conflicts.resolve(id, { revision, choice: { kind: 'pick', branch: shipped.dot }, agent: 'ops' })
-  await expect.poll(() => casesOn(nodes[1])).toEqual([])
+  const [{ id, revision, reasons }] = (await conflictsOn(nodes[0], { prefix: 'order' })) as [Conflict]
+  expect(reasons[0]).toMatchObject({ rule: 'exclusive' })
+  nodes[0].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, agent: 'ops' })
+  await expect.poll(() => conflictsOn(nodes[1])).toEqual([])
   expect(bob.record('order').get().value).toEqual({ status: 'shipped' })
 })
 
 test.each<RuleDeclaration>([
   { rule: 'bound', prefix: 'item/', field: 'price', max: 100 },
   { rule: 'effect', prefix: 'item/', receipt: 'receipt', key: 'customer' },
-])('[M12] a withdrawn $rule rule holds no entry, and its conflicts close', async (rule) => {
+])('[M12] a withdrawn $rule rule holds no entry, and its conflicts end', async (rule) => {
   const { ada, nodes } = await linked()
   const keys = Array.from({ length: 10 }, (_, at) => `item/${at}`)
   for (const key of keys) ada.record(key).set({ price: 150, receipt: key, customer: 'acme' })
   nodes[0].space('s', defineSpace({ version: 1, rules: [rule] }))
-  await expect.poll(() => casesOn(nodes[1])).not.toEqual([])
+  await expect.poll(() => conflictsOn(nodes[1])).not.toEqual([])
   expect(() => ada.record('item/0').set({ price: 170 })).toThrow(expect.objectContaining({ code: 'entry_held' }))
   nodes[0].space('s', defineSpace({ version: 2, rules: [] }))
   for (const key of keys) await ada.record(key).set({ price: 170 }).durable
-  for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
+  for (const node of nodes) await expect.poll(() => conflictsOn(node)).toEqual([])
 })
 
 test('[M16] neither a slow resolver nor a stale decision reverts a correction or a deletion', async () => {
@@ -127,7 +129,7 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
     calls++
     await corrected.promise
     responses++
-    return { choice: { kind: 'pick', branch: conflict.branches[0]?.dot }, confidence: 1 }
+    return { choice: { kind: 'pick', side: conflict.sides[0]?.name }, confidence: 1 }
   }
   const policies = [{ name: 'model', resolution: 'accept', resolver: 'model' }] as const
   const pair = await linked(defineSpace({ rules: [{ rule: 'field' }], policies }), {
@@ -141,18 +143,18 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
   }
   await until(() => calls >= 2 || undefined, 60_000)
   await synced(pair)
-  const seen = await casesOn(nodes[0])
+  const seen = await conflictsOn(nodes[0])
   ada.record('corrected').set({ iban: 'right' })
   ada.delete('deleted')
-  for (const { id, revision, branches } of seen) {
-    const choice = { kind: 'pick', branch: (branches[0] as Conflict['branches'][number]).dot } as const
+  for (const { id, revision } of seen) {
+    const choice = { kind: 'pick', side: 'ada' } as const
     expect(() => nodes[0].conflicts.resolve(id, { revision, choice })).toThrow(
-      expect.objectContaining({ code: 'version_mismatch' }),
+      expect.objectContaining({ code: 'not_found' }),
     )
   }
   corrected.resolve()
   await until(() => responses >= 2 || undefined)
-  for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
+  for (const node of nodes) await expect.poll(() => conflictsOn(node)).toEqual([])
   await synced(pair)
   expect(seen).toHaveLength(2)
   expect(bob.record('corrected').get().value).toEqual({ iban: 'right' })
@@ -184,7 +186,7 @@ test('[M18] the default rules cover every key of an application', async () => {
   const pair = await linked()
   const keys = [
     'agent/1',
-    'case/1',
+    'conflict/1',
     'history/ran/1',
     'memory/x',
     'rate/usd',
@@ -196,43 +198,51 @@ test('[M18] the default rules cover every key of an application', async () => {
   for (const space of [pair.ada, pair.bob]) for (const key of keys) space.record(key).set({ owner: space.agent })
   await synced(pair)
   for (const node of pair.nodes)
-    await expect.poll(async () => (await casesOn(node)).flatMap((conflict) => conflict.keys).sort()).toEqual(keys)
+    await expect.poll(async () => (await conflictsOn(node)).flatMap((conflict) => conflict.keys).sort()).toEqual(keys)
 })
 
 test('[M18] a space without rules flags lost updates at low severity, and blocks no write', async () => {
   const pair = await linked()
   await loseUpdates(pair)
   for (const node of pair.nodes) {
-    const summaries = (await casesOn(node)).map(({ kind, keys, severity }) => `${kind} ${keys.join()} ${severity}`)
-    expect(summaries.sort()).toEqual(['claim claimed low', 'delete deleted low', 'field field low', 'text passage low'])
-    expect(await casesOn(node, { for: 'approvers' })).toEqual([])
+    const summaries = async (): Promise<string[]> =>
+      (await conflictsOn(node)).map(({ kind, keys, severity }) => `${kind} ${keys.join()} ${severity}`).sort()
+    await expect
+      .poll(summaries)
+      .toEqual(['claim claimed low', 'delete deleted low', 'field field low', 'text passage low'])
+    expect(await conflictsOn(node, { for: 'approvers' })).toEqual([])
   }
-  const [conflict] = await casesOn(pair.nodes[0], { rule: 'field' })
-  expect(conflict?.differences.map(({ current }) => current.length)).toEqual([2, 2])
+  const [conflict] = await conflictsOn(pair.nodes[0], { rule: 'field' })
+  expect(conflict?.sides.map(({ values }) => values.length)).toEqual([2, 2])
   expect(pair.ada.record('field').set({ owner: 'cyd' }).changed).toBe(true)
 })
 
-test('[M18] an empty list of rules turns the default rules off', async () => {
-  const pair = await linked(defineSpace({ rules: [] }))
+test.each([
+  [{ rules: [] }, ['claim', 'delete', 'field', 'text']],
+  [{ disable: ['claim', 'text'] }, ['delete', 'field']],
+  [{ lastWriteWins: ['owner', 'city'] }, ['claim', 'delete', 'text']],
+] as const)('[M18] the default rules apply unless they are turned off by name: %j', async (definition, rules) => {
+  const pair = await linked(defineSpace(definition))
   await loseUpdates(pair)
-  expect(await casesOn(pair.nodes[0], { state: 'all' })).toEqual([])
+  await expect.poll(async () => (await conflictsOn(pair.nodes[0])).map(({ rule }) => rule).sort()).toEqual(rules)
 })
 
-test('[M18] a hot key has at most one open case, which closes when the writers are done', async () => {
+test('[M18] a hot key has at most one open conflict, which ends when the writers are done', async () => {
   const pair = await linked()
   const { ada, bob, nodes } = pair
   let maxOpen = 0
   for (let round = 0; round < 300; round++) {
     for (const [at, space] of [ada, bob].entries()) space.record('hot').set({ [`f${round % 5}`]: `${at} ${round}` })
-    maxOpen = Math.max(maxOpen, (await casesOn(nodes[0])).length)
+    await nextTurn()
+    maxOpen = Math.max(maxOpen, (await conflictsOn(nodes[0])).length)
   }
   await synced(pair)
   expect(maxOpen).toBe(1)
   ada.record('hot').replace({ done: true })
-  for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
+  for (const node of nodes) await expect.poll(() => conflictsOn(node)).toEqual([])
 })
 
-test('[M19] a case that blocks writes goes to the approvers, unless a policy will decide it', async () => {
+test('[M19] a conflict that blocks writes goes to the approvers, unless a policy will decide it', async () => {
   const exclusive: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
   const policies = [{ name: 'later', resolution: 'keep-last', prefix: 'policy', afterMs: 3_600_000 }] as const
   const pair = await linked(defineSpace({ rules: [exclusive], policies }))
@@ -241,10 +251,10 @@ test('[M19] a case that blocks writes goes to the approvers, unless a policy wil
     pair.bob.record(key).set({ status: 'cancelled' })
   }
   await synced(pair)
-  expect(await casesOn(pair.nodes[0], { for: 'approvers' })).toMatchObject([
+  expect(await conflictsOn(pair.nodes[0], { for: 'approvers' })).toMatchObject([
     { keys: ['unattended'], isEscalated: true },
   ])
-  expect(await casesOn(pair.nodes[0], { for: 'others' })).toMatchObject([{ keys: ['policy'], isEscalated: false }])
+  expect(await conflictsOn(pair.nodes[0], { for: 'others' })).toMatchObject([{ keys: ['policy'], isEscalated: false }])
 })
 
 test('[M16] a pick that is concurrent with a purge does not bring back the purged value', async () => {
@@ -254,12 +264,11 @@ test('[M16] a pick that is concurrent with a purge does not bring back the purge
   await synced(pair)
   ada.record('k').set({ state: 1 })
   bob.record('k').set({ state: 2, card: 'other' })
-  await expect.poll(async () => (await casesOn(nodes[1])).length).toBe(1)
+  await expect.poll(async () => (await conflictsOn(nodes[1])).length).toBe(1)
   await synced(pair)
-  const [{ id, revision, branches }] = (await casesOn(nodes[1])) as [Conflict]
-  const branch = branches.find(({ changes }) => changes[0]?.value === 1)?.dot as never
+  const [{ id, revision }] = (await conflictsOn(nodes[1])) as [Conflict]
   const purged = ada.purge('k')
-  nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', branch }, agent: 'bob' })
+  nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, agent: 'bob' })
   await purged
   await expect.poll(() => [ada, bob].map((space) => space.record('k').get().exists)).toEqual([false, false])
   await synced(pair)
@@ -267,5 +276,5 @@ test('[M16] a pick that is concurrent with a purge does not bring back the purge
 
 test('a writer cannot avoid the rules by using the name of a policy', async () => {
   const { ada } = await linked()
-  expect(() => ada.as({ agent: 'policy:evidence' }).record('k').set({ a: 1 })).toThrow(/reserved for Skein/)
+  expect(() => ada.as({ agent: 'policy:newest' }).record('k').set({ a: 1 })).toThrow(/reserved for Skein/)
 })

@@ -6,11 +6,11 @@ import { createServer, type IncomingHttpHeaders, type Server, type ServerRespons
 import type { AddressInfo, LookupFunction } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { record } from '../../crdt/types/record.ts'
 import { History, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import type { ConflictJob } from '../../conflicts/resolve/conflict-jobs.ts'
-import { isSystemKey } from '../../base/reserved-keys.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { openWsTransport } from '../../transport/ws.ts'
 import { conflictFleet, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
@@ -20,11 +20,19 @@ import { defineSpace } from '../api/define-space.ts'
 import type { SkeinNode } from '../node.ts'
 import { isPublic } from '../egress/ssrf-guard.ts'
 import { BreakerOpen, EndpointCaller, defaultCallLimits, type CallLimits } from '../egress/retrying-caller.ts'
-import { ConflictNotifier, noEndpoints, type Endpoints, type NotificationBody, type NotifierHost } from './notifier.ts'
+import {
+  ConflictNotifier,
+  noEndpoints,
+  type Endpoints,
+  type NotificationBody,
+  type NotifierHost,
+  type ResolverBody,
+  type ResolverResponse,
+} from './notifier.ts'
 import { NonRetryableError, callEndpoint, type Endpoint } from '../egress/call-endpoint.ts'
 import { endpointsOf } from './endpoint-options.ts'
-import { OpenConflictIndex } from './open-conflict-index.ts'
-import { SpaceCases } from '../../conflicts/resolve/space-cases.ts'
+import { graceMs } from '../../tasks/rendezvous.ts'
+import { eventually, nodePair } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
 
 const { clash } = conflictFleet({
   store: openMemoryStore,
@@ -85,7 +93,7 @@ test('[M24] three nodes call a webhook once, signed and with all evidence', asyn
     event: 'conflict',
     target: 'team',
     level: 0,
-    dedupKey: id,
+    dedupKey: expect.stringMatching(/^[0-9a-f]{32}$/) as string,
     url: expect.stringMatching(new RegExp(`^https://skein.example/console/#/conflict/${id}\\?space=\\w+$`)) as string,
     text: expect.stringMatching(/^[^:]+: agent-a and agent-b changed t-1 concurrently: /) as string,
     conflict: {
@@ -95,14 +103,97 @@ test('[M24] three nodes call a webhook once, signed and with all evidence', asyn
       advice:
         'Pick a side, which wins in the fields that collide, or write a merged value. Until then the newer value is visible.',
       keys: ['t-1'],
-      branches: [{ agent: 'agent-a' }, { agent: 'agent-b' }],
-      differences: [{ key: 't-1' }],
-      history: [{ agent: 'agent-a', isBranch: true }, { agent: 'agent-b' }],
+      sides: [{ agent: 'agent-a', result: [{ value: { status: 'todo' } }] }, { agent: 'agent-b' }],
+      current: [{ key: 't-1' }],
+      history: [{ agent: 'agent-a', isDisputed: true }, { agent: 'agent-b' }],
     },
   })
   const [, at, signature] = /^t=(\d+),v1=([0-9a-f]{64})$/.exec(String(headers['skein-signature'])) ?? []
   expect(signature).toBe(createHmac('sha256', secret).update(`${at}.${text}`).digest('hex'))
   expect(headers['idempotency-key']).toMatch(/^[0-9a-f]{32}$/)
+})
+
+/** Both nodes write the entry `t` in one turn of the event loop, and so concurrently. */
+function collide(nodes: readonly SkeinNode[], round: number): void {
+  for (const node of nodes)
+    node
+      .space('s')
+      .record('t')
+      .set({ status: `${node.settings.agent} ${round}` })
+}
+
+async function whenNotified(nodes: readonly SkeinNode[], round: number): Promise<void> {
+  for (const node of nodes) {
+    const sides = [0, 1].map(() => ({ values: [{ value: expect.stringContaining(` ${round}`) as string }] }))
+    await expect
+      .poll(() => Array.fromAsync(node.conflicts.list()), eventually)
+      .toMatchObject([{ sides, notifications: [{ state: 'done' }] }])
+  }
+}
+
+/** Longer than the second of two nodes waits for its turn. */
+const turnMs = graceMs + 1_000
+
+test('[M24] each incident on an entry is notified once, and no job is left when the last has ended', async () => {
+  const received: NotificationBody[] = []
+  const { nodes } = await nodePair({
+    rules: [],
+    conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
+  })
+  for (const round of [1, 2, 3]) {
+    // The second incident replaces the first without a moment of agreement, and the third follows a decision.
+    if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
+    await nodes[0].synced({ peers: 1 })
+    collide(nodes, round)
+    await whenNotified(nodes, round)
+    await sleep(turnMs)
+    expect(received).toHaveLength(round)
+  }
+  expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
+  nodes[0].space('s').record('t').set({ status: 'agreed' })
+  await expect.poll(() => nodes.map(({ machine }) => machine.conflicts.jobs.size), eventually).toEqual([0, 0])
+})
+
+test('[M24] the end of a slow notification does not disturb that of the next incident', async () => {
+  const calls: (() => void)[] = []
+  const notify = (): Promise<void> => new Promise((resolve) => calls.push(resolve))
+  const { nodes } = await nodePair({ rules: [], conflicts: { targets: [{ notify }] } })
+  for (const round of [1, 2]) {
+    collide(nodes, round)
+    await expect.poll(() => calls, eventually).toHaveLength(round)
+  }
+  calls[0]?.()
+  await sleep(turnMs)
+  calls[1]?.()
+  expect(calls).toHaveLength(2)
+  await whenNotified(nodes, 2)
+})
+
+test('[M24] neither a node that joins nor one that restarts repeats a notification', async () => {
+  const dir = await mkdtemp(join(tmpdir(), 'skein-notified-'))
+  onTestFinished(() => rm(dir, { recursive: true }))
+  const received: NotificationBody[] = []
+  const conflicts = { targets: [{ notify: (notice: NotificationBody) => void received.push(notice) }] }
+  const options = { listen: 'ws://127.0.0.1:0', conflicts }
+  // The conflicts are in many groups, so that each node is the first in line for some.
+  const keys = Array.from('abcdefghijkl', (letter) => `${letter}/1`)
+  const notified = (): number =>
+    received.reduce((sum, notice) => sum + (notice.event === 'conflicts' ? notice.count : 1), 0)
+  const isDone = async (node: SkeinNode): Promise<void> => {
+    const done = keys.map(() => ({ notifications: [{ state: 'done' }] }))
+    await expect.poll(() => Array.fromAsync(node.conflicts.list()), eventually).toMatchObject(done)
+  }
+  {
+    await using first = await openNode({ dir, ...options })
+    const space = first.space('s', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt' }] }))
+    for (const key of keys) for (const receipt of ['r1', 'r2']) space.record(key).set({ receipt })
+    await isDone(first)
+  }
+  await using restarted = await openNode({ dir, ...options })
+  await using joined = await openNode({ memory: true, ...options, join: restarted.status().addresses })
+  await isDone(joined)
+  await sleep(turnMs)
+  expect(notified()).toBe(keys.length)
 })
 
 test('[M24] a failed call is retried under the same key, and a rejected one is not', async () => {
@@ -282,15 +373,17 @@ const withResolver = defineSpace({
   policies: [{ name: 'sure', resolution: 'accept', resolver: 'model', confidence: 0.8 }],
 })
 
-test("[M23] a resolver's proposal closes the case on all nodes", async () => {
+test("[M23] a resolver's proposal closes the conflict on all nodes", async () => {
   let calls = 0
   const endpoints = endpointsOf({
     resolvers: {
       model: ({ conflict }) => {
         calls++
-        const { dot } = conflict.branches[0] ?? {}
-        if (dot === undefined) throw new Error('no branch')
-        return { choice: { kind: 'pick', branch: dot }, confidence: 0.9, reason: 'the ledger says so' }
+        return {
+          choice: { kind: 'pick', side: conflict.sides[0]?.name ?? '' },
+          confidence: 0.9,
+          reason: 'the ledger says so',
+        }
       },
     },
   })
@@ -304,6 +397,28 @@ test("[M23] a resolver's proposal closes the case on all nodes", async () => {
     expect(closed.proposals).toMatchObject([{ agent: 'resolver:model', confidence: 0.9 }])
   }
   expect(calls).toBe(1)
+})
+
+test('[M23] a resolver task ends without another call once the values in dispute have changed', async () => {
+  const asked: unknown[] = []
+  const changed = Promise.withResolvers<void>()
+  const model = async ({ conflict }: ResolverBody): Promise<ResolverResponse> => {
+    if (asked.push(conflict.sides[0]?.values[0]?.value) > 1) return { choice: { kind: 'keep-both' }, confidence: 1 }
+    await changed.promise
+    throw new Error('unavailable')
+  }
+  const policies = [{ name: 'sure', resolution: 'accept', resolver: 'model' }] as const
+  const { nodes } = await nodePair({ rules: [], policies, conflicts: { resolvers: { model } } })
+  collide(nodes, 1)
+  await until(() => asked[0])
+  collide(nodes, 2)
+  await expect.poll(() => Array.fromAsync(nodes[0].conflicts.list({ stage: 'resolved' })), eventually).toHaveLength(1)
+  changed.resolve()
+  const tasks = async (): Promise<string[]> =>
+    (await nodes[0].space('s').tasks.list({ name: 'skein:resolver:model' })).tasks.map(({ state }) => state)
+  await expect.poll(tasks, { ...eventually, timeout: 15_000 }).toEqual(['done', 'done'])
+  expect(asked).toEqual([expect.stringMatching(/ 1$/), expect.stringMatching(/ 2$/)])
+  expect(await Array.fromAsync(nodes[0].conflicts.list())).toEqual([])
 })
 
 test("[M23] a target is notified if the resolver's response is invalid", async () => {
@@ -363,7 +478,6 @@ test('[M25] a failed action is escalated', async () => {
 function hostOf(site: Site, history: History): NotifierHost {
   return {
     conflicts: site.conflicts,
-    openIndex: new OpenConflictIndex(),
     endpoints: noEndpoints,
     now: () => history.nowMs,
     entries: async function* () {},
@@ -485,47 +599,6 @@ test('[M28] the notification of a missing action has all evidence', async () => 
   driver.event({ kind: 'job', job: site.jobs[0] as ConflictJob, batch: 0 })
   const missing = [{ kind: 'action', name: 'refund back' }]
   expect(await until(() => received[0])).toMatchObject({ event: 'conflict', conflict: { missing, history: [] } })
-})
-
-test('[M9] a search for open conflicts does not decode closed ones', async () => {
-  const history = new History(2)
-  const [site, other] = history.sites as [Site, Site]
-  site.declare([{ rule: 'field' }])
-  history.pass(1)
-  for (const [at, from] of history.sites.entries()) for (const key of ['a', 'b', 'c']) set(key, { is: at })(from)
-  history.heal()
-  const [open, closed, undone] = site.ids() as [string, string, string]
-  site.resolve(closed, { kind: 'keep-both' })
-  site.resolve(undone, { kind: 'compensate', action: 'refund' })
-  site.commit()
-  const read = vi.spyOn(SpaceCases.prototype, 'read')
-  const examine = vi.spyOn(site.conflicts.jobs, 'examine')
-  const openIndex = new OpenConflictIndex()
-  const step = vi.fn()
-  const driver = new ConflictNotifier({
-    ...hostOf(site, history),
-    openIndex,
-    entries: async function* (space, _prefix, read) {
-      for (const key of site.keys()) if (isSystemKey(key)) yield read(space.entry(key))
-    },
-    step,
-  })
-  onTestFinished(() => driver.stop())
-  const rescan = async (): Promise<void> => {
-    step.mockClear()
-    driver.event({ kind: 'rescan', space: site.space })
-    await until(() => (step.mock.calls.length > 0 ? true : undefined))
-  }
-  await rescan()
-  expect(read.mock.calls.map(([id]) => id)).toEqual([open, undone])
-  expect(examine.mock.calls.map(([, id]) => id)).toEqual([open, undone])
-  expect(openIndex.byRule()).toEqual(new Map([['field', 1]]))
-  // Another node closes the case, and this one learns of it only from a snapshot.
-  other.merge(site)
-  other.resolve(open, { kind: 'keep-both' })
-  site.merge(other)
-  await rescan()
-  expect(openIndex.byRule()).toEqual(new Map())
 })
 
 test('[M25] a long receipt is truncated at a character boundary', async () => {

@@ -38,7 +38,11 @@ test('a value with the deepest nesting is compared under every rule', async () =
     .set({ by: deep as string })
   receiveAll(node, other)
   const conflicts = await Array.fromAsync(node.conflicts.list())
-  expect([...new Set(conflicts.map(({ rule }) => rule))].sort()).toEqual(['effect', 'field', 'unique'])
+  expect([...new Set(conflicts.flatMap(({ reasons }) => reasons.map(({ rule }) => rule)))].sort()).toEqual([
+    'effect',
+    'field',
+    'unique',
+  ])
 })
 
 test('a conflict is detected in a passage whose evidence is truncated within a surrogate pair', async () => {
@@ -54,5 +58,6 @@ test('a conflict is detected in a passage whose evidence is truncated within a s
     change.text('n').insert(11, `${'x'.repeat(limits.conflictValueBytes / 4 - 1)}\u{1f600}`)
   })
   receiveAll(node, other)
-  expect(await node.conflicts.stats()).toMatchObject([{ open: 1 }])
+  await node.flush()
+  await expect.poll(() => node.conflicts.stats()).toMatchObject([{ open: 1 }])
 })

@@ -1,13 +1,13 @@
 import { expect, test, vi } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
-import { nodeOf, originId, type Dot, type OriginId } from '../../crdt/version-vector.ts'
+import { nodeOf, originId, type OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { list } from '../../crdt/types/list.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import type { Conflict } from '../../conflicts/resolve/evidence.ts'
+import type { DerivedConflict } from '../../conflicts/conflict.ts'
 import { declareRules } from '../../conflicts/rule-set.ts'
 import { isCompactDelta } from '../../wire/compact-delta.ts'
 import { decodePacket, encodePacket, protocolVersion } from '../../wire/codec.ts'
@@ -747,14 +747,15 @@ test('[M22] a resumed node resolves no conflict from stale state, since an opera
   cluster.stopped.set(2, [])
   cluster.advanceMs(20_000)
   for (const id of ids) {
-    const { branches, revision } = one.conflicts.cases(space).evidence(id, cluster.nowMs) as Conflict
-    const choice = { kind: 'pick', branch: branches[0]?.dot as Dot } as const
-    one.conflicts.cases(space).resolve(id, { choice, revision, agent: 'ada', reason: 'asked' }, cluster.nowMs)
+    const { index, decisions } = one.conflicts.of(space)
+    const { sides, revision } = decisions.evidence(index.open(id) as DerivedConflict, cluster.nowMs)
+    const choice = { kind: 'pick', side: sides[0]?.name ?? '' } as const
+    decisions.resolve(id, { choice, revision, agent: 'ada', reason: 'asked' }, cluster.nowMs)
   }
   cluster.advanceMs(20_000)
   cluster.resume(2)
   cluster.advanceMs(30_000)
   const there = asleep.replica.open('s')
-  const all = [...ids].map((id) => asleep.conflicts.cases(there).evidence(id, cluster.nowMs))
-  expect(all.filter((known) => known?.state !== 'closed' || known.decisions.length !== 1)).toEqual([])
+  const all = [...ids].map((id) => asleep.conflicts.of(there).index.read(id))
+  expect(all.filter((known) => known?.state !== 'closed' || known.record.decisions.length !== 1)).toEqual([])
 })

@@ -13,7 +13,6 @@ test('[TA18] deciding an escalated task is equivalent to resolving its conflict'
   }
   await tasks.add('refund/9', { input: 9, attempts: 1 })
   const first = await fail()
-  // The conflict is visible before its case is written.
   expect(node.conflicts.get(first)).toMatchObject({ state: 'open', rule: 'question', task: { id: 'refund/9' } })
   await space.as({ agent: 'eve' }).tasks.decide('refund/9', 'retry', 'the token is renewed')
   expect(node.conflicts.get(first)).toMatchObject({

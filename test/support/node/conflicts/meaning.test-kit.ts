@@ -3,8 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished } from 'vitest'
 import type { Conflict } from '../../../../src/conflicts/resolve/evidence.ts'
-import type { RuleDeclaration } from '../../../../src/conflicts/rule-set.ts'
-import type { PolicyDeclaration } from '../../../../src/conflicts/resolve/escalation-policy.ts'
+import type { RuleDeclaration, RuleSetOptions } from '../../../../src/conflicts/rule-set.ts'
 import { defineSpace } from '../../../../src/node/api/define-space.ts'
 import type { ConflictEndpointOptions } from '../../../../src/node/conflicts/endpoint-options.ts'
 import type { SkeinNode } from '../../../../src/node/node.ts'
@@ -13,9 +12,8 @@ import { MemoryNetwork } from '../../transport/memory-transport.test-kit.ts'
 
 export const eventually = { timeout: 50_000, interval: 20 }
 
-export interface Setup {
+export interface Setup extends RuleSetOptions {
   readonly rules: readonly RuleDeclaration[]
-  readonly policies?: readonly PolicyDeclaration[]
   readonly conflicts?: ConflictEndpointOptions
 }
 
