@@ -4,6 +4,9 @@ import type { SkeinNode } from '../../src/node/node.ts'
 import type { Fields } from '../../src/base/encoding/value.ts'
 import { trustedCaller, type Caller } from '../../src/service/auth/authorize.ts'
 import { getHealthReport, type Health } from './health-report.ts'
+import { Decisions } from '../../src/conflicts/resolve/decisions.ts'
+import { defineSpace } from '../../src/node/api/define-space.ts'
+import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { Sessions } from '../../src/service/dedup/sessions.ts'
 import { Service, type Deadlines } from '../../src/service/service.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
@@ -62,6 +65,29 @@ test('a healthy fleet reports no problems', async () => {
     highlights: [{ summary: '1 customer with a working agent' }],
     problems: [],
   })
+})
+
+test('open conflicts are counted by severity, and only those that await an operator are read', async () => {
+  const [node] = await clash(
+    (agent, join) => openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join }),
+    ['a', 'b', 't-1'],
+    defineSpace({ rules: [{ rule: 'field', prefix: 't-' }] }),
+  )
+  const service = new Service(node, await Sessions.open(node))
+  const read = vi.spyOn(Decisions.prototype, 'evidence')
+  onTestFinished(() => read.mockRestore())
+  await node.synced()
+  await expect.poll(async () => (await node.conflicts.stats())[0]?.pending).toBe(0)
+  read.mockClear()
+  expect(await getHealthReport(service, trustedCaller('local'))).toMatchObject({
+    summary: '3 open conflicts',
+    conflicts: 3,
+    conflictsBySeverity: { critical: 0, high: 0, medium: 1, low: 2 },
+    problems: [],
+  })
+  expect(read).not.toHaveBeenCalled()
+  const outsider = { ...trustedCaller('eve'), grants: [{ space: 's', prefix: 'x', permissions: ['read'] as const }] }
+  expect(await getHealthReport(service, outsider)).toMatchObject({ conflicts: 0 })
 })
 
 test('customers rank first, one cause is one problem, and deliberately stopped agents affect no customer', async () => {

@@ -14,7 +14,6 @@ import {
   hasPermission,
   isSpaceVisible,
   localNodeProblems,
-  needsHumanDecision,
   type Caller,
   type HealthChecks,
   type NodeProblem,
@@ -126,12 +125,11 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
   const findings = await Promise.all(checks.map((check) => check.inspect(service, caller, { spaces, isIsolated })))
   const isExplained: IsExplained = (symptom) => findings.some((finding) => finding.explains?.(symptom) === true)
-  let conflicts = 0
-  const waiting: Conflict[] = []
-  for await (const conflict of service.conflicts.open(caller)) {
-    conflicts++
-    if (needsHumanDecision(conflict)) waiting.push(conflict)
-  }
+  const waiting = await service.conflicts.awaitingPerson(caller, spaces)
+  const conflictsBySeverity = node.conflicts.counts.bySeverity(
+    (name) => isReadable(name) && hasPermission(caller, 'read', name),
+  )
+  const conflicts = Object.values(conflictsBySeverity).reduce((sum, count) => sum + count, 0)
   const problems = [
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
@@ -145,13 +143,16 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     ...retentionProblems(service, spaces),
     ...findings.flatMap((finding) => finding.problems),
   ].toSorted(bySeverity(withAddedKinds(checks)))
-  const [headline = defaultHeadline(problems)] = findings.flatMap((finding) => finding.headline?.(problems) ?? [])
+  const [headline = defaultHeadline(problems, conflicts)] = findings.flatMap(
+    (finding) => finding.headline?.(problems) ?? [],
+  )
   return {
     node: service.nameOf(node.id),
     now,
     ...headline,
     highlights: findings.flatMap(({ highlights = [] }) => highlights),
     conflicts,
+    conflictsBySeverity,
     decisions: waiting.length,
     screens: await screensFor(service, caller, spaces, checks),
     problems: [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((group) =>
@@ -187,10 +188,16 @@ function bySeverity(kinds: readonly string[]): (a: HealthProblem, b: HealthProbl
   }
 }
 
-function defaultHeadline([first, second]: readonly HealthProblem[]): Pick<Health, 'summary' | 'detail'> {
+function defaultHeadline(
+  [first, second]: readonly HealthProblem[],
+  conflicts: number,
+): Pick<Health, 'summary' | 'detail'> {
   // What else an isolated node knows may be stale.
   const detail = second === undefined || first?.kind === 'isolated' ? '' : `Also: ${second.summary}.`
-  return { summary: first?.summary ?? 'No problems', detail }
+  return {
+    summary: first?.summary ?? (conflicts === 0 ? 'No problems' : countText(conflicts, 'open conflict')),
+    detail,
+  }
 }
 
 // --- nodes ------------------------------------------------------------------------------------------------------

@@ -12,7 +12,12 @@ export const health = object({
     ...listOf(object({ summary: string, page: listOf(string) })),
     description: 'What plugins report as working.',
   },
-  conflicts: { ...integer, description: 'The number of open conflicts.' },
+  conflicts: {
+    ...integer,
+    description:
+      'The number of open conflicts, in the spaces that the caller may read entirely. A conflict is among the problems only while it awaits an operator.',
+  },
+  conflictsBySeverity: object({ critical: integer, high: integer, medium: integer, low: integer }),
   decisions: { ...integer, description: 'The number of decisions that await an operator.' },
   screens: { ...listOf(string), description: 'The optional console screens that have content.' },
   problems: listOf(

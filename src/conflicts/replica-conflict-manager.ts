@@ -112,9 +112,11 @@ export class Conflicts {
   }
 
   /** Yields the open conflicts of all spaces as of their last evaluation, which is cheap enough for metrics. */
-  *openLabels(): Generator<ConflictLabel & { readonly sinceMs: number }, void, void> {
+  *openLabels(
+    isCounted: (space: string) => boolean = () => true,
+  ): Generator<ConflictLabel & { readonly sinceMs: number }, void, void> {
     for (const [space, rows] of this.#rows)
-      for (const { label, sinceMs } of space.deleted ? none : rows.all())
+      for (const { label, sinceMs } of space.deleted || !isCounted(space.name) ? none : rows.all())
         if (label !== undefined) yield { ...label, sinceMs }
   }
 

@@ -119,7 +119,7 @@ export class ConflictService {
   }
 
   /** Yields the open conflicts that match the filter and that the caller may read. Other callers run in between. */
-  async *open(caller: Caller, filter: ConflictOptions = {}): AsyncGenerator<Conflict, void, void> {
+  async *#open(caller: Caller, filter: ConflictOptions): AsyncGenerator<Conflict, void, void> {
     const matches = filterOf(filter)
     let scanned = 0
     const isVisible = (name: string): boolean => isSpaceVisible(caller, name)
@@ -127,6 +127,16 @@ export class ConflictService {
       if (matches(conflict) && hasPermissionOnAll(caller, 'read', conflict)) yield conflict
       if (++scanned % scanBatchSize === 0) await this.#node.yieldToScheduler(caller.id)
     }
+  }
+
+  /** Returns the conflicts in these spaces that the caller may read, and that a person should decide now. */
+  async awaitingPerson(caller: Caller, spaces: readonly string[]): Promise<readonly Conflict[]> {
+    const conflicts: Conflict[] = []
+    for (const space of spaces) {
+      for await (const conflict of this.#node.conflicts.awaitingPerson(space))
+        if (hasPermissionOnAll(caller, 'read', conflict)) conflicts.push(conflict)
+    }
+    return conflicts
   }
 
   /** Lists conflicts by due time. Each page scans all conflicts and keeps the earliest ones after the cursor. */
@@ -240,7 +250,7 @@ export class ConflictService {
       ...(reason !== undefined && { reason }),
       ...(durability !== undefined && { durability }),
     }
-    return this.#node.conflicts.resolveEach(this.open(caller, filter), choice, settings, (conflict, decide) => {
+    return this.#node.conflicts.resolveEach(this.#open(caller, filter), choice, settings, (conflict, decide) => {
       requirePermissionOnAll(caller, 'resolve', conflict)
       try {
         return decide()

@@ -2,6 +2,7 @@
 import { eventsOf, sentenceText } from '@skein/health/event-summary'
 import type { Health } from '@skein/health'
 import { parseIntegerArgument, type Command } from '../command.ts'
+import { programName } from '../program-name.ts'
 import { clock } from '../terminal.ts'
 
 const hourMs = 3_600_000
@@ -23,6 +24,7 @@ export const healthCommand: Command = {
     const events = eventsOf(incidents).filter(({ at }) => at >= begin)
     const lines = [
       ...formatProblems(health),
+      ...formatConflicts(health),
       ...(events.length > 0 ? [''] : []),
       ...events.map(({ at, sentence }) => `${clock(at)}  ${sentenceText(sentence)}.`),
     ]
@@ -31,6 +33,15 @@ export const healthCommand: Command = {
 }
 
 export const needsNoOperator = ({ problems }: Health): boolean => problems.every(({ selfHealing }) => selfHealing)
+
+function formatConflicts({ conflictsBySeverity }: Health): readonly string[] {
+  const counts = Object.entries(conflictsBySeverity).flatMap(([severity, count]) =>
+    count === 0 ? [] : `${count} ${severity}`,
+  )
+  const command = `${programName} conflicts`
+  const advice = `List them with \`${command}\`, or decide many at once with \`${command} resolve --all\`.`
+  return counts.length === 0 ? [] : ['', `Open conflicts: ${counts.join(', ')}. ${advice}`]
+}
 
 /** Formats a one-sentence summary, followed by each problem with its cause and remedy. */
 function formatProblems({ summary, detail, problems }: Health): readonly string[] {

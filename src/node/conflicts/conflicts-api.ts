@@ -44,7 +44,7 @@ import { checkKey, checkName, checkSettings, type WriteSettings } from '../../cr
 import type { NodeCore } from '../node-core-interface.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { HistoryPage } from '../api/entry-history.ts'
-import { byDueTime, filterOf, requestedState, type ConflictOptions } from './conflict-filter.ts'
+import { byDueTime, filterOf, needsHumanDecision, requestedState, type ConflictOptions } from './conflict-filter.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
 import { raiseSchema, type RaiseArguments } from './raise-options.ts'
 import { check, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
@@ -62,7 +62,7 @@ import { ConflictRecord, recordPath, recordType, type Decision } from '../../con
 import { recordIdOf, recordKey, recordPrefix } from '../../conflicts/system-keys.ts'
 import type { RuleImpact } from '../../conflicts/detect/rule-preview.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
-import { none } from '../../base/collections/short-lists.ts'
+import { firstItems, none } from '../../base/collections/short-lists.ts'
 import { sleep } from '../../base/async/timers.ts'
 
 interface ConflictScan {
@@ -293,9 +293,36 @@ export class NodeConflicts {
       const from = order === 0 ? after?.id : undefined
       const { index, decisions } = this.#conflicts.of(space)
       for await (const found of this.#ids(space, isOpen, id, from ?? '')) {
+        // The label spares a listing of one severity from reading the conflicts of all others.
+        const row = isOpen && options.severity !== undefined ? index.rows.get(found) : undefined
+        if (row !== undefined && !index.rows.dirty.has(row) && row.label?.severity !== options.severity) continue
         const conflict = isOpen ? index.open(found) : index.read(found)
         if (conflict !== undefined) yield decisions.evidence(conflict, this.#node.now())
       }
+    }
+  }
+
+  /**
+   * @internal Yields the conflicts of a space that a person should decide now, except low ones that are merely overdue.
+   * It reads no other conflict, and does not wait for the index to be complete.
+   */
+  async *awaitingPerson(name: string): AsyncGenerator<Conflict, void, void> {
+    const space = this.#node.replica.find(name)
+    if (space === undefined) return
+    const { index, decisions, rules } = this.#conflicts.of(space)
+    const nowMs = this.#node.now()
+    const forAgents = new Set(rules.set.rules.flatMap((rule) => (rule.decides === 'agent' ? rule.name : none)))
+    const ids = new Set(firstItems(index.rows.dirty, conflictsPerTick).map(({ id }) => id))
+    for (const { id, label, sinceMs } of index.rows.all()) {
+      if (label === undefined) continue
+      const { rule, severity, isHeld, escalationReason } = label
+      const isDue = severity !== 'low' && sinceMs + decisions.escalation.dueMs[severity] <= nowMs
+      if (isDue || isHeld || escalationReason !== undefined || !forAgents.has(rule)) ids.add(id)
+    }
+    for await (const id of this.#paced(space, [...ids].sort())) {
+      const derived = index.open(id)
+      const conflict = derived && decisions.evidence(derived, nowMs)
+      if (conflict !== undefined && needsHumanDecision(conflict)) yield conflict
     }
   }
 

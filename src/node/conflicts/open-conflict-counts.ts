@@ -1,4 +1,4 @@
-/** Counts the open conflicts of a node for its metrics. It reads no entry. */
+/** Counts the open conflicts of a node for its metrics and its health report. It reads no entry. */
 import type { Conflicts } from '../../conflicts/replica-conflict-manager.ts'
 import type { Severity } from '../../conflicts/rules/rule-interface.ts'
 
@@ -13,6 +13,13 @@ export class OpenConflictCounts {
   byRule(): ReadonlyMap<string, number> {
     const counts = new Map<string, number>()
     for (const { rule } of this.#conflicts.openLabels()) counts.set(rule, (counts.get(rule) ?? 0) + 1)
+    return counts
+  }
+
+  /** The number of open conflicts of each severity, in the spaces that `isCounted` accepts. */
+  bySeverity(isCounted: (space: string) => boolean): Readonly<Record<Severity, number>> {
+    const counts = { critical: 0, high: 0, medium: 0, low: 0 }
+    for (const { severity } of this.#conflicts.openLabels(isCounted)) counts[severity]++
     return counts
   }
 
