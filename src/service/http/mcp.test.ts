@@ -252,7 +252,7 @@ test('an agent inspects a conflict and proposes a decision, and a permitted agen
   open.push(it)
   const client = await agent(it, { path: '/mcp?tools=work,decide' })
   expect(await call(client, 'list_conflicts', {})).toMatchObject({ conflicts: [{ id, keys: ['t-1'] }] })
-  expect(await call(client, 'show_conflict', { conflict: id })).toMatchObject({ id, revision, branches: [{}, {}] })
+  expect(await call(client, 'show_conflict', { conflict: id })).toMatchObject({ id, revision, sides: [{}, {}] })
   const decision = { conflict: id, revision, choice: { kind: 'keep-both' }, reason: 'both are true' }
   await call(client, 'propose_decision', { ...decision, confidence: 0.9 })
   const { proposals, revision: now } = (await call(client, 'show_conflict', { conflict: id })) as {
@@ -279,7 +279,7 @@ test('[M40] an agent raises a conflict about entries that contradict each other'
   })
 })
 
-test('an agent picks a branch by the dot that it was shown', async () => {
+test('an agent picks a side by the name and the result that the list shows', async () => {
   const [left, right, { id }] = await clash((name, join) =>
     openNodeWithPlugins({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
   )
@@ -287,13 +287,21 @@ test('an agent picks a branch by the dot that it was shown', async () => {
   const it = await serveNode(left)
   open.push(it)
   const client = await agent(it, { path: '/mcp?tools=work,decide' })
-  const { branches, revision } = (await call(client, 'show_conflict', { conflict: id })) as {
-    branches: { dot: object }[]
-    revision: string
-  }
-  const choice = { kind: 'pick', branch: branches[0]?.dot }
+  const { conflicts } = (await call(client, 'list_conflicts', {})) as { conflicts: { revision: string }[] }
+  expect(conflicts).toMatchObject([
+    {
+      reasons: [expect.stringMatching(/^field: .*status/)],
+      sides: [
+        { name: 'agent-a', result: { 't-1': { status: 'todo' } } },
+        { name: 'agent-b', result: { 't-1': { status: 'done' } } },
+      ],
+      current: { 't-1': { status: 'done' } },
+    },
+  ])
+  const revision = conflicts[0]?.revision
+  const choice = { kind: 'pick', side: 'agent-a' }
   const picked = { conflict: id, revision, choice, reason: 'asked the bank' }
-  expect(await call(client, 'resolve_conflict', picked)).toMatchObject({ changed: true })
+  expect(await call(client, 'resolve_conflict', picked)).toMatchObject({ changed: true, result: 'closed' })
   expect(await call(client, 'list_conflicts', {})).toEqual({ conflicts: [] })
 })
 

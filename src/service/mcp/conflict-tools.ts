@@ -3,6 +3,8 @@ import { SkeinError } from '../../base/errors.ts'
 import { anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
 import { decisionKinds, dot } from '../../conflicts/record/choice.ts'
 import { severities } from '../../conflicts/rules/rule-interface.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
+import type { ResponseOf } from '../operation-types.ts'
 import type { OperationTool } from './tool.ts'
 
 const conflict = { ...string, description: 'The conflict id' }
@@ -22,6 +24,33 @@ const decisionFields: SchemaFields = {
     description: 'Such as {kind: "pick", side}, {kind: "write", value} or {kind: "dismiss"}',
   },
   reason: string,
+}
+
+/** Characters of JSON up to which an outline shows the entries. `show_conflict` has the longer ones. Untuned. */
+const maxPreviewLength = 500
+
+/** Returns what a model needs to choose: why the conflict is open, its sides, and the entries after each choice. */
+export function conflictOutline(conflict: Conflict): object {
+  const { id, space, revision, severity, summary, keys, advice, reasons, sides, current } = conflict
+  const entries = (previews: Conflict['current'] = []): object | undefined => {
+    const shown = previews.filter(({ exists, value }) => !exists || value !== undefined)
+    const values = Object.fromEntries(shown.map(({ key, value = null }) => [key, value]))
+    return shown.length > 0 && JSON.stringify(values).length <= maxPreviewLength ? values : undefined
+  }
+  return {
+    ...{ id, space, revision, severity, summary, keys, advice },
+    reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
+    sides: sides.map(({ name, canPick, result }) => ({ name, canPick, result: entries(result) })),
+    current: entries(current),
+  }
+}
+
+/** Replaces the conflict in the response to an action with its outline, or with its state once it is closed. */
+const withOutline: NonNullable<OperationTool['complete']> = async (_context, _args, response) => {
+  const { conflict: after, ...rest } = response as ResponseOf<'resolve'>
+  if (after === undefined) return rest
+  const { id, state, stage } = after
+  return { ...rest, conflict: { id, state, stage, ...(state === 'open' && conflictOutline(after)) } }
 }
 
 export const conflictTools: readonly OperationTool[] = [
@@ -47,6 +76,7 @@ export const conflictTools: readonly OperationTool[] = [
     description: 'Propose a decision to those who may decide. Nothing else is changed.',
     fields: { ...decisionFields, 'confidence?': { ...number, description: 'From 0 to 1' } },
     defaults,
+    complete: withOutline,
   },
   {
     name: 'resolve_conflict',
@@ -55,6 +85,7 @@ export const conflictTools: readonly OperationTool[] = [
     description: 'Decide a conflict, if permitted. Fails if the conflict has changed since the given revision.',
     fields: decisionFields,
     defaults,
+    complete: withOutline,
     async check(context, args) {
       const { task } = await context.read('conflict', { conflict: args['conflict'] })
       if (task === undefined) return

@@ -8,6 +8,7 @@ import { createBudgetAction } from '../views/budgets.ts'
 import { commandText } from '../views/presentation-model.ts'
 import { decideTaskTool } from './decide-task-tool.ts'
 import { explainEmptyResponse } from './no-task-reasons.ts'
+import { conflictOutline } from './conflict-tools.ts'
 import { unlessNotFound, pickFields, tool, toolOf, defaultToolSpace } from './tool.ts'
 import type { ToolContext, ToolInput, OperationTool, Tool } from './tool.ts'
 
@@ -148,8 +149,7 @@ export const workTools: readonly Tool[] = [
     input: object({ 'limit?': limit, 'cursor?': string, 'space?': string }),
     async run(context, query) {
       const { conflicts, cursor } = await context.read('conflicts', { limit: 10, ...query })
-      const fields = ['id', 'space', 'severity', 'summary', 'keys', 'advice']
-      return { conflicts: conflicts.map((conflict) => pickFields(fields, conflict)), cursor }
+      return { conflicts: conflicts.map(conflictOutline), cursor }
     },
   }),
 ]
