@@ -9,7 +9,8 @@ import { TokenStore } from './auth/tokens.ts'
 import { jsonOf } from '../base/encoding/json.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
-import { SpaceCases } from '../conflicts/resolve/space-cases.ts'
+import { Decisions } from '../conflicts/resolve/decisions.ts'
+import { defineSpace } from '../node/api/define-space.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 const fleet: NodeOpener = (agent, join) =>
@@ -30,16 +31,16 @@ test('[M9] conflicts are listed with their evidence, and read with the history a
   const { history, ...rest } = shown.body as { history: Record<string, unknown>[] }
   expect(rest).toEqual(wired(conflict))
   expect(history).toEqual(wired(await node.conflicts.history(conflict.id)))
-  const dots = conflict.branches.map(({ dot }) => dot)
-  // It contains each branch, which the other side had not seen.
+  const dots = conflict.sides.flatMap(({ values }) => values.map(({ dot }) => dot))
+  // It contains each side's write, which the other side had not seen.
   expect(history.map(({ dot }) => dot)).toEqual(expect.arrayContaining(dots))
-  expect(history.map(({ key, isBranch, seenBy }) => [key, isBranch, seenBy])).toEqual([
+  expect(history.map(({ key, isDisputed, seenBy }) => [key, isDisputed, seenBy])).toEqual([
     ['t-1', true, []],
     ['t-1', true, []],
   ])
 })
 
-test('[M9] the history around a conflict shows which branches had seen each change', async () => {
+test('[M9] the history around a conflict shows which sides had seen each change', async () => {
   const [left, right, first] = await clash(fleet)
   const { revision, id } = first
   left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
@@ -51,8 +52,8 @@ test('[M9] the history around a conflict shows which branches had seen each chan
   left.space('s').record('t-1').set({ status: 'later' })
   const after = (await left.conflicts.history(id)) as readonly { readonly seenBy: unknown; readonly agent: string }[]
   expect(after).toHaveLength(history.length + 1)
-  // Neither branch had seen the later writes.
-  expect(after.at(-1)).toMatchObject({ agent: 'agent-a', isBranch: false, seenBy: [] })
+  // Neither side had seen the later writes.
+  expect(after.at(-1)).toMatchObject({ agent: 'agent-a', isDisputed: false, seenBy: [] })
 })
 
 test('[M9] reads, lists and watches name the open conflicts of an entry', async () => {
@@ -70,15 +71,14 @@ test('[M9] reads, lists and watches name the open conflicts of an entry', async 
   expect(space.record('t-1').get().conflicts).toEqual([id])
   await until(() => right.space('s').record('t-1').get().conflicts)
   const watch = space.watch()
-  // This write replaces the conflicting values, and the conflict stays open for a second more.
-  space.record('t-1').set({ status: 'doing' })
+  space.record('t-1').set({ note: 'looking' })
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: true })
-  expect(space.record('t-1').get()).toMatchObject({ concurrent: [], conflicts: [id] })
-  left.conflicts.resolve(id, { revision: left.conflicts.get(id)?.revision as string, choice: { kind: 'keep-both' } })
+  // This write replaces the rival values, which ends the conflict.
+  space.record('t-1').set({ status: 'doing' })
+  expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: false })
   expect((await it.request('GET', `${path}/t-1`)).body['conflicts']).toBeUndefined()
   expect(space.record('t-1').get().conflicts).toBeUndefined()
-  space.record('t-1').set({ status: 'done' })
-  expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: false })
+  expect(await it.request('GET', `/v1/conflicts/${id}`)).toMatchObject({ status: 404 })
   await until(() => (right.space('s').record('t-1').get().conflicts === undefined ? true : undefined))
 })
 
@@ -112,7 +112,7 @@ test('[M9] lists of conflicts have filters, and pages in a stable order', async 
   expect((await list('state=closed')).conflicts.map(({ id }) => id)).toEqual([first.id])
   expect((await list('state=open')).conflicts).toHaveLength(4)
   expect((await list('state=all')).conflicts).toHaveLength(5)
-  const read = vi.spyOn(SpaceCases.prototype, 'evidence').mockClear()
+  const read = vi.spyOn(Decisions.prototype, 'evidence').mockClear()
   for (const state of ['all', 'closed']) {
     expect((await list(`state=${state}&id=${first.id.slice(0, 12)}`)).conflicts.map(({ id }) => id)).toEqual([first.id])
   }
@@ -148,17 +148,17 @@ test('conflicts are listed by due time, and stats count who closed them', async 
 test('a decision to compensate names the side to undo, and an action that this node knows', async () => {
   const undone = Promise.withResolvers<ActionBody>()
   const conflicts = { actions: { back: async (body: ActionBody) => (undone.resolve(body), null) } }
-  const [node, , { id, revision, branches }] = await clash((agent, join) =>
+  const [node, , { id, revision }] = await clash((agent, join) =>
     openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join, conflicts }),
   )
   await using it = await serveNode(node)
   expect((await it.request('GET', '/v1/conflicts/actions')).body).toEqual({
     actions: [{ name: 'back', isLocal: true }],
   })
-  const choice = { kind: 'compensate', action: 'back', branch: branches[1]?.dot }
+  const choice = { kind: 'compensate', action: 'back', side: 'agent-b' }
   const decide = (other: object) =>
     it.request('POST', `/v1/conflicts/${id}/resolve`, { body: { revision, choice: { ...choice, ...other } } })
-  expect((await decide({ branch: { origin: '0'.repeat(32), seq: 1 } })).body).toMatchObject({
+  expect((await decide({ side: 'nobody' })).body).toMatchObject({
     code: 'invalid_argument',
   })
   expect((await decide({})).status).toBe(200)
@@ -168,14 +168,13 @@ test('a decision to compensate names the side to undo, and an action that this n
 test('[M9] a conflict is resolved by its revision, once, in the name of the caller', async () => {
   const [left, right, conflict] = await clash(fleet)
   await using it = await serveNode(left)
-  const branch = conflict.branches.find(({ agent }) => agent === 'agent-b')?.dot
   const { revision } = conflict
-  const body = { revision, choice: { kind: 'pick', branch }, reason: 'asked the customer' }
+  const body = { revision, choice: { kind: 'pick', side: 'agent-b' }, reason: 'asked the customer' }
   const headers = { 'skein-agent': 'person-1' }
   const first = await it.request('POST', `${pathOf(conflict)}/resolve?wait=peers:1`, { body, headers })
   expect(first).toMatchObject({
     status: 200,
-    body: { changed: true, durable: true, reached: { met: true }, conflict: { state: 'closed' } },
+    body: { result: 'closed', changed: true, durable: true, reached: { met: true }, conflict: { state: 'closed' } },
   })
   expect(await it.request('POST', `${pathOf(conflict)}/resolve`, { body, headers })).toMatchObject({
     status: 200,
@@ -331,7 +330,7 @@ test('[M9] a token needs permission on all entries of a conflict to read or reso
   const outsider = { authorization: `Bearer ${elsewhere.token}` }
   expect(await it.request('GET', pathOf(conflict), { headers: outsider })).toMatchObject({ status: 404 })
   // Spaces that the caller may not know are not scanned: a page might end there, and its cursor would name the space.
-  const read = vi.spyOn(SpaceCases.prototype, 'evidence').mockClear()
+  const read = vi.spyOn(Decisions.prototype, 'evidence').mockClear()
   expect(await seen(outsider)).toEqual([])
   expect(read).not.toHaveBeenCalled()
   for (const name of ['s', 'nowhere']) {
@@ -351,6 +350,92 @@ test('[M9] a token needs permission on all entries of a conflict to read or reso
   expect(node.conflicts.get(conflict.id)?.state).toBe('open')
   expect(await resolve(resolver)).toMatchObject({ status: 200 })
   expect(node.conflicts.get(conflict.id)?.decisions).toMatchObject([{ agent: 'agent-7' }])
+})
+
+test('conflicts are resolved in bulk, as far as the caller may read and decide them', async () => {
+  await using folder = await temporaryDir()
+  const [node] = await clash(fleet, ['t-1', 't-2', 't-3', 't-4'])
+  await node.space('s').tasks.add('close/7', { input: 'Close it?', options: ['yes', 'no'] })
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  const grants = [
+    ...['t-1', 't-2'].map((prefix) => ({ space: 's', prefix, permissions: ['read', 'resolve'] as const })),
+    { space: 's', prefix: 't-3', permissions: ['read', 'write'] as const },
+  ]
+  const limited = tokens.create({ agent: 'eve', grants })
+  const full = tokens.create({ agent: 'ann', grants: [{ space: '*', permissions: ['read', 'resolve'] }] })
+  await using it = await serveNode(node, { tokens })
+  const resolveAll = ({ token }: typeof full, body: object) =>
+    it.request('POST', '/v1/conflicts/resolve', { body, headers: { authorization: `Bearer ${token}` } })
+  const choice = { kind: 'pick', side: 'agent-a' }
+  expect(await resolveAll(limited, { choice, space: 's' })).toMatchObject({ status: 403 })
+  expect(await resolveAll(full, { choice: { kind: 'dismiss' } })).toMatchObject({ status: 400 })
+  expect(await resolveAll(full, { choice: { kind: 'write', value: 'yes' } })).toMatchObject({ status: 400 })
+  expect((await resolveAll(limited, { choice, reason: 'agreed' })).body).toMatchObject({
+    resolved: 2,
+    remaining: 1,
+    problems: [{ message: 'eve must have the resolve permission on all entries of the conflict' }],
+  })
+  const closed = await Array.fromAsync(node.conflicts.list({ state: 'closed' }))
+  expect(closed.flatMap(({ keys }) => keys).sort()).toEqual(['t-1', 't-2'])
+  expect(closed[0]?.decisions).toMatchObject([{ agent: 'eve', reason: 'agreed' }])
+  expect(node.space('s').record('t-1').get().value).toEqual({ status: 'todo' })
+  const keepBoth = { choice: { kind: 'keep-both' } }
+  expect((await resolveAll(full, { ...keepBoth, prefix: 't-3' })).body).toMatchObject({ resolved: 1, remaining: 0 })
+  // No bulk choice decides a task.
+  expect((await resolveAll(full, keepBoth)).body).toMatchObject({ resolved: 1, remaining: 1 })
+  expect((await node.space('s').tasks.get('close/7'))?.state).toBe('escalated')
+})
+
+test('[M9] the permissions for a conflict cover its premise and its folded claim', async () => {
+  await using folder = await temporaryDir()
+  await using left = await fleet('ada', [])
+  await using right = await fleet('bob', [])
+  left.space('s').record('policy').set({ limit: 'secret' })
+  await new Promise((resolve) => setTimeout(resolve, 5))
+  right
+    .space('s')
+    .as({ basedOn: { policy: '' } })
+    .record('card/2')
+    .set({ paid: true })
+  for (const node of [left, right]) {
+    node.space('s').claim('lock/card/1').acquire(60_000)
+    node.space('s').record('card/1').set({ owner: node.id })
+  }
+  await using _ = await fleet('cyd', [...left.status().addresses, ...right.status().addresses])
+  const list = (): Promise<Conflict[]> => Array.fromAsync(left.conflicts.list())
+  await expect
+    .poll(async () => (await list()).map(({ keys }) => keys.join(' ')).sort(), { timeout: 10_000 })
+    .toEqual(['card/1 lock/card/1', 'card/2 policy'])
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  const grants = [{ space: 's', prefix: 'card/', permissions: ['read', 'write', 'resolve'] as const }]
+  const headers = { authorization: `Bearer ${tokens.create({ agent: 'eve', grants }).token}` }
+  await using it = await serveNode(left, { tokens })
+  expect((await it.request('GET', '/v1/conflicts', { headers })).body).toEqual({ conflicts: [] })
+  const choice = { kind: 'keep-both' }
+  for (const conflict of await list()) {
+    expect(await it.request('GET', pathOf(conflict), { headers })).toMatchObject({ status: 403 })
+    const body = { revision: conflict.revision, choice }
+    expect(await it.request('POST', `${pathOf(conflict)}/resolve`, { headers, body })).toMatchObject({ status: 403 })
+  }
+  const bulk = await it.request('POST', '/v1/conflicts/resolve', { headers, body: { choice } })
+  expect(bulk.body).toEqual({ resolved: 0, remaining: 0, problems: [] })
+})
+
+test('a declaration reports the entries that its rules flag, and a dry run declares nothing', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const { node } = it
+  for (const key of ['u/1', 'u/2']) node.space('s').record(key).set({ email: 'ada@example.com' })
+  const put = (body: object, name = 's') => it.request('PUT', `/v1/spaces/${name}`, { body })
+  const options = { disable: ['text'], lastWriteWins: ['updatedAt'] } as const
+  const declaration = { rules: [{ rule: 'unique', field: 'email', safe: 'hold' }], ...options } as const
+  const impact = await node.conflicts.preview('s', defineSpace(declaration))
+  expect(impact[0]).toMatchObject({ rule: 'unique', flagged: 2 })
+  expect((await put({ ...declaration, dryRun: true })).body).toMatchObject({ impact, rules: { version: 0 } })
+  expect(await put({ ...declaration, dryRun: true }, 'nowhere')).toMatchObject({ status: 404 })
+  expect(node.replica.find('nowhere')).toBeUndefined()
+  expect((await put(declaration)).body).toMatchObject({ impact, rules: { version: 1, ...options } })
+  expect((await put(declaration)).body).toMatchObject({ impact: [] })
+  expect((await put({ rules: [], dryRun: true })).body).toMatchObject({ rules: { version: 1 } })
 })
 
 test('[M7] rules are declared over HTTP, and an older version does not replace them', async () => {

@@ -307,7 +307,7 @@ test('invalid decisions and rules get their documented error codes', async () =>
     ['invalid_argument', path, { revision }],
     ['invalid_argument', path, { ...body, choice: { kind: 'toss' } }],
     ['invalid_argument', path, { ...body, choice: { kind: 'pick' } }],
-    ['invalid_argument', path, { ...body, choice: { kind: 'pick', branch: { origin: 'x', seq: 1 } } }],
+    ['invalid_argument', path, { ...body, choice: { kind: 'pick', side: 'nobody' } }],
     ['invalid_argument', path, { ...body, choice: { kind: 'write', value: { a: 1 } } }],
     ['invalid_argument', path, { ...body, choice: { kind: 'write', operations: [null] } }],
     [

@@ -70,6 +70,10 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
     path: '/v1/conflicts/{id}/resolve',
     init: { body: { revision: '{revision}', choice: { kind: 'write', value: 'doing' }, reason: 'both' } },
   },
+  'POST /v1/conflicts/resolve': {
+    path: '/v1/conflicts/resolve',
+    init: { body: { space: 's', prefix: 't-2', choice: { kind: 'pick', side: 'nobody' }, reason: 'none' } },
+  },
   'POST /v1/conflicts': {
     path: '/v1/conflicts',
     init: { body: { space: 's', keys: ['t-1'], reason: 'out of date' } },

@@ -36,7 +36,7 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
     case 'compensated':
       return `ran a compensation for ${about}${fields['result'] === undefined ? '' : `: ${valueText(fields['result'])}`}`
     case 'missing':
-      return `found no node that can ${valueText(fields['job'])} for ${about}`
+      return `found no node with ${valueText(fields['result'])} for ${about}`
     case 'wanted':
       return `set the desired state of ${about}: ${valueText(details)}`
     case 'unwanted':

@@ -71,8 +71,7 @@ describe.each(protocols)('%s', (protocol) => {
       'Pay within 30 days. Thanks.',
       'Pay within two weeks. Thanks.',
     ])
-    const branch = sides.find(({ agent }) => agent === 'bot')?.dots[0]
-    await client.conflicts.resolve(id, { revision, choice: { kind: 'pick', branch }, reason: 'agreed' }).durable
+    await client.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'bot' }, reason: 'agreed' }).durable
     await until(() => expect(ada.text.toString()).toBe('Pay within 30 days. Thanks.'))
 
     const notes = client.space('docs').text('notes')
