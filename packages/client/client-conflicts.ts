@@ -1,5 +1,6 @@
 /** The conflicts API of a remote node. It mirrors that of an embedded node. */
-import { SkeinError } from '@skein/core/common'
+import { SkeinError, type Value } from '@skein/core/common'
+import { decodeValue } from '@skein/core/msgpack'
 import { checkOptions } from '@skein/core/util'
 import type { ActionStatus, CallInput, CallName, ResponseOf, StatsOptions } from '@skein/core/plugin'
 import type {
@@ -7,6 +8,7 @@ import type {
   AuditLine,
   AuditOptions,
   AuditReport,
+  BulkResult,
   Conflict,
   ConflictCallOptions,
   ConflictEvent,
@@ -16,7 +18,10 @@ import type {
   ConflictStats,
   ProposeOptions,
   RaiseOptions,
+  ResolveAllOptions,
   ResolveOptions,
+  RuleImpact,
+  RuleSet,
   SnoozeOptions,
 } from '@skein/core'
 import { invalidOption } from '@skein/core/handles'
@@ -30,7 +35,7 @@ import type { Session } from './reconnecting-session.ts'
 
 type SpaceScopedOptions = CallOptions & { readonly space?: string }
 
-const filters = ['space', 'prefix', 'state', 'stage', 'rule', 'severity', 'owner', 'overdue', 'sort'] as const
+const filters = ['space', 'prefix', 'stage', 'rule', 'severity', 'owner', 'overdue', 'for'] as const
 
 export class ClientConflicts {
   readonly #session: Session
@@ -47,7 +52,7 @@ export class ClientConflicts {
    * snapshot.
    */
   async *list(options: ConflictOptions & CallOptions = {}): AsyncGenerator<Conflict, void, void> {
-    const { signal, ...filter } = checkOptions(options, [...filters, 'signal'])
+    const { signal, ...filter } = checkOptions(options, [...filters, 'state', 'sort', 'signal'])
     for await (const { conflicts } of pages(this.#session, 'conflicts', filter, signal)) yield* conflicts
   }
 
@@ -68,7 +73,7 @@ export class ClientConflicts {
     return (await this.#request('conflictHistory', { conflict: checkId(id) }, options)).items
   }
 
-  /** Counts conflicts, and lists the rules that the node does not evaluate. This reads all conflicts. */
+  /** Counts conflicts, and lists the rules that the node does not evaluate. This reads all closed conflicts. */
   async stats({ since, ...options }: SpaceScopedOptions & StatsOptions = {}): Promise<readonly ConflictStats[]> {
     return (await this.#request('conflictStats', { since }, options)).spaces
   }
@@ -107,9 +112,40 @@ export class ClientConflicts {
     return new ClientReceipt(write)
   }
 
-  /** Decides a conflict at the revision that the caller examined. Repeating the same decision has no effect. */
-  resolve(id: string, options: ResolveOptions): ClientReceipt {
+  /**
+   * Decides a conflict at the revision that the caller examined. Repeating the same decision has no effect. The result
+   * is `open` if the entries still show a reason for the conflict.
+   */
+  resolve(id: string, options: ResolveOptions): ClientReceipt<'open' | 'closed'> {
     return this.#act('resolve', id, options, ['revision', 'choice'])
+  }
+
+  /**
+   * Decides every open conflict that matches the filters of `list`. One to which the choice does not apply, or that the
+   * caller may not decide, stays open and is counted.
+   */
+  async resolveAll(options: ResolveAllOptions & CallOptions): Promise<BulkResult> {
+    const { signal, ...args } = checkOptions(options, [...filters, 'choice', 'agent', 'reason', 'durability', 'signal'])
+    return call(
+      this.#session,
+      'resolveAll',
+      { ...(this.#agent !== undefined && { agent: this.#agent }), ...args },
+      signal,
+    )
+  }
+
+  /**
+   * Counts, for each rule of a definition from `defineSpace`, how many existing entries it would flag or hold. Nothing is
+   * declared. Requires the `admin` permission on the space.
+   */
+  async preview(
+    space: string,
+    { rules }: { readonly rules?: RuleSet },
+    options: CallOptions = {},
+  ): Promise<readonly RuleImpact[]> {
+    const { signal } = checkOptions(options, ['signal'])
+    const declaration = rules === undefined ? { rules: [] } : declarationOf(rules)
+    return (await call(this.#session, 'declare', { ...declaration, space, dryRun: true }, signal)).impact
   }
 
   /** Acknowledges a conflict, which prevents policies from resolving it. */
@@ -153,7 +189,12 @@ export class ClientConflicts {
     return call(this.#session, name, { ...Object(args), space } as CallInput<Name>, signal)
   }
 
-  #act(operation: string, id: string, options: ConflictCallOptions, extraOptions: readonly string[]): ClientReceipt {
+  #act<Result = undefined>(
+    operation: string,
+    id: string,
+    options: ConflictCallOptions,
+    extraOptions: readonly string[],
+  ): ClientReceipt<Result> {
     const call = checkOptions(options, [
       ...extraOptions,
       'space',
@@ -167,6 +208,16 @@ export class ClientConflicts {
     write.send({ do: operation, conflict: checkId(id), ...attribution, ...call })
     return new ClientReceipt(write)
   }
+}
+
+/** Converts a rule set to the arguments of the `declare` operation. */
+export function declarationOf({ bytes }: RuleSet): Readonly<Record<string, Value>> {
+  const { rules, escalation, ...options } = decodeValue(bytes) as {
+    readonly rules: readonly Readonly<Record<string, Value>>[]
+    readonly escalation?: Readonly<Record<string, Value>>
+  }
+  // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
+  return { ...options, ...escalation, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
 }
 
 function checkId(id: unknown): string {

@@ -1,9 +1,8 @@
 /** The client for a node in another process. Its API mirrors that of an embedded node. */
 import { toHex } from '@skein/core/bytes'
-import { limits, SkeinError, type Value } from '@skein/core/common'
-import { decodeValue } from '@skein/core/msgpack'
+import { limits, SkeinError } from '@skein/core/common'
 import { checkOptions, keepAlive, maxTimerMs } from '@skein/core/util'
-import type { ReachOptions, RuleSet, SpaceDefinition, SpaceSchemas, SpaceStatus } from '@skein/core'
+import type { ReachOptions, SpaceDefinition, SpaceSchemas, SpaceStatus } from '@skein/core'
 import type { Caller, CallInput, CallName, NodeView, ResponseOf, VerifiedSpace } from '@skein/core/plugin'
 import type { Grant } from '@skein/core/permissions'
 import { call } from './typed-requests.ts'
@@ -12,7 +11,7 @@ import { checkJson } from './check-json.ts'
 import { targetOf, type Dial } from './stream-connection.ts'
 import type { ResolveAddress } from './node-rotation.ts'
 import { Session, type ClientEvent, type SessionOptions } from './reconnecting-session.ts'
-import { ClientConflicts } from './client-conflicts.ts'
+import { ClientConflicts, declarationOf } from './client-conflicts.ts'
 import { OwnWrites } from './own-writes.ts'
 import { HolderRouter } from './holder-router.ts'
 import type { CallOptions } from './remote-handles.ts'
@@ -419,18 +418,4 @@ export async function begin(
     clearTimeout(deadline)
     signal?.removeEventListener('abort', stop)
   }
-}
-
-/**
- * Decodes a compiled rule set back into the form that was passed to `defineSpace`, which is the form that the node's
- * `declare` operation accepts.
- */
-function declarationOf({ bytes }: RuleSet): Readonly<Record<string, Value>> {
-  const { version, rules, escalation } = decodeValue(bytes) as {
-    readonly version: number
-    readonly rules: readonly Readonly<Record<string, Value>>[]
-    readonly escalation?: Readonly<Record<string, Value>>
-  }
-  // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
-  return { ...escalation, version, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
 }

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { clash, type NodeOpener } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
+import { defineSpace } from '../../src/node/api/define-space.ts'
 import { connect } from './connect-from-node.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
@@ -51,7 +52,7 @@ test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and deci
   expect(await errorCode(conflicts.resolve(id, stale).durable)).toBe('version_mismatch')
   expect(await errorCode(conflicts.snooze(id, {} as never).durable)).toBe('invalid_argument')
   const decided = conflicts.resolve(id, { revision, choice: { kind: 'write', value: 'doing' }, reason: 'asked' })
-  expect(await decided.changed).toBe(true)
+  expect([await decided.changed, await decided]).toEqual([true, 'closed'])
   expect(node.space('s').record('t-1').get().value).toEqual({ status: 'doing' })
   expect(node.conflicts.get(id)?.decisions).toMatchObject([{ agent: 'ada', reason: 'asked' }])
   expect(await errorCode(conflicts.ack(id).durable)).toBe('conflict_closed')
@@ -66,6 +67,23 @@ test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and deci
   const told: string[] = []
   for await (const { change } of watch) if (told.push(change) === 5) break
   expect(told).toEqual(['acknowledged', 'assigned', 'proposed', 'snoozed', 'closed'])
+})
+
+test('conflicts are decided in bulk, and rules are previewed and declared with their options', async () => {
+  const [node] = await clash(fleet, ['t-1', 't-2', 't-3'])
+  await using it = await serveNode(node)
+  await using client = await connect({ node: it.server.url, agent: 'ada' })
+  const options = { disable: ['text'], lastWriteWins: ['updatedAt'] } as const
+  const definition = defineSpace({ version: 9, rules: [{ rule: 'field', name: 'status', prefix: 't-1' }], ...options })
+  const impact = await client.conflicts.preview('s', definition)
+  expect(impact[0]).toEqual({ rule: 'status', flagged: 1, held: 0 })
+  expect(impact).toEqual(await node.conflicts.preview('s', definition))
+  const result = await client.conflicts.resolveAll({ space: 's', choice: { kind: 'keep-last' }, reason: 'outage' })
+  expect(result).toEqual({ resolved: 3, remaining: 0, problems: [] })
+  const [closed] = await Array.fromAsync(client.conflicts.list({ state: 'closed' }))
+  expect(closed?.decisions).toMatchObject([{ agent: 'ada', reason: 'outage' }])
+  await client.space('s', definition).register('k').set(1)
+  expect(node.conflicts.rules('s')).toMatchObject({ version: 9, ...options })
 })
 
 test('[M9] a watch on the conflicts of a space continues at a node that does not have the space yet', async () => {

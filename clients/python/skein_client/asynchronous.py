@@ -150,6 +150,7 @@ class AsyncConflicts:
     get = awaited(Conflicts.get)
     report = awaited(Conflicts.report)
     resolve = awaited(Conflicts.resolve)
+    resolve_all = awaited(Conflicts.resolve_all)
 
 
 class AsyncMemory:

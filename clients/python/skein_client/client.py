@@ -405,6 +405,10 @@ class Budget:
             pause(0.1)
 
 
+# How long a node may take to resolve many conflicts. Untuned.
+_BULK_WAIT_MS = 300_000
+
+
 class Conflicts:
     """Semantic conflicts: concurrent changes that merged, but violate a rule."""
 
@@ -437,10 +441,31 @@ class Conflicts:
         conflict: dict[str, Any] = self._nodes.write(space, path("conflicts"), body)["conflict"]
         return conflict
 
-    def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> None:
+    def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> str:
         """
         Resolves a conflict that you have read. Fails with `version_mismatch` if it has changed since, and with
-        `conflict_closed` if it was already resolved differently.
+        `conflict_closed` if it was already resolved differently. Returns `closed`, or `open` if the entries still show
+        a reason for the conflict.
         """
         body = omit_none(revision=conflict["revision"], choice=choice, reason=reason)
-        self._nodes.write(conflict["space"], path("conflicts", conflict["id"], "resolve"), body)
+        state: str = self._nodes.write(conflict["space"], path("conflicts", conflict["id"], "resolve"), body)["result"]
+        return state
+
+    def resolve_all(
+        self,
+        space: str,
+        choice: Mapping[str, JSON],
+        reason: str | None = None,
+        *,
+        prefix: str | None = None,
+        rule: str | None = None,
+        severity: str | None = None,
+    ) -> dict[str, Any]:
+        """
+        Resolves the open conflicts of a space that match the filters. The kind of `choice` is `pick` with a `side`,
+        `keep-first`, `keep-last`, `keep-both` or `dismiss`. Returns the counts `resolved` and `remaining`, and the
+        `problems` that keep the first of the remaining conflicts open.
+        """
+        body = omit_none(space=space, choice=choice, reason=reason, prefix=prefix, rule=rule, severity=severity)
+        result: dict[str, Any] = self._nodes.write(space, path("conflicts", "resolve"), body, wait_ms=_BULK_WAIT_MS)
+        return result

@@ -287,7 +287,14 @@ class Work(unittest.TestCase):
         conflict = client.conflicts.report("fleet", keys, "Friday is within the freeze", severity="high")
         self.assertEqual((conflict["rule"], conflict["severity"], conflict["keys"]), ("raised", "high", keys))
         self.assertEqual(client.conflicts.report("fleet", keys, "again")["id"], conflict["id"])
-        client.conflicts.resolve(conflict, {"kind": "keep-both"})
+        self.assertEqual(client.conflicts.resolve(conflict, {"kind": "keep-both"}), "closed")
+
+    def test_conflicts_are_resolved_in_bulk(self) -> None:
+        for key in ("bulk/1", "bulk/2"):
+            space.set(key, {"text": "Deploy on Friday."})
+            client.conflicts.report("fleet", [key], "Friday is within the freeze")
+        result = client.conflicts.resolve_all("fleet", {"kind": "dismiss"}, "the freeze is over", prefix="bulk/")
+        self.assertEqual(result, {"resolved": 2, "remaining": 0, "problems": []})
 
     def test_the_provider_is_queried_before_an_effect_is_retried(self) -> None:
         calls = []
