@@ -453,13 +453,13 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const rows = (await succeed(['conflicts', 'ls'], at)).split('\n').map((line) => line.split('\t'))
   // Most severe first.
   expect(rows.slice(0, 2).map(([, severity, space, keys, rule, who]) => [severity, space, keys, rule, who])).toEqual([
-    ['critical', 'orders', 'refund-9', 'effect', 'ada, bob'],
+    ['critical', 'orders', 'refund-9', 'effect, field', 'ada, bob'],
     ['medium', 'orders', 't-1', 'field', 'operator'],
   ])
   expect(await json(['conflicts', 'ls', '--rule', 'none'], at)).toEqual([])
   expect(await json(['conflicts', 'ls', '--prefix', 't-', '--limit', '1'], at)).toHaveLength(1)
   expect(await json(['conflicts', 'ls', '--overdue'], at)).toEqual([])
-  expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t2\t\n')
+  expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t6\t\n')
 
   const { id, revision } = listed.find(({ rule }) => rule === 'effect') as (typeof listed)[number]
   expect(await succeed(['get', 'orders', 'refund-9'], at)).toMatch(
@@ -468,18 +468,22 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const time = String.raw`[\d:.TZ-]{24}`
   const lines = (await succeed(['conflicts', 'show', id.slice(0, 8)], at)).trim().split('\n')
   expect(lines).toEqual([
-    expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in .*, detected by rule effect$`),
-    'ada and bob changed refund-9 concurrently: one idempotency key has two different receipts.',
-    expect.stringMatching(`^side 1, ada at ${time}: receipt = re_1, amount = 30 \\(box broken\\)$`),
-    expect.stringMatching(`^side 2, bob at ${time}: receipt = re_2, amount = 40$`),
-    'now: receipt re_2 by bob, amount 40 by bob',
+    expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in [^,]*$`),
+    'ada and bob changed refund-9 concurrently: one idempotency key has two different receipts (receipt).',
+    expect.stringMatching(/^rule effect: /),
+    expect.stringMatching(/^rule field: .*amount/),
+    expect.stringMatching(`^side 1, ada at ${time}: refund-9 .*receipt = "re_1".* \\(box broken\\)$`),
+    '--pick ada leaves: refund-9 {"amount":30,"receipt":"re_1"}',
+    expect.stringMatching(`^side 2, bob at ${time}: refund-9 .*amount = 40`),
+    '--pick bob leaves: refund-9 {"amount":40,"receipt":"re_2"}',
+    'now: refund-9 {"amount":40,"receipt":"re_2"}',
     expect.stringMatching(/^Check with the provider what happened/),
     expect.stringMatching(
-      ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick 1 --reason '…'$`,
+      ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick ada\\|bob --reason '…'$`,
     ),
   ])
   const shown = (await json(['conflicts', 'show', id], at)) as { history: unknown[] }
-  expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, branches: [{}, {}] })
+  expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, sides: [{}, {}] })
   expect(shown.history).toHaveLength(2)
 
   expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toMatch(/ is acknowledged, due in/)
@@ -495,7 +499,9 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const resolve = (...words: readonly string[]): Promise<CliResult> => run(['conflicts', 'resolve', id, ...words], at)
   expect(await resolve()).toMatchObject({ code: 2 })
   expect((await resolve('--pick', '1')).err).toMatch(/^--revision is required/)
-  expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(/^--pick must be a side from 1 to 2/)
+  expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(
+    /^--pick must be one of ada, bob, or a number/,
+  )
   expect((await resolve('--pick', '1', '--dismiss', '--revision', revision)).code).toBe(2)
   expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^version_mismatch: /)
   expect((await resolve('--value', '5', '--revision', revision)).err).toMatch(/^invalid_argument: /)

@@ -381,7 +381,7 @@ test('del rejects --ttl', async () => {
 })
 
 test('[M9] if there are more conflicts than the limit, the most severe ones are listed', async () => {
-  const about = { space: 's', rule: 'r', keys: ['k'], branches: [], raisedAt: 0, dueAt: 0, stage: 'open' }
+  const about = { space: 's', rule: 'r', keys: ['k'], reasons: [], sides: [], raisedAt: 0, dueAt: 0, stage: 'open' }
   const all = ['low', 'medium', 'critical', 'low'].map((severity, at) => ({ ...about, severity, id: `${at}` }))
   const client = fakeClient((_, { severity: wanted }) => ({
     conflicts: all.filter(({ severity }) => wanted === undefined || severity === wanted),
@@ -400,7 +400,7 @@ test('[M9] --write takes one operation or a list of them, as JSON', async () => 
   const more = { key: 'stock', type: 'counter', op: 'incr', by: 2 }
   const requests: unknown[] = []
   const client = fakeClient((name, args) => {
-    if (name !== 'resolve') return { id, revision, branches: [], decisions: [] }
+    if (name !== 'resolve') return { id, revision, sides: [], decisions: [] }
     requests.push(args)
     return { changed: true, durable: true }
   })

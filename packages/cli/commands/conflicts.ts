@@ -1,10 +1,10 @@
 /** Commands that list, show and resolve conflicts: concurrent changes that merging alone cannot reconcile. */
-import { countText, durationText, oneLine, sentence, valueText } from '@skein/core/common'
+import { countText, durationText, limits, oneLine, sentence, valueText } from '@skein/core/common'
 import type { BulkChoice, Choice, Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
 import { dotOf, severities } from '@skein/core/records'
 import { choiceText, previewText, deciderLabels, verdictText } from '@skein/core/views'
 import type { ActionResponse, ArgumentsOf, ConflictView } from '@skein/core/plugin'
-import { pagesOf, type Client, type AsTyped } from '../http-client.ts'
+import { longRequestTimeoutMs, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
   CommandRejectedError,
   UsageError,
@@ -50,7 +50,7 @@ const filterOptions: Options = {
   rule: { placeholder: 'RULE', help: 'Only conflicts detected by this rule.' },
   stage: {
     placeholder: 'STAGE',
-    help: '`open`, `acknowledged`, `assigned`, `proposed`, `snoozed`, `resolved` or `disunexamined`.',
+    help: '`open`, `acknowledged`, `assigned`, `proposed`, `snoozed`, `resolved` or `dismissed`.',
   },
   severity: { placeholder: 'SEVERITY', help: '`low`, `medium`, `high` or `critical`.' },
   owner: { placeholder: 'AGENT', help: 'Only conflicts assigned to this agent.' },
@@ -62,6 +62,7 @@ const bulkOptions: Options = {
   'keep-last': { help: 'With --all: keep the side that wrote last.' },
   'keep-first': { help: 'With --all: keep the side that wrote first.' },
   ...filterOptions,
+  yes: { help: 'With --all: confirm the decisions. Without it, the conflicts are only counted.' },
 }
 
 const listOptions: Options = {
@@ -227,7 +228,7 @@ const severityTones: Readonly<Record<Conflict['severity'], Tone>> = {
 
 /** Formats the conflict's stage, owner and due time. */
 function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, nowMs: number): string {
-  if (stage === 'resolved' || stage === 'disunexamined') return stage
+  if (stage === 'resolved' || stage === 'dismissed') return stage
   const phrases = [
     stage === 'snoozed' && snoozed !== undefined ? `snoozed for ${durationText(snoozed.untilMs - nowMs)}` : stage,
     ...(owner === undefined || stage === 'snoozed' ? [] : [`owned by ${owner}`]),
@@ -251,11 +252,22 @@ function previewsText(previews: readonly EntryPreview[]): string {
   return previews.map(previewText).join(', ')
 }
 
+/** With its history, a conflict also shows the reasons that the writers gave. */
+type ShownConflict = Conflict & Partial<Pick<ConflictView, 'history'>>
+
+function because(reason: string | undefined): string {
+  return reason === undefined ? '' : ` (${reason})`
+}
+
 /** Formats a side: its disputed values or its versions of a text, and what picking it would leave. */
-function sideLines({ name, agent, at, values, result }: ConflictSide, index: number, conflict: Conflict): string[] {
-  const versions = (conflict.passages ?? []).flatMap(({ sides }) =>
-    sides.filter(({ dots }) => dots.some((dot) => values.some((value) => isSameDot(value.dot, dot)))),
-  )
+function sideLines(
+  { name, agent, at, values, result }: ConflictSide,
+  index: number,
+  conflict: ShownConflict,
+): string[] {
+  const isOwn = (dot: Dot): boolean => values.some((value) => isSameDot(value.dot, dot))
+  const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
+  const versions = (conflict.passages ?? []).flatMap(({ sides }) => sides.filter(({ dots }) => dots.some(isOwn)))
   const written = values.flatMap(({ key, type, path, value, omittedBytes }) => {
     if (type === 'text' || type === 'doc') return versions.length > 0 ? [] : `edited ${key}`
     if (type === 'claim') return `held ${key}`
@@ -267,7 +279,7 @@ function sideLines({ name, agent, at, values, result }: ConflictSide, index: num
     agent === undefined ? ['deleted the entry'] : [...new Set(written), ...versions.map(({ text }) => jsonText(text))]
   const shown = result?.filter(({ exists, value }) => versions.length === 0 || !exists || value !== undefined) ?? []
   return [
-    `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${did.join(', ')}`,
+    `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${did.join(', ')}${because(reason)}`,
     ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
   ]
 }
@@ -283,10 +295,9 @@ function premiseText({ key, path, read, actual, agent, at }: PremiseChange): str
 }
 
 /** Formats a conflict: its reasons, sides, verdicts, proposals and decisions, and the command that resolves it. */
-export function conflictLines(conflict: Conflict, nowMs: number): string[] {
+export function conflictLines(conflict: ShownConflict, nowMs: number): string[] {
   const { id, revision, space, severity, summary, reasons, sides, proposals, decisions, task } = conflict
   const { verdicts = [], premises = [], passages = [] } = conflict
-  const because = (reason: string | undefined): string => (reason === undefined ? '' : ` (${reason})`)
   const current = conflict.current.filter(({ key }) => !passages.some((passage) => passage.key === key))
   const pickable = sides.filter((side) => side.canPick).map(({ name }) => name)
   const decide =
@@ -356,18 +367,20 @@ async function resolveAll(call: Call): Promise<CommandResult> {
   const filters = { ...parseFilters(call), space: call.text('space') }
   if (!call.has('yes')) {
     let count = 0
-    for await (const _ of listConflicts(call.client(), filters)) count++
-    if (count === 0) return { data: { resolved: 0, remaining: 0, problems: [] }, text: 'no conflicts match' }
-    await call.confirm(`Decide ${countText(count, 'conflict')} with --${kind}${side === undefined ? '' : ` ${side}`}?`)
+    for await (const _ of listConflicts(call.client(), { ...filters, limit: limits.pageItems })) count++
+    const text = `--yes would decide ${countText(count, 'conflict')}, as far as --${kind} applies`
+    return { data: { matching: count }, text: count === 0 ? 'no conflicts match' : text, ok: count === 0 }
   }
-  const result = await call.client().call('resolveAll', { ...filters, choice, reason })
+  const result = await call
+    .client()
+    .call('resolveAll', { ...filters, choice, reason }, { timeoutMs: longRequestTimeoutMs })
   const { resolved, remaining, problems } = result
   const lines = [
     `decided ${countText(resolved, 'conflict')}${remaining === 0 ? '' : `; ${remaining} still open`}`,
     ...problems.map(({ id, space, message }) => `${short(id)} in ${space}: ${message}`),
     ...(remaining > problems.length ? [`and ${remaining - problems.length} more`] : []),
   ]
-  return { data: result, text: lines.map(oneLine).join('\n') }
+  return { data: result, text: lines.map(oneLine).join('\n'), ok: remaining === 0 }
 }
 
 async function list(call: Call): Promise<CommandResult> {
@@ -460,7 +473,10 @@ async function actionArgs(call: Call, conflict?: string) {
   return { conflict: conflict ?? (await resolveId(call)), space, wait, reason }
 }
 
-function actionResult(response: ActionResponse, describe: (conflict: Conflict) => string): CommandResult {
+function actionResult(
+  response: Omit<ActionResponse, 'result'>,
+  describe: (conflict: Conflict) => string,
+): CommandResult {
   const { changed, conflict } = response
   const text = !changed ? 'nothing to change' : conflict === undefined ? 'done' : describe(conflict)
   return { data: response, text }

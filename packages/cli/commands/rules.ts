@@ -1,34 +1,32 @@
 /** Shows and declares the rules of a space, which define what raises a conflict. */
-import { countText } from '@skein/core/common'
+import { countText, oneLine } from '@skein/core/common'
+import type { RuleImpact } from '@skein/core'
 import type { ArgumentsOf } from '@skein/core/plugin'
-import { ifFound } from '../http-client.ts'
-import { UsageError, parseIntegerArgument, rejectWithout, type Command } from '../command.ts'
+import { ifFound, longRequestTimeoutMs } from '../http-client.ts'
+import { UsageError, integerOption, rejectWithout, type Call, type Command, type CommandResult } from '../command.ts'
 import { inputText } from '../read-files.ts'
 
 export const rulesCommand: Command = {
   name: 'spaces rules',
   summary: 'show the rules of a space, or declare them from FILE',
   description:
-    'FILE contains a JSON array of rules, `[{"rule": "effect", "prefix": "refund-", "receipt": "receipt"}]`, or `{"version", "rules", "approvers", "due", "policies"}` as printed by --json; `-` reads standard input. The highest version wins on all nodes. The default version is the current one plus 1.',
+    'FILE contains a JSON array of rules, `[{"rule": "effect", "prefix": "refund-", "receipt": "receipt"}]`, or `{"version", "rules", "disable", "lastWriteWins", "approvers", "due", "policies"}` as printed by --json; `-` reads standard input. The highest version wins on all nodes. The default version is the current one plus 1. The command first counts the existing entries that each rule would flag or hold, and needs --yes if any would be held.',
   args: [{ name: 'SPACE' }, { name: 'FILE', optional: true }],
-  options: { version: { placeholder: 'N', help: 'The version of these rules.' } },
-  examples: ['skein spaces rules orders', 'skein spaces rules orders rules.json --version 2'],
+  options: {
+    version: { placeholder: 'N', help: 'The version of these rules.' },
+    'dry-run': { help: 'Only count the entries that the rules would flag or hold.' },
+    yes: { help: 'Declare the rules even if they hold existing entries.' },
+  },
+  examples: [
+    'skein spaces rules orders',
+    'skein spaces rules orders rules.json --dry-run',
+    'skein spaces rules orders rules.json --version 2',
+  ],
   async run(call) {
     const [space = '', file] = call.args
-    const fetchRules = async () => (await call.client().call('space', { space })).rules
-    if (file !== undefined) {
-      const { version, ...rest } = parseDeclaration(await inputText(file), file)
-      const versionOption = call.text('version')
-      const requestedVersion = versionOption === undefined ? version : parseIntegerArgument(versionOption, '--version')
-      const before = requestedVersion === undefined ? await ifFound(fetchRules()) : undefined
-      const response = await call
-        .client()
-        .call('declare', { ...rest, space, version: requestedVersion ?? (before?.version ?? 0) + 1 })
-      const text = `${countText(response.rules.rules.length, 'rule')} of version ${response.rules.version} in ${space}`
-      return { data: response.rules, text }
-    }
-    rejectWithout(call, 'version', 'FILE')
-    const rules = await fetchRules()
+    if (file !== undefined) return declare(call, space, file)
+    for (const option of ['version', 'dry-run', 'yes']) rejectWithout(call, option, 'FILE')
+    const { rules } = await call.client().call('space', { space })
     const rows = rules.rules.map(({ rule, name, prefix, severity, safe, decides, ...settings }) => [
       name ?? rule,
       rule,
@@ -39,17 +37,47 @@ export const rulesCommand: Command = {
       JSON.stringify(settings),
     ])
     const columns = ['name', 'rule', 'prefix', 'severity', 'safe', 'decides', 'settings']
-    const unknown = rules.notEvaluated.join(', ')
+    const { notEvaluated, disable = [], lastWriteWins = [] } = rules
+    const notes = [
+      ['disabled default rules', disable],
+      ['the last write wins in', lastWriteWins],
+      ['this version of Skein cannot evaluate these rules', notEvaluated],
+    ] as const
+    const note = notes.flatMap(([label, names]) => (names.length === 0 ? [] : oneLine(`${label}: ${names.join(', ')}`)))
     return {
       data: rules,
-      text: { columns, rows, none: 'no rules' },
-      ...(unknown !== '' && { note: `this version of Skein cannot evaluate these rules: ${unknown}` }),
+      text: { columns, rows, none: 'no declared rules' },
+      ...(note.length > 0 && { note: note.join('\n') }),
     }
   },
 }
 
+async function declare(call: Call, space: string, file: string): Promise<CommandResult> {
+  const { version: inFile, ...declaration } = parseDeclaration(await inputText(file), file)
+  const client = call.client()
+  const send = (args: { readonly version?: number; readonly dryRun?: true }) =>
+    client.call('declare', { ...declaration, space, ...args }, { timeoutMs: longRequestTimeoutMs })
+  const requestedVersion = integerOption(call, 'version') ?? inFile
+  // A space that does not exist yet has no entries to flag.
+  const { impact = [], rules: before } = (await ifFound(send({ dryRun: true }))) ?? {}
+  const lines = impact.filter(({ flagged }) => flagged > 0).map(impactText)
+  if (call.has('dry-run'))
+    return { data: { impact }, text: lines.length === 0 ? 'no existing entry would be flagged' : lines.join('\n') }
+  if (!call.has('yes') && impact.some(({ held }) => held > 0)) {
+    const warning = '--yes would declare the rules. A held entry rejects writes until its conflict is decided.'
+    return { data: { impact }, text: [...lines, warning].join('\n'), ok: false }
+  }
+  const { rules } = await send({ version: requestedVersion ?? (before?.version ?? 0) + 1 })
+  const declared = `${countText(rules.rules.length, 'rule')} of version ${rules.version} in ${space}`
+  return { data: rules, text: [...lines, declared].join('\n') }
+}
+
+function impactText({ rule, flagged, held }: RuleImpact): string {
+  return `rule ${rule} flags ${countText(flagged, 'entry', 'entries')}${held === 0 ? '' : `, and holds ${held}`}`
+}
+
 /** The contents of a rules file. The node validates them. */
-type RuleDeclaration = Omit<ArgumentsOf<'declare'>, 'space'>
+type RuleDeclaration = Omit<ArgumentsOf<'declare'>, 'space' | 'dryRun'>
 
 function parseDeclaration(text: string, file: string): RuleDeclaration {
   let value: unknown

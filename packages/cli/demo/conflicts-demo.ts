@@ -92,8 +92,8 @@ async function play(stage: Stage, fleet: DemoFleet): Promise<ConflictDemoResult>
   const conflict = lima.conflicts.get(id)
   for (const line of conflict === undefined ? [] : conflictLines(conflict, Date.now())) await stage.line(line)
   await stage.check(
-    conflict?.branches.length === 2 && conflict.duplicateRisk === 'high',
-    'it shows both branches, and the risk of a duplicate effect',
+    conflict?.sides.length === 2 && conflict.duplicateRisk === 'high',
+    'it shows both sides, and the risk of a duplicate effect',
   )
 
   await stage.scene('The entry is held until an authorized approver resolves the conflict.')

@@ -85,18 +85,17 @@ async function resolve(stage: Stage, fleet: DemoFleet): Promise<void> {
   await waitUntilSynced(stage, nodes)
   const all = (await Promise.all(names.map(listAt))).flat()
   const [conflict] = await listAt('lima')
-  const ada = conflict?.branches.find(({ agent }) => agent === 'ada')
-  if (conflict === undefined || ada === undefined) return stage.check(false, 'the conflict has no branch by ada')
+  if (conflict === undefined) return stage.check(false, 'no conflict is open')
   const { id, revision, summary } = conflict
   await stage.line(`${short(id)}      ${summary}`)
   await stage.check(
     all.length === names.length && all.every((other) => other.id === id),
-    'It was raised once, and has the same id on all three nodes.',
+    'All three nodes derive it from their replicas, under the same id.',
   )
   await stage.write('lima', "resolves it: ada's write stands", () =>
     nodes.lima.conflicts.resolve(id, {
       revision,
-      choice: { kind: 'pick', branch: ada.dot },
+      choice: { kind: 'pick', side: 'ada' },
       reason: 'ada began first',
     }),
   )

@@ -1,0 +1,93 @@
+/** The commands for conflicts and rules, against a node in this process. */
+import { writeFile } from 'node:fs/promises'
+import { expect, onTestFinished, test } from 'vitest'
+import type { Conflict } from '../../src/conflicts/resolve/evidence.ts'
+import type { SkeinNode } from '../../src/node/node.ts'
+import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { UsageError, type CommandResult } from './command.ts'
+import { Client } from './http-client.ts'
+import { runCommand } from '../../test/support/cli/run-command.ts'
+
+function open(agent: string, join: readonly string[] = []): Promise<SkeinNode> {
+  return openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
+}
+
+async function cliFor(node: SkeinNode): Promise<(...words: string[]) => Promise<CommandResult>> {
+  const it = await serveNode(node)
+  onTestFinished(() => it[Symbol.asyncDispose]())
+  const client = new Client({ node: it.server.url, token: undefined, agent: 'eve' })
+  return async (...words) => (await runCommand(words, { client: () => client })) as CommandResult
+}
+
+test('resolve --all counts the conflicts, and decides them only with --yes', async () => {
+  const [node] = await clash(open, ['t-1', 't-2', 't-3'])
+  const skein = await cliFor(node)
+  const resolveAll = (...words: string[]) => skein('conflicts', 'resolve', '--all', ...words)
+  expect((await skein('health')).text).toMatch(/^3 open conflicts\.\n\nOpen conflicts: 3 medium\. .* resolve --all`/)
+  expect(await resolveAll('--keep-last')).toMatchObject({ data: { matching: 3 }, ok: false })
+  expect(await resolveAll('--pick', 'agent-a', '--prefix', 't-1', '--yes')).toMatchObject({
+    text: 'decided 1 conflict',
+  })
+  expect(node.space('s').record('t-1').get().value).toEqual({ status: 'todo' })
+  expect(await resolveAll('--pick', 'nobody', '--yes')).toMatchObject({
+    text: expect.stringMatching(/^decided 0 conflicts; 2 still open\n.* in s: .*must be one of agent-a, agent-b/),
+    ok: false,
+  })
+  for (const words of [[], ['--dismiss'], ['--keep-last', '--keep-both'], ['--value', '1'], ['abcd', '--keep-last']])
+    await expect(resolveAll(...words, '--yes')).rejects.toThrow(UsageError)
+  await expect(skein('conflicts', 'resolve', 'abcd', '--keep-last')).rejects.toThrow('--keep-last requires --all')
+  expect(await resolveAll('--keep-last', '--yes')).toMatchObject({ data: { resolved: 2 }, ok: true })
+  expect(await resolveAll('--keep-last')).toMatchObject({ text: 'no conflicts match', ok: true })
+})
+
+test('show has the sides with their results and a stale premise, and resolve says what stays open', async () => {
+  await using ada = await open('ada')
+  await using bob = await open('bob', ada.status().addresses)
+  await ada.space('s').record('policy').set({ limit: 100 }).reached({ peers: 1 })
+  const { version } = bob.space('s').record('policy').get()
+  // These writes are concurrent, because no delta is sent before the next turn of the event loop.
+  ada.space('s').record('policy').set({ limit: 10 })
+  for (const startMs = Date.now(); Date.now() < startMs + 2;) continue
+  ada.space('s').record('refund').set({ amount: 5 })
+  bob
+    .space('s')
+    .as({ basedOn: { policy: version } })
+    .record('refund')
+    .set({ amount: 50 })
+  await bob.synced()
+  const skein = await cliFor(ada)
+  const [{ id, revision }] = (await Array.fromAsync(ada.conflicts.list())) as [Conflict]
+  const lines = ((await skein('conflicts', 'show', id)).text as string).split('\n')
+  expect(lines).toEqual(
+    expect.arrayContaining([
+      expect.stringMatching(/^rule field: /),
+      expect.stringMatching(/^rule stale: /),
+      expect.stringMatching(/^side \d, bob at .*: refund amount = 50$/),
+      '--pick bob leaves: refund {"amount":50}, policy {"limit":10}',
+      expect.stringMatching(/^premise: policy limit was read as 100, but ada had set it to 10 at /),
+    ]),
+  )
+  const { text } = await skein('conflicts', 'resolve', id, '--revision', revision, '--pick', 'bob')
+  expect(text).toMatch(/^decided: keep the side of bob\nThe conflict is still open: .*policy/)
+})
+
+test('spaces rules reports what the rules flag, and needs --yes if they hold entries', async () => {
+  await using folder = await temporaryDir()
+  const node = await open('ada')
+  const skein = await cliFor(node)
+  for (const key of ['u/1', 'u/2']) node.space('s').record(key).set({ email: 'ada@example.com' })
+  const file = folder.path('rules.json')
+  await writeFile(
+    file,
+    JSON.stringify({ rules: [{ rule: 'unique', field: 'email', safe: 'hold' }], disable: ['text'] }),
+  )
+  const declare = (...words: string[]) => skein('spaces', 'rules', 's', file, ...words)
+  expect((await declare('--dry-run')).text).toMatch(/^rule unique flags 2 entries, and holds \d$/)
+  expect(await declare()).toMatchObject({ text: expect.stringContaining('--yes would declare'), ok: false })
+  expect(node.conflicts.rules('s').version).toBe(0)
+  expect((await declare('--yes')).text).toMatch(/\n1 rule of version 1 in s$/)
+  expect((await skein('spaces', 'rules', 's')).note).toBe('disabled default rules: text')
+  expect((await skein('spaces', 'rules', 'new', file)).text).toBe('1 rule of version 1 in new')
+})
