@@ -19,13 +19,11 @@ await using _ = await openNode({ memory: true, listen, join: [...a.status().addr
 await events.next()
 for await (const conflict of a.conflicts.list()) {
   console.log(conflict.rule, conflict.keys, conflict.severity)
-  console.log(conflict.branches.map(({ agent }) => agent).toSorted())
+  console.log(conflict.sides.map(({ name }) => name).toSorted())
 
   // A decision names the revision that it is based on, and fails with `version_mismatch` if the conflict has changed
   // since.
-  const first = conflict.branches.find(({ agent }) => agent === 'agent-a')
-  if (first === undefined) continue
-  const choice = { kind: 'pick', branch: first.dot } as const
+  const choice = { kind: 'pick', side: 'agent-a' } as const
   a.conflicts.resolve(conflict.id, { revision: conflict.revision, choice, reason: 'r-200 was paid back' })
 }
 await a.synced()

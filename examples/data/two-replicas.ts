@@ -12,7 +12,7 @@ atB.record('task-1').set({ owner: 'bob' })
 
 await b.synced()
 console.log(atA.counter('tokens').get().value, atB.counter('tokens').get().value)
-for await (const { keys, differences } of b.conflicts.list()) console.log('conflict:', keys, differences[0]?.path)
+for await (const { keys, sides } of b.conflicts.list()) console.log('conflict:', keys, sides[0]?.values[0]?.path)
 
 // prints:
 // 200 200

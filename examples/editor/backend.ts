@@ -136,11 +136,7 @@ class Backend {
 
   /** Resolves a conflict in favour of one author. It fails if the conflict has changed since the page showed it. */
   async #keep(id: string, revision: string, author: string): Promise<void> {
-    const conflicts = this.#anyNode()?.conflicts
-    const sides = (await conflicts?.get(id, { space }))?.passages?.[0]?.sides
-    const branch = sides?.find((side) => side.agent === author)?.dots[0]
-    if (branch === undefined) throw new Error('This conflict is no longer open.')
-    await conflicts?.resolve(id, { space, revision, choice: { kind: 'pick', branch } })
+    await this.#anyNode()?.conflicts.resolve(id, { space, revision, choice: { kind: 'pick', side: author } })
   }
 
   #anyNode(): SkeinClient | undefined {
