@@ -53,9 +53,8 @@ export interface MemoryRow extends Omit<ValueOf<typeof memoryView>, 'score'> {}
 const tombstoneTtlMs = 365 * 86_400_000
 
 /**
- * The default conflict rules, plus a rule that raises a conflict if two different memories each correct the same
- * earlier memory. These rules are declared when the first correction is written to a space, unless the space already
- * has rules of its own.
+ * A rule that raises a conflict if two different memories each correct the same earlier memory. It is declared when the
+ * first correction is written to a space, unless the space already has rules of its own.
  */
 const correctionRules = declareRules([
   { rule: 'unique', name: 'corrections', prefix: memoryPrefix, field: 'replaces', severity: 'low' },

@@ -173,8 +173,8 @@ export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisp
   }
 
   /**
-   * Resolves once the running nodes have equal Merkle roots for every space, and have replicated the conflicts that
-   * they detected. It only observes, so the nodes must converge by themselves. Rejects with `replication_timeout`, whose
+   * Resolves once the running nodes have equal Merkle roots for every space, and have evaluated their changes for
+   * conflicts. It only observes, so the nodes must converge by themselves. Rejects with `replication_timeout`, whose
    * message lists the first keys and values that differ, and whose `details.differences` has all of them.
    */
   async converged(options: ConvergedOptions = {}): Promise<void> {
@@ -196,7 +196,7 @@ export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisp
     const lines = [
       `the cluster did not converge within ${timeoutMs} ms`,
       ...divergent.flatMap((space, at) => describeDivergence(space, differences[at] ?? [])),
-      ...(pending.length > 0 ? [`nodes with conflicts that are not replicated yet: ${pending.join(', ')}`] : []),
+      ...(pending.length > 0 ? [`nodes that have yet to evaluate changes for conflicts: ${pending.join(', ')}`] : []),
       ...this.#describeFaults(),
     ]
     throw new SkeinError('replication_timeout', lines.join('\n'), { differences: differences.flat() })

@@ -48,8 +48,8 @@ export async function divergentSpaces(replicas: readonly ComparedNode[]): Promis
 }
 
 /**
- * Returns the nodes that have detected a conflict whose replicated record they do not have yet. One node is about to
- * write that record, so the replicas are not final even if they are equal.
+ * Returns the nodes that have yet to evaluate changes for conflicts. That may lead to a write, such as the record of a
+ * collision in a text, so the replicas are not final even if they are equal.
  */
 export async function nodesWithPendingConflicts(replicas: readonly ComparedNode[]): Promise<number[]> {
   const stats = await Promise.all(replicas.map(({ handle }) => handle.conflicts.stats()))
