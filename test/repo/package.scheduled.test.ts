@@ -189,7 +189,7 @@ test('a library can return results of a node without naming their types', async 
     join(project, 'library.ts'),
     `
 import { defineSpace } from 'skein'
-import type { BranchEvidence, Conflict, EntryChanged, HistoryItem, MemberComparison, PeerStatus, SkeinNode } from 'skein'
+import type { ConflictSide, Conflict, EntryChanged, HistoryItem, MemberComparison, PeerStatus, SkeinNode } from 'skein'
 import type { SkeinClient } from 'skein/client'
 import * as testing from 'skein/testing'
 import { z } from 'zod'
@@ -206,7 +206,7 @@ export const state = (peer: PeerStatus) => peer.state
 export const found = (member: MemberComparison) => member.result
 export const change = (event: EntryChanged) => event.dot
 export const replaced = ({ changes }: HistoryItem) => changes.flatMap(({ supersedes }) => supersedes)
-export const branch = ({ dot }: BranchEvidence) => dot
+export const side = ({ values }: ConflictSide) => values
 export const handling = ({ severity, safe, decides }: Conflict) => ({ severity, safe, decides })
 export const peers = async (client: SkeinClient) => (await client.status()).peers
 export const health = async (client: SkeinClient) => (await client.status()).fleet
