@@ -108,7 +108,7 @@ const common = {
 }
 const commonSettings = object(common)
 
-const defaultKinds = ['field', 'delete', 'claim', 'stale', 'text'] as const
+export const defaultKinds = ['field', 'delete', 'claim', 'stale', 'text'] as const
 
 /** The rules that apply beside the declared ones. They report lost updates at low severity and never block a write. */
 const defaultRules: readonly ConflictRule[] = defaultKinds.map((name) => ({

@@ -5,7 +5,7 @@ import { conflictScenarios } from './scenarios.ts'
 import { judgeScenario, type Judgement, type Observation } from './scoring.ts'
 import { ruleKinds } from '../../../src/conflicts/rules/all-rules.ts'
 
-test('in all five merge paths, invariants have full recall, precision is 95 %, and nothing is reported twice', async () => {
+test('invariants have full recall, precision is 95 %, nothing is reported twice, and all heals find the same', async () => {
   const results = await measureConflicts()
   expect(results).toHaveLength(5)
   expect(missedGoals(results), conflictReport(results)).toEqual([])
@@ -25,29 +25,31 @@ test('every rule has contradictions and harmless pairs, with distinct names', ()
 const contradiction = 'unique: two new users with one address'
 const harmless = 'unique: different addresses'
 const repaired = 'unique: the later duplicate was changed'
-const a = { id: 'a', kind: 'unique' }
-const b = { id: 'b', kind: 'unique' }
-const generic = { id: 'g', kind: 'below-log' }
+const a = { id: 'a', finding: 'unique' }
+const b = { id: 'b', finding: 'unique' }
 const violation = [{ agent: 'second', code: 'constraint_violation' }] as const
 
 function judge(name: string, observed: Partial<Observation>, isPartitioned = false): Judgement {
   const scenario = conflictScenarios.find((candidate) => candidate.name === name)!
-  return judgeScenario(scenario, { errors: [], openCases: [[], []], ...observed }, isPartitioned)
+  return judgeScenario(scenario, { errors: [], conflicts: [[], []], ...observed }, isPartitioned)
 }
 
 test.each<[title: string, scenario: string, observed: Partial<Observation>, outcome: Judgement['outcome']]>([
-  ['one case on all nodes', contradiction, { openCases: [[a], [a]] }, 'raised'],
-  ['a case that is missing on one node', contradiction, { openCases: [[a], []] }, 'missed'],
-  ['different ids on two nodes', contradiction, { openCases: [[a], [b]] }, 'duplicate'],
-  ['only a generic case', contradiction, { openCases: [[generic], [generic]] }, 'missed'],
-  ['two generic cases', harmless, { openCases: [[generic], [{ ...generic, id: 'h' }]] }, 'duplicate'],
+  ['one conflict on all nodes', contradiction, { conflicts: [[a], [a]] }, 'raised'],
+  ['a conflict that is missing on one node', contradiction, { conflicts: [[a], []] }, 'missed'],
+  ['different ids on two nodes', contradiction, { conflicts: [[a], [b]] }, 'duplicate'],
   ['a rejection', contradiction, { errors: violation }, 'rejected'],
-  ['a rejection and a case', contradiction, { errors: violation, openCases: [[a], [a]] }, 'duplicate'],
+  ['a rejection and a conflict', contradiction, { errors: violation, conflicts: [[a], [a]] }, 'duplicate'],
   ['an unrelated error', contradiction, { errors: [{ agent: 'second', code: 'invalid_argument' }] }, 'missed'],
   ['the first write rejected', contradiction, { errors: [{ ...violation[0], agent: 'first' }] }, 'missed'],
   ['a rejected receipt', 'effect: two receipts in two entries', { errors: violation }, 'missed'],
-  ['a case about a harmless pair', harmless, { openCases: [[a], []] }, 'false alarm'],
-  ['a generic case about a harmless pair', harmless, { openCases: [[generic], [generic]] }, 'silent'],
+  ['a conflict about a harmless pair', harmless, { conflicts: [[a], []] }, 'false alarm'],
+  [
+    'a harmless write on an outdated version',
+    'field: different fields',
+    { errors: [{ agent: 'second', code: 'version_mismatch' }] },
+    'retry',
+  ],
   ['a valid write rejected', harmless, { errors: violation }, 'false alarm'],
   ['an invalid step of a harmless pair rejected', repaired, { errors: violation }, 'silent'],
 ])('the judge: %s', (_, scenario, observed, outcome) => {
@@ -61,12 +63,25 @@ test('scoring: no write may be rejected during a partition', () => {
 test('each goal can be missed', () => {
   const found = judge(contradiction, { errors: violation })
   const goalsMissedBy = (...judgements: Judgement[]): readonly string[] =>
-    missedGoals([{ mergePath: 'way', judgements }])
+    missedGoals([{ mergePath: 'way', isPartitioned: false, judgements }])
   const falseAlarm = judge(harmless, { errors: violation })
   const foundTimes = (count: number): Judgement[] => Array.from({ length: count }, () => found)
   expect(goalsMissedBy(...foundTimes(19), falseAlarm)).toEqual([])
   expect(goalsMissedBy(...foundTimes(18), falseAlarm)).toEqual([expect.stringContaining('precision')])
   expect(goalsMissedBy(found, judge(contradiction, {}))).toEqual([expect.stringContaining('recall')])
-  const duplicate = judge('field: two fields in one change', { openCases: [[a, b]] })
+  const duplicate = judge('field: two fields in one change', { conflicts: [[a, b]] })
   expect(goalsMissedBy(found, duplicate)).toEqual([expect.stringContaining('at most once')])
+})
+
+test('a finding that depends on how the partition healed misses the goal, unless it is about edits', () => {
+  const goalsMissedBy = (name: string): readonly string[] =>
+    missedGoals(
+      [[a], []].map((open, at) => ({
+        mergePath: `way ${at}`,
+        isPartitioned: true,
+        judgements: [judge(name, { conflicts: [open] }, true)],
+      })),
+    )
+  expect(goalsMissedBy('field: two values for one field')).toEqual([expect.stringContaining('must be the same')])
+  expect(goalsMissedBy('text: two rewrites of one word')).toEqual([])
 })

@@ -14,10 +14,19 @@ import {
   type SkeinNode,
   type SpaceHandle,
 } from '../../../src/index.ts'
+import { defaultKinds } from '../../../src/conflicts/rule-set.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import type { ConflictScenario } from './scenarios.ts'
 import type { StepContext } from './steps.ts'
-import { isExpected, judgeScenario, type Agent, type Judgement, type Observation, type WriteError } from './scoring.ts'
+import {
+  isAboutInvariant,
+  isExpected,
+  judgeScenario,
+  type Agent,
+  type Judgement,
+  type Observation,
+  type WriteError,
+} from './scoring.ts'
 
 type Side = 0 | 1
 
@@ -55,14 +64,14 @@ const sideOf = (node: number): Side => (node < 2 ? 0 : 1)
 const timeoutMs = 150_000
 const pollMs = 250
 /** Polls are counted instead of time, because they share the event loop with the nodes and slow down with them. */
-const quietPolls = 20
+const quietPolls = 8
 
 class PartitionedFleet implements AsyncDisposable {
   readonly network = new MemoryNetwork()
   nodes: SkeinNode[] = []
   /** For each side, the spaces that it has received as a snapshot. */
   readonly snapshots = [new Set<string>(), new Set<string>()] as const
-  /** Grows with every delta that a node applies, and with every change of a case. */
+  /** Grows with every delta that a node applies, and with every change of a conflict. */
   activity = 0
   readonly #dir: string
 
@@ -113,14 +122,12 @@ class PartitionedFleet implements AsyncDisposable {
   }
 }
 
-/** Returns a handle whose writes name the versions that the agent read. */
-function basedOn(space: SpaceHandle, { versions }: StepContext): SpaceHandle {
-  return space.as({ basedOn: versions })
-}
-
 function readEntries(space: SpaceHandle, { prefix, scenario: { setup, first, second } }: Trial): StepContext {
   const keys = [...setup, ...first, ...second].map(({ key }) => prefix + key)
-  return { prefix, versions: Object.fromEntries(keys.map((key) => [key, space.read(key)?.version ?? ''])) }
+  return {
+    prefix,
+    versions: Object.fromEntries(keys.map((key) => [key, space.read(key)?.version ?? space.record(key).get().version])),
+  }
 }
 
 /** The rules of a scenario, limited to the keys of one trial. */
@@ -137,10 +144,19 @@ function rulesOfTrial({ prefix, scenario: { rules = [] } }: Trial): RuleDeclarat
   })
 }
 
-/** Performs the steps of one agent, which gives up at its first error. */
-function perform(trial: Trial, agent: Agent, space: SpaceHandle, context: StepContext): void {
+/**
+ * Performs the steps of one agent, which gives up at its first error. If it is `isConditional`, its first write to each
+ * entry names the version that it read.
+ */
+function perform(trial: Trial, agent: Agent, space: SpaceHandle, context: StepContext, isConditional = false): void {
+  const written = new Set<string>()
   try {
-    for (const { key, write } of trial.scenario[agent]) write(space, trial.prefix + key, context)
+    for (const { key: name, write, needsNoVersion } of trial.scenario[agent]) {
+      const key = trial.prefix + name
+      const namesVersion = isConditional && needsNoVersion === undefined && !written.has(key)
+      write(namesVersion ? space.as({ basedOn: { [key]: context.versions[key]! } }) : space, key, context)
+      written.add(key)
+    }
   } catch (error) {
     if (!(error instanceof SkeinError)) throw error
     trial.errors.push({ agent, code: error.code })
@@ -150,7 +166,7 @@ function perform(trial: Trial, agent: Agent, space: SpaceHandle, context: StepCo
 async function seed(fleet: PartitionedFleet, trials: readonly Trial[], mergePath: MergePath): Promise<void> {
   for (const [space, sharing] of Map.groupBy(trials, (trial) => trial.space)) {
     if (sharing[0]!.scenario.rules === undefined) continue
-    fleet.nodes[0]!.space(space, defineSpace({ rules: sharing.flatMap(rulesOfTrial) }))
+    fleet.nodes[0]!.space(space, defineSpace({ rules: sharing.flatMap(rulesOfTrial), disable: defaultKinds }))
   }
   await fleet.synced(3)
   for (const trial of trials) {
@@ -166,8 +182,9 @@ async function seed(fleet: PartitionedFleet, trials: readonly Trial[], mergePath
   await sleep(20)
   if (!mergePath.isPartitioned) await fleet.synced(3)
   for (const { trial, context } of reads) {
-    const space = fleet.spaceOf(trial, 'second')
-    perform(trial, 'second', mergePath.isPartitioned ? space : basedOn(space, context), context)
+    // An invariant must hold without the help of a precondition.
+    const isConditional = !mergePath.isPartitioned && !isAboutInvariant(trial.scenario)
+    perform(trial, 'second', fleet.spaceOf(trial, 'second'), context, isConditional)
   }
 }
 
@@ -195,27 +212,31 @@ function checkSnapshots(fleet: PartitionedFleet, trials: readonly Trial[], { nam
   }
 }
 
-/**
- * A case that names no trial counts for all trials in its space. So does a case of the kind `unchecked`, which is about
- * the whole merge and whose keys are only examples.
- */
+function findingOf({ reasons, keys, sides }: Conflict, { prefix }: Trial): string {
+  const kinds = reasons.map(({ kind }) => kind).join(' and ')
+  return `${kinds} on ${keys.join(', ').replaceAll(prefix, '')} by ${sides.map(({ name }) => name).join(', ')}`
+}
+
+/** A conflict that names no trial counts for all trials in its space. */
 async function observe(fleet: PartitionedFleet, trials: readonly Trial[]): Promise<readonly Observation[]> {
   const lists = await Promise.all(fleet.nodes.map((node) => Array.fromAsync(node.conflicts.list({ state: 'open' }))))
-  const names = ({ kind, rule, keys }: Conflict, { prefix }: Trial): boolean =>
-    kind !== 'unchecked' && (rule === prefix || keys.some((key) => key.startsWith(prefix)))
+  const names = ({ rule, keys }: Conflict, { prefix }: Trial): boolean =>
+    rule === prefix || keys.some((key) => key.startsWith(prefix))
   const concerns = (open: Conflict, trial: Trial): boolean =>
     open.space === trial.space && (names(open, trial) || !trials.some((other) => names(open, other)))
   return trials.map((trial) => ({
     errors: trial.errors,
-    openCases: lists.map((list) => list.filter((open) => concerns(open, trial))),
+    conflicts: lists.map((list) =>
+      list.filter((open) => concerns(open, trial)).map((open) => ({ id: open.id, finding: findingOf(open, trial) })),
+    ),
   }))
 }
 
-/** Waits until no node has applied a change for this many polls, no finding is pending, and all nodes are in sync. */
-async function untilQuiet(fleet: PartitionedFleet, polls: number): Promise<void> {
+/** Waits until no node has applied a change for `quietPolls` polls, no evaluation is pending, and all nodes are in sync. */
+async function untilQuiet(fleet: PartitionedFleet): Promise<void> {
   for (const deadlineMs = performance.now() + timeoutMs; performance.now() < deadlineMs;) {
     const { activity } = fleet
-    for (let poll = 0; poll < polls && fleet.activity === activity; poll++) await sleep(pollMs)
+    for (let poll = 0; poll < quietPolls && fleet.activity === activity; poll++) await sleep(pollMs)
     if (fleet.activity !== activity) continue
     await fleet.synced(3)
     const stats = await Promise.all(fleet.nodes.map((node) => node.conflicts.stats()))
@@ -229,19 +250,14 @@ async function judgeWhenQuiet(
   trials: readonly Trial[],
   mergePath: MergePath,
 ): Promise<Judgement[]> {
-  const judgeAfter = async (polls: number): Promise<Judgement[]> => {
-    await untilQuiet(fleet, polls)
-    const observations = await observe(fleet, trials)
-    return trials.map(({ scenario }, index) => judgeScenario(scenario, observations[index]!, mergePath.isPartitioned))
-  }
-  const judgements = await judgeAfter(quietPolls)
-  // A case that is late to open or to close gets a second period.
-  return judgements.every(isExpected) ? judgements : judgeAfter(quietPolls)
+  await untilQuiet(fleet)
+  const observations = await observe(fleet, trials)
+  return trials.map(({ scenario }, index) => judgeScenario(scenario, observations[index]!, mergePath.isPartitioned))
 }
 
 /**
  * Returns one judgement per scenario. If only one side is pruned, each scenario runs twice, with either agent on that
- * side, and the worse run counts.
+ * side, and the worse run counts, with the details of both.
  */
 export async function meet(
   mergePath: MergePath,
@@ -249,14 +265,12 @@ export async function meet(
   dir: string,
 ): Promise<Judgement[]> {
   const firstSides: readonly Side[] = mergePath.pruned?.length === 1 ? [0, 1] : [0]
-  const trials = scenarios
-    .filter(({ needsLog }) => needsLog === undefined || mergePath.pruned === undefined)
-    .flatMap((scenario, index) =>
-      firstSides.map((firstSide): Trial => {
-        const space = scenario.rules?.length === 0 ? 'no-rules' : scenario.rule
-        return { scenario, space, prefix: `${index}-${firstSide}-`, firstSide, errors: [] }
-      }),
-    )
+  const trials = scenarios.flatMap((scenario, index) =>
+    firstSides.map((firstSide): Trial => {
+      const space = scenario.rules?.length === 0 ? 'no-rules' : scenario.rule
+      return { scenario, space, prefix: `${index}-${firstSide}-`, firstSide, errors: [] }
+    }),
+  )
   await using fleet = new PartitionedFleet(dir)
   await fleet.open()
   await fleet.synced(3)
@@ -265,12 +279,8 @@ export async function meet(
   await fleet.synced(3)
   const judgements = await judgeWhenQuiet(fleet, trials, mergePath)
   checkSnapshots(fleet, trials, mergePath)
-  return [...Map.groupBy(judgements, ({ scenario }) => scenario).values()].map(
-    (runs) =>
-      runs.find(({ outcome }) => outcome === 'duplicate') ??
-      runs.find((run) => !isExpected(run) && !run.isUnchecked) ??
-      runs.find((run) => !isExpected(run)) ??
-      runs.find(({ isUnchecked }) => isUnchecked) ??
-      runs[0]!,
-  )
+  return [...Map.groupBy(judgements, ({ scenario }) => scenario).values()].map((runs) => ({
+    ...(runs.find(({ outcome }) => outcome === 'duplicate') ?? runs.find((run) => !isExpected(run)) ?? runs[0]!),
+    detail: [...new Set(runs.map(({ detail }) => detail || 'nothing'))].join(' or '),
+  }))
 }

@@ -4,26 +4,28 @@ import { parseArgs } from 'node:util'
 import { inFolder } from '../../harness/temp-dir.ts'
 import { meet, mergePaths } from './merge-paths.ts'
 import { conflictScenarios } from './scenarios.ts'
-import { isExpected, type Judgement } from './scoring.ts'
+import { isAboutInvariant, isExpected, type Judgement } from './scoring.ts'
 
-const invariantRules = new Set(['unique', 'effect', 'reference', 'bound', 'schema'])
 const minPrecision = 0.95
 
 const help = `npm run bench -- conflicts [--only TEXT]
 
 Seeds contradictions and harmless pairs for every rule, and prints recall and precision as a Markdown table, for five
 ways to meet. Exits with 1 unless, in all five, every contradiction of an invariant is rejected or raised, precision is
-at least ${100 * minPrecision} %, and nothing is reported twice.
+at least ${100 * minPrecision} %, and nothing is reported twice. The four ways to meet after a partition must also have the same
+findings, except for collisions of edits in texts and documents, which only the log shows.
 
   --only TEXT  only scenarios whose name contains the text, such as "unique:"
 `
 
 export interface MergePathResult {
   readonly mergePath: string
+  readonly isPartitioned: boolean
   readonly judgements: readonly Judgement[]
 }
 
-const isInvariant = ({ scenario }: Judgement): boolean => invariantRules.has(scenario.rule)
+const isInvariant = ({ scenario }: Judgement): boolean => isAboutInvariant(scenario)
+const isEdit = ({ scenario }: Judgement): boolean => scenario.isAboutEdits
 
 function score(judgements: readonly Judgement[]) {
   const count = (wanted: Judgement['outcome']): number => judgements.filter(({ outcome }) => outcome === wanted).length
@@ -36,7 +38,7 @@ function score(judgements: readonly Judgement[]) {
     rejected: count('rejected'),
     falseAlarms: count('false alarm'),
     duplicates: count('duplicate'),
-    unchecked: judgements.filter(({ isUnchecked }) => isUnchecked).length,
+    retries: count('retry'),
     recall: found / contradictions,
     precision: found / (found + count('false alarm')),
   }
@@ -53,6 +55,7 @@ export async function measureConflicts(only: string = ''): Promise<readonly Merg
   return inFolder(async (dir) => {
     const runs = mergePaths.map(async (mergePath, index) => ({
       mergePath: mergePath.name,
+      isPartitioned: mergePath.isPartitioned,
       judgements: await meet(mergePath, scenarios, join(dir, String(index))),
     }))
     // All nodes must be closed before the directory is removed, also if a fleet fails.
@@ -61,8 +64,22 @@ export async function measureConflicts(only: string = ''): Promise<readonly Merg
   })
 }
 
+/** Lists the scenarios, other than collisions of edits, whose findings depend on how a partition healed. */
+function differences(results: readonly MergePathResult[]): readonly string[] {
+  const healed = results
+    .filter(({ isPartitioned }) => isPartitioned)
+    .flatMap(({ mergePath, judgements }) =>
+      judgements.filter((each) => !isEdit(each)).map((each) => ({ ...each, mergePath })),
+    )
+  return [...Map.groupBy(healed, ({ scenario }) => scenario.name)].flatMap(([name, runs]) => {
+    if (runs.every(({ detail }) => detail === runs[0]!.detail)) return []
+    const found = runs.map(({ mergePath, detail }) => `${mergePath}: ${detail}`).join(' | ')
+    return [`${name}: the findings must be the same however a partition heals, and are [${found}]`]
+  })
+}
+
 export function missedGoals(results: readonly MergePathResult[]): readonly string[] {
-  return results.flatMap(({ mergePath, judgements }) => {
+  const missed = results.flatMap(({ mergePath, judgements }) => {
     const { recall } = score(judgements.filter(isInvariant))
     const { precision, duplicates } = score(judgements)
     return [
@@ -75,6 +92,7 @@ export function missedGoals(results: readonly MergePathResult[]): readonly strin
         : []),
     ]
   })
+  return [...missed, ...differences(results)]
 }
 
 /** The table, followed by every scenario with an unexpected outcome, as Markdown. */
@@ -83,28 +101,35 @@ export function conflictReport(results: readonly MergePathResult[]): string {
     'How the writes meet',
     'Recall: invariants',
     'Recall: other rules',
+    'Recall: texts and documents',
     'Precision',
     'Rejected',
     'False alarms',
     'Duplicates',
-    'Reported as unchecked',
+    'Harmless writes to retry',
   ]
   const recallOf = (judgements: readonly Judgement[]): string => {
     const { recall, found, contradictions } = score(judgements)
     return `${percent(recall)} (${found} of ${contradictions})`
   }
   const rows = results.map(({ mergePath, judgements }) => {
-    const { precision, rejected, falseAlarms, harmless, duplicates, unchecked } = score(judgements)
-    const recalls = [judgements.filter(isInvariant), judgements.filter((each) => !isInvariant(each))].map(recallOf)
-    return [mergePath, ...recalls, percent(precision), rejected, `${falseAlarms} of ${harmless}`, duplicates, unchecked]
+    const { precision, rejected, falseAlarms, harmless, duplicates, retries } = score(judgements)
+    const recalls = [
+      judgements.filter(isInvariant),
+      judgements.filter((each) => !isInvariant(each) && !isEdit(each)),
+      judgements.filter(isEdit),
+    ].map(recallOf)
+    return [mergePath, ...recalls, percent(precision), rejected, `${falseAlarms} of ${harmless}`, duplicates, retries]
   })
   const table = [header, header.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)
   const failures = results.flatMap(({ mergePath, judgements }) =>
     judgements
       .filter((judgement) => !isExpected(judgement))
-      .map(({ scenario, outcome, isUnchecked, detail }) => {
-        const label = outcome === 'missed' && isUnchecked ? 'Only reported as unchecked' : labels[outcome]
-        return { mergePath, line: `- ${label}: ${scenario.name}${detail === '' ? '' : ` [${detail}]`}` }
+      .map(({ scenario, outcome, detail }) => {
+        return {
+          mergePath,
+          line: `- ${labels[outcome]}: ${scenario.name}${detail === 'nothing' ? '' : ` [${detail}]`}`,
+        }
       }),
   )
   const list = [...Map.groupBy(failures, ({ line }) => line)]
@@ -134,7 +159,10 @@ export async function benchConflicts(args: readonly string[]): Promise<number> {
   using _keepAlive = setInterval(() => {}, 1000)
   const results = await measureConflicts(values.only)
   const missed = missedGoals(results)
-  const verdict = missed.length === 0 ? ['All goals are met.'] : ['Missed goals:', ...missed.map((line) => `  ${line}`)]
+  const verdict =
+    missed.length === 0
+      ? ['All goals are met. Apart from texts and documents, the findings are the same however a partition heals.']
+      : ['Missed goals:', ...missed.map((line) => `  ${line}`)]
   process.stdout.write(`${conflictReport(results)}\n${verdict.join('\n')}\n`)
   return missed.length === 0 ? 0 : 1
 }

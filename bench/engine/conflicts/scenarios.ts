@@ -25,17 +25,18 @@ import {
 interface Traits {
   /** A step of the second agent is invalid once its node has the writes of the first, so that node may reject it. */
   readonly mayBeRejected?: true
-  /** The second agent writes again after the contradiction. If its node has found the case by then, the entry is held. */
+  /** The second agent writes again after the contradiction. If its node has found the conflict by then, the entry is held. */
   readonly mayBeHeld?: true
-  /** Only the log has evidence of the contradiction, so it is not seeded where a log is pruned. */
-  readonly needsLog?: true
 }
 
 /** The steps of the first agent all happen before those of the second, by the clock. */
 type Pair = readonly [name: string, first: readonly Step[], second: readonly Step[], traits?: Traits]
 
 interface Group {
-  /** Undefined for a space that declares no rules. */
+  /**
+   * Undefined for a space that has the default rules. Any other space disables them, so that they can neither hide a miss
+   * of a declared rule nor add to its findings.
+   */
   readonly rules: readonly RuleDeclaration[] | undefined
   readonly setup?: readonly Step[]
   readonly contradictions?: readonly Pair[]
@@ -48,6 +49,8 @@ export interface ConflictScenario extends Traits {
   readonly rule: string
   readonly rules: Group['rules']
   readonly isContradiction: boolean
+  /** Both agents only edit texts or documents, whose collisions the state does not show. */
+  readonly isAboutEdits: boolean
   /** Written by the second agent, and replicated to all nodes before the pair starts. */
   readonly setup: readonly Step[]
   readonly first: readonly Step[]
@@ -62,7 +65,7 @@ const task = (project: string): Step => set('task-1', { project })
 const stock = (by: number): Step => incr('stock', by)
 const order = (fields: Parameters<typeof set>[1]): Step => set('order', fields)
 const status = (value: string): Step => order({ status: value })
-const work = workUnder('result', 'job', 1)
+const work = workUnder('result', 'job', 'second', 1)
 const noReceipt = unset('order', 'receipt')
 const noOrder = remove('order')
 const takeOver = [remove('job'), acquire('job')]
@@ -104,7 +107,7 @@ const groups: readonly Group[] = [
       ['two receipts in two entries', [pay(1, 1, 'r1')], [pay(2, 1, 'r2')]],
       ['two receipts in one entry', [pay(1, 1, 'r1')], [pay(1, 1, 'r2')]],
       ['two receipts written after their key', [set('pay-8', { receipt: 'r1' })], [set('pay-9', { receipt: 'r2' })]],
-      ['the second receipt was deleted', [pay(1, 1, 'r1')], [pay(2, 1, 'r2'), remove('pay-2')], { needsLog: true, mayBeHeld: true }],
+      ['the second receipt was deleted', [pay(1, 1, 'r1')], [pay(2, 1, 'r2'), remove('pay-2')], { mayBeHeld: true }],
     ],
     harmless: [
       ['one receipt recorded in two entries', [pay(1, 1, 'r1')], [pay(2, 1, 'r1')]],
@@ -230,7 +233,7 @@ const groups: readonly Group[] = [
     ],
   },
   {
-    rules: [{ rule: 'fence', field: 'fences' }],
+    rules: [{ rule: 'claim' }],
     setup: [acquire('job')],
     contradictions: [['work after a takeover', takeOver, [work]]],
     harmless: [
@@ -248,7 +251,7 @@ const groups: readonly Group[] = [
     harmless: [
       ['both are done', [status('done')], [status('done')]],
       ['values that do not exclude each other', [status('started')], [status('done')]],
-      ['both cancelled in the end', [status('done'), status('cancelled')], [status('cancelled')]],
+      ['both cancelled in the end', [status('done'), status('started'), status('cancelled')], [status('cancelled')]],
       ['the excluded value was withdrawn', [status('done'), status('started')], [status('cancelled')]],
     ],
   },
@@ -268,7 +271,7 @@ const groups: readonly Group[] = [
     ],
   },
   {
-    rules: [{ rule: 'stale', field: 'inputs' }],
+    rules: [{ rule: 'stale' }],
     setup: [status('open'), set('customer', { name: 'Ada' })],
     contradictions: [
       ['the input was changed', [order({ status: 'void', total: 0 })], [derive('invoice', 'order')]],
@@ -280,7 +283,7 @@ const groups: readonly Group[] = [
     ],
   },
   {
-    rules: [{ rule: 'types' }],
+    rules: [{ rule: 'field' }],
     contradictions: [['a counter and a record', [incr('order', 1)], [order({ status: 'open', total: 1 })]]],
     harmless: [
       ['two counters', [incr('order', 1)], [incr('order', 2)]],
@@ -333,7 +336,7 @@ const groups: readonly Group[] = [
       ['the entry was deleted on both sides', [status('packed'), noOrder], [status('labelled'), noOrder]],
     ],
   },
-  { rules: [], harmless: [['turned off by an empty list of rules', [status('packed')], [status('labelled')]]] },
+  { rules: [], harmless: [['all default rules are disabled', [status('packed')], [status('labelled')]]] },
 ]
 
 export const conflictScenarios: readonly ConflictScenario[] = groups.flatMap((group) => {
@@ -342,6 +345,7 @@ export const conflictScenarios: readonly ConflictScenario[] = groups.flatMap((gr
   return [...contradictions, ...harmless].map((pair) => {
     const [name, first, second, traits] = pair
     const isContradiction = contradictions.includes(pair)
-    return { name: `${rule}: ${name}`, rule, rules, isContradiction, setup, first, second, ...traits }
+    const isAboutEdits = [...first, ...second].every(({ isEdit }) => isEdit)
+    return { name: `${rule}: ${name}`, rule, rules, isContradiction, isAboutEdits, setup, first, second, ...traits }
   })
 })

@@ -13,13 +13,24 @@ export interface StepContext {
 export interface Step {
   readonly key: string
   readonly write: (space: SpaceHandle, fullKey: string, context: StepContext) => unknown
+  /** The write does not depend on what the entry holds, or checks that itself, so an agent names no version for it. */
+  readonly needsNoVersion?: true
+  /** The write edits a text or a document. */
+  readonly isEdit?: true
 }
 
 type Fields = { readonly [field: string]: Value }
 
 const hourMs = 3_600_000
 
-const step = (key: string, write: Step['write']): Step => ({ key, write })
+const needsNoVersion = true
+const isEdit = true
+
+const step = (key: string, write: Step['write'], traits: Omit<Step, 'key' | 'write'> = {}): Step => ({
+  key,
+  write,
+  ...traits,
+})
 
 export const set = (name: string, fields: Fields): Step => step(name, (space, key) => space.record(key).set(fields))
 
@@ -29,40 +40,59 @@ export const assign = (name: string, value: Value): Step => step(name, (space, k
 
 export const remove = (name: string): Step => step(name, (space, key) => space.delete(key))
 
-export const incr = (name: string, by: number): Step => step(name, (space, key) => space.counter(key).incr(by))
+export const incr = (name: string, by: number): Step =>
+  step(name, (space, key) => space.counter(key).incr(by), { needsNoVersion })
 
-export const addTo = (name: string, value: Value): Step => step(name, (space, key) => space.set(key).add(value))
+export const addTo = (name: string, value: Value): Step =>
+  step(name, (space, key) => space.set(key).add(value), { needsNoVersion })
 
 export const acquire = (name: string, ttlMs: number = hourMs): Step =>
-  step(name, (space, key) => space.claim(key).acquire(ttlMs))
+  step(name, (space, key) => space.claim(key).acquire(ttlMs), { needsNoVersion })
 
 export const release = (name: string, fence: number): Step =>
-  step(name, (space, key) => space.claim(key).release(fence))
+  step(name, (space, key) => space.claim(key).release(fence), { needsNoVersion })
 
 export const append = (name: string, text: string): Step =>
-  step(name, (space, key) => space.text(key).replace('', text))
+  step(name, (space, key) => space.text(key).replace('', text), { needsNoVersion, isEdit })
 
 /** Replaces `count` characters at a position, in one change. */
 export const splice = (name: string, at: number, count: number, text: string): Step =>
-  step(name, (space, key) =>
-    space.transact((tx) => {
-      tx.text(key).delete(at, count)
-      tx.text(key).insert(at, text)
-    }),
+  step(
+    name,
+    (space, key) =>
+      space.transact((tx) => {
+        tx.text(key).delete(at, count)
+        tx.text(key).insert(at, text)
+      }),
+    { isEdit },
   )
 
 export const setPath = (name: string, path: readonly string[], value: Value): Step =>
-  step(name, (space, key) => space.doc(key).set(path, value))
+  step(name, (space, key) => space.doc(key).set(path, value), { isEdit })
 
 export const unsetPath = (name: string, path: readonly string[]): Step =>
-  step(name, (space, key) => space.doc(key).unset(path))
+  step(name, (space, key) => space.doc(key).unset(path), { isEdit })
 
-/** Writes a record whose field `inputs` names the version of `source` that the agent read, for the rule `stale`. */
+/** Writes a record that is based on the version of `source` that the agent read. */
 export const derive = (name: string, source: string): Step =>
-  step(name, (space, key, { prefix, versions }) =>
-    space.record(key).set({ inputs: { [prefix + source]: versions[prefix + source]! } }),
+  step(
+    name,
+    (space, key, { prefix, versions }) =>
+      space
+        .as({ basedOn: { [prefix + source]: versions[prefix + source]! } })
+        .record(key)
+        .set({ text: 'done' }),
+    { needsNoVersion },
   )
 
-/** Writes a record whose field `fences` names the fence of `claim` under which the work was done. */
-export const workUnder = (name: string, claim: string, fence: number): Step =>
-  step(name, (space, key, { prefix }) => space.record(key).set({ fences: { [prefix + claim]: fence }, text: 'done' }))
+/** Writes a record as `holder`, on the condition that it still holds `claim` under this fence. */
+export const workUnder = (name: string, claim: string, holder: string, fence: number): Step =>
+  step(
+    name,
+    (space, key, { prefix }) =>
+      space.as({ agent: holder }).transact((tx) => {
+        tx.claim(prefix + claim).check(fence)
+        tx.record(key).set({ text: 'done' })
+      }),
+    { needsNoVersion },
+  )
