@@ -42,17 +42,13 @@ function raised(before: Work, left: Work, right: Work): string[] {
     [left, right],
     [right, left],
   ].map(([first, second]) => {
-    const [history, a, b, third] = begin({ rule: { rule: 'document' }, before })
+    const [history, a, b] = begin({ rule: { rule: 'document' }, options: { disable: ['text'] }, before })
     first?.(a)
     second?.(b)
     history.heal()
-    expect(a.all()).toEqual(third.all())
-    return third.all().map(({ subject, branches }) => {
-      expect(branches).toHaveLength(2)
-      return `${subject.length - 1}: ${branches
-        .map(({ changes }) => changes.map(({ act, value }) => `${act} ${JSON.stringify(value)}`).join())
-        .sort()
-        .join(' | ')}`
+    return history.agreed().map(({ sides }) => {
+      const shown = sides.map(({ values }) => values.map(({ value }) => JSON.stringify(value) ?? 'removal').join())
+      return shown.sort().join(' | ')
     })
   })
   expect(results[1]).toEqual(results[0])
@@ -73,10 +69,10 @@ describe('rule document', () => {
 
   test('[M15] detects concurrent values for one location of an Automerge document', () => {
     const owner = (name: string): Work => automerge((fields) => (planIn(fields).owner = name))
-    expect(raised(plan, owner('ada'), owner('ben'))).toEqual(['2: put "ada" | put "ben"'])
+    expect(raised(plan, owner('ada'), owner('ben'))).toEqual(['"ada" | "ben"'])
     expect(raised(plan, owner('ada'), owner('ada'))).toEqual([])
     const item = (name: string): Work => automerge((fields) => (planIn(fields).steps[0] = name))
-    expect(raised(plan, item('1'), item('2'))).toEqual(['1: put "1" | put "2"'])
+    expect(raised(plan, item('1'), item('2'))).toEqual(['"1" | "2"'])
     // A new value is compared as a whole, regardless of the operations that built it.
     const setNew = (value: () => unknown): Work => automerge((fields) => (fields.new = value()))
     const stepwise = automerge((fields) => {
@@ -101,14 +97,14 @@ describe('rule document', () => {
         stepwise,
         setNew(() => ({ a: 'xyz', b: [2, 1, 3] })),
       ),
-    ).toEqual(['2: put {"a":"xyz","b":[1,2,3]} | put {"a":"xyz","b":[2,1,3]}'])
+    ).toEqual(['{"a":"xyz","b":[1,2,3]} | {"a":"xyz","b":[2,1,3]}'])
     expect(
       raised(
         plan,
         setNew(() => new A.Counter(1)),
         setNew(() => new A.Counter(2)),
       ),
-    ).toEqual(['2: put 1 | put 2'])
+    ).toEqual(['1 | 2'])
   })
 
   test('[M15] detects a write into a value that was concurrently removed or replaced in an Automerge document', () => {
@@ -116,16 +112,16 @@ describe('rule document', () => {
     const spent = automerge((fields) => planIn(fields).spent.increment(2))
     const noPlan = automerge((fields) => delete fields.plan)
     const newPlan = automerge((fields) => (fields.plan = { owner: 'ben' }))
-    expect(raised(plan, noPlan, inPlan)).toEqual(['1: drop undefined | put {"owner":"ada"}'])
-    expect(raised(plan, newPlan, inPlan)).toEqual(['1: drop undefined | put {"owner":"ada"}'])
-    expect(raised(plan, noPlan, newPlan)).toEqual(['2: drop undefined | put {"owner":"ben"}'])
+    expect(raised(plan, noPlan, inPlan)).toEqual(['removal | {"owner":"ada"}'])
+    expect(raised(plan, newPlan, inPlan)).toEqual(['removal | {"owner":"ada"}'])
+    expect(raised(plan, noPlan, newPlan)).toEqual(['removal | {"owner":"ben"}'])
     expect(
       raised(
         plan,
         automerge((fields) => delete fields.plan?.spent),
         spent,
       ),
-    ).toEqual(['1: drop undefined | put [2]'])
+    ).toEqual(['[2] | removal'])
     expect(
       raised(
         plan,
@@ -136,7 +132,7 @@ describe('rule document', () => {
     expect(raised(plan, noPlan, noPlan)).toEqual([])
     const item = automerge((fields) => ((planIn(fields).steps[1] as { say: string }).say = 'three'))
     const noItem = automerge((fields) => planIn(fields).steps.splice(1, 1))
-    expect(raised(plan, noItem, item)).toEqual(['1: drop undefined | put {"say":"three"}'])
+    expect(raised(plan, noItem, item)).toEqual(['removal | {"say":"three"}'])
     const typed = automerge((fields) => A.splice(fields, ['note'], 0, 2, 'They'))
     expect(
       raised(
@@ -144,7 +140,7 @@ describe('rule document', () => {
         typed,
         automerge((fields) => (fields.note = 'Never mind.')),
       ),
-    ).toEqual(['1: drop undefined | put "They"'])
+    ).toEqual(['"They" | removal'])
     // Edits that merge cleanly are not conflicts.
     expect(
       raised(
@@ -177,13 +173,13 @@ describe('rule document', () => {
 
   test('[M15] detects concurrent values under a new or existing key of a Yjs document', () => {
     const owner = (name: unknown): Work => yjs((fields) => fields.set('owner', name))
-    expect(raised(map, owner('ada'), owner('ben'))).toEqual(['1: put "ada" | put "ben"'])
+    expect(raised(map, owner('ada'), owner('ben'))).toEqual(['"ada" | "ben"'])
     expect(raised(map, owner({ a: 1, b: -70 }), owner({ b: -70, a: 1 }))).toEqual([])
     const first = (name: unknown): Work => yjs((fields) => fields.set('new', name))
-    expect(raised(map, first(0.1), first(2 ** 40))).toEqual(['2: put 0.1 | put 1099511627776'])
+    expect(raised(map, first(0.1), first(2 ** 40))).toEqual(['0.1 | 1099511627776'])
     expect(raised(map, first(null), first(null))).toEqual([])
     const deeper = (goal: string): Work => yjs((fields) => mapIn(fields).set('goal', goal))
-    expect(raised(map, deeper('rest'), deeper('play'))).toEqual(['1: put "play" | put "rest"'])
+    expect(raised(map, deeper('rest'), deeper('play'))).toEqual(['"play" | "rest"'])
     const setNew = (items: number[], label: string): Work =>
       yjs((fields) => {
         const array = new Y.Array<unknown>()
@@ -199,7 +195,7 @@ describe('rule document', () => {
       ),
     ).toEqual([])
     expect(raised(map, setNew([2, 1], 'x'), setNew([1, 2], 'x'))).toEqual([
-      '2: put {"items":[1,2,"x"]} | put {"items":[2,1,"x"]}',
+      '{"items":[1,2,"x"]} | {"items":[2,1,"x"]}',
     ])
   })
 
@@ -211,16 +207,16 @@ describe('rule document', () => {
         noOwner,
         yjs((fields) => fields.set('owner', 'ada')),
       ),
-    ).toEqual(['1: drop undefined | put "ada"'])
+    ).toEqual(['"ada" | removal'])
     expect(raised(map, noOwner, noOwner)).toEqual([])
     const noPlan = yjs((fields) => fields.delete('plan'))
     const newPlan = yjs((fields) => fields.set('plan', 'none'))
     const goal = yjs((fields) => mapIn(fields).set('goal', 'rest'))
     const addField = yjs((fields) => mapIn(fields).set('by', 'noon'))
-    expect(raised(map, noPlan, goal)).toEqual(['1: drop undefined | put "rest"'])
-    expect(raised(map, newPlan, goal)).toEqual(['1: drop undefined | put "rest"'])
-    expect(raised(map, noPlan, addField)).toEqual(['1: drop undefined | put {"by":"noon"}'])
-    expect(raised(map, newPlan, addField)).toEqual(['1: put "none" | put {"by":"noon"}'])
+    expect(raised(map, noPlan, goal)).toEqual(['"rest" | removal'])
+    expect(raised(map, newPlan, goal)).toEqual(['"rest" | removal'])
+    expect(raised(map, noPlan, addField)).toEqual(['removal | {"by":"noon"}'])
+    expect(raised(map, newPlan, addField)).toEqual(['"none" | {"by":"noon"}'])
     // Edits that merge cleanly are not conflicts.
     expect(raised(map, goal, addField)).toEqual([])
     const push = (item: number): Work => yjs((fields) => (fields.get('list') as Y.Array<number>).push([item]))
@@ -269,6 +265,6 @@ describe('rule document', () => {
     }
     expect(compactions).toBeGreaterThan(0)
     history.heal()
-    expect(left.all()).toHaveLength(compactions)
+    expect(left.only().sides.map(({ values }) => values.length)).toEqual([compactions, compactions])
   })
 })

@@ -32,23 +32,17 @@ function replace(history: History, site: Site, find: string, replacement: string
 /** Returns the only open conflict, after checking that every node has it and no other. */
 function onlyConflict(history: History): Conflict {
   history.heal()
-  const [site] = history.sites as [Site]
-  const [{ id }] = site.open() as [Conflict]
-  const read = (at: Site): unknown => at.conflicts.cases(at.space).evidenceWithPassages(id, history.nowMs)?.passages
-  for (const each of history.sites) {
-    expect(each.open().map((conflict) => conflict.id)).toEqual([id])
-    expect(read(each)).toEqual(read(site))
-  }
-  return site.conflicts.cases(site.space).evidenceWithPassages(id, history.nowMs) as Conflict
+  const open = history.agreed().filter(({ state }) => state === 'open')
+  expect(open).toHaveLength(1)
+  return open[0] as Conflict
 }
 
 function versionsOf({ passages = [] }: Conflict): object[] {
   return passages.map(({ sides }) => Object.fromEntries(sides.map((side) => [side.agent, side.text])))
 }
 
-function keep(site: Site, { id, passages }: Conflict, agent: string): void {
-  const branch = passages?.[0]?.sides.find((side) => side.agent === agent)?.dots[0]
-  site.resolve(id, { kind: 'pick', branch })
+function keep(site: Site, { id }: Conflict, side: string): void {
+  site.resolve(id, { kind: 'pick', side })
 }
 
 function expectEverywhere(history: History, expected: string): void {
@@ -258,4 +252,41 @@ describe('[M62] two people', () => {
     step(bob, 0)
     onlyConflict(history)
   })
+})
+
+test.each([
+  ['both insert at one position', ['insert', { at: 4, text: 'one' }], ['insert', { at: 4, text: 'two' }], 1],
+  ['one inserts into what the other deletes', ['insert', { at: 6, text: 'one' }], ['delete', { at: 4, count: 6 }], 1],
+  ['both delete overlapping ranges', ['delete', { at: 4, count: 6 }], ['delete', { at: 8, count: 8 }], 1],
+  ['both delete the same range', ['delete', { at: 4, count: 6 }], ['delete', { at: 4, count: 6 }], 0],
+] as const)('[M60] edits are compared despite many later edits elsewhere: %s', (_, first, second, count) => {
+  const [history, a, b] = start('The quick brown fox jumps over the lazy dog. '.repeat(20))
+  run(history, a, 'ada', first[0], first[1])
+  run(history, b, 'bob', second[0], second[1])
+  for (let at = 0; at <= limits.conflictCandidates; at++) {
+    run(history, a, 'ada', 'insert', { at: 100 + at, text: 'x' })
+    run(history, b, 'bob', 'insert', { at: 500 + at, text: 'y' })
+  }
+  history.heal()
+  expect(a.ids()).toHaveLength(count)
+})
+
+test('[M4] a collision is found after the log is pruned, and reaches a node that gets only a snapshot', () => {
+  const [history, a, b] = start()
+  const third = history.sites[2] as Site
+  replace(history, a, '7 days', '30 days')
+  replace(history, b, '7 days', 'two weeks', 'ada')
+  a.prune()
+  a.pullAll(b)
+  third.merge(a)
+  expect(third.only()).toMatchObject({ rule: 'text', sides: [{ name: 'bot' }, { name: 'ada' }] })
+})
+
+test('[M16] deleting the text ends the conflict', () => {
+  const [history, a, b] = start()
+  for (const site of [a, b]) replace(history, site, '7 days', site.node, site.node)
+  onlyConflict(history)
+  a.remove(key)
+  history.heal()
+  expect(history.agreed()).toEqual([])
 })

@@ -1,9 +1,7 @@
 /** Entries held by an open conflict: local writes to them are rejected until it is closed. */
 import { expect, test } from 'vitest'
 import { record } from '../crdt/types/record.ts'
-import type { Conflict } from './resolve/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
-import { findingRows } from './replica-conflict-manager.ts'
 import { begin, set, type History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 const rule: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
@@ -19,7 +17,7 @@ function heldEntry(declared: RuleDeclaration = rule): [History, Site, Site, Site
 }
 
 test('[M12] every replica rejects writes to a held entry, naming the conflict, until it is closed', () => {
-  const [history, left, , third, id] = heldEntry()
+  const [history, , , third, id] = heldEntry()
   for (const site of history.sites) {
     expect(site.write('t', record, 'set', { fields: { owner: 'x' } })).toBe(false)
     expect(site.rejection).toMatchObject({ code: 'entry_held', details: { key: 't', conflict: id } })
@@ -35,13 +33,12 @@ test('[M12] every replica rejects writes to a held entry, naming the conflict, u
     expect(site.read(other, record)).toEqual({})
     expect(site.write('free', record, 'set', { fields: { a: site.number } })).toBe(true)
   }
-  const [{ branches }] = left.all() as [Conflict]
-  third.resolve(id, { kind: 'pick', branch: (branches[0] as Conflict['branches'][number]).dot })
+  third.pick('agent-a')
   history.heal()
   for (const site of history.sites) expect(site.write('t', record, 'set', { fields: { owner: site.node } })).toBe(true)
 })
 
-test('[M12] writes from other nodes reach a held entry, and a later branch holds it again', () => {
+test('[M12] writes from other nodes reach a held entry, and a later incident holds it again', () => {
   const [history, left, right, third] = begin({ rule, before: set('t', { status: 'doing' }) })
   done(left)
   cancelled(right)
@@ -53,63 +50,36 @@ test('[M12] writes from other nodes reach a held entry, and a later branch holds
   expect(third.write('t', record, 'set', { fields: { status: 'done' } })).toBe(true)
   left.pullAll(third)
   expect(left.read('t', record)).toMatchObject({ owner: 'x' })
-  left.due()
   left.resolve(left.ids()[0] as string, { kind: 'keep-both' })
   expect(left.write('t', record, 'set', { fields: { owner: 'y' } })).toBe(true)
   history.heal()
   expect(third.open()).toHaveLength(0)
+  set('t', { status: 'doing' })(left)
+  history.heal()
   done(third)
   cancelled(right)
   history.heal()
   expect(left.write('t', record, 'set', { fields: { owner: 'z' } })).toBe(false)
 })
 
-test('[M12] entries are held from the moment of the finding, after a restart, and after a snapshot', () => {
-  const [history, left, right, third] = begin({ rule, before: set('t', { status: 'doing' }) })
+test('[M12] holds follow the state even before it is evaluated: after a delta, a restart and a snapshot', () => {
+  const [, left, right, third] = begin({ rule, before: set('t', { status: 'doing' }) })
   done(left)
   cancelled(right)
-  left.pullAll(right)
+  left.isPaused = third.isPaused = true
   let at = 0
-  const rejects = (site: Site): boolean => !site.write('t', record, 'set', { fields: { owner: at++ } })
+  const rejects = (site: Site): boolean => !site.write('t', record, 'set', { fields: { [site.node]: at++ } })
+  left.pullAll(right)
   expect(rejects(left)).toBe(true)
   left.restart()
-  expect(rejects(left)).toBe(true)
-  left.due()
-  history.nowMs += 60_000
-  left.due()
-  expect(left.conflicts.cases(left.space).pending).toEqual([])
-  left.restart()
-  expect(rejects(left)).toBe(true)
-  expect(rejects(third)).toBe(false)
+  expect([rejects(left), rejects(third)]).toEqual([true, false])
   third.merge(left)
-  third.restart()
-  third.due()
   expect(rejects(third)).toBe(true)
-  left.resolve(left.ids()[0] as string, { kind: 'keep-both' })
+  left.resolve(left.only().id, { kind: 'keep-both' })
   third.merge(left)
-  // The case is reread before a write is rejected, so a stale index blocks nothing.
-  expect(rejects(third)).toBe(false)
-  left.restart()
-  expect(rejects(left)).toBe(false)
-  left.commit()
-  expect(left.rows.list(findingRows)).toEqual([])
+  expect([rejects(left), rejects(third)]).toEqual([false, false])
 })
 
-test('[M12] a case from a snapshot that holds nothing leaves no row', () => {
-  const [history, left, right, third] = begin({ rule, before: set('t', { status: 'doing' }) })
-  done(left)
-  cancelled(right)
-  left.pullAll(right)
-  left.resolve(left.ids()[0] as string, { kind: 'keep-both' })
-  third.merge(left)
-  third.commit()
-  expect(third.rows.list(findingRows)).toHaveLength(1)
-  third.restart()
-  history.nowMs += 1_000
-  third.due()
-  third.commit()
-  expect(third.rows.list(findingRows)).toEqual([])
-})
 
 test('[M12] only the safe outcome hold blocks writes', () => {
   const [, left] = heldEntry({ ...rule, safe: 'keep-last' })

@@ -10,19 +10,19 @@ import { text } from '../crdt/types/text.ts'
 import type { CrdtType } from '../crdt/crdt-type-interface.ts'
 import type { Choice } from './record/choice.ts'
 import type { Conflict } from './resolve/evidence.ts'
+import type { RuleDeclaration } from './rule-set.ts'
 import { ruleKinds } from './rules/all-rules.ts'
-import { begin, remove, set, type InitialState, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { begin, remove, set, syncMethods, unset, type InitialState, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { faults } from '../../test/support/replica/rows.test-kit.ts'
 
 /** What each side of a partition writes, and how the conflict is then decided. */
 interface Scenario extends InitialState {
+  readonly rule: RuleDeclaration
   readonly title: string
   readonly left: Work
   readonly right: Work
-  /** The decision if `pick` is unset. The default is `keep-both`. */
+  /** The default is `keep-both`. */
   readonly choice?: Choice
-  /** Which branch is picked. */
-  readonly pick?: 'left' | 'right'
   /** The entries to read afterwards. */
   readonly read: readonly (readonly [string, CrdtType])[]
   /** Replaces `right` in the variant where the right side has already seen the left one. */
@@ -54,7 +54,7 @@ const scenarios: readonly Scenario[] = [
     before: set('agent-7', { model: 'small', task: 't-1' }),
     left: set('agent-7', { model: 'large' }),
     right: set('agent-7', { model: 'cheap' }),
-    pick: 'left',
+    choice: { kind: 'pick', side: 'agent-a' },
     read: [['agent-7', record]],
     harmless: [set('agent-7', { model: 'large' }), set('agent-7', { task: 't-2' }), set('agent-8', { model: 'cheap' })],
   },
@@ -64,7 +64,7 @@ const scenarios: readonly Scenario[] = [
     before: set('memory-1', { text: 'old' }),
     left: remove('memory-1'),
     right: set('memory-1', { text: 'corrected' }),
-    pick: 'right',
+    choice: { kind: 'pick', side: 'agent-b' },
     read: [['memory-1', record]],
     harmless: [remove('memory-1'), set('memory-2', { text: 'corrected' })],
   },
@@ -73,7 +73,7 @@ const scenarios: readonly Scenario[] = [
     title: 'two agents claim the same task',
     left: (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000 }),
     right: (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000 }),
-    pick: 'left',
+    choice: { kind: 'pick', side: 'agent-a' },
     read: [['task-1', claim]],
     harmless: [
       (site) => void site.write('task-2', claim, 'acquire', { ttlMs: 60_000 }),
@@ -86,9 +86,9 @@ const scenarios: readonly Scenario[] = [
     before: set('task-1', { status: 'doing' }),
     left: set('task-1', { status: 'done' }),
     right: set('task-1', { status: 'cancelled' }),
-    pick: 'left',
+    choice: { kind: 'pick', side: 'agent-a' },
     read: [['task-1', record]],
-    harmless: [set('task-1', { status: 'done' }), set('task-1', { status: 'doing again' })],
+    harmless: [set('task-1', { status: 'done' }), set('task-1', { owner: 'ada' })],
   },
   {
     rule: {
@@ -100,7 +100,7 @@ const scenarios: readonly Scenario[] = [
     before: set('ticket-1', { status: 'open' }),
     left: set('ticket-1', { status: 'closed' }),
     right: set('ticket-1', { status: 'assigned' }),
-    pick: 'left',
+    choice: { kind: 'pick', side: 'agent-a' },
     read: [['ticket-1', record]],
     harmless: [set('ticket-1', { status: 'closed' }), set('ticket-1', { other: 'assigned' })],
   },
@@ -110,7 +110,7 @@ const scenarios: readonly Scenario[] = [
     before: set('refund-order-1', { amount: 30 }),
     left: set('refund-order-1', { back: 25, receipt: 're_1' }),
     right: set('refund-order-1', { back: 30, receipt: 're_2' }),
-    pick: 'left',
+    choice: { kind: 'pick', side: 'agent-a' },
     read: [['refund-order-1', record]],
     after: set('refund-order-1', { back: 30, receipt: 're_1' }),
     harmless: [set('refund-order-1', { receipt: 're_1' }), set('refund-order-2', { receipt: 're_2' })],
@@ -151,35 +151,19 @@ const scenarios: readonly Scenario[] = [
     harmless: [set('task-1', { plan: '2' }), set('note-1', { plan: '1' })],
   },
   {
-    rule: { rule: 'stale', field: 'basedOn' },
+    rule: { rule: 'stale' },
     title: 'an email is sent based on a plan that was stopped',
     before: set('plan-1', { state: 'go' }),
     left: set('plan-1', { state: 'stop' }),
-    right: set('mail-1', { sent: true, basedOn: { 'plan-1': 'v1' } }),
+    right: (site) => void site.writeBasedOn(['plan-1'], 'mail-1', { sent: true }),
     read: [
       ['plan-1', record],
       ['mail-1', record],
     ],
-    harmless: [set('mail-1', { sent: true, basedOn: { 'plan-2': 'v1' } }), set('mail-1', { sent: true })],
+    harmless: [(site) => void site.writeBasedOn(['plan-2'], 'mail-1', { sent: true }), set('mail-1', { sent: true })],
   },
   {
-    rule: { rule: 'fence', field: 'under' },
-    title: 'an agent keeps working after losing its claim during a partition',
-    before: (site) => {
-      site.write('task-1', claim, 'acquire', { ttlMs: 1000 })
-      site.write('task-1', claim, 'release', { fence: 1 })
-    },
-    left: (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000 }),
-    right: set('result-1', { text: 'done', under: { 'task-1': 1 } }),
-    read: [
-      ['task-1', claim],
-      ['result-1', record],
-    ],
-    after: set('result-1', { text: 'done', under: { 'task-1': 2 } }),
-    harmless: [set('result-1', { under: { 'task-1': 2 } }), set('result-1', { under: { 'task-2': 1 } })],
-  },
-  {
-    rule: { rule: 'types' },
+    rule: { rule: 'field' },
     title: 'one key is created as a register and as a log',
     left: (site) => void site.write('note', register, 'set', { value: 'text' }),
     right: (site) => void site.write('note', log, 'append', { values: ['text'] }),
@@ -187,7 +171,7 @@ const scenarios: readonly Scenario[] = [
       ['note', register],
       ['note', log],
     ],
-    harmless: [(site) => void site.write('note', register, 'set', { value: 'other' })],
+    harmless: [(site) => void site.write('note', register, 'set', { value: 'text' })],
   },
   {
     rule: {
@@ -198,7 +182,7 @@ const scenarios: readonly Scenario[] = [
     title: 'a payout is marked as paid while its receipt is removed',
     before: set('payout-1', { status: 'open', receipt: 're_1' }),
     left: set('payout-1', { status: 'paid' }),
-    right: (site) => void site.write('payout-1', record, 'unset', { paths: ['receipt'] }),
+    right: unset('payout-1', 'receipt'),
     read: [['payout-1', record]],
     harmless: [
       set('payout-1', { receipt: 're_2' }),
@@ -239,91 +223,80 @@ const scenarios: readonly Scenario[] = [
   },
 ]
 
-function abbreviate(value: unknown): string {
-  return JSON.stringify(value, (_, each: unknown) => {
-    if (typeof each !== 'object' || each === null || !('origin' in each) || !('seq' in each)) return each
-    return `${String(each.origin).slice(0, 1)}${String(each.seq)}`
-  })
-}
-
 function describeConflict(conflict: Conflict): string[] {
+  const { severity, summary, safe, decides, duplicateRisk, reasons, sides, premises = [], advice } = conflict
   const lines = [
-    `${conflict.severity} ${conflict.kind} ${conflict.id.slice(0, 8)} on ${abbreviate(conflict.subject)}: ${conflict.description}`,
-    `  ${conflict.state}; until then ${conflict.safe}; ${conflict.decides} decides; duplicate risk ${conflict.duplicateRisk}`,
+    summary,
+    `  ${severity}; until then ${safe}; ${decides} decides; duplicate risk ${duplicateRisk}`,
+    `  rules: ${reasons.map(({ rule }) => rule).join(', ')}`,
   ]
-  for (const { dot, agent, changes, supersededBy } of conflict.branches) {
-    for (const { key, path, act, value, supersedes } of changes) {
-      const later = supersededBy === undefined ? '' : `, later ${abbreviate(supersededBy)}`
-      lines.push(
-        `  ${abbreviate(dot)} ${agent}: ${act} ${key} ${abbreviate(path)} ${abbreviate(value)} over ${abbreviate(supersedes)}${later}`,
-      )
-    }
+  for (const { name, values, result } of sides) {
+    lines.push(`  ${name}:`)
+    // The cells of other types have paths that mean nothing to a reader.
+    for (const { key, type, path, value } of values)
+      lines.push(`    ${key} ${type === 'record' ? JSON.stringify(path) : type} ${JSON.stringify(value)}`)
+    if (result !== undefined) lines.push(`    if picked: ${JSON.stringify(result)}`)
   }
-  for (const { key, path, before } of conflict.differences) {
-    for (const { agent, value } of before)
-      lines.push(`  before: ${key} ${abbreviate(path)} was ${abbreviate(value)} by ${agent}`)
-  }
-  lines.push(`  advice: ${conflict.advice}`)
-  for (const { agent, choice, reason } of conflict.decisions) {
-    lines.push(`  decided by ${agent}: ${abbreviate(choice)}${reason === undefined ? '' : ` since ${reason}`}`)
-  }
-  return lines
+  for (const { key, read, actual, agent } of premises)
+    lines.push(`  ${key} was read as ${JSON.stringify(read)}, but ${agent} had written ${JSON.stringify(actual)}`)
+  return [...lines, `  advice: ${advice}`]
 }
 
 function play(scenario: Scenario): string {
+  const { title, choice = { kind: 'keep-both' } } = scenario
   const [history, left, right, third] = begin(scenario)
-  const lines = [`# ${scenario.title}`, '']
   scenario.left(left)
   scenario.right(right)
-  lines.push(`before the heal: ${left.ids().length} and ${right.ids().length}`)
+  expect([left.ids(), right.ids()], title).toEqual([[], []])
   history.heal()
-  const ids = history.sites.map((site) => site.ids())
-  expect(ids[0]).toHaveLength(1)
-  expect(ids[1]).toEqual(ids[0])
-  expect(ids[2]).toEqual(ids[0])
-  const all = history.sites.map((site) => site.all())
-  expect(all[1]).toEqual(all[0])
-  expect(all[2]).toEqual(all[0])
-  const [conflict] = third.all() as [Conflict]
-  lines.push(...describeConflict(conflict))
-  const { branches } = conflict
-  const picker = scenario.pick && (scenario.pick === 'left' ? 'agent-a' : 'agent-b')
-  const picked = branches.find(({ agent }) => agent === picker)
-  const choice: Choice =
-    picked === undefined ? (scenario.choice ?? { kind: 'keep-both' }) : { kind: 'pick', branch: picked.dot }
-  third.resolve(conflict.id, choice, 'looked at it', 'person-1')
+  const [conflict, ...others] = history.agreed() as [Conflict]
+  expect(others, title).toEqual([])
+  expect(third.resolve(conflict.id, choice, 'looked at it', 'person-1'), title).toBe('closed')
   history.heal()
-  lines.push('closed:')
-  lines.push(
-    ...describeConflict((left.all() as [Conflict])[0]).slice(1, 2),
-    ...describeConflict((left.all() as [Conflict])[0]).slice(-1),
-  )
+  const decisions = [{ agent: 'person-1', reason: 'looked at it', choice, revision: conflict.revision }]
+  const sides = conflict.sides.map(({ name, values }) => ({ name, ...(conflict.task === undefined && { values }) }))
+  expect(history.agreed(), title).toMatchObject([{ state: 'closed', decisions, sides }])
   for (const site of history.sites) {
-    expect(site.open()).toEqual([])
-    expect(site.all()[0]?.branches).toHaveLength(branches.length)
     expect(faults(site.rows, site.space)).toEqual([])
+    expect(site.space.tree.root).toEqual(left.space.tree.root)
+    const events = site.events.map(({ change, local }) => [change, local])
+    expect(events, title).toEqual([
+      ['opened', false],
+      ['closed', site === third],
+    ])
   }
-  for (const [key, type] of scenario.read) lines.push(`${key} reads ${JSON.stringify(left.read(key, type))}`)
-  const roots = new Set(history.sites.map(({ space }) => [...space.tree.root].join(' ')))
-  expect(roots.size).toBe(1)
-  // One node wrote the case, and each node saw exactly one event for it.
-  for (const site of history.sites) expect(site.events.map(({ change }) => change)).toEqual(['opened', 'closed'])
-  expect(history.sites.flatMap(({ events }) => events).filter(({ local }) => local)).toHaveLength(2)
-  return lines.join('\n')
+  const reads = scenario.read.map(([key, type]) => `${key} reads ${JSON.stringify(left.read(key, type))}`)
+  return [`# ${title}`, '', ...describeConflict(conflict), `after ${JSON.stringify(choice)}:`, ...reads].join('\n')
 }
 
 describe('rules', () => {
   test('[M2] every rule raises and resolves its conflict as in the snapshot', async () => {
     // Detectors run outside the pure core: see src/node/conflicts/detector-tasks.slow.test.ts.
-    expect([...scenarios.map(({ rule }) => rule.rule), 'meaning'].sort()).toEqual(
-      ruleKinds.map(({ name }) => name).sort(),
+    expect(new Set([...scenarios.map(({ rule }) => rule.rule), 'meaning'])).toEqual(
+      new Set(ruleKinds.map(({ name }) => name)),
     )
     await expect(`${scenarios.map(play).join('\n\n')}\n`).toMatchFileSnapshot('conflicts.scenarios.txt')
   })
 
-  test.each(scenarios.map((scenario) => [scenario.rule.rule, scenario] as const))(
-    '[M3] %s raises nothing if there is no conflict',
-    (_, scenario) => {
+  // Edits that arrive in a snapshot are not compared.
+  test.each(scenarios.filter(({ rule: { rule } }) => rule !== 'text' && rule !== 'document'))(
+    '[M11] $title: the conflict is the same however the replicas meet',
+    (scenario) => {
+      const outcomes = syncMethods.map(([, synchronize]) => {
+        const [history, left, right] = begin(scenario)
+        scenario.left(left)
+        scenario.right(right)
+        synchronize(history)
+        // What a writer had read comes from the log.
+        return history.sites.map((site) => [site.only().id, describeConflict({ ...site.only(), premises: [] })])
+      })
+      for (const outcome of outcomes.flat()) expect(outcome).toEqual(outcomes[0]?.[0])
+    },
+  )
+
+  test.each(scenarios)(
+    '[M3] $title: similar writes that agree, or that follow each other, are no conflict',
+    (scenario) => {
       for (const harmless of scenario.harmless) {
         const [history, left, right] = begin(scenario)
         scenario.left(left)
@@ -342,124 +315,3 @@ describe('rules', () => {
   )
 })
 
-test('stale fences and overwritten receipts are detected even if only one node writes', () => {
-  const rules = [
-    { rule: 'fence', field: 'under' },
-    { rule: 'effect', prefix: 'refund-', receipt: 'receipt' },
-  ] as const
-  const [history, site] = begin({ rule: rules[0] as (typeof rules)[0] })
-  site.declare(rules, 2)
-  const pay = (agent: string, receipt: string): void =>
-    void site.write('refund-1', record, 'set', { fields: { receipt } }, agent)
-  for (const fence of [1, 2, 3]) {
-    site.write('task-1', claim, 'acquire', { ttlMs: 1000 })
-    if (fence < 3) site.write('task-1', claim, 'release', { fence })
-  }
-  set('result-1', { under: { 'task-1': 3 } })(site)
-  pay('ada', 're_2')
-  pay('ben', 're_2')
-  history.heal()
-  expect(site.all()).toEqual([])
-  set('result-1', { under: { 'task-1': 2 } })(site)
-  pay('ben', 're_3')
-  history.heal()
-  expect(site.open().map(({ rule, branches }) => [rule, branches.length])).toEqual(
-    expect.arrayContaining([
-      ['fence', 2],
-      ['effect', 2],
-    ]),
-  )
-  expect(site.open()).toHaveLength(2)
-  const summary = 'ben changed refund-1 after ada: one idempotency key has two different receipts.'
-  expect(site.open().map((conflict) => conflict.summary)).toContain(summary)
-  for (const { id, branches } of site.open()) {
-    const [{ dot }] = branches as [Conflict['branches'][number]]
-    site.resolve(
-      id,
-      site.all().some((conflict) => conflict.id === id && conflict.canPick)
-        ? { kind: 'pick', branch: dot }
-        : { kind: 'keep-both' },
-      'asked',
-      'ada',
-    )
-  }
-  pay('eve', 're_9')
-  expect(site.open().map((conflict) => conflict.summary)).toEqual([
-    summary.replace('ben', 'eve').replace('after ada', 'after ben and ada'),
-  ])
-})
-
-test('[M2] an overwritten receipt is detected after its delta has been pruned from the log', () => {
-  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt' } as const
-  const [history, left, right, late] = begin({ rule })
-  left.write('refund-1', record, 'set', { fields: { receipt: 're_1' } }, 'ada')
-  right.pullAll(left)
-  late.merge(left)
-  late.write('refund-1', record, 'set', { fields: { receipt: 're_2' } }, 'ben')
-  history.heal()
-  for (const site of history.sites) {
-    expect(site.open()).toMatchObject([{ rule: 'effect', branches: [{ agent: 'ada' }, { agent: 'ben' }] }])
-  }
-})
-
-/** Runs several writes in sequence on one site. */
-const all =
-  (...works: readonly Work[]): Work =>
-  (site) => {
-    for (const work of works) work(site)
-  }
-const status = (value: string): Work => set('t', { status: value })
-const acquire: Work = (site) => void site.write('t-claim', claim, 'acquire', { ttlMs: 60_000 })
-const release: Work = (site) => void site.write('t-claim', claim, 'release', { fence: 1 })
-const steps = { todo: ['doing'], doing: ['review'], review: ['done'], done: [] }
-
-describe('writers that converge on the same value leave no open conflict', () => {
-  const field = { rule: 'field' } as const
-  const transition = { rule: 'transition', field: 'status', steps } as const
-  test.each([
-    [
-      'both wrote the same sequence',
-      field,
-      all(status('doing'), status('done')),
-      all(status('doing'), status('done')),
-      'closed',
-    ],
-    ['one took a detour', field, status('done'), all(status('doing'), status('done')), 'closed'],
-    ['they ended differently', field, all(status('doing'), status('done')), status('doing'), 'open'],
-    ['one lags behind', transition, status('doing'), all(...['doing', 'review', 'done'].map(status)), 'closed'],
-    [
-      'the visible value lags behind',
-      transition,
-      all(...['doing', 'review', 'done'].map(status)),
-      status('doing'),
-      'open',
-    ],
-    [
-      'one returned to the initial state',
-      transition,
-      all(...['doing', 'todo'].map(status)),
-      all(...['doing', 'review', 'done'].map(status)),
-      'open',
-    ],
-    ['a claim was released before the other was acquired', { rule: 'claim' }, all(acquire, release), acquire, 'closed'],
-    ['a claim was released after the other was acquired', { rule: 'claim' }, acquire, all(acquire, release), 'open'],
-  ] as const)('%s', (_, rule, left, right, state) => {
-    const [history, first, second, third] = begin({ rule, before: status('todo') })
-    left(first)
-    right(second)
-    history.heal()
-    expect(third.all().map((conflict) => conflict.state)).toEqual([state])
-    expect([first, second].map((site) => site.ids())).toEqual([third.ids(), third.ids()])
-    expect(first.write('t', record, 'set', { fields: { note: 'on' } })).toBe(state === 'closed' || rule !== transition)
-  })
-
-  test('a later write over both values is not an agreement, and closes the case as overwritten', () => {
-    const [history, first, second, third] = begin({ rule: field, before: status('todo') })
-    status('doing')(first)
-    status('done')(second)
-    history.exchange()
-    status('done')(third)
-    history.heal()
-    expect(third.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'policy:evidence' }] }])
-  })
-})

@@ -44,7 +44,7 @@ test('[M40] reports of the same writes produce one conflict, even from both side
         ['bob', 'I agree'],
       ])
     expect(await allConflicts(node)).toMatchObject([
-      { id, rule: 'raised', severity: 'high', keys: report.keys, branches: [{}, {}] },
+      { id, rule: 'raised', severity: 'high', keys: report.keys, sides: [{ name: 'ada', values: [{}, {}] }] },
     ])
   }
 })

@@ -3,7 +3,6 @@ import { expect, test } from 'vitest'
 import { jsonOf } from '../../base/encoding/json.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { Choice } from './choice.ts'
-import type { Conflict } from '../resolve/evidence.ts'
 import { Audit, AuditVerifier, auditHead, auditLines, auditPages, findChainBreak } from './audit-log.ts'
 import type { AuditLine, AuditReport } from './audit-log.ts'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
@@ -30,11 +29,11 @@ function scenario(): [History, Site, Site] {
   a.write('order-1', record, 'set', { fields: { status: 'paid' } })
   b.write('order-1', record, 'set', { fields: { status: 'cancelled' } })
   history.pass(20)
-  a.triage('acknowledge', {}, 'ada', 'looking')
-  a.triage('assign', { to: 'ada' }, 'boss')
-  const [{ id, revision }] = a.all() as [Conflict]
+  a.triage({ kind: 'acknowledged' }, 'ada', 'looking')
+  a.triage({ kind: 'assigned', to: 'ada' }, 'boss')
+  const { id } = a.only()
   const choice: Choice = { kind: 'write', value: 'refunded' }
-  b.triage('propose', { proposal: { choice, revision, confidence: 0.5 } }, 'model')
+  b.triage({ kind: 'proposed', choice, confidence: 0.5 }, 'model')
   history.pass(1)
   a.resolve(id, choice, 'as the ledger says', 'ada')
   history.pass(1)
@@ -46,19 +45,18 @@ test("[M27] each node's audit log records a conflict from detection to decision"
   for (const site of [a, b]) {
     const recorded = lines(site)
     expect(recorded.map(({ what, agent }) => `${what} by ${agent}`)).toEqual([
-      'found by skein',
       'opened by skein',
       'notified by skein',
       ...(site === a ? ['acknowledged by ada', 'assigned by boss', 'proposed by model'] : []),
       ...(site === b ? ['proposed by model', 'acknowledged by ada', 'assigned by boss'] : []),
       'closed by ada',
     ])
-    expect(recorded.map(({ number }) => number)).toEqual([1, 2, 3, 4, 5, 6, 7])
+    expect(recorded.map(({ number }) => number)).toEqual([1, 2, 3, 4, 5, 6])
     expect(recorded.at(-1)).toMatchObject({
       reason: 'as the ledger says',
       details: { kind: 'write', value: 'refunded' },
     })
-    expect(verify(site.rows)).toMatchObject({ isIntact: true, lines: 7, first: 1, next: 8, broken: undefined })
+    expect(verify(site.rows)).toMatchObject({ isIntact: true, lines: 6, first: 1, next: 7, broken: undefined })
   }
 })
 
@@ -68,7 +66,7 @@ test('[M27] the chain continues after a restart', () => {
   a.write('order-2', record, 'set', { fields: { status: 'paid' } })
   history.sites[1]?.write('order-2', record, 'set', { fields: { status: 'cancelled' } })
   history.pass(5)
-  expect(lines(a).length).toBeGreaterThan(8)
+  expect(lines(a).length).toBeGreaterThan(6)
   expect(verify(a.rows)).toMatchObject({ isIntact: true, broken: undefined })
 })
 
@@ -77,7 +75,7 @@ test('[M27] modified, missing and inserted lines are detected', () => {
   a.commit()
   const rows = a.rows.list(auditPages())
   const firsts = rows.map(([key, page]) => [...auditLines(key, page)][0]?.number)
-  expect(firsts).toEqual([1, 3, 4, 5, 6, 7])
+  expect(firsts).toEqual([1, 2, 3, 4, 5, 6])
   const verifyTampered = (tamper: (pages: Uint8Array[], keys: Uint8Array[]) => void): AuditReport => {
     const keys = rows.map(([key]) => key.slice())
     const pages = rows.map(([, page]) => page.slice())
@@ -93,26 +91,26 @@ test('[M27] modified, missing and inserted lines are detected', () => {
     expect(at).toBeGreaterThan(0)
     bytes.write('eve', at)
   }
-  expect(verifyTampered(() => undefined)).toMatchObject({ isIntact: true, lines: 7 })
+  expect(verifyTampered(() => undefined)).toMatchObject({ isIntact: true, lines: 6 })
   expect(verifyTampered((pages) => forge(pages[0])).broken).toEqual({
-    number: 3,
+    number: 2,
     reason: 'it does not chain to the previous line',
   })
-  expect(verifyTampered((pages) => forge(pages[5])).broken).toMatchObject({ number: 7 })
+  expect(verifyTampered((pages) => forge(pages[5])).broken).toMatchObject({ number: 6 })
   const omitPage = (at: number) => (pages: Uint8Array[], keys: Uint8Array[]) => [
     pages.splice(at, 1),
     keys.splice(at, 1),
   ]
   expect(verifyTampered(omitPage(0)).broken).toEqual({ number: 1, reason: 'it is missing' })
-  expect(verifyTampered(omitPage(2)).broken).toEqual({ number: 4, reason: 'it is missing' })
-  expect(verifyTampered(omitPage(5)).broken).toEqual({ number: 7, reason: 'it is missing' })
+  expect(verifyTampered(omitPage(2)).broken).toEqual({ number: 3, reason: 'it is missing' })
+  expect(verifyTampered(omitPage(5)).broken).toEqual({ number: 6, reason: 'it is missing' })
   expect(verifyTampered((pages) => pages.splice(1, 1, Uint8Array.of(1))).broken).toEqual({
-    number: 3,
+    number: 2,
     reason: 'it is corrupt',
   })
   const inserted = verifyTampered((pages, keys) => {
     pages.push(pages[0] as Uint8Array)
-    keys.push(Uint8Array.of(...localKey('audit-page/'), 0, 0, 0, 0, 0, 0, 8))
+    keys.push(Uint8Array.of(...localKey('audit-page/'), 0, 0, 0, 0, 0, 0, 7))
   })
   expect(inserted.isIntact).toBe(false)
 })
@@ -121,17 +119,17 @@ test('[M27] many lines of one batch are divided into pages that can be read sepa
   const [, a] = scenario()
   a.commit()
   const audit = new Audit(a.replica, a.rows)
-  const fact = { what: 'found', space: 's', id: 'x', rule: 'field', agent: 'skein', revision: '' }
+  const fact = { what: 'opened', space: 's', id: 'x', rule: 'field', agent: 'skein', revision: '' }
   for (let at = 0; at < 3_000; at++) {
     // Some of them are long.
     const details = at % 100 === 0 ? 'x'.repeat(20_000) : at
     audit.append({ ...fact, reason: undefined, dot: undefined, details }, at)
   }
-  expect(lines(a).map(({ number }) => number)).toEqual(Array.from({ length: 3_007 }, (_, at) => at + 1))
-  expect(verify(a.rows)).toMatchObject({ isIntact: true, lines: 3_007 })
-  for (const after of [0, 1, 499, 506, 507, 508, 3_006]) {
+  expect(lines(a).map(({ number }) => number)).toEqual(Array.from({ length: 3_006 }, (_, at) => at + 1))
+  expect(verify(a.rows)).toMatchObject({ isIntact: true, lines: 3_006 })
+  for (const after of [0, 1, 499, 505, 506, 507, 3_005]) {
     const read = a.rows.list(auditPages(after)).flatMap(([key, page]) => [...auditLines(key, page)])
-    expect(read.length).toBeLessThan(3_007 - after + 500)
+    expect(read.length).toBeLessThan(3_006 - after + 500)
     expect(read.find((line) => (line?.number ?? 0) > after)?.number).toBe(after + 1)
   }
 })
@@ -140,13 +138,13 @@ test('[M27] the oldest lines are deleted, and the rest can still be verified', (
   const [, a] = scenario()
   a.commit()
   const audit = new Audit(a.replica, a.rows, { maxLines: 5 })
-  const fact = { what: 'found', space: 's', id: 'x', rule: 'field', agent: 'skein', revision: '' }
+  const fact = { what: 'opened', space: 's', id: 'x', rule: 'field', agent: 'skein', revision: '' }
   for (let at = 0; at < 20; at++) {
     audit.append({ ...fact, reason: undefined, dot: undefined, details: at }, at)
     a.commit()
   }
   const report = verify(a.rows)
-  expect(report).toMatchObject({ isIntact: true, first: 23, next: 28, lines: 5 })
+  expect(report).toMatchObject({ isIntact: true, first: 22, next: 27, lines: 5 })
 })
 
 test('[M27] with a retention period, lines are deleted by age regardless of their number', () => {
@@ -195,7 +193,7 @@ test.for([
     b.declare(refunds, version)
     if (how === 'as a snapshot') a.merge(b)
     history.heal()
-    const [winner] = a.conflicts.of(a.space).rules.set.rules
+    const [winner] = a.layer.rules.set.rules
     const isLost = winner?.name !== 'field'
     const [loser, lost, lostVersion] = isLost ? [a, fields, 1] : [b, refunds, version]
     for (const site of history.sites) {

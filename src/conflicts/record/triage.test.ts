@@ -1,17 +1,14 @@
-/** Triage of an open case by several agents at once, and the resulting state. */
+/** Triage of an open conflict by several agents at once, and the resulting state. */
 import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
-import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { Choice } from './choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import { queueType } from './case-triage.ts'
-import { queueKey } from '../system-keys.ts'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 
 const dismiss: Choice = { kind: 'dismiss' }
 
-/** Two concurrent writes to one field, replicated as one case to three sites. */
+/** Two concurrent writes to one field, replicated as one conflict to three sites. */
 function clash(): [History, Site, Site, Site] {
   const history = new History(3)
   const [a, b, c] = history.sites as [Site, Site, Site]
@@ -23,31 +20,25 @@ function clash(): [History, Site, Site, Site] {
   return [history, a, b, c]
 }
 
-function only(site: Site): Conflict {
-  const all = site.all()
-  expect(all).toHaveLength(1)
-  return all[0] as Conflict
-}
-
 /** Checks that all sites have the same conflict, and returns it. */
 function agreed(history: History): Conflict {
-  const [first, ...others] = history.sites.map(only)
-  for (const other of others) expect(other).toEqual(first)
-  return first as Conflict
+  const all = history.agreed()
+  expect(all).toHaveLength(1)
+  return all[0] as Conflict
 }
 
 test('[M20] concurrent acknowledgements, assignments and snoozes have the same result on every node', () => {
   const [history, a, b, c] = clash()
   expect(agreed(history)).toMatchObject({ stage: 'open', owner: undefined, overdue: false })
-  a.triage('assign', { to: 'ada' })
-  b.triage('assign', { to: 'bob' })
-  c.triage('acknowledge', {}, 'cyd')
-  expect([only(a).owner, only(b).owner, only(c).stage]).toEqual(['ada', 'bob', 'acknowledged'])
+  a.triage({ kind: 'assigned', to: 'ada' })
+  b.triage({ kind: 'assigned', to: 'bob' })
+  c.triage({ kind: 'acknowledged' }, 'cyd')
+  expect([a.only().owner, b.only().owner, c.only().stage]).toEqual(['ada', 'bob', 'acknowledged'])
   history.heal()
   expect(agreed(history)).toMatchObject({ stage: 'assigned', owner: 'bob', acknowledged: { agent: 'cyd' } })
   const untilMs = history.nowMs + 86_400_000
-  a.triage('snooze', { until: untilMs }, 'ada', 'after the holidays')
-  b.triage('assign', { to: undefined })
+  a.triage({ kind: 'snoozed', until: untilMs }, 'ada', 'after the holidays')
+  b.triage({ kind: 'assigned', to: null })
   history.heal()
   expect(agreed(history)).toMatchObject({
     stage: 'snoozed',
@@ -59,52 +50,49 @@ test('[M20] concurrent acknowledgements, assignments and snoozes have the same r
   expect(agreed(history)).toMatchObject({ stage: 'acknowledged', snoozed: undefined, overdue: true })
 })
 
-test('[M20] a case is due after the time of its severity, counted from when it was raised', () => {
+test('[M20] a conflict is due after the time of its severity, counted from when it was raised', () => {
   const [history, a] = clash()
-  const { raisedAt, dueAt } = only(a)
+  const { raisedAt, dueAt } = a.only()
   expect(dueAt - raisedAt).toBe(3_600_000)
   history.nowMs = dueAt - 1
   expect(agreed(history).overdue).toBe(false)
   history.nowMs = dueAt
   expect(agreed(history).overdue).toBe(true)
-  a.resolve(only(a).id, dismiss)
+  a.resolve(a.only().id, dismiss)
   history.heal()
   expect(agreed(history)).toMatchObject({ stage: 'dismissed', overdue: false })
 })
 
-test('[M20] reopening a case voids acknowledgements and snoozes and keeps the owner', () => {
-  const history = new History(3)
-  const [a, b, c] = history.sites as [Site, Site, Site]
-  a.declare([{ rule: 'field', severity: 'high' }])
+test('[M20] triage holds while a value of its incident is in dispute, and not for a later incident', () => {
+  const [history, a, b] = clash()
+  a.triage({ kind: 'acknowledged' })
+  a.triage({ kind: 'assigned', to: 'ada' })
+  a.triage({ kind: 'snoozed', until: history.nowMs + 1e9 })
+  for (const site of [a, b]) site.write('order-1', record, 'set', { fields: { note: site.node } })
   history.heal()
-  for (const [site, status] of [
-    [a, 'paid'],
-    [b, 'cancelled'],
-    [c, 'refunded'],
-  ] as const) {
-    site.write('order-1', record, 'set', { fields: { status } })
-  }
-  a.pullAll(b)
-  a.triage('acknowledge', {})
-  a.triage('assign', { to: 'ada' })
-  a.triage('snooze', { until: history.nowMs + 1e9 })
+  expect(agreed(history)).toMatchObject({ stage: 'snoozed', owner: 'ada' })
+  a.write('order-1', record, 'set', { fields: { status: 'settled', note: '' } })
+  history.heal()
   history.nowMs += 3_600_000
-  a.resolve(only(a).id, dismiss)
-  expect(only(a).stage).toBe('dismissed')
-  expect(() => a.triage('acknowledge', {})).toThrow(expect.objectContaining({ code: 'conflict_closed' }))
+  for (const site of [a, b]) site.write('order-1', record, 'set', { fields: { status: site.node } })
   history.heal()
-  const opened = agreed(history)
-  expect(opened).toMatchObject({ stage: 'assigned', acknowledged: undefined, snoozed: undefined, owner: 'ada' })
-  expect(opened.dueAt - opened.raisedAt).toBe(3_600_000)
-  expect(opened.raisedAt).toBeGreaterThan(opened.firstAt + 3_600_000)
+  expect(agreed(history)).toMatchObject({ stage: 'open', owner: undefined, raisedAt: history.nowMs })
 })
 
-test('[M20] proposals apply to one revision and resolve nothing', () => {
+test('[M20] a decision ends the triage, and a closed conflict accepts none', () => {
+  const [, a] = clash()
+  a.triage({ kind: 'assigned', to: 'ada' })
+  a.resolve(a.only().id, dismiss)
+  expect(a.all()).toMatchObject([{ stage: 'dismissed', owner: undefined }])
+  expect(() => a.triage({ kind: 'acknowledged' })).toThrow(expect.objectContaining({ code: 'conflict_closed' }))
+})
+
+test('[M20] proposals resolve nothing, and are stale once the disputed values change', () => {
   const [history, a, b] = clash()
-  const { revision, branches } = only(a)
+  const { revision } = a.only()
   const propose = (site: Site, choice: Choice, confidence: number, agent: string): boolean =>
-    site.triage('propose', { proposal: { choice, revision, confidence } }, agent, 'read the ledger')
-  const pick: Choice = { kind: 'pick', branch: branches[0]?.dot as never }
+    site.triage({ kind: 'proposed', choice, confidence }, agent, 'read the ledger')
+  const pick: Choice = { kind: 'pick', side: 'agent-a' }
   expect(propose(a, pick, 0.9, 'model-1')).toBe(true)
   expect(propose(a, pick, 0.9, 'model-1')).toBe(false)
   expect(propose(b, dismiss, 0.4, 'model-2')).toBe(true)
@@ -116,23 +104,26 @@ test('[M20] proposals apply to one revision and resolve nothing', () => {
     { agent: 'model-2', choice: dismiss, confidence: 0.4, isStale: false },
   ])
   expect(a.read('order-1', record)).toEqual({ status: 'cancelled' })
+  // Operations could overwrite any field, so any write outdates them.
+  propose(a, { kind: 'write', operations: [{ key: 'order-1', op: 'delete' }] }, 1, 'model-3')
+  a.write('order-1', record, 'set', { fields: { note: 'urgent' } })
+  expect(a.only().proposals.map(({ isStale }) => isStale)).toEqual([false, false, true])
   b.write('order-1', record, 'set', { fields: { status: 'lost' } })
   a.write('order-1', record, 'set', { fields: { status: 'found' } })
   history.heal()
   const extended = agreed(history)
   expect(extended.stage).toBe('open')
-  expect(extended.proposals.map(({ isStale }) => isStale)).toEqual([true, true])
+  expect(extended.proposals.map(({ isStale }) => isStale)).toEqual([true, true, true])
 })
 
 test('[M20] the number of proposals is limited, and stale ones make room', () => {
   const [history, a, b] = clash()
   const fill = (): void => {
-    const { revision } = only(a)
     for (let at = 0; at < limits.conflictProposals; at++) {
-      a.triage('propose', { proposal: { choice: dismiss, revision, confidence: undefined } }, `model-${at}`)
+      a.triage({ kind: 'proposed', choice: dismiss }, `model-${at}`)
     }
     const proposeOneMore = (): unknown =>
-      a.triage('propose', { proposal: { choice: dismiss, revision, confidence: undefined } }, 'one-more')
+      a.triage({ kind: 'proposed', choice: dismiss }, 'one-more')
     expect(proposeOneMore).toThrow(expect.objectContaining({ code: 'too_large' }))
   }
   fill()
@@ -144,40 +135,4 @@ test('[M20] the number of proposals is limited, and stale ones make room', () =>
   expect(agreed(history).proposals).toHaveLength(limits.conflictProposals)
 })
 
-test('[M20] an operation on a conflict that is not recorded yet writes its case too', () => {
-  const history = new History(2)
-  const [a, b] = history.sites as [Site, Site]
-  a.declare([{ rule: 'field' }])
-  history.heal()
-  a.write('order-1', record, 'set', { fields: { status: 'paid' } })
-  b.write('order-1', record, 'set', { fields: { status: 'cancelled' } })
-  b.pullAll(a)
-  expect(b.conflicts.cases(b.space).pending).toHaveLength(1)
-  b.triage('assign', { to: 'bob' })
-  expect(b.conflicts.cases(b.space).pending).toEqual([])
-  history.heal()
-  expect(agreed(history)).toMatchObject({ stage: 'assigned', owner: 'bob' })
-  expect(b.events.map(({ change }) => change)).toEqual(['opened', 'assigned'])
-})
 
-test('[M20] invalid cells from a faulty peer are ignored', () => {
-  const [history, a] = clash()
-  const key = queueKey(only(a).id)
-  const odd = {
-    ...queueType,
-    operations: {
-      odd: {
-        parameters: [],
-        run: (_: unknown, change: { put(path: string, value: unknown): void }) => {
-          for (const path of [['ack'], ['owner'], ['snooze'], ['p', 'x', 1], ['p', 'f'.repeat(32), 1], ['q']]) {
-            change.put(pathOf(path), 7)
-          }
-          return undefined
-        },
-      },
-    },
-  }
-  a.write(key, odd as never, 'odd')
-  history.heal()
-  expect(agreed(history)).toMatchObject({ stage: 'open', owner: undefined, proposals: [] })
-})

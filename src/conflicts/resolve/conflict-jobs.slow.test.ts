@@ -1,7 +1,6 @@
 /** Follow-up work that one node does for the fleet: policies, notifications, resolvers and compensating actions. */
 import { expect, test, vi } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { Choice } from '../record/choice.ts'
@@ -38,10 +37,9 @@ function clash(
 }
 
 function agreed(history: History): Conflict {
-  const [first, ...others] = history.sites.filter(({ isDown }) => !isDown).map((site) => site.all())
-  for (const other of others) expect(other).toEqual(first)
-  expect(first).toHaveLength(1)
-  return first?.[0] as Conflict
+  const all = history.agreed()
+  expect(all).toHaveLength(1)
+  return all[0] as Conflict
 }
 
 /** Advances time until a site claims a job, and returns that site. */
@@ -60,7 +58,7 @@ function firstClaimant(history: History): Site | undefined {
 const kinds = (jobs: readonly ExternalJob[]): string[] =>
   jobs.map((job) => (job.kind === 'notify' ? `notify ${job.level}` : job.kind))
 
-test('[M22] a policy closes a case with one decision by one node, and sends no notification', () => {
+test('[M22] a policy closes a conflict with one decision by one node, and sends no notification', () => {
   const [history] = clash({ policies: [{ name: 'newest', resolution: 'keep-last' }] })
   expect(history.pass(30)).toEqual([])
   const closed = agreed(history)
@@ -72,7 +70,7 @@ test('[M22] a policy closes a case with one decision by one node, and sends no n
   }
 })
 
-test('[M22] a policy waits for afterMs, and skips an assigned case', () => {
+test('[M22] a policy waits for afterMs, and skips an assigned conflict', () => {
   const [history, a] = clash(
     { policies: [{ name: 'late', resolution: 'keep-first', afterMs: minuteMs }] },
     {},
@@ -88,13 +86,13 @@ test('[M22] a policy waits for afterMs, and skips an assigned case', () => {
     incapable,
   )
   other.pass(10)
-  there.triage('assign', { to: 'ada' })
+  there.triage({ kind: 'assigned', to: 'ada' })
   other.pass(100)
   expect(agreed(other)).toMatchObject({ state: 'open', stage: 'assigned' })
   expect(a.read('order-1', record)).toEqual({ status: 'paid' })
 })
 
-test('[M22] a policy that cannot write because the disk is slow closes the case later', () => {
+test('[M22] a policy that cannot write because the disk is slow closes the conflict later', () => {
   const policies = [{ name: 'late', resolution: 'keep-first', afterMs: minuteMs }] as const
   const [history] = clash({ policies }, {}, incapable)
   history.pass(40)
@@ -165,7 +163,7 @@ function decidedBefore(policy: PolicyDeclaration, third: string): History {
   return history
 }
 
-test("[M22] a later branch lets no other policy overrule a person's decision", () => {
+test("[M22] a late write lets no other policy overrule a person's decision", () => {
   const history = decidedBefore({ name: 'newest', resolution: 'keep-last' }, 'agent-c')
   expect(agreed(history)).toMatchObject({ state: 'open', decisions: [{ agent: 'ada' }] })
 })
@@ -195,10 +193,10 @@ test("[M22] a policy does not repeat the operations of a person's decision", () 
 test('[M22] an agent that may not decide can still propose', () => {
   const [history, a] = clash({ approvers: ['ada'] }, { decides: 'person' }, incapable)
   history.pass(5)
-  const { id, revision } = agreed(history)
+  const { id } = agreed(history)
   const dismiss: Choice = { kind: 'dismiss' }
   expect(() => a.resolve(id, dismiss)).toThrow(expect.objectContaining({ code: 'not_permitted' }))
-  a.triage('propose', { proposal: { choice: dismiss, revision, confidence: 1 } })
+  a.triage({ kind: 'proposed', choice: dismiss, confidence: 1 })
   a.resolve(id, dismiss, undefined, 'ada')
   history.pass(1)
   expect(agreed(history).stage).toBe('dismissed')
@@ -210,7 +208,7 @@ const withResolver: EscalationDeclaration = {
 
 function respond(job: ExternalJob, confidence: number, choice: Choice = { kind: 'keep-both' }): ExternalJobOutcome {
   if (job.kind !== 'ask') return { kind: 'done' }
-  const proposal = { choice, revision: job.key, confidence }
+  const proposal = { choice, confidence }
   return { kind: 'proposed', proposal, agent: 'resolver:model', reason: 'read both' }
 }
 
@@ -234,7 +232,7 @@ test("[M23] a target is notified if the resolver's confidence is too low", () =>
   })
 })
 
-test('[M23] a target is notified if the resolver fails, and the resolver is not called again for this revision', () => {
+test('[M23] a target is notified if the resolver fails, and the resolver is not called again for the same values', () => {
   const [history] = clash(withResolver)
   const failed = (job: ExternalJob): ExternalJobOutcome =>
     job.kind === 'ask' ? { kind: 'failed', result: 'timed out' } : { kind: 'done' }
@@ -268,27 +266,29 @@ test('[M24] an unreachable target does not prevent notifying the next one', () =
   expect(kinds(history.pass(6 * 60))).toEqual(['notify 0'])
 })
 
+test('[M24] a conflict that is overwritten at once sends no notification, and a later incident sends its own', () => {
+  const [history, a, b] = clash({})
+  history.exchange()
+  for (const site of history.sites) site.due()
+  for (let incident = 0; incident < 2; incident++) {
+    a.write('order-1', record, 'set', { fields: { status: 'settled' } })
+    expect(history.pass(20)).toEqual([])
+    for (const site of [a, b]) site.write('order-1', record, 'set', { fields: { status: site.node } })
+    expect(kinds(history.pass(20))).toEqual(['notify 0'])
+  }
+})
+
 test('[M24] a snoozed conflict sends no notification', () => {
   const [history, a] = clash({}, { severity: 'critical' })
   a.pullAll(history.sites[1] as Site)
-  a.triage('snooze', { until: history.nowMs + 30 * minuteMs })
+  a.triage({ kind: 'snoozed', until: history.nowMs + 30 * minuteMs })
   expect(history.pass(29 * 60)).toEqual([])
   expect(kinds(history.pass(2 * 60)).sort()).toEqual(['notify 0', 'notify 1'])
 })
 
 test('[M24] the next node takes over from one that is gone or gave up', () => {
   const [history] = clash({})
-  let claimant: Site | undefined
-  for (let second = 0; second < 20 && claimant === undefined; second++) {
-    history.exchange()
-    for (const site of history.sites) {
-      site.due()
-      if (site.jobs.length > 0) claimant = site
-      site.commit()
-    }
-    history.nowMs += 1_000
-  }
-  if (claimant === undefined) throw new Error('no site claimed the job')
+  const claimant = firstClaimant(history) as Site
   history.exchange()
   claimant.isDown = true
   expect(kinds(history.pass(20))).toEqual(['notify 0'])
@@ -353,6 +353,7 @@ test('[M24] the backoff after failed notifications is unaffected if the clock is
     let count = 0
     for (let second = 0; second < 10 * 60; second++, history.nowMs += 1_000) {
       // Timers use the monotonic clock.
+      site.conflicts.step(history.nowMs + backMs, history.nowMs)
       site.conflicts.due(history.nowMs + backMs, history.nowMs)
       count += site.runJobs(() => ({ kind: 'retrying' })).length
       site.commit()
@@ -363,17 +364,16 @@ test('[M24] the backoff after failed notifications is unaffected if the clock is
   expect(tries[1]).toBe(tries[0])
 })
 
-test('[M22] a resumed node acts on older cases only after catching up with its peers', () => {
+test('[M22] a resumed node acts on older conflicts only after catching up with its peers', () => {
   for (const isAlone of [false, true]) {
     const [history, a, b, c] = clash({ policies: [{ name: 'late', resolution: 'keep-last', afterMs: 2 * minuteMs }] })
     history.pass(5)
     c.isDown = true
-    const { id, branches } = agreed(history)
-    a.resolve(id, { kind: 'pick', branch: branches[0]?.dot as Dot }, 'asked the bank', 'ada')
+    const { id } = agreed(history)
+    a.resolve(id, { kind: 'pick', side: 'agent-a' }, 'asked the bank', 'ada')
     history.pass(3 * 60)
     c.restart()
     c.replica.frontier.roster = [a.node, b.node] as NodeId[]
-    c.conflicts.jobs.examine(c.space, id)
     const wait = (seconds: number): void => {
       for (const endMs = history.nowMs + 1_000 * seconds; history.nowMs < endMs; history.nowMs += 1_000) c.due()
     }
@@ -473,31 +473,6 @@ test('[M25] two concurrent decisions for the same action run it once', () => {
   expect(agreed(history)).toMatchObject({ state: 'closed', contradictory: false })
 })
 
-test('[M25] a branch that is recorded after the decision does not run the action again', () => {
-  const history = new History(3, { ...capable, targets: 0 })
-  const [left, right, third] = history.sites as [Site, Site, Site]
-  third.declare([{ rule: 'field' }])
-  history.pass(1)
-  const pay = (site: Site, by: number): boolean => site.write('k', record, 'set', { fields: { by } })
-  pay(third, 1)
-  pay(right, 9)
-  left.pullAll(third)
-  left.commit()
-  // `left` now knows only that the first write existed.
-  left.replica.prune(history.nowMs + 1e12, { retentionMs: 0, retentionBytes: 0 })
-  pay(third, 2)
-  left.pullAll(third)
-  left.pullFrom(right, right.replica.origin, Infinity)
-  left.resolve(left.ids()[0] as string, undo)
-  right.pullAll(third)
-  right.isDown = third.isDown = true
-  expect(kinds(history.pass(30))).toEqual(['run'])
-  history.nowMs += minuteMs
-  right.due()
-  right.isDown = third.isDown = false
-  expect(history.pass(60)).toEqual([])
-  expect(agreed(history)).toMatchObject({ state: 'closed', branches: { length: 3 }, compensations: { length: 1 } })
-})
 
 test('[M25] a failed action is escalated to a person, who can retry it', () => {
   const [history, a] = clash({})
@@ -526,7 +501,6 @@ test('[M28] a missing resolver is reported, and called once a node has it', () =
   expect(history.sites.flatMap(({ events }) => events).filter(({ change }) => change === 'missing')).toHaveLength(3)
   history.capabilities = capable
   a.restart()
-  a.conflicts.jobs.examine(a.space, a.ids()[0] as string)
   expect(kinds(history.pass(60, (job) => respond(job, 0.9)))).toEqual(['ask'])
   expect(agreed(history)).toMatchObject({ state: 'closed', missing: [] })
 })
@@ -543,7 +517,6 @@ test('[M28] a target is notified if no node has an action, and the action runs o
     for (const site of history.sites) expect(site.conflicts.jobs.size).toBe(0)
     history.capabilities = capable
     a.restart()
-    a.conflicts.jobs.examine(a.space, a.ids()[0] as string)
     expect(kinds(history.pass(30))).toEqual(['run'])
     expect(agreed(history)).toMatchObject({ missing: [], compensations: [{ state: 'done' }] })
   }
@@ -555,15 +528,11 @@ test('[M28] an action that a node no longer has after a restart is reported as m
   a.resolve(agreed(history).id, undo, undefined, 'ada')
   history.pass(5, (job) => ({ kind: job.kind === 'run' ? 'retrying' : 'done' }))
   history.capabilities = { ...capable, actions: new Set() }
-  for (const site of history.sites) {
-    site.restart()
-    site.conflicts.jobs.examine(site.space, site.ids()[0] as string)
-  }
+  for (const site of history.sites) site.restart()
   expect(kinds(history.pass(8 * 60))).toEqual(['notify 0'])
   expect(agreed(history).missing).toMatchObject([{ kind: 'action', name: 'refund back' }])
   history.capabilities = capable
   b.restart()
-  b.conflicts.jobs.examine(b.space, b.ids()[0] as string)
   expect(kinds(history.pass(30))).toEqual(['run'])
 })
 

@@ -1,4 +1,5 @@
 /** In-memory replicas with conflict detection, between which a test delivers deltas by hand. */
+import { deepStrictEqual } from 'node:assert'
 import { SkeinError } from '../../../src/base/errors.ts'
 import { cellKey, type ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { OriginId, Vector } from '../../../src/crdt/version-vector.ts'
@@ -484,6 +485,19 @@ export class History {
     throw new Error('the sites did not reach quiescence')
   }
 
+  /** Every site merges the others' snapshots, and then they heal. */
+  healBySnapshots(): void {
+    for (const to of this.sites) for (const from of this.sites) if (to !== from) to.merge(from)
+    this.heal()
+  }
+
+  /** Returns the conflicts of the first live site, and throws unless the other live sites have the same. */
+  agreed(): Conflict[] {
+    const [first, ...others] = this.sites.filter((site) => !site.isDown) as [Site, ...Site[]]
+    for (const other of others) deepStrictEqual(other.shared(), first.shared())
+    return first.all()
+  }
+
   /** Advances time by `seconds`. Each second, the sites exchange deltas and run their due and external work. */
   pass(
     seconds: number,
@@ -518,6 +532,49 @@ export const remove =
   (key: string): Work =>
   (site) =>
     void site.remove(key)
+
+export const unset =
+  (key: string, ...paths: readonly unknown[]): Work =>
+  (site) =>
+    void site.write(key, record, 'unset', { paths })
+
+/** Sets fields of a record that expire after a minute. */
+export const setExpiring =
+  (key: string, fields: object): Work =>
+  (site) =>
+    void site.change(`agent-${site.node[0]}`, (change) => {
+      change.run(site.space.entry(key), record, requireOperation(record, 'set'), { fields }, 60_000)
+    })
+
+/** The ways in which sites can end a partition. All of them must lead to the same conflicts. */
+export const syncMethods: readonly (readonly [name: string, synchronize: (history: History) => void])[] = [
+  ['through the log', (history) => history.heal()],
+  [
+    'with restarts',
+    (history) => {
+      for (const site of history.sites) site.restart()
+      history.exchange()
+      for (const site of history.sites) site.restart()
+      history.heal()
+    },
+  ],
+  [
+    'with one log pruned',
+    (history) => {
+      const [left, right] = history.sites as [Site, Site]
+      left.prune()
+      left.pullAll(right)
+      history.healBySnapshots()
+    },
+  ],
+  [
+    'by snapshots',
+    (history) => {
+      for (const site of history.sites) site.prune()
+      history.healBySnapshots()
+    },
+  ],
+]
 
 /** The rules and the initial state before a partition. The default rules apply too. */
 export interface InitialState {

@@ -5,7 +5,7 @@ import { phaseOf } from '../../tasks/task-state.ts'
 import { parseTask } from '../../tasks/task-record.ts'
 import { record } from '../../crdt/types/record.ts'
 import { History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import { taskEntry } from './task-escalations.ts'
+import { taskEntry } from '../resolve/task-entry.ts'
 
 const key = '.skein/task/refund/9'
 
@@ -52,12 +52,11 @@ test('[TA18] a task that exhausted its attempts is one conflict on every node, i
     expect(site.open()).toMatchObject([
       {
         rule: 'question',
-        subject: [key, 'attempts_exhausted', 2],
         keys: [key],
         decides: 'anyone',
         summary: expect.stringMatching(/^refund\/9: All attempts failed.*timeout\.$/) as string,
         advice: 'Choose one of: retry, drop.',
-        branches: [{ agent: 'agent-a' }, { agent: 'agent-b' }],
+        sides: [{ agent: 'agent-a' }, { agent: 'agent-b' }],
         task: { id: 'refund/9', escalation: { options: ['retry', 'drop'] }, attempts: [{}, {}] },
       },
     ])
@@ -70,8 +69,7 @@ test('[TA18] a task that exhausted its attempts is one conflict on every node, i
   fail(right)
   fail(right)
   history.heal()
-  expect(left.open()).toMatchObject([{ subject: [key, 'attempts_exhausted', 4] }])
-  expect(left.all()).toHaveLength(2)
+  expect(left.open()).toMatchObject([{ task: { attempts: { length: 4 } }, repeats: 0 }])
 })
 
 test('the same escalation on both sides of a partition is one conflict', () => {
@@ -84,7 +82,7 @@ test('the same escalation on both sides of a partition is one conflict', () => {
     expect(site.open()).toHaveLength(1)
   }
   history.heal()
-  expect(left.open()).toMatchObject([{ subject: [key, 'attempts_exhausted', 1], branches: [{}, {}] }])
+  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'attempts_exhausted' } }, sides: [{}, {}] }])
   expect(right.ids()).toEqual(left.ids())
 })
 
@@ -98,13 +96,11 @@ test('[TA18] a late result ends the escalation, and a further decision is reject
   expect(right.open()).toHaveLength(1)
   change(left, (entry) => void endAttempt(entry, attempt, { kind: 'done', at: 3, result: 're_51' }))
   history.exchange()
-  expect(() => right.resolve(id, { kind: 'write', value: 'retry' })).toThrow('is closed')
+  expect(() => right.resolve(id, { kind: 'write', value: 'retry' })).toThrow('has ended')
   history.heal()
   for (const site of [left, right]) {
     expect(phase(site)).toBe('done')
-    expect(site.all()).toMatchObject([
-      { state: 'closed', stage: 'dismissed', decisions: [{ agent: 'policy:evidence', choice: { kind: 'dismiss' } }] },
-    ])
+    expect(site.all()).toEqual([])
   }
 })
 
@@ -117,7 +113,7 @@ test('[TA18] a decision made directly on the task at another node closes the con
   expect([left.open(), right.open()]).toEqual([[], []])
 })
 
-test('an escalation that ends before its case is written leaves no case', () => {
+test('an escalation that ends without a decision on its conflict leaves nothing', () => {
   const [history, left, right] = twoSites()
   fail(left)
   change(left, (entry) => decideTask(entry, 'retry', { agent: 'eve', nowMs: 5 }))
@@ -125,14 +121,14 @@ test('an escalation that ends before its case is written leaves no case', () => 
   expect([left.ids(), right.ids()]).toEqual([[], []])
 })
 
-test('[TA11] concurrent inputs escalate the task, and a third input reopens the case', () => {
+test('[TA11] concurrent inputs escalate the task, and a third input reopens the conflict', () => {
   const history = new History(3)
   const [left, right, third] = history.sites as [Site, Site, Site]
   for (const site of [left, right, third]) change(site, (entry) => void addTask(entry, { input: site.number }))
   third.isDown = true
   history.heal()
   const [id = ''] = left.ids()
-  expect(left.open()).toMatchObject([{ subject: [key, 'input', 0], decides: 'person', branches: [{}, {}] }])
+  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'input' } }, decides: 'person', sides: [{}, {}] }])
   left.resolve(id, { kind: 'write', value: 2 })
   history.heal()
   expect([phase(right), right.open()]).toEqual(['open', []])
@@ -161,7 +157,7 @@ test('a task completed with one of two inputs is escalated again when another at
   }
   history.heal()
   const [id = ''] = right.ids()
-  expect(right.open()).toMatchObject([{ subject: [key, 'input', 1], task: { escalation: { options: ['keep'] } } }])
+  expect(right.open()).toMatchObject([{ task: { escalation: { reason: 'input', options: ['keep'] } } }])
   right.resolve(id, { kind: 'write', value: 'keep' })
   history.heal()
   expect([phase(left), left.open()]).toEqual(['done', []])
@@ -205,7 +201,7 @@ test('an escalation is detected in a snapshot, and after a restart', () => {
   expect(phase(left)).toBe('escalated')
   left.restart()
   left.due()
-  expect(left.open()).toMatchObject([{ subject: [key, 'input', 0], branches: [{}, {}] }])
+  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'input' } }, sides: [{}, {}] }])
   left.isDown = false
   history.heal()
   expect(right.open()).toHaveLength(1)
@@ -226,7 +222,7 @@ test('[EF6] an effect that happened three times is escalated until only one rema
   const [first, , third] = history.sites as [Site, Site, Site]
   for (const answer of ['undo re_1', 'undo re_2']) {
     const [conflict] = third.open()
-    expect(conflict).toMatchObject({ subject: [key, 'duplicate_effect', 3], decides: 'person' })
+    expect(conflict).toMatchObject({ task: { escalation: { reason: 'duplicate_effect' } }, decides: 'person' })
     expect(conflict?.task?.escalation?.options).toContain(answer)
     third.resolve(conflict?.id ?? '', { kind: 'write', value: answer })
     history.heal()
@@ -242,7 +238,7 @@ test('[EF4] an effect with an unknown outcome is decided by supplying its receip
   history.heal()
   change(right, (entry) => void loseAttempt(entry, { id: attempt, beat: 0 }))
   history.heal()
-  expect(left.open()).toMatchObject([{ subject: [key, 'unknown', 1], decides: 'person' }])
+  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'unknown' } }, decides: 'person' }])
   left.resolve(left.ids()[0] ?? '', { kind: 'write', value: 'done re_51' })
   history.heal()
   expect([phase(right), right.open()]).toEqual(['done', []])
@@ -291,8 +287,7 @@ test("a policy accepts an agent's proposal, and a policy that cannot apply leave
   fail(left)
   history.pass(30)
   expect(right.open()).toHaveLength(1)
-  const revision = right.open()[0]?.revision
-  right.triage('propose', { proposal: { choice: { kind: 'write', value: 'drop' }, revision } }, 'triage')
+  right.triage({ kind: 'proposed', choice: { kind: 'write', value: 'drop' } }, 'triage')
   history.pass(30)
   expect([phase(left), left.open()]).toEqual(['cancelled', []])
   expect(left.all()[0]?.decisions).toMatchObject([{ agent: 'policy:triage' }])
@@ -305,7 +300,7 @@ test('[TA12] a task added concurrently with and without approval requires approv
   change(right, (entry) => void addTask(entry, { input: 'pay', attempts: 3 }))
   history.heal()
   expect([phase(left), phase(right)]).toEqual(['escalated', 'escalated'])
-  expect(left.open()).toMatchObject([{ subject: [key, 'approve', 0] }])
+  expect(left.open()).toMatchObject([{ task: { escalation: { reason: 'approve' } } }])
 })
 
 test('an escalation that had ended is raised again', () => {

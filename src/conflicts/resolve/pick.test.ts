@@ -1,0 +1,185 @@
+/** A pick removes the rivals of one side's values, and nothing else. */
+import { describe, expect, test } from 'vitest'
+import { begin, clash, remove, set, setExpiring, syncMethods, unset, type History, type Site, type Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { pathOf } from '../../crdt/cell-model-and-merge.ts'
+import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+
+interface Scenario {
+  readonly title: string
+  readonly type?: CrdtType
+  /** What the sites write, in order. */
+  readonly writes: readonly Work[]
+  /** What the entry reads after picking each site's agent. */
+  readonly results: readonly unknown[]
+}
+
+const fields = (...all: readonly object[]): Work[] => all.map((each) => set('k', each))
+const values = (...all: readonly unknown[]): Work[] =>
+  all.map((value) => (site) => void site.write('k', register, 'set', { value }))
+
+const scenarios: readonly Scenario[] = [
+  {
+    title: 'fields that only one side wrote',
+    writes: fields({ status: 'shipped', carrier: 'DHL' }, { status: 'cancelled', refund: 30 }),
+    results: ['shipped', 'cancelled'].map((status) => ({ status, carrier: 'DHL', refund: 30 })),
+  },
+  {
+    title: 'nested fields',
+    writes: fields({ to: { city: 'Rome', zip: 1 } }, { to: { city: 'Oslo', floor: 2 } }),
+    results: ['Rome', 'Oslo'].map((city) => ({ to: { city, zip: 1, floor: 2 } })),
+  },
+  {
+    title: 'a plain value and an object',
+    writes: fields({ to: 'home', n: 1 }, { to: { city: 'Oslo', at: { floor: 2 } } }),
+    results: [{ to: 'home', n: 1 }, { to: { city: 'Oslo', at: { floor: 2 } }, n: 1 }],
+  },
+  { title: 'a plain value and an empty object', writes: fields({ to: {} }, { to: 1 }), results: [{ to: {} }, { to: 1 }] },
+  { title: 'three sides', writes: fields({ a: 1 }, { a: 2 }, { a: 3 }), results: [{ a: 1 }, { a: 2 }, { a: 3 }] },
+  { title: 'two sides that agree', writes: fields({ a: 1 }, { a: 1 }, { a: 3 }), results: [{ a: 1 }, { a: 1 }, { a: 3 }] },
+  { title: 'a register', type: register, writes: values({ a: 1 }, { b: 2 }), results: [{ a: 1 }, { b: 2 }] },
+  { title: 'a value that expires', writes: [setExpiring('k', { a: 1 }), set('k', { a: 2 })], results: [{ a: 1 }, { a: 2 }] },
+]
+
+function diverged(writes: readonly Work[]): [History, Site, Site, Site] {
+  const [history, ...sites] = begin()
+  for (const [at, write] of writes.entries()) write(sites[at] as Site)
+  history.heal()
+  return [history, ...sites]
+}
+
+function siblingsOf(site: Site, type: CrdtType): unknown[] {
+  return [...site.space.entry('k').cells(type.id).all()].flatMap(([path, siblings]) =>
+    siblings.map(({ origin, seq, time, agent, expires }) => [path, origin, seq, time, agent, expires]),
+  )
+}
+
+describe.each(scenarios)('$title', ({ type = record, writes, results }) => {
+  test('[M17] each pick gives the result that it previewed, and writes no value', () => {
+    for (const [at, value] of results.entries()) {
+      const [history, left, , third] = diverged(writes)
+      const { sides, current } = third.only()
+      const before = siblingsOf(left, type)
+      expect(current).toEqual([{ key: 'k', exists: true, value: left.read('k', type) }])
+      expect(sides[at]?.result).toEqual([{ key: 'k', exists: true, value }])
+      expect(third.pick(sides[at]?.name ?? '')).toBe('closed')
+      history.heal()
+      expect(left.read('k', type)).toEqual(value)
+      // The values that remain keep their author, time and expiry.
+      expect(before).toEqual(expect.arrayContaining(siblingsOf(left, type)))
+    }
+  })
+
+  test('[M57] after opposite picks both values are back, and can be picked again', () => {
+    const [history, left, right, third] = diverged(writes)
+    const [first = '', last = ''] = [0, -1].map((at) => third.only().sides.at(at)?.name)
+    left.pick(first)
+    right.pick(last)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true }])
+    const previews = third.only().sides.map(({ name, result }) => [name, result?.[0]?.value])
+    expect(Object.fromEntries(previews)).toEqual({ [first]: results[0], [last]: results.at(-1) })
+    expect(third.pick(first)).toBe('closed')
+    history.heal()
+    expect([left.read('k', type), left.open()]).toEqual([results[0], []])
+  })
+})
+
+test('[M17] a pick leaves a dispute in which its side has no part, and the conflict stays open', () => {
+  const [, site] = diverged(fields({ a: 1 }, { a: 2, b: 2 }, { b: 3 }))
+  expect([site.pick('agent-a'), site.read('k', record)]).toEqual(['open', { a: 1, b: 3 }])
+  expect([site.pick('agent-b'), site.read('k', record)]).toEqual(['closed', { a: 1, b: 2 }])
+})
+
+test.each([
+  ['write', set('k', { a: 3 }), { a: 3 }],
+  ['removal', unset('k', 'a'), {}],
+  ['deletion', remove('k'), {}],
+])('[M16] a pick does not undo a concurrent %s', (_, later, expected) => {
+  const [history, left, right] = clash()
+  later(right)
+  left.pick('agent-a')
+  history.heal()
+  expect([left.read('k', record), left.open()]).toEqual([expected, []])
+})
+
+test('[M5] sides that have no rival values cannot be picked', () => {
+  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'mail' } })
+  for (const site of [left, right]) set(site.node, { mail: 'a@x' })(site)
+  history.heal()
+  expect(left.only()).toMatchObject({ canWriteValue: false, sides: [{ canPick: false }, { canPick: false }] })
+  expect(() => left.pick('agent-a')).toThrow('decide with operations')
+})
+
+test('[M5] a pick that would violate an invariant is rejected', () => {
+  const [history, left, right] = begin()
+  for (const site of [left, right]) set('k', { a: site.number + 1 })(site)
+  history.heal()
+  left.declare([{ rule: 'bound', field: 'a', min: 2 }], 2)
+  expect(() => left.pick('agent-a')).toThrow(expect.objectContaining({ code: 'constraint_violation' }))
+  expect(left.pick('agent-b')).toBe('closed')
+})
+
+describe('opposite picks', () => {
+  function crossed(): [History, Site, Site, Site] {
+    const [history, left, right, third] = diverged(fields({ a: 1, other: 0 }, { a: 2 }))
+    left.pick('agent-a')
+    right.pick('agent-b')
+    return [history, left, right, third]
+  }
+
+  test.each(syncMethods)('[M57] that meet %s are undone once', (_, synchronize) => {
+    const [history, left] = crossed()
+    synchronize(history)
+    expect([left.read('k', record), left.only().contradictory]).toEqual([{ a: 2, other: 0 }, true])
+    expect(left.siblings('k', record, pathOf(['a']))).toBe(2)
+    unset('k', 'a')(left)
+    history.heal()
+    for (const site of history.sites) site.restart()
+    history.heal()
+    expect([left.read('k', record), left.open()]).toEqual([{ other: 0 }, []])
+  })
+
+  test.each([
+    ['wrote the field', set('k', { a: 3 }), { a: 3, other: 0 }],
+    ['removed the field', unset('k', 'a'), { other: 0 }],
+    ['deleted the entry', remove('k'), {}],
+  ])('[M57] are not undone if one of the deciders then %s', (_, later, expected) => {
+    const [history, left, right] = crossed()
+    later(left)
+    history.healBySnapshots()
+    expect([right.read('k', record), right.open()]).toEqual([expected, []])
+  })
+
+  test('[M57] are not undone again by a node that catches up later', () => {
+    const [history, left, right, third] = crossed()
+    third.isDown = true
+    history.heal()
+    set('k', { a: 3 })(left)
+    history.heal()
+    // The node receives the two picks before what followed them.
+    for (const site of [left, right]) third.pullFrom(site, site.replica.origin, 1)
+    third.isDown = false
+    history.heal()
+    expect([left.read('k', record), left.open()]).toEqual([{ a: 3, other: 0 }, []])
+  })
+
+  test('[M57] are undone by another node if the deciders are gone', () => {
+    const [history, left, right, third] = crossed()
+    left.isDown = right.isDown = true
+    for (const site of [left, right]) third.pullAll(site)
+    history.heal()
+    expect(third.only()).toMatchObject({ contradictory: true, sides: { length: 2 } })
+  })
+
+  test('[M57] restore a value with its expiry', () => {
+    const [history, left, right] = diverged([setExpiring('k', { a: 1 }), set('k', { a: 2 })])
+    const expiries = (): number[] => [...left.space.entry('k').cells(record.id).get(pathOf(['a']))].map(({ expires }) => expires).sort()
+    const before = expiries()
+    left.pick('agent-a')
+    right.pick('agent-b')
+    history.heal()
+    expect(expiries()).toEqual(before)
+  })
+})

@@ -1,0 +1,118 @@
+/** A deletion beside a concurrent update is seen in the merged state, although a removal leaves nothing behind. */
+import { describe, expect, test } from 'vitest'
+import { begin, remove, set, setExpiring, syncMethods, unset, type Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { cellKey } from '../../crdt/change-set.ts'
+import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
+import { doc } from '../../crdt/types/doc.ts'
+import { log } from '../../crdt/types/log.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { text } from '../../crdt/types/text.ts'
+
+const run =
+  (type: CrdtType, name: string, args: object): Work =>
+  (site) =>
+    void site.write('k', type, name, args)
+
+/** Removes the values of the record that have a time to live, as their expiry does. */
+const expire: Work = ({ replica, space }) => {
+  const due = [...space.entry('k').cells(record.id).all()].flatMap(([path, siblings]) =>
+    siblings.filter(({ expires }) => expires > 0).map((dot) => ({ key: 'k', name: cellKey(record.id, path), dot })),
+  )
+  expect(replica.expire(space, due, 0)).toBeGreaterThan(0)
+}
+
+const both =
+  (first: Work, second: Work): Work =>
+  (site) => {
+    first(site)
+    second(site)
+  }
+
+const updates = [
+  ['record', set('k', { a: 1, b: 1 }), set('k', { a: 2 })],
+  ['text', run(text, 'insert', { at: 0, text: 'one' }), run(text, 'insert', { at: 3, text: ' two' })],
+  ['doc', run(doc, 'set', { path: ['a'], value: 1 }), run(doc, 'set', { path: ['b'], value: 2 })],
+] as const
+
+describe.each(updates)('a %s that is deleted and updated', (_, before, update) => {
+  test.each(syncMethods)('[M51] is a conflict if the replicas meet %s', (__, synchronize) => {
+    const [history, left, right] = begin({ before })
+    remove('k')(left)
+    update(right)
+    synchronize(history)
+    const sides = [
+      { name: 'agent-b', canPick: true },
+      { name: 'deletion', canPick: true, values: [], result: [{ key: 'k', exists: false }] },
+    ]
+    expect(history.agreed()).toMatchObject([{ rule: 'delete', state: 'open', sides }])
+  })
+
+  test.each(['agent-b', 'deletion'])('[M51] stays in conflict through further updates, until %s is picked', (side) => {
+    const [history, left, right] = begin({ before })
+    remove('k')(left)
+    update(right)
+    history.heal()
+    before(left)
+    expect(left.pick(side)).toBe('closed')
+    history.heal()
+    expect([right.space.entry('k').exists, right.open()]).toEqual([side !== 'deletion', []])
+  })
+})
+
+test('[M51] picking the update keeps only what it wrote, as the preview shows', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1, b: 1 }) })
+  remove('k')(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  expect(left.only().sides[0]?.result).toEqual([{ key: 'k', exists: true, value: { a: 2 } }])
+  left.pick('agent-b')
+  expect(left.read('k', record)).toEqual({ a: 2 })
+})
+
+test('[M16] picking the deletion keeps a concurrent update, which is a conflict again', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1 }) })
+  remove('k')(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  set('k', { b: 3 })(right)
+  left.pick('deletion')
+  history.heal()
+  expect([left.read('k', record), left.only().rule]).toEqual([{ b: 3 }, 'delete'])
+})
+
+const nothing: Work = () => undefined
+const compact: Work = (site) => {
+  for (let at = 0; at < 300; at++) run(text, 'insert', { at: 0, text: 'x' })(site)
+  expect([...site.space.entry('k').cells(text.id).all()].length).toBeLessThan(300)
+}
+
+test.each<[string, Work, Work, Work]>([
+  ['the removal of another field', set('k', { a: 1, b: 1 }), unset('k', 'b'), set('k', { a: 2 })],
+  ['the removal of the same field', set('k', { a: 1, b: 1 }), unset('k', 'a'), set('k', { a: 2 })],
+  ['the expiry of a field', both(set('k', { a: 1 }), setExpiring('k', { b: 1 })), expire, set('k', { a: 2 })],
+  ['the expiry of the entry', setExpiring('k', { a: 1 }), expire, set('k', { b: 2 })],
+  ['the expiry of a renewed entry', setExpiring('k', { a: 1 }), expire, setExpiring('k', { a: 2 })],
+  ['a compaction', updates[1][1], compact, updates[1][2]],
+  ['the deletion of an entry that was created twice', nothing, both(set('k', { a: 1 }), remove('k')), set('k', { b: 2 })],
+  ['a deletion after which the entry is created again', set('k', { a: 1 }), both(remove('k'), set('k', { b: 1 })), set('k', { a: 2 })],
+  ['the deletion of a register', run(register, 'set', { value: 1 }), remove('k'), run(register, 'set', { value: 2 })],
+  ['the deletion of a log', run(log, 'append', { values: [1] }), remove('k'), run(log, 'append', { values: [2] })],
+])('[M51] a write beside %s is no conflict', (_, before, first, second) => {
+  for (const way of ['heal', 'healBySnapshots'] as const) {
+    const [history, left, right] = begin({ before })
+    first(left)
+    second(right)
+    history[way]()
+    expect(history.agreed()).toEqual([])
+  }
+})
+
+test('[M51] a deleted entry leaves no note behind', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1 }) })
+  left.writeBasedOn(['k', 'other'], 'k', { a: 2 })
+  history.heal()
+  unset('k', 'a')(right)
+  history.heal()
+  expect(left.keys()).toEqual([])
+})

@@ -1,0 +1,146 @@
+/** Two agents that held one claim at the same time. */
+import { describe, expect, test } from 'vitest'
+import { begin, set, syncMethods, type History, type InitialState, type Site, type Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { limits } from '../../base/limits.ts'
+import { claim } from '../../crdt/types/claim.ts'
+import { record } from '../../crdt/types/record.ts'
+
+const ttlMs = 60_000
+const run =
+  (name: string, args: object = {}, key: string = 'job'): Work =>
+  (site) =>
+    expect(site.write(key, claim, name, args)).toBe(true)
+const acquire = run('acquire', { ttlMs })
+const renew = run('renew', { fence: 1, ttlMs })
+const release = run('release', { fence: 1 })
+
+/** Both sites acquire a claim. After the merge, `agent-b` is its holder. */
+function heldTwice(key: string = 'job', initial?: InitialState): [History, Site, Site, Site] {
+  const [history, left, right, third] = begin(initial)
+  for (const site of [left, right]) run('acquire', { ttlMs }, key)(site)
+  history.heal()
+  return [history, left, right, third]
+}
+
+describe.each(syncMethods)('replicas that meet %s', (_, synchronize) => {
+  test.each<[string, readonly Work[], number, readonly Work[], number]>([
+    ['expired before the other was acquired', [acquire], 2 * ttlMs, [acquire], 0],
+    ['was released before the other was acquired', [acquire, release], 0, [acquire], 0],
+    ['was renewed', [acquire, renew], 0, [acquire, renew], 1],
+    ['was released after the other was acquired', [acquire], 0, [acquire, release], 1],
+  ])('[M52] compare the tenures if a lease %s', (__, first, pauseMs, second, count) => {
+    const [history, left, right] = begin()
+    for (const work of first) work(left)
+    history.nowMs += pauseMs
+    for (const work of second) work(right)
+    synchronize(history)
+    expect(history.agreed()).toHaveLength(count)
+  })
+})
+
+test.each<[string, readonly Work[]]>([
+  ['renews', [renew, renew]],
+  ['releases', [release]],
+  ['releases and acquires', [release, acquire]],
+  ['releases and forgets', [release, run('forget')]],
+])('[M52] the conflict stays until it is decided, although the holder %s the claim', (_, works) => {
+  const [history, left, right, third] = heldTwice()
+  const { id } = left.only()
+  for (const work of works) work(right)
+  third.merge(right)
+  history.heal()
+  const sides = [{ name: 'agent-a' }, { name: 'agent-b' }]
+  expect(history.agreed()).toMatchObject([{ id, state: 'open', duplicateRisk: 'high', sides }])
+  const state = left.read('job', claim)
+  expect([left.pick('agent-a'), left.read('job', claim)]).toEqual(['closed', state])
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+})
+
+test.each([
+  ['agent-a', 2],
+  ['agent-b', 1],
+])('[M52] picking %s makes it the holder under fence %i, as previewed', (holder, fence) => {
+  const [history, left, right, third] = heldTwice()
+  const { result } = third.only().sides.find(({ name }) => name === holder) ?? {}
+  third.pick(holder)
+  history.heal()
+  expect(left.read('job', claim)).toMatchObject({ holder, fence })
+  expect(result?.[0]?.value).toEqual(left.read('job', claim))
+  const renewed = [left, right].map((site) => site.write('job', claim, 'renew', { fence, ttlMs }))
+  expect(renewed).toEqual([holder === 'agent-a', holder === 'agent-b'])
+  history.heal()
+  expect(third.open()).toEqual([])
+})
+
+test('[M52] a renewal does not change the revision, and does not reopen a conflict that was decided meanwhile', () => {
+  const [history, left, right] = heldTwice()
+  const { revision } = right.only()
+  renew(right)
+  expect(right.only().revision).toBe(revision)
+  left.pick('agent-b')
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+})
+
+test('[M52] opposite picks leave one holder, and never lower the fence', () => {
+  const [history, left, right] = heldTwice()
+  left.pick('agent-a')
+  right.pick('agent-b')
+  history.heal()
+  for (const site of history.sites) expect(site.read('job', claim)).toMatchObject({ holder: 'agent-a', fence: 2 })
+})
+
+describe.each(['lock/card/1', 'card/1/lock'])('the claim %s', (key) => {
+  function withDisputedCard(): [History, Site, Site] {
+    const [history, left, right] = heldTwice(key)
+    for (const site of [left, right]) set('card/1', { owner: site.number })(site)
+    history.heal()
+    return [history, left, right]
+  }
+
+  test('[M52] is part of the conflict of the entry that it guards, and one pick settles both', () => {
+    const [history, left, right] = withDisputedCard()
+    right.restart()
+    expect(history.agreed()).toMatchObject([
+      { keys: ['card/1', key].sort(), reasons: [{ rule: 'claim' }, { rule: 'field' }], sides: { length: 2 } },
+    ])
+    expect(left.pick('agent-a')).toBe('closed')
+    history.heal()
+    expect([right.read('card/1', record), right.read(key, claim), right.open()]).toMatchObject([
+      { owner: 0 },
+      { holder: 'agent-a' },
+      [],
+    ])
+  })
+
+  test('[M52] is a conflict of its own again if the entry is overwritten', () => {
+    const [history, left, right] = withDisputedCard()
+    set('card/1', { owner: 'cy' })(left)
+    history.heal()
+    expect(right.only()).toMatchObject({ rule: 'claim', keys: [key] })
+    expect(right.events.map(({ change, keys }) => `${change} ${keys.length}`).sort()).toEqual([
+      'closed 1',
+      'closed 2',
+      'opened 1',
+      'opened 1',
+      'opened 2',
+    ])
+  })
+})
+
+test.each<[string, InitialState, Work, string]>([
+  ['ends a day after the leases', {}, () => undefined, 'closed'],
+  ['stays if it requires a person', { rule: { rule: 'claim', decides: 'person' } }, () => undefined, 'open'],
+  ['stays if it is assigned', {}, (site) => void site.triage({ kind: 'assigned', to: 'ada' }), 'open'],
+])('[M55] a conflict over a claim %s', (_, initial, work, state) => {
+  const [history, left] = heldTwice('job', initial)
+  work(left)
+  history.pass(1)
+  history.nowMs += limits.claimConflictMs
+  history.pass(2)
+  expect(history.agreed()).toMatchObject([{ state: 'open' }])
+  history.nowMs += 3_600_000
+  history.pass(2)
+  expect(history.agreed()).toMatchObject([{ state, decisions: state === 'open' ? [] : [{ agent: 'policy:expiry' }] }])
+})
