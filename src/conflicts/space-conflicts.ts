@@ -41,7 +41,7 @@ import { tryWrite, type ConflictJobs } from './resolve/conflict-jobs.ts'
 import { Decisions } from './resolve/decisions.ts'
 import { includesAgent, repeatsOf } from './resolve/escalation-policy.ts'
 import { actionTasks } from './resolve/external-tasks.ts'
-import { crossedPicks, undoCrossedPicks } from './resolve/pick.ts'
+import { crossedPicks, lastCrossedPick, undoCrossedPicks } from './resolve/pick.ts'
 import { Retention } from './resolve/retention.ts'
 import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
 import { watches, type ConflictRule } from './rules/rule-interface.ts'
@@ -60,7 +60,7 @@ interface SpaceConflictsConfig extends ConflictsConfig {
 
 /** Rows that one step evaluates: a few milliseconds of work. Untuned. */
 const maxRowsPerStep = 200
-/** How often work that waits for a snapshot merge or for the disk is tried again. Untuned. */
+/** How often work that waits for a snapshot merge, the disk or another node is tried again. Untuned. */
 const retryMs = 100
 /** How long the edits that were read for a comparison stay in memory after the last one. Untuned. */
 const keepEditsMs = 10_000
@@ -107,7 +107,7 @@ export class SpaceConflicts {
   /** The number of changes that have yet to be evaluated or recorded. */
   get pending(): number {
     const { rows, isComplete } = this.index
-    return rows.dirty.size + this.#collisions.size + this.#crossed.size + Number(!isComplete)
+    return rows.dirty.size + this.#collisions.size + Number(!isComplete)
   }
 
   /** Returns the highest sequence number of `origin` that the writer of a delta had seen, as far as the log shows. */
@@ -397,7 +397,7 @@ export class SpaceConflicts {
     const editsLeftMs = Math.min(keepEditsMs, this.#editsUsedMs + keepEditsMs - wallMs)
     if (editsLeftMs <= 0) this.#edits.clear()
     if (rows.dirty.size + dependents.size > 0 || (rejection === undefined && this.#retention.size > 0)) return 0
-    if (rejection !== undefined) return retryMs
+    if (rejection !== undefined || this.#crossed.size > 0) return retryMs
     return this.#edits.isEmpty ? Infinity : editsLeftMs
   }
 
@@ -421,9 +421,19 @@ export class SpaceConflicts {
     }
   }
 
+  /**
+   * The node that made the later pick undoes both, or another if that one is gone. If every node did, one that catches
+   * up on old picks would write their values over whatever has happened since.
+   */
   #undoCrossedPicks(nowMs: number): void {
+    const { space, node, replica } = this.#config
     for (const key of this.#crossed) {
-      undoCrossedPicks(this.#config.replica, this.space, key, nowMs)
+      const pick = lastCrossedPick(space.entry(key))
+      if (pick !== undefined && !pick.origin.startsWith(node)) {
+        const isLive = this.#config.livePeers(space).some((peer) => pick.origin.startsWith(peer))
+        if (isLive || !this.#isInCharge) continue
+      }
+      undoCrossedPicks(replica, space, key, nowMs)
       this.#crossed.delete(key)
     }
   }
@@ -433,15 +443,16 @@ export class SpaceConflicts {
     const stored = ConflictRecord.read(this.space, id)
     markRecord(this.index.rows, this.space, stored)
     if (actionTasks(stored).length > 0) this.#config.jobs.examine(this.space, id)
-    if (this.#isInChargeOfRetention) this.#retention.considerRecord(stored, wallMs)
+    if (this.#isInCharge) this.#retention.considerRecord(stored, wallMs)
   }
 
   revisited(): void {
-    if (this.#isInChargeOfRetention) this.#retention.considerClaims()
+    if (this.#isInCharge) this.#retention.considerClaims()
     if (this.#retention.size > 0) this.#config.wake()
   }
 
-  get #isInChargeOfRetention(): boolean {
+  /** Whether this node does the work that one live node must do for the space. */
+  get #isInCharge(): boolean {
     const { node, space } = this.#config
     return rendezvousRank(node, this.#config.livePeers(space), space.id) === 0
   }

@@ -3,7 +3,7 @@
  * or undo a later deletion, and a field that only one side wrote stays.
  *
  * Two opposite picks, on two sides of a partition, would leave a cell empty. A pick therefore notes in the entry what it
- * kept. A node that finds two different notes and an empty cell writes the values back, and the conflict is open again.
+ * kept. If two different notes meet in an empty cell, one node writes the values back, and the conflict is open again.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { binaryString, equalBytes, fromBinaryString } from '../../base/encoding/bytes.ts'
@@ -12,7 +12,15 @@ import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList, isNonNegativeInteger } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
-import { hasDot, noSiblings, sameDot, type Path, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import {
+  hasDot,
+  newest,
+  noSiblings,
+  sameDot,
+  type Path,
+  type Sibling,
+  type TypeId,
+} from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import { hasExistenceNote, keptNotePath, listNotes, notesExistence, writeNote } from '../../crdt/entry-notes.ts'
@@ -126,6 +134,11 @@ function parseKept({ value: note }: Sibling): KeptValue[] {
     if (!isValid || !isNonNegativeInteger(time) || !isNonNegativeInteger(expires)) return []
     return [{ type, path: binaryString(path), agent, time, expires, value: value.slice() }]
   })
+}
+
+/** Returns the newest of the picks that have emptied a cell of the entry, if any have. */
+export function lastCrossedPick(entry: Entry): Sibling | undefined {
+  return newest(crossedPicks(entry).flatMap(({ note }) => entry.cells(notesTypeId).get(note)))
 }
 
 /** Writes back the values that opposite picks removed, each under the name of its author. */
