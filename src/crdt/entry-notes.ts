@@ -118,6 +118,10 @@ function isLastingWrite({ type, value, expires }: CellWrite): boolean {
   return value !== undefined && expires === 0 && notesExistence(type)
 }
 
+function isPick({ type, path, value }: CellWrite): boolean {
+  return type === notesTypeId && value !== undefined && isNoteOf('kept', path)
+}
+
 function isRemovalOrExpiring({ type, value, expires }: CellWrite): boolean {
   return type !== notesTypeId && (value === undefined || expires !== 0)
 }
@@ -134,7 +138,8 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
     cellsOf(type).get(path).length === 0 && keptNotePath(type, path) === note
   const isObsolete = (path: Path): boolean => {
     if (types.length === 0) return true
-    if (path === rootPath) return !hasLastingValue(types, cellsOf)
+    // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
+    if (path === rootPath) return !hasLastingValue(types, cellsOf) && !writes.some(isPick)
     // A kept value must not be restored after its field was removed.
     return (
       isNoteOf('kept', path) &&
