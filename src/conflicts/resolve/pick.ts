@@ -6,7 +6,7 @@
  * kept. If two different notes meet in an empty cell, one node writes the values back, and the conflict is open again.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { binaryString, equalBytes, fromBinaryString } from '../../base/encoding/bytes.ts'
+import { binaryString, equalBytes, fromBinaryString, utf8Length } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList, isNonNegativeInteger } from '../../base/encoding/value.ts'
@@ -131,6 +131,7 @@ function parseKept({ value: note }: Sibling): KeptValue[] {
     if (!(path instanceof Uint8Array) || !(value instanceof Uint8Array) || typeof agent !== 'string') return []
     const isValid =
       path.length <= limits.pathBytes && tryDecodeValue(path) !== undefined && tryDecodeValue(value) !== undefined
+    if (agent === '' || utf8Length(agent) > limits.agentBytes) return []
     if (!isValid || !isNonNegativeInteger(time) || !isNonNegativeInteger(expires)) return []
     return [{ type, path: binaryString(path), agent, time, expires, value: value.slice() }]
   })
