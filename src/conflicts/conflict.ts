@@ -233,7 +233,7 @@ export class DerivedConflict {
     if (this.state === 'closed' || rivalDecisions.length === 0) return false
     return (
       rivalDecisions.some(({ marks }) => this.hasAnyOf(marks)) ||
-      this.witnesses.some((each) => hasDot(restorations, each))
+      this.witnesses.some((each) => hasDot(restorations, each) || hasDot(rivalDecisions, each))
     )
   }
 }
