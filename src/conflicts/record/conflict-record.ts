@@ -173,9 +173,13 @@ export class ConflictRecord {
   /** Reports whether a decision has accepted a finding, which then opens no conflict. */
   accepts(reason: Reason): boolean {
     const { excess, witnesses } = reason
-    const accepts = (decision: Decision): boolean =>
-      decision.accepted.includes(acceptanceName(reason)) &&
-      (excess === undefined ? witnesses.every((each) => covers(decision.seen, each)) : excess <= decision.excess)
+    const accepts = (decision: Decision): boolean => {
+      if (!decision.accepted.includes(acceptanceName(reason))) return false
+      const unseen = witnesses.filter((each) => !covers(decision.seen, each))
+      if (excess === undefined) return unseen.length === 0
+      // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
+      return excess <= decision.excess && new Set(unseen.map(({ origin }) => origin)).size < 2
+    }
     return this.decisions.some((decision) => accepts(decision) && !this.rivalDecisions.includes(decision))
   }
 }
