@@ -9,7 +9,7 @@ import { none } from '../../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { compareSiblings } from '../../crdt/cell-model-and-merge.ts'
+import { compareSiblings, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { distinctWitnesses, keysOf, type Witness } from '../conflict.ts'
@@ -70,8 +70,13 @@ export const doubleEffect = defineRule({
         const remaining = receiptsIn(after, '')
         const remains = ({ idempotencyKey, digest }: EffectReceipt): boolean =>
           remaining.some((other) => other.digest === digest && isSameKey(other.idempotencyKey, idempotencyKey))
-        return receiptsIn(before, '')
-          .filter((receipt) => receipt.expires === 0 && !remains(receipt))
+        const lasting = receiptsIn(before, '').filter(({ expires }) => expires === 0)
+        if (lasting.every(remains)) return none
+        // A receipt that is written again is kept too, so that its first write, which a decision may cover, stands for it.
+        const isLive = ({ witness }: EffectReceipt): boolean =>
+          remaining.some((other) => sameDot(other.witness, witness))
+        return lasting
+          .filter((receipt) => !remains(receipt) || !isLive(receipt))
           .map(({ idempotencyKey, witness }) => ({ about: [idempotencyKey], witness }))
       },
       violation: (about, state) => {
