@@ -13,7 +13,7 @@ import { doc } from '../../crdt/types/doc.ts'
 import { journalType, parseRecord, readRecords } from '../../crdt/types/text-journal.ts'
 import { text } from '../../crdt/types/text.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
-import { witnessOf, type Reason, type Timed, type Witness } from '../conflict.ts'
+import { byTime, witnessOf, type Reason, type Timed, type Witness } from '../conflict.ts'
 import { liveWrites } from '../meaning/load-written-values.ts'
 import { Edits } from '../rules/delta-edits.ts'
 import { bucketOf, type ConcurrentEdit, type EditComparison, type Touch } from '../rules/edit-comparison-interface.ts'
@@ -88,7 +88,7 @@ export class EditCollisions {
       )
       .filter((other) => !isSeen(other) && comparison.collide(other, edit))
       .slice(-maxCollisionsPerTouch)
-      .map((other) => ({ rule, witnesses: [other, edit].map(editWitness) }))
+      .map((other) => ({ rule, witnesses: [other, edit].sort(byTime).map(editWitness) }))
   }
 
   #readLog([origin, from]: Unseen): void {
