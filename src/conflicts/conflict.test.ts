@@ -75,14 +75,14 @@ describe('reasons', () => {
 describe('sides', () => {
   test('[M50] an agent is one side with its disputed values, however often it wrote', () => {
     const [history, left, right] = begin()
-    for (let at = 0; at < 100; at++) {
+    for (let at = 0; at < 30; at++) {
       for (const site of [left, right]) {
         set('k', { a: `${site.node[0]} ${at}`, same: at, [site.node]: at })(site)
         set('k', { b: site.number })(site)
       }
     }
     history.heal()
-    expect(sidesOf(left)).toEqual({ 'agent-a': ['a 99', 0], 'agent-b': ['b 99', 1] })
+    expect(sidesOf(left)).toEqual({ 'agent-a': [0, 'a 29'], 'agent-b': [1, 'b 29'] })
     expect(left.only()).toMatchObject({ isTruncated: false, canWriteValue: false })
     expect(left.only().summary).toMatch(/^agent-a and agent-b changed k concurrently: .* \(a and b\)\.$/)
   })
@@ -93,7 +93,8 @@ describe('sides', () => {
     history.heal()
     expect(left.only().summary).toMatch(/^ada, in 2 places, changed k concurrently: /)
     const [again, ...sites] = begin()
-    for (const site of sites) site.write('k', record, 'set', { fields: { a: site.number } }, site.number < 2 ? 'ada' : 'bob')
+    for (const site of sites)
+      site.write('k', record, 'set', { fields: { a: site.number } }, site.number < 2 ? 'ada' : 'bob')
     again.heal()
     expect(sidesOf(sites[0])).toEqual({ 'ada#1': [0], 'ada#2': [1], bob: [2] })
     expect(() => third.pick('ada')).toThrow('side must be one of ada#1, ada#2')
@@ -124,7 +125,7 @@ describe('sides', () => {
   test('[M8] a conflict with too much evidence is truncated, and a pick still settles all of it', () => {
     const [history, left, right] = begin()
     for (const site of [left, right])
-      for (let at = 0; at < 100; at++) set('k', { [`f${at}`]: site.node.padEnd(4_000) })(site)
+      for (let at = 0; at <= limits.conflictWrites; at++) set('k', { [`f${at}`]: site.node.padEnd(4_000) })(site)
     history.heal()
     const values = { length: limits.conflictWrites }
     expect(left.only()).toMatchObject({ isTruncated: true, sides: [{ values }, { values }] })

@@ -194,9 +194,7 @@ describe('rule document', () => {
         yjs((fields) => fields.set('new', new Y.Map([['items', Y.Array.from([1, 2, new Y.Text('x')])]]))),
       ),
     ).toEqual([])
-    expect(raised(map, setNew([2, 1], 'x'), setNew([1, 2], 'x'))).toEqual([
-      '{"items":[1,2,"x"]} | {"items":[2,1,"x"]}',
-    ])
+    expect(raised(map, setNew([2, 1], 'x'), setNew([1, 2], 'x'))).toEqual(['{"items":[1,2,"x"]} | {"items":[2,1,"x"]}'])
   })
 
   test('[M15] detects a write into a value that was concurrently removed or replaced in a Yjs document', () => {

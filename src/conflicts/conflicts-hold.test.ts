@@ -80,7 +80,6 @@ test('[M12] holds follow the state even before it is evaluated: after a delta, a
   expect([rejects(left), rejects(third)]).toEqual([false, false])
 })
 
-
 test('[M12] only the safe outcome hold blocks writes', () => {
   const [, left] = heldEntry({ ...rule, safe: 'keep-last' })
   expect(left.open()).toHaveLength(1)

@@ -12,7 +12,15 @@ import type { Choice } from './record/choice.ts'
 import type { Conflict } from './resolve/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 import { ruleKinds } from './rules/all-rules.ts'
-import { begin, remove, set, syncMethods, unset, type InitialState, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  remove,
+  set,
+  syncMethods,
+  unset,
+  type InitialState,
+  type Work,
+} from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { faults } from '../../test/support/replica/rows.test-kit.ts'
 
 /** What each side of a partition writes, and how the conflict is then decided. */
@@ -314,4 +322,3 @@ describe('rules', () => {
     },
   )
 })
-

@@ -206,20 +206,22 @@ test('[M32] while the index is incomplete, the write is accepted and becomes a c
   expect(left.all()).toMatchObject([{ state: 'open', keys: ['user-1', 'user-2'] }])
 })
 
-test.each([unique, bound])('[M31] a new violation of $rule.rule is not covered by the decision on an earlier one', (scenario) => {
-  const [history, left, right, third] = partitioned(scenario)
-  history.heal()
-  const { id, keys } = third.only()
-  third.resolve(id, { kind: 'keep-both' })
-  for (const key of keys) remove(key)(third)
-  scenario.before?.(third)
-  history.heal()
-  scenario.left(left)
-  scenario.right(right)
-  history.heal()
-  expect(history.agreed()).toMatchObject([{ id, state: 'open', repeats: 1 }])
-})
-
+test.each([unique, bound])(
+  '[M31] a new violation of $rule.rule is not covered by the decision on an earlier one',
+  (scenario) => {
+    const [history, left, right, third] = partitioned(scenario)
+    history.heal()
+    const { id, keys } = third.only()
+    third.resolve(id, { kind: 'keep-both' })
+    for (const key of keys) remove(key)(third)
+    scenario.before?.(third)
+    history.heal()
+    scenario.left(left)
+    scenario.right(right)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ id, state: 'open', repeats: 1 }])
+  },
+)
 
 test('[M31] a decision can restore a parent that was deleted', () => {
   const [history, left, right] = partitioned(reference)
@@ -262,7 +264,6 @@ test('[M32] the items of a log are checked against their parents', () => {
   })
   expect(isRemoved).toBe(true)
 })
-
 
 test('a rule ignores the entries in `except`', () => {
   const [history, left] = begin({ rule: { ...unique.rule, except: ['user-2'] } })
@@ -356,4 +357,3 @@ describe('effect', () => {
     expect(left.all()).toMatchObject([{ keys: ['ledger', 'pay-2'] }])
   })
 })
-

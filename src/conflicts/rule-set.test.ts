@@ -8,7 +8,14 @@ import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
 import { text } from '../crdt/types/text.ts'
 import type { RuleImpact } from './detect/rule-preview.ts'
-import { declareRules, defaultRuleSet, rulesType, type RuleDeclaration, type RuleSet, type RuleSetOptions } from './rule-set.ts'
+import {
+  declareRules,
+  defaultRuleSet,
+  rulesType,
+  type RuleDeclaration,
+  type RuleSet,
+  type RuleSetOptions,
+} from './rule-set.ts'
 import { rulesKey } from './system-keys.ts'
 
 describe('declaring rules', () => {
@@ -50,8 +57,7 @@ describe('declaring rules', () => {
     expect(left.declare([{ rule: 'field' }], 1)).toBe('known')
     expect(right.declare([{ rule: 'delete' }], 2)).toBe('declared')
     history.heal()
-    for (const site of history.sites)
-      expect(site.layer.rules.set.declared.map(({ name }) => name)).toEqual(['delete'])
+    for (const site of history.sites) expect(site.layer.rules.set.declared.map(({ name }) => name)).toEqual(['delete'])
     expect(left.declare([{ rule: 'field' }], 1)).toBe('older')
     expect(() => left.declare([{ rule: 'claim' }], 2)).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
     left.restart()
@@ -116,7 +122,10 @@ function withEveryIncident(rule?: readonly RuleDeclaration[], options?: RuleSetO
 }
 
 function openRules(site: Site): string[] {
-  return site.open().map(({ rule }) => rule).sort()
+  return site
+    .open()
+    .map(({ rule }) => rule)
+    .sort()
 }
 
 describe('the default rules', () => {
@@ -183,7 +192,8 @@ describe('changing the rules', () => {
     return [history, left, right]
   }
 
-  const isHeld = (site: Site, key: string): boolean => !site.write(key, record, 'set', { fields: { seen: true } })
+  let writes = 0
+  const isHeld = (site: Site, key: string): boolean => !site.write(key, record, 'set', { fields: { seen: writes++ } })
 
   describe.each([exclusive, effect, unique])('$rule', (rule) => {
     test('[M12] withdrawing it ends its conflicts and holds at once, and declaring it again brings them back', () => {
@@ -203,13 +213,16 @@ describe('changing the rules', () => {
       expect([right.ids(), isHeld(right, 'eu/1')]).toEqual([ids, true])
     })
 
-    test.each([{ prefix: 'us/' }, { except: ['eu/'] }])('[M12] narrowing it with %o frees the other entries', (scope) => {
-      const [history, left, right] = disputed([rule])
-      left.declare([{ ...rule, ...scope }], 2, options)
-      history.heal()
-      expect(right.only().keys[0]).toBe('us/1')
-      expect([isHeld(right, 'eu/1'), isHeld(right, 'us/1')]).toEqual([false, true])
-    })
+    test.each([{ prefix: 'us/' }, { except: ['eu/'] }])(
+      '[M12] narrowing it with %o frees the other entries',
+      (scope) => {
+        const [history, left, right] = disputed([rule])
+        left.declare([{ ...rule, ...scope }], 2, options)
+        history.heal()
+        expect(right.only().keys[0]).toBe('us/1')
+        expect([isHeld(right, 'eu/1'), isHeld(right, 'us/1')]).toEqual([false, true])
+      },
+    )
   })
 
   test('[M12] withdrawing the rule of a recorded collision ends its conflict', () => {

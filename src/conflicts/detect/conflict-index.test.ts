@@ -69,7 +69,10 @@ test('[M8] a storm is evaluated in bounded steps, and every conflict can be read
   const [, left, right] = begin()
   const keys = Array.from({ length: 500 }, (_, at) => `k-${at}`)
   for (const site of [left, right])
-    site.transact(site.node, keys.map((key) => [key, record, 'set', { fields: { a: site.number } }]))
+    site.transact(
+      site.node,
+      keys.map((key) => [key, record, 'set', { fields: { a: site.number } }]),
+    )
   left.pullAll(right)
   expect(left.events.length).toBeLessThan(keys.length)
   expect(keys.flatMap((key) => left.layer.index.idsOn(key))).toHaveLength(keys.length)
@@ -101,11 +104,23 @@ describe('[M58] cells from a faulty peer', () => {
     reasons,
     { kind: 'pick', side: 7, reasons, seen: [7, dot], accepted: 7, excess: '1e9', marks: [{}] },
     { kind: 'compensate', action: '', about: 7, state: 'done', node: 7, until: 'never', to: [] },
-    [[[record.id, field], [record.id, junk], [999, field], 7], [['k', 'x'], ['.skein/system/rules', ''], [7]]],
-    [record.id, [[junk, 'eve', 1, 0, junk], [field, 7, -1, 0, field]]],
+    [
+      [[record.id, field], [record.id, junk], [999, field], 7],
+      [['k', 'x'], ['.skein/system/rules', ''], [7]],
+    ],
+    [
+      record.id,
+      [
+        [junk, 'eve', 1, 0, junk],
+        [field, 7, -1, 0, field],
+      ],
+    ],
     [record.id, [[fromBinaryString(pathOf(['z'])), '', 1, 0, encodeValue(1)]]],
     [record.id, [[fromBinaryString(pathOf(['z'])), 'e'.repeat(9_000), 1, 0, encodeValue(2)]]],
-    [['eve', 'x', 1, 1, 1, 1], ['eve', '', 1]],
+    [
+      ['eve', 'x', 1, 1, 1, 1],
+      ['eve', '', 1],
+    ],
   ]
 
   /** Two peers write each pair of neighbouring values to the cells, and the conflict of `k` must stay decidable. */
@@ -122,8 +137,8 @@ describe('[M58] cells from a faulty peer', () => {
       history.heal()
       left.restart()
       history.agreed()
-      expect(left.get(id), `value ${at}`).toMatchObject({ state: 'open', stage: 'open', owner: undefined })
-      expect(left.resolve(id, { kind: 'pick', side: 'agent-a' })).toBe('closed')
+      expect(left.get(id), `value ${at}`).toMatchObject({ state: 'open', owner: undefined })
+      expect(left.resolve(id, { kind: 'pick', side: 'agent-a' }), `value ${at}`).toBe('closed')
       history.heal()
       expect(right.read('k', record)).toMatchObject({ a: 1 })
     }

@@ -122,8 +122,7 @@ test('[M20] the number of proposals is limited, and stale ones make room', () =>
     for (let at = 0; at < limits.conflictProposals; at++) {
       a.triage({ kind: 'proposed', choice: dismiss }, `model-${at}`)
     }
-    const proposeOneMore = (): unknown =>
-      a.triage({ kind: 'proposed', choice: dismiss }, 'one-more')
+    const proposeOneMore = (): unknown => a.triage({ kind: 'proposed', choice: dismiss }, 'one-more')
     expect(proposeOneMore).toThrow(expect.objectContaining({ code: 'too_large' }))
   }
   fill()
@@ -134,5 +133,3 @@ test('[M20] the number of proposals is limited, and stale ones make room', () =>
   history.heal()
   expect(agreed(history).proposals).toHaveLength(limits.conflictProposals)
 })
-
-

@@ -473,7 +473,6 @@ test('[M25] two concurrent decisions for the same action run it once', () => {
   expect(agreed(history)).toMatchObject({ state: 'closed', contradictory: false })
 })
 
-
 test('[M25] a failed action is escalated to a person, who can retry it', () => {
   const [history, a] = clash({})
   history.pass(5)

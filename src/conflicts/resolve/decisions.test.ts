@@ -50,7 +50,8 @@ test('[M5] invalid decisions are rejected and change nothing', () => {
   ]
   for (const choice of invalid)
     expect(() => left.resolve(id, choice as Choice), JSON.stringify(choice)).toThrow(failure('invalid_argument'))
-  for (const reason of ['', ' ']) expect(() => left.resolve(id, { kind: 'dismiss' }, reason)).toThrow('requires a reason')
+  for (const reason of ['', ' '])
+    expect(() => left.resolve(id, { kind: 'dismiss' }, reason)).toThrow('requires a reason')
   expect(history.written).toHaveLength(length)
 })
 
@@ -95,22 +96,24 @@ test('[M5] a write that leaves a violation leaves the conflict open, and one tha
 })
 
 describe('a write that the decision had not seen', () => {
-  test.each<Choice>([{ kind: 'write', value: 4 }, { kind: 'pick', side: 'agent-a' }, { kind: 'keep-both' }, { kind: 'dismiss' }])(
-    '[M6] is kept, and reopens a conflict that was decided with $kind',
-    (choice) => {
-      const [history, left, right, third] = begin()
-      for (const site of history.sites) set('k', { a: site.number })(site)
-      left.pullAll(right)
-      const { id } = left.only()
-      expect(left.resolve(id, choice)).toBe('closed')
-      history.heal()
-      expect(history.agreed()).toMatchObject([{ id, state: 'open', contradictory: false }])
-      expect(third.only().sides).toContainEqual(expect.objectContaining({ name: 'agent-c' }))
-      third.resolve(id, { kind: 'keep-both' })
-      history.heal()
-      expect(history.agreed()).toMatchObject([{ state: 'closed' }])
-    },
-  )
+  test.each<Choice>([
+    { kind: 'write', value: 4 },
+    { kind: 'pick', side: 'agent-a' },
+    { kind: 'keep-both' },
+    { kind: 'dismiss' },
+  ])('[M6] is kept, and reopens a conflict that was decided with $kind', (choice) => {
+    const [history, left, right, third] = begin()
+    for (const site of history.sites) set('k', { a: site.number })(site)
+    left.pullAll(right)
+    const { id } = left.only()
+    expect(left.resolve(id, choice)).toBe('closed')
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ id, state: 'open', contradictory: false }])
+    expect(third.only().sides).toContainEqual(expect.objectContaining({ name: 'agent-c' }))
+    third.resolve(id, { kind: 'keep-both' })
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+  })
 
   test('[M6] does not reopen the conflict if it changes another field, nor do restarts and snapshots', () => {
     const [history, left, right, third, id] = clash()

@@ -1,6 +1,17 @@
 /** A pick removes the rivals of one side's values, and nothing else. */
 import { describe, expect, test } from 'vitest'
-import { begin, clash, remove, set, setExpiring, syncMethods, unset, type History, type Site, type Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  clash,
+  remove,
+  set,
+  setExpiring,
+  syncMethods,
+  unset,
+  type History,
+  type Site,
+  type Work,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -33,13 +44,28 @@ const scenarios: readonly Scenario[] = [
   {
     title: 'a plain value and an object',
     writes: fields({ to: 'home', n: 1 }, { to: { city: 'Oslo', at: { floor: 2 } } }),
-    results: [{ to: 'home', n: 1 }, { to: { city: 'Oslo', at: { floor: 2 } }, n: 1 }],
+    results: [
+      { to: 'home', n: 1 },
+      { to: { city: 'Oslo', at: { floor: 2 } }, n: 1 },
+    ],
   },
-  { title: 'a plain value and an empty object', writes: fields({ to: {} }, { to: 1 }), results: [{ to: {} }, { to: 1 }] },
+  {
+    title: 'a plain value and an empty object',
+    writes: fields({ to: {} }, { to: 1 }),
+    results: [{ to: {} }, { to: 1 }],
+  },
   { title: 'three sides', writes: fields({ a: 1 }, { a: 2 }, { a: 3 }), results: [{ a: 1 }, { a: 2 }, { a: 3 }] },
-  { title: 'two sides that agree', writes: fields({ a: 1 }, { a: 1 }, { a: 3 }), results: [{ a: 1 }, { a: 1 }, { a: 3 }] },
+  {
+    title: 'two sides that agree',
+    writes: fields({ a: 1 }, { a: 1 }, { a: 3 }),
+    results: [{ a: 1 }, { a: 1 }, { a: 3 }],
+  },
   { title: 'a register', type: register, writes: values({ a: 1 }, { b: 2 }), results: [{ a: 1 }, { b: 2 }] },
-  { title: 'a value that expires', writes: [setExpiring('k', { a: 1 }), set('k', { a: 2 })], results: [{ a: 1 }, { a: 2 }] },
+  {
+    title: 'a value that expires',
+    writes: [setExpiring('k', { a: 1 }), set('k', { a: 2 })],
+    results: [{ a: 1 }, { a: 2 }],
+  },
 ]
 
 function diverged(writes: readonly Work[]): [History, Site, Site, Site] {
@@ -167,15 +193,24 @@ describe('opposite picks', () => {
 
   test('[M57] are undone by another node if the deciders are gone', () => {
     const [history, left, right, third] = crossed()
-    left.isDown = right.isDown = true
     for (const site of [left, right]) third.pullAll(site)
-    history.heal()
+    expect(third.read('k', record)).toEqual({ other: 0 })
+    left.isDown = right.isDown = true
+    history.pass(2)
     expect(third.only()).toMatchObject({ contradictory: true, sides: { length: 2 } })
   })
 
   test('[M57] restore a value with its expiry', () => {
     const [history, left, right] = diverged([setExpiring('k', { a: 1 }), set('k', { a: 2 })])
-    const expiries = (): number[] => [...left.space.entry('k').cells(record.id).get(pathOf(['a']))].map(({ expires }) => expires).sort()
+    const expiries = (): number[] =>
+      [
+        ...left.space
+          .entry('k')
+          .cells(record.id)
+          .get(pathOf(['a'])),
+      ]
+        .map(({ expires }) => expires)
+        .sort()
     const before = expiries()
     left.pick('agent-a')
     right.pick('agent-b')

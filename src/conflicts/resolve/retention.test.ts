@@ -1,6 +1,13 @@
 /** The record of a closed conflict is deleted after a week, unless something still depends on it. */
 import { expect, test } from 'vitest'
-import { begin, clash, remove, set, type History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  clash,
+  remove,
+  set,
+  type History,
+  type Site,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { listNotes } from '../../crdt/entry-notes.ts'

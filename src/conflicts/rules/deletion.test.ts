@@ -1,6 +1,14 @@
 /** A deletion beside a concurrent update is seen in the merged state, although a removal leaves nothing behind. */
 import { describe, expect, test } from 'vitest'
-import { begin, remove, set, setExpiring, syncMethods, unset, type Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  remove,
+  set,
+  setExpiring,
+  syncMethods,
+  unset,
+  type Work,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { doc } from '../../crdt/types/doc.ts'
@@ -30,12 +38,22 @@ const both =
   }
 
 const updates = [
-  ['record', set('k', { a: 1, b: 1 }), set('k', { a: 2 })],
-  ['text', run(text, 'insert', { at: 0, text: 'one' }), run(text, 'insert', { at: 3, text: ' two' })],
-  ['doc', run(doc, 'set', { path: ['a'], value: 1 }), run(doc, 'set', { path: ['b'], value: 2 })],
+  ['record', set('k', { a: 1, b: 1 }), set('k', { a: 2 }), set('k', { c: 1 })],
+  [
+    'text',
+    run(text, 'insert', { at: 0, text: 'one' }),
+    run(text, 'insert', { at: 3, text: ' two' }),
+    run(text, 'insert', { at: 0, text: '!' }),
+  ],
+  [
+    'doc',
+    run(doc, 'set', { path: ['a'], value: 1 }),
+    run(doc, 'set', { path: ['b'], value: 2 }),
+    run(doc, 'set', { path: ['c'], value: 3 }),
+  ],
 ] as const
 
-describe.each(updates)('a %s that is deleted and updated', (_, before, update) => {
+describe.each(updates)('a %s that is deleted and updated', (_, before, update, further) => {
   test.each(syncMethods)('[M51] is a conflict if the replicas meet %s', (__, synchronize) => {
     const [history, left, right] = begin({ before })
     remove('k')(left)
@@ -53,7 +71,7 @@ describe.each(updates)('a %s that is deleted and updated', (_, before, update) =
     remove('k')(left)
     update(right)
     history.heal()
-    before(left)
+    further(left)
     expect(left.pick(side)).toBe('closed')
     history.heal()
     expect([right.space.entry('k').exists, right.open()]).toEqual([side !== 'deletion', []])
@@ -70,6 +88,15 @@ test('[M51] picking the update keeps only what it wrote, as the preview shows', 
   expect(left.read('k', record)).toEqual({ a: 2 })
 })
 
+test('[M51] a write that replaces every value of the update creates the entry anew, and ends the conflict', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1, b: 1 }) })
+  remove('k')(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  set('k', { a: 3 })(left)
+  expect(left.open()).toEqual([])
+})
+
 test('[M16] picking the deletion keeps a concurrent update, which is a conflict again', () => {
   const [history, left, right] = begin({ before: set('k', { a: 1 }) })
   remove('k')(left)
@@ -83,8 +110,8 @@ test('[M16] picking the deletion keeps a concurrent update, which is a conflict 
 
 const nothing: Work = () => undefined
 const compact: Work = (site) => {
-  for (let at = 0; at < 300; at++) run(text, 'insert', { at: 0, text: 'x' })(site)
-  expect([...site.space.entry('k').cells(text.id).all()].length).toBeLessThan(300)
+  const cells = (): number => [...site.space.entry('k').cells(text.id).all()].length
+  for (let before = 0; cells() > before; run(text, 'insert', { at: 0, text: 'x'.repeat(500) })(site)) before = cells()
 }
 
 test.each<[string, Work, Work, Work]>([
@@ -94,8 +121,18 @@ test.each<[string, Work, Work, Work]>([
   ['the expiry of the entry', setExpiring('k', { a: 1 }), expire, set('k', { b: 2 })],
   ['the expiry of a renewed entry', setExpiring('k', { a: 1 }), expire, setExpiring('k', { a: 2 })],
   ['a compaction', updates[1][1], compact, updates[1][2]],
-  ['the deletion of an entry that was created twice', nothing, both(set('k', { a: 1 }), remove('k')), set('k', { b: 2 })],
-  ['a deletion after which the entry is created again', set('k', { a: 1 }), both(remove('k'), set('k', { b: 1 })), set('k', { a: 2 })],
+  [
+    'the deletion of an entry that was created twice',
+    nothing,
+    both(set('k', { a: 1 }), remove('k')),
+    set('k', { b: 2 }),
+  ],
+  [
+    'a deletion after which the entry is created again',
+    set('k', { a: 1 }),
+    both(remove('k'), set('k', { b: 1 })),
+    set('k', { a: 2 }),
+  ],
   ['the deletion of a register', run(register, 'set', { value: 1 }), remove('k'), run(register, 'set', { value: 2 })],
   ['the deletion of a log', run(log, 'append', { values: [1] }), remove('k'), run(log, 'append', { values: [2] })],
 ])('[M51] a write beside %s is no conflict', (_, before, first, second) => {

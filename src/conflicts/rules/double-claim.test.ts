@@ -1,6 +1,14 @@
 /** Two agents that held one claim at the same time. */
 import { describe, expect, test } from 'vitest'
-import { begin, set, syncMethods, type History, type InitialState, type Site, type Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  set,
+  syncMethods,
+  type History,
+  type InitialState,
+  type Site,
+  type Work,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'

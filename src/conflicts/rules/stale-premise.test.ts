@@ -1,6 +1,14 @@
 /** Writes that were based on versions which another node had already changed. */
 import { describe, expect, test } from 'vitest'
-import { begin, remove, set, syncMethods, type History, type InitialState, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  remove,
+  set,
+  syncMethods,
+  type History,
+  type InitialState,
+  type Site,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { record } from '../../crdt/types/record.ts'
 
 const before = set('plan', { state: 'go' })
@@ -71,14 +79,19 @@ test('[M53] a change after the write makes no premise stale, but an earlier one 
   expect(history.agreed()).toMatchObject([{ premises: [{ path: ['budget'] }] }])
 })
 
-test.each(syncMethods)('[M53] of two writes that each read the entry of the other and meet %s, the later is flagged', (_, synchronize) => {
-  const [history, left, right] = begin({ before: (site) => ['ada', 'bob'].forEach((key) => set(key, { onCall: true })(site)) })
-  left.writeBasedOn(['ada', 'bob'], 'ada', { onCall: false })
-  right.writeBasedOn(['ada', 'bob'], 'bob', { onCall: false })
-  synchronize(history)
-  for (const site of history.sites)
-    expect(site.only().summary).toBe('agent-b wrote bob based on a version of ada that agent-a had already changed.')
-})
+test.each(syncMethods)(
+  '[M53] of two writes that each read the entry of the other and meet %s, the later is flagged',
+  (_, synchronize) => {
+    const [history, left, right] = begin({
+      before: (site) => ['ada', 'bob'].forEach((key) => set(key, { onCall: true })(site)),
+    })
+    left.writeBasedOn(['ada', 'bob'], 'ada', { onCall: false })
+    right.writeBasedOn(['ada', 'bob'], 'bob', { onCall: false })
+    synchronize(history)
+    for (const site of history.sites)
+      expect(site.only().summary).toBe('agent-b wrote bob based on a version of ada that agent-a had already changed.')
+  },
+)
 
 test.each([
   ['the write is overwritten', set('mail', { sent: false }), 0],

@@ -29,7 +29,11 @@ test('[M54] a write takes one step, and a state that predates the rule may becom
 
 test('[M54] without a field, the rule applies to registers', () => {
   const [, site] = begin({ rule: { rule: 'transition', steps } })
-  expect(['todo', 'done', 'doing'].map((value) => site.write('t', register, 'set', { value }))).toEqual([true, false, true])
+  expect(['todo', 'done', 'doing'].map((value) => site.write('t', register, 'set', { value }))).toEqual([
+    true,
+    false,
+    true,
+  ])
 })
 
 test.each([
