@@ -118,7 +118,7 @@ export class Decisions {
       const reads = ({ key, type, path }: Witness): boolean =>
         watches(rule, key) &&
         (invariant?.partOf(cellKey(type, path)) !== undefined || rule.kind.readsCell?.(type, path, rule) === true)
-      const readsAny = invariant !== undefined || rule.kind.readsCell !== undefined
+      const readsAny = (invariant ?? rule.kind.readsCell ?? rule.kind.edits) !== undefined
       return isWholeEntry ? readsAny && conflict.keys.some((key) => watches(rule, key)) : conflict.witnesses.some(reads)
     })
   }

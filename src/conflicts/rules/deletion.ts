@@ -18,6 +18,8 @@ export const deletion = defineRule({
   advice: 'Decide whether it should stay deleted. Until then only the update is visible.',
   hasDeletionSide: true,
   hasOneSide: true,
+  // A pick may remove the only value that a concurrent deletion has left.
+  readsCell: notesExistence,
   inspect: ({ entry }) => {
     const witnesses = isDeletedAndUpdated(entry) ? entry.types().flatMap((type) => updatesOf(entry, type)) : none
     return witnesses.length === 0 ? none : [{ witnesses }]

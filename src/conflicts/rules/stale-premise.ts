@@ -10,6 +10,8 @@ export const stale = defineRule({
   description: 'a write was based on an entry that had already changed on another node',
   severity: 'medium',
   advice: 'Check whether the write is still right, given what was true by then. Correct it, or dismiss the conflict.',
+  // Any value may be the one that was based on a premise.
+  readsCell: () => true,
   inspect: ({ entry: { key }, stalePremises }) =>
     stalePremises.map(({ premise, written, missed }) => {
       const others = listText([...new Set(missed.map(({ agent }) => agent))])
