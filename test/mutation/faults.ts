@@ -57,8 +57,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'crdt: a put omits some of the siblings that it observed',
     file: 'src/crdt/change-set.ts',
-    find: 'if (this.#isOwnDot(sibling) || hasDot(dots, sibling)) continue',
-    replace: 'if (this.#isOwnDot(sibling) || dots.length > 0) continue',
+    find: 'if (this.isOwn(sibling) || hasDot(dots, sibling)) continue',
+    replace: 'if (this.isOwn(sibling) || dots.length > 0) continue',
     tests: crdt,
   },
   {

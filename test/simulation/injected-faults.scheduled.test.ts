@@ -7,14 +7,12 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { ChangeSet } from '../../src/crdt/change-set.ts'
 import { budget } from '../../src/crdt/types/budget.ts'
 import { claim } from '../../src/crdt/types/claim.ts'
-import type { TypeOperation } from '../../src/crdt/crdt-type-interface.ts'
-import { caseType, type DecisionInput } from '../../src/conflicts/record/case-crdt-type.ts'
-import { dotName } from '../../src/conflicts/dot-codec.ts'
-import type { Branch } from '../../src/conflicts/record/case.ts'
-import { ConflictDetector } from '../../src/conflicts/detect/detector.ts'
+import { ConflictRows, type ConflictRow } from '../../src/conflicts/detect/conflict-rows.ts'
+import { ConflictRecord } from '../../src/conflicts/record/conflict-record.ts'
+import { Decisions } from '../../src/conflicts/resolve/decisions.ts'
+import { SpaceConflicts } from '../../src/conflicts/space-conflicts.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
-import { Conflicts } from '../../src/conflicts/replica-conflict-manager.ts'
 import { History } from '../../src/replica/space-causal-state.ts'
 import { OriginLog } from '../../src/replica/origin-delta-log.ts'
 import { Replica } from '../../src/replica/replica.ts'
@@ -22,7 +20,7 @@ import { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
 import type { Frame } from '../../src/wire/frame-types.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
-import { runSeed } from './campaign.test-kit.ts'
+import { runSeed, settingsFor } from './campaign.test-kit.ts'
 import { ClaimAges } from '../../src/replica/claim-ages.ts'
 import { SpaceChronicle } from './chronicle.ts'
 import { SimDisk } from '../../packages/testing/sim/disk.ts'
@@ -325,40 +323,31 @@ const clashing = (seed: number): Scenario =>
     writesOnly,
   )
 
-test('conflicts: all nodes forget some of the conflicts that they find', () => {
-  const { applied } = Object.getOwnPropertyDescriptors(ConflictDetector.prototype)
-  vi.spyOn(ConflictDetector.prototype, 'applied').mockImplementation(function (this: ConflictDetector, ...args) {
-    return (applied.value?.call(this, ...args) ?? []).filter(({ id }) => id > '8')
+test('conflicts: some contested entries get no row', () => {
+  const { mark } = Object.getOwnPropertyDescriptors(ConflictRows.prototype)
+  vi.spyOn(ConflictRows.prototype, 'mark').mockImplementation(function (this: ConflictRows, subject) {
+    return mark.value?.call(this, subject[1].startsWith('record/') ? ['entry', 'another'] : subject) as ConflictRow
   })
   expect(broken('conflicts', 6, clashing)).toContain('conflicts')
 })
 
-test('conflicts: a case gets a branch that conflicts with no other', () => {
-  const { applied } = Object.getOwnPropertyDescriptors(ConflictDetector.prototype)
-  let last: Branch | undefined
-  vi.spyOn(ConflictDetector.prototype, 'applied').mockImplementation(function (this: ConflictDetector, ...args) {
-    return (applied.value?.call(this, ...args) ?? []).map((finding) => {
-      const branches = new Map(finding.branches)
-      if (last !== undefined) branches.set(dotName(last), last)
-      last = [...finding.branches.values()][0]
-      return { ...finding, branches }
-    })
-  })
-  expect(broken('conflicts', 6, clashing)).toContain('conflicts')
-})
-
-test('conflicts: a closed conflict comes back', () => {
-  const decide = caseType.operations['decide'] as TypeOperation
-  const run = decide.run.bind(decide)
-  vi.spyOn(decide, 'run').mockImplementation((cells, change, args) => {
-    const decision = args['decision'] as DecisionInput
-    return run(cells, change, { decision: { ...decision, resolves: decision.resolves.slice(1), seen: new Map() } })
-  })
+test('conflicts: an accepted conflict stays open', () => {
+  vi.spyOn(ConflictRecord.prototype, 'accepts').mockReturnValue(false)
   expect(broken('conflicts', 12, clashing)).toContain('conflicts')
 })
 
+test('equal conflicts: a restart forgets the rows of conflicts', () => {
+  vi.spyOn(ConflictRows.prototype, 'load').mockReturnValue()
+  expect(broken('equal conflicts', 12, scenario, settingsFor.conflicts)).toContain('equal conflicts')
+})
+
+test('later writes: a decision ignores its revision', () => {
+  vi.spyOn(Decisions.prototype, 'checkRevision').mockReturnValue()
+  expect(broken('later writes', 20, scenario, settingsFor.conflicts)).toContain('later writes')
+})
+
 test('held: writes to held entries are not rejected', () => {
-  vi.spyOn(Conflicts.prototype, 'admit').mockReturnValue()
+  vi.spyOn(SpaceConflicts.prototype, 'admit').mockReturnValue()
   const holding = (seed: number): Scenario => {
     const { options, actions } = clashing(seed)
     return { options: { ...options, extendedRules: true }, actions }

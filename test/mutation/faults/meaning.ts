@@ -1,14 +1,14 @@
 /** Faults in raised conflicts, detectors and the spending limit. */
 import type { Fault } from '../fault.ts'
 
-const raise = ['src/conflicts/meaning/raise-case']
+const raise = ['src/conflicts/meaning/raise-conflict']
 const detection = ['src/node/conflicts/detector-tasks']
 const chat = ['src/node/conflicts/chat-model']
 
 export const meaningFaults: readonly Fault[] = [
   {
     name: 'meaning: the id of a report depends on the order of its dots',
-    file: 'src/conflicts/meaning/raise-case.ts',
+    file: 'src/conflicts/meaning/raise-conflict.ts',
     find: '[...new Set(dots.map(dotName))].sort()',
     replace: '[...new Set(dots.map(dotName))]',
     tests: raise,
@@ -36,10 +36,10 @@ export const meaningFaults: readonly Fault[] = [
   },
   {
     name: 'meaning: a resolver does not get long values',
-    file: 'src/conflicts/meaning/load-written-values.ts',
-    find: 'return { ...part, value, omittedBytes: 0 }',
-    replace: 'return part',
-    tests: detection,
+    file: 'src/conflicts/resolve/evidence.ts',
+    find: 'hasFullValues ? maxFullValueBytes : 0',
+    replace: '0',
+    tests: [...detection, 'src/conflicts/'],
   },
   {
     name: 'meaning: spent tokens are forgotten at a restart',

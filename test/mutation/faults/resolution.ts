@@ -8,10 +8,10 @@ const audit = ['src/conflicts/record/audit-log']
 
 export const resolutionFaults: readonly Fault[] = [
   {
-    name: 'resolution: triage state still applies after the case is reopened',
+    name: 'resolution: the triage of one incident applies to the next',
     file: 'src/conflicts/record/triage.ts',
-    find: "return attributed?.value['round'] === round ? attributed : undefined",
-    replace: 'return attributed',
+    find: 'aboutIncident(conflict, conflict.record.get(recordPath(cell)))',
+    replace: 'conflict.record.get(recordPath(cell))',
     tests: queue,
   },
   {
@@ -24,23 +24,16 @@ export const resolutionFaults: readonly Fault[] = [
   {
     name: 'resolution: a proposal on another revision counts',
     file: 'src/conflicts/record/triage.ts',
-    find: 'isStale: on !== revision',
-    replace: 'isStale: false',
+    find: "isStale: state === 'closed' || !isCurrent",
+    replace: "isStale: state === 'closed'",
     tests: queue,
   },
   {
     name: 'resolution: a policy overrules a person',
     file: 'src/conflicts/resolve/escalation-policy.ts',
-    find: 'return !contradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))',
-    replace: 'return !contradictory && (decisions.length === 0 || approvers.length > 0)',
-    tests: jobs,
-  },
-  {
-    name: 'resolution: a policy resolves conflicts that are reserved for people',
-    file: 'src/conflicts/resolve/escalation-policy.ts',
-    find: "if (rules === undefined ? conflict.decides === 'person' : !rules.includes(conflict.rule)) return false",
-    replace: 'if (rules?.includes(conflict.rule) === false) return false',
-    tests: jobs,
+    find: ' && !earlierDecisions(conflict).some(({ agent }) => includesAgent(approvers, agent))',
+    replace: '',
+    tests: ['src/conflicts/resolve/'],
   },
   {
     name: 'resolution: no node takes over the job of a node that is gone',

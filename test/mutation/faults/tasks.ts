@@ -2,7 +2,7 @@
 import type { Fault } from '../fault.ts'
 
 const tests = ['src/tasks', 'packages/worker', 'packages/agents/adapters', 'src/node/tasks']
-const escalations = ['src/conflicts/resolve/task-escalations.test.ts', 'src/node/tasks/escalations.test.ts']
+const escalations = ['src/conflicts/rules/task-escalation.test.ts', 'src/node/tasks/escalations.test.ts']
 
 export const taskFaults: readonly Fault[] = [
   // The simulator must find these in the production code.
@@ -148,36 +148,29 @@ export const taskFaults: readonly Fault[] = [
   },
   {
     name: 'escalations: two inputs under one key escalate without a conflict',
-    file: 'src/conflicts/resolve/task-escalations.ts',
+    file: 'src/conflicts/rules/task-escalation.ts',
     find: 'if (path === inputPath) return cells.get(path).length > 1',
     replace: 'if (path === inputPath) return false',
     tests: escalations,
   },
   {
     name: 'escalations: a later escalation is mistaken for one that was decided',
-    file: 'src/conflicts/resolve/task-escalations.ts',
-    find: 'return [key, reason, fence]',
-    replace: 'return [key, reason, 0]',
+    file: 'src/conflicts/rules/task-escalation.ts',
+    find: 'mark: `${reason} ${fence}`',
+    replace: 'mark: `${reason} 0`',
     tests: escalations,
   },
   {
     name: 'escalations: a late result leaves the escalation open',
-    file: 'src/conflicts/resolve/conflict-jobs.ts',
-    find: 'return tryWrite(() => cases.close(conflict, closeReason, wallMs)) && nowMs + tickMs',
-    replace: 'return undefined',
-    tests: escalations,
-  },
-  {
-    name: 'escalations: an obsolete escalation accepts a decision',
-    file: 'src/conflicts/resolve/space-cases.ts',
-    find: "    if (choice.kind === 'write' && this.closeReason(conflict) !== undefined) throw closedError(id)",
-    replace: '',
+    file: 'src/conflicts/detect/mark-changes.ts',
+    find: '  rows.changed(key)\n  if (written',
+    replace: '  if (!isReservedKey(key)) rows.changed(key)\n  if (written',
     tests: escalations,
   },
   {
     name: 'escalations: a decision on a task does not resolve its conflict',
     file: 'src/node/tasks/dispatcher-driver.ts',
-    find: "if (escalation?.state !== 'open') return space.transact(work).durable",
+    find: 'if (escalation === undefined) return space.transact(work).durable',
     replace: 'if (escalation !== null) return space.transact(work).durable',
     tests: escalations,
   },
