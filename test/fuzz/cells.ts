@@ -10,16 +10,20 @@ import type { Value } from '../../src/base/encoding/value.ts'
 import { pathValue, type Path, type TypeId } from '../../src/crdt/cell-model-and-merge.ts'
 import { originId } from '../../src/crdt/version-vector.ts'
 import { State } from '../support/crdt/state.test-model.ts'
-import type { Cells, CrdtType } from '../../src/crdt/crdt-type-interface.ts'
+import type { Entry } from '../../src/crdt/change-set.ts'
+import { notesTypeId, type Cells, type CrdtType } from '../../src/crdt/crdt-type-interface.ts'
 import { typeOf } from '../../src/crdt/types/all-types.ts'
-import { keysOf, readCase, type Case } from '../../src/conflicts/record/case.ts'
-import { caseType } from '../../src/conflicts/record/case-crdt-type.ts'
-import { latestDecisions, readDecisionHistory } from '../../src/conflicts/record/decision-history.ts'
-import { purgeType } from '../../src/replica/purge-record.ts'
-import { readTriageState, queueType, defaultDueMs } from '../../src/conflicts/record/triage.ts'
+import { claim, claimAfterSettling } from '../../src/crdt/types/claim.ts'
+import { record } from '../../src/crdt/types/record.ts'
+import { DerivedConflict } from '../../src/conflicts/conflict.ts'
+import { ConflictRecord, recordType } from '../../src/conflicts/record/conflict-record.ts'
+import { crossedPicks } from '../../src/conflicts/resolve/pick.ts'
 import { listLostRuleSets, readRuleSet, rulesType } from '../../src/conflicts/rule-set.ts'
-import { clash, set } from '../support/conflicts/conflicts.test-kit.ts'
+import { findDoubleClaim } from '../../src/conflicts/rules/double-claim.ts'
+import { EntryState } from '../../src/conflicts/rules/entry-state.ts'
+import { purgeType } from '../../src/replica/purge-record.ts'
 import { beginPurge } from '../../src/replica/purge.ts'
+import { clash, set, startMs, type Site } from '../support/conflicts/conflicts.test-kit.ts'
 import { taken, type Target } from './target.ts'
 
 const write = { origin: originId('a'.repeat(32)), time: 3_686_400_000_000_000, agent: 'agent-7' }
@@ -34,60 +38,88 @@ function told(type: TypeId, cells: Cells): Uint8Array {
 
 interface Known {
   readonly corpus: readonly Uint8Array[]
-  readonly case: Case
-  readonly cells: Cells
+  readonly site: Site
+  readonly conflict: DerivedConflict
 }
 let made: Known | undefined
 
-/** A conflict with all kinds of cells, and a purge. */
-function conflict(): Known {
+/** A history with all kinds of cells: the record of a conflict, the notes of entries, a double claim and a purge. */
+function conflictHistory(): Known {
   const [history, left, right, , id] = clash()
-  const choice = { kind: 'write', value: 3 } as const
-  const { revision } = left.conflicts.cases(left.space).read(id) as Case
-  left.triage('acknowledge', {})
-  left.triage('assign', { to: 'ann' })
-  left.triage('snooze', { until: history.nowMs + 1e6 })
-  left.triage('propose', { proposal: { choice, revision, confidence: 0.5 } })
-  const corpus = (): Uint8Array[] =>
-    left.keys().flatMap((key) => {
-      const entry = left.space.entry(key)
-      return entry.types().map((type) => told(type, entry.cells(type)))
-    })
-  const open = corpus()
-  left.resolve(id, { kind: 'write', value: 3 })
+  const conflict = left.layer.index.open(id) as DerivedConflict
+  const corpus: Uint8Array[] = []
+  const collect = (): void => {
+    left.commit()
+    for (const entry of left.keys().map((key) => left.space.entry(key)))
+      corpus.push(...entry.storedTypes.map((type) => told(type, entry.cells(type))))
+  }
+  left.triage({ kind: 'acknowledged' })
+  left.triage({ kind: 'assigned', to: 'ann' })
+  left.triage({ kind: 'snoozed', until: history.nowMs + 1e6 })
+  left.triage({ kind: 'proposed', choice: { kind: 'write', value: 3 }, confidence: 0.5 })
+  collect()
+  left.pick('agent-a')
+  right.pick('agent-b')
+  left.writeBasedOn(['k', 'plan'], 'plan', { a: 1 })
+  const acquire = (site: Site): boolean => site.write('lock', claim, 'acquire', { ttlMs: 60_000 })
+  for (const site of [left, right]) acquire(site)
+  collect()
+  history.heal()
+  for (const site of [left, right]) acquire(site)
+  left.resolve(id, { kind: 'keep-both' })
   set('k', { a: 5 })(right)
   history.heal()
-  beginPurge(left.replica, left.space, 'k', [], { nowMs: history.nowMs, agent: 'ann', reason: undefined })
-  left.commit()
-  const cells = left.space.entry(`.skein/system/case/${id}`).cells(caseType.id)
-  return { corpus: [...open, ...corpus()], case: left.conflicts.cases(left.space).read(id) as Case, cells }
+  beginPurge(left.replica, left.space, 'plan', [], { nowMs: history.nowMs, agent: 'ann', reason: undefined })
+  collect()
+  return { corpus, site: left, conflict }
+}
+
+/** Shows every conflict that a record describes, and a known one under that record. */
+function readRecord(cells: Cells): unknown {
+  const { site, conflict } = (made ??= conflictHistory())
+  const stored = new ConflictRecord(conflict.id, cells)
+  const subject = stored.subject ?? conflict.subject
+  const recorded = [stored.found, ...stored.decisions.map(({ reasons }) => reasons)].filter(({ length }) => length > 0)
+  const conflicts = [conflict.reasons, ...recorded].flatMap((reasons) =>
+    (['open', 'closed'] as const).map((state) => new DerivedConflict(subject, state, reasons, stored)),
+  )
+  return [
+    stored.keys,
+    conflict.reasons.map((reason) => stored.accepts(reason)),
+    conflicts.map((each) => site.layer.decisions.evidence(each, startMs, { hasDetails: true })),
+  ]
+}
+
+/** Reads notes beside a value of the write that made them, and in an entry without values. */
+function readNotes(notes: Cells): unknown {
+  const { site } = (made ??= conflictHistory())
+  const written = new State()
+  written.local(write, 'k', record, 'set', { fields: { a: 1 } })
+  return [written.entry('k'), site.space.entry('absent')].map((values) => {
+    const cells = (type: TypeId): Cells => (type === notesTypeId ? notes : values.cells(type))
+    const entry: Entry = { key: 'plan', types: () => values.types(), cells }
+    return [new EntryState(entry, (key) => site.space.entry(key), []), crossedPicks(entry)]
+  })
+}
+
+function readClaim(cells: Cells): unknown {
+  const entry: Entry = { key: 'lock', types: () => [claim.id], cells: () => cells }
+  return [findDoubleClaim(entry), claimAfterSettling(cells, 'agent-a')]
 }
 
 const readers: ReadonlyMap<TypeId, (cells: Cells) => unknown> = new Map<TypeId, (cells: Cells) => unknown>([
   [rulesType.id, (cells) => [readRuleSet(cells), listLostRuleSets(cells)]],
   [purgeType.id, (cells) => purgeType.read(cells)],
-  [
-    caseType.id,
-    (cells) => {
-      latestDecisions(readDecisionHistory(cells))
-      const found = readCase('id', cells)
-      return found && [keysOf(found), readTriageState(found, cells, cells, defaultDueMs, 0)]
-    },
-  ],
-  [
-    queueType.id,
-    (cells) => {
-      const { case: about, cells: its } = (made ??= conflict())
-      return readTriageState(about, its, cells, defaultDueMs, 0)
-    },
-  ],
+  [recordType.id, readRecord],
+  [notesTypeId, readNotes],
+  [claim.id, readClaim],
 ])
 
 export function cellsTarget(states: () => readonly State[], types: readonly CrdtType[]): Target {
   return {
     name: 'cells',
     corpus: () => [
-      ...(made ??= conflict()).corpus,
+      ...(made ??= conflictHistory()).corpus,
       ...states().flatMap((state) =>
         state.keys().flatMap((key) => {
           const entry = state.entry(key)
