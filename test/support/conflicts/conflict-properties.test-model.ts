@@ -21,10 +21,11 @@ import { Evaluator } from '../../../src/conflicts/detect/evaluator.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import { ConflictRecord } from '../../../src/conflicts/record/conflict-record.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
-import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
+import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
+import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import type { SpaceConflicts } from '../../../src/conflicts/space-conflicts.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
-import type { Path, TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
+import { pathOf, type Path, type TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { typeOf } from '../../../src/crdt/types/all-types.ts'
@@ -85,8 +86,10 @@ interface Write {
 interface Decision extends Write {
   readonly choice: Choice
   readonly keys: readonly string[]
-  /** The values that it removed. */
-  readonly removed: readonly LiveValue[]
+  /** The values that it removed, and their rivals that it left. */
+  readonly removed: Reading
+  readonly kept: Reading
+  readonly sawDeletion: boolean
   /** For a policy: the rules on its node that required a person, and that it does not name. */
   readonly reservedRules: readonly string[]
 }
@@ -202,7 +205,10 @@ export class ConflictOracle {
       isAutomatic && decides === 'person' && policy?.rules?.includes(name) !== true ? [name] : [],
     )
     const { keys } = conflict
-    this.#decisions.set(nameOf(committed.dot), { ...committed.dot, seen, choice, keys, removed, reservedRules })
+    const kept = after.filter((value) => removed.some((other) => collide(value, other)))
+    const sawDeletion = conflict.reasons.some(({ kind }) => kind === 'delete')
+    const decision = { seen, choice, keys, removed, kept, sawDeletion, reservedRules }
+    this.#decisions.set(nameOf(committed.dot), { ...committed.dot, ...decision })
     this.#report.count(
       `${policy === undefined ? 'an agent' : `a policy to ${policy.resolution}`} decides: ${choice.kind}`,
     )
@@ -247,8 +253,12 @@ export class ConflictOracle {
     const [listed, deltas] = [this.list(node), countDeltas()]
     const outcome = receive()
     if (countDeltas() !== deltas + 1 || !this.#canList(node)) return outcome
+    // A policy cannot know of a write on another node that is based on the entry which it decides. If it removes the
+    // value which that write had missed, the premise is no longer stale.
+    const decidesPremise = ({ kind, prefix }: ConflictRule): boolean =>
+      kind.name === 'stale' && !decision.keys.some((key) => key.startsWith(prefix))
     const reserved = rules.set.rules.filter(
-      ({ name, decides }) => decides === 'person' && decision.reservedRules.includes(name),
+      (rule) => rule.decides === 'person' && decision.reservedRules.includes(rule.name) && !decidesPremise(rule),
     )
     const label = `${node.name} receives a policy's ${JSON.stringify(decision.choice)} on ${decision.keys.join()}, which`
     this.#checkPersons(
@@ -279,22 +289,22 @@ export class ConflictOracle {
   #admit(node: Observed, change: ChangeSet, admit: () => void): void {
     if (!this.#canList(node)) return admit()
     const holding = node.layer.rules.set.rules.filter(({ safe }) => safe === 'hold')
-    const holdsOn = (key: unknown): Conflict['reasons'] =>
-      (holding.length === 0 ? [] : this.list(node))
-        .flatMap(({ keys, reasons }) => (keys.includes(key as string) ? reasons : []))
-        .filter(({ rule }) => holding.some(({ name }) => name === rule))
+    const listed = (): readonly Conflict[] => (holding.length === 0 ? [] : this.list(node))
+    const holds = ({ rule }: ConflictReason): boolean => holding.some(({ name }) => name === rule)
     try {
       admit()
     } catch (error) {
       if (!(error instanceof SkeinError) || error.code !== 'entry_held') throw error
       this.#report.count('a write to a held entry is rejected')
-      if (holdsOn(error.details['key']).length === 0)
+      if (!listed().some(({ keys, reasons }) => keys.includes(error.details['key'] as string) && reasons.some(holds)))
         this.#report.violate('withdrawn rules', `${node.name}: ${error.message}, but no rule in force holds it`)
       throw error
     }
     // A write may end the violation of an invariant despite its hold.
     for (const { entry } of change.touched()) {
-      const hold = holdsOn(entry.key).find(({ kind }) => ['field', 'exclusive', 'document'].includes(kind))
+      const hold = reasonsOfEntry(node, entry.key, listed()).find(
+        (reason) => holds(reason) && ['field', 'exclusive', 'document'].includes(reason.kind),
+      )
       if (hold !== undefined) this.#report.violate('held', `${node.name} writes ${entry.key}, which ${hold.rule} holds`)
     }
   }
@@ -319,10 +329,8 @@ export class ConflictOracle {
     this.#checkIndex(node, conflicts)
     const byKey = Map.groupBy(this.#readAll(node), ({ key }) => key)
     for (const [key, values] of byKey) {
-      const kinds = conflicts.flatMap(({ keys, reasons }) =>
-        keys.includes(key) ? reasons.map(({ kind }) => kind) : [],
-      )
-      this.#checkRivals(node, values, kinds.includes('field'))
+      const isListed = reasonsOfEntry(node, key, conflicts).some(({ kind }) => kind === 'field')
+      this.#checkRivals(node, values, isListed)
     }
     for (const { keys, reasons, summary } of conflicts) {
       if (!reasons.some(({ kind }) => kind === 'field')) continue
@@ -357,7 +365,8 @@ export class ConflictOracle {
       const id = recordIdOf(key)
       const recorded = id === undefined ? undefined : ConflictRecord.read(space, id).subject
       if (id !== undefined) return recorded === undefined ? [] : [recorded]
-      return (['entry', 'claim'] as const).map((kind) => [kind, key])
+      const isClaim = space.entry(key).types().includes(claim.id)
+      return (isClaim ? (['entry', 'claim'] as const) : (['entry'] as const)).map((kind) => [kind, key])
     })
     for (const subject of subjects) {
       const id = conflictId(space.id, subject)
@@ -440,26 +449,42 @@ export class ConflictOracle {
     // Picks remove each other's values only if neither had seen the other, and must not leave the cell empty.
     for (const pick of picks) {
       const concurrent = picks.filter((other) => other === pick || areConcurrent(pick, other))
-      for (const value of pick.removed.filter(isOverwritten)) {
+      for (const removed of pick.removed.filter(isOverwritten)) {
+        const value = {
+          ...removed,
+          path: removed.type === record.id ? pathOf(namesOf(removed).slice(0, 1)) : removed.path,
+        }
         const isLater = (write: Write): boolean => concurrent.some(({ seen }) => !covers(seen, write.delta))
         const isChanged = history.some(
           (write) =>
             !isPick(write) && !isRestoration(write) && touches(write, value) && removes(write, value) && isLater(write),
         )
         if (isChanged || live.some((other) => overlap(other, value))) continue
-        violate(`only picks have emptied the cell of ${value.id}`)
+        violate(`only picks have emptied the field of ${value.id}`)
       }
     }
 
-    // A value comes back only after concurrent picks, of which one had removed it.
+    // A value comes back only after concurrent picks, of which one had kept it, and never into a deleted record. It may
+    // come back after its field or register was removed, because such a removal leaves no trace.
     for (const write of history.filter(isRestoration)) {
+      const past = history.filter(({ delta }) => covers(write.seen, delta) && delta !== write.delta)
       for (const cell of write.delta.writes.filter(isOverwritten)) {
         this.#report.count('a value is written back after opposite picks')
-        const seenPicks = picks.filter((pick) => covers(write.seen, pick.delta) && touches(pick, { ...cell, path: '' }))
-        const removedIt = ({ removed }: Decision): boolean =>
-          removed.some((value) => overlap(value, cell) && value.bytes === binaryString(cell.value ?? new Uint8Array(0)))
-        if (seenPicks.some(removedIt) && pairsOf(seenPicks).some(([a, b]) => areConcurrent(a, b))) continue
-        violate(`${nameOf(write.delta)} writes back a value of ${cell.key} that opposite picks had not removed`)
+        const seenPicks = picks.filter((pick) => covers(write.seen, pick.delta) && pick.keys.includes(cell.key))
+        const bytes = cell.value && binaryString(cell.value)
+        const originals = seenPicks
+          .flatMap(({ kept }) => kept)
+          .filter((each) => overlap(each, cell) && each.bytes === bytes)
+        if (originals.length === 0 || !pairsOf(seenPicks).some(([a, b]) => areConcurrent(a, b)))
+          violate(`${nameOf(write.delta)} writes back a value of ${cell.key} that opposite picks had not kept`)
+        const revives = (other: Write): boolean =>
+          other.delta.writes.some(({ key, value }) => key === cell.key && value !== undefined) &&
+          !picks.some(({ delta, sawDeletion }) => delta === other.delta && !sawDeletion)
+        const isFinalDeletion = ({ delta, seen }: Write): boolean =>
+          delta.clears.some(({ key, type }) => key === cell.key && type === 0) &&
+          !past.some((other) => !covers(seen, other.delta) && revives(other))
+        if (cell.type === record.id && cell.expires === 0 && past.some(isFinalDeletion))
+          violate(`${nameOf(write.delta)} writes back a value of ${cell.key}, which was deleted`)
       }
     }
   }
@@ -472,12 +497,19 @@ export function listOpen({ index, decisions }: SpaceConflicts, nowMs: number): C
   })
 }
 
+/** The keys of a conflict also name the entries that its writes were based on, so only its id tells its own entry. */
+function reasonsOfEntry({ layer }: Observed, key: string, listed: readonly Conflict[]): readonly ConflictReason[] {
+  const id = conflictId(layer.space.id, ['entry', key])
+  return listed.find((conflict) => conflict.id === id)?.reasons ?? []
+}
+
 function nameOf({ origin, seq }: Dot): string {
-  return `${origin}-${seq}`
+  // The end of the node's id, and the epoch.
+  return `${origin.slice(15)}-${seq}`
 }
 
 function namesOf({ type, path }: Cell): readonly string[] {
-  return type === record.id && path !== '' ? (valueOfPath(path) as string[]) : []
+  return type === record.id ? (valueOfPath(path) as string[]) : []
 }
 
 /** Whether a write to the cell replaces its value. The other types accumulate their writes. */

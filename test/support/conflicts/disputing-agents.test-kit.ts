@@ -46,7 +46,7 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
     declareRules(
       [
         { rule: 'exclusive', name: 'outcome', field: 'status', values: [['done', 'cancelled']], decides: 'person' },
-        { rule: 'delete', name: 'deletion', decides: 'person' },
+        { rule: 'delete', name: 'deletion', prefix: 'card/0', decides: 'person' },
         { rule: 'claim', name: 'lock', decides: 'person' },
       ],
       version,
@@ -66,7 +66,7 @@ const ruleSets: readonly ((version: number) => RuleSet)[] = [
   (version) =>
     declareRules(
       [
-        { rule: 'stale', name: 'premise', decides: 'person' },
+        { rule: 'stale', name: 'premise', prefix: 'card/', decides: 'person' },
         { rule: 'unique', name: 'seat', prefix: 'card/', field: 'seat' },
       ],
       version,
@@ -152,7 +152,7 @@ export class DisputingAgents {
         [card, undefined, 'delete', {}],
         [setting, register, 'set', { value: random.below(3) }],
         [setting, ...pick(random, [[register, 'set', { value: 'x' }] as const, [undefined, 'delete', {}] as const])],
-        [`lock/${card}`, claim, 'acquire', { ttlMs: 5_000 }],
+        [`lock/${card}`, claim, 'acquire', { ttlMs: 1_000 }],
       ],
     )
     const isConditional = type !== claim && random.below(2) === 0

@@ -1,0 +1,16 @@
+import { expect, test } from 'vitest'
+import { seeds } from '../support/random-runs.ts'
+import { runSeed, Totals } from './campaign.test-kit.ts'
+
+test('[M1] the six properties of conflicts hold in simulated fleets, with policies and changing rules', () => {
+  const totals = new Totals()
+  for (const seed of seeds(8, 40)) totals.add(runSeed(seed, 0, 'conflicts'))
+  expect(totals.failed.map(({ seed, violation }) => [seed, violation])).toEqual([])
+  expect([...totals.counts.keys()]).toEqual(
+    expect.arrayContaining([
+      'conflict: two replicas with equal roots list conflicts',
+      'conflict: an agent decides: pick',
+      'conflict: a policy to keep-last decides: pick',
+    ]),
+  )
+})
