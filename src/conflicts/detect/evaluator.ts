@@ -9,6 +9,7 @@ import {
   DerivedConflict,
   conflictId,
   keysOf,
+  type Dispute,
   type Finding,
   type Reason,
   type Subject,
@@ -87,7 +88,10 @@ export class Evaluator {
   #find(subject: Subject, record: ConflictRecord): Findings {
     const shown = this.#findInState(subject)
     const recorded = [...record.found, ...record.rivalDecisions.flatMap(({ reasons }) => reasons)].filter(isRecorded)
-    const all = [...shown.reasons, ...recorded.flatMap((reason) => this.#ifStillValid(reason))]
+    const all = [
+      ...shown.reasons,
+      ...recorded.flatMap((reason) => this.#ifStillValid(withDispute(reason, shown.disputes))),
+    ]
     // A decision on the entry that a claim guards has also accepted the double claim.
     const guarded = subject[0] === 'claim' ? guardedKeys(subject[1]).map((key) => this.#recordOf(['entry', key])) : none
     return {
@@ -98,7 +102,7 @@ export class Evaluator {
     }
   }
 
-  #findInState(subject: Subject): Findings {
+  #findInState(subject: Subject): Findings & { readonly disputes?: readonly Dispute[] } {
     const [kind, key] = subject
     const nothing = { reasons: none, isContested: false, keys: none, hasPremises: false }
     if (kind === 'report') return nothing
@@ -116,6 +120,7 @@ export class Evaluator {
     const inspected = rules.flatMap((rule) => reasonsOf(rule, rule.kind.inspect?.(state, rule) ?? none))
     return {
       reasons: [...inspected, ...this.#invariants.find(subject)],
+      disputes: state.disputes,
       isContested: state.isContested || crossedPicks(entry).length > 0,
       keys: state.stalePremises.map(({ premise }) => premise.key),
       hasPremises: state.conditionalWrites.some(({ premises }) => premises.length > 0),
@@ -142,6 +147,12 @@ export class Evaluator {
 
 function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
   return findings.map((finding) => ({ ...finding, rule }))
+}
+
+/** A pick can settle a report about rival values, whether or not a `field` rule flags them too. */
+function withDispute({ dispute: _, ...reason }: Reason, disputes: readonly Dispute[] = none): Reason {
+  const dispute = disputes.find(({ values }) => values.filter((value) => hasDot(reason.witnesses, value)).length > 1)
+  return { ...reason, ...(dispute && { dispute }) }
 }
 
 /** Reports whether a reason comes from the conflict's record, because the state of the entries cannot show it. */

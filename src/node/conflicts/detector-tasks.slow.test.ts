@@ -91,6 +91,8 @@ test('[M41] concurrent writes are evaluated once, in full, and both nodes get th
         },
       ])
   }
+  expect(await nodes[0].conflicts.resolveAll({ choice: { kind: 'pick', side: 'ada' } })).toMatchObject({ resolved: 1 })
+  expect(nodes[0].space('s').register('plan').get()).toMatchObject({ value: long[0], concurrent: [] })
 })
 
 test('[M41] edits of one passage are evaluated as each writer left it, even if they do not overlap', async () => {
