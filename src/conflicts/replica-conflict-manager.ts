@@ -1,15 +1,14 @@
 /** Manages the conflicts of a replica, per space, and schedules their background work. */
 import { none } from '../base/collections/short-lists.ts'
-import { equalBytes } from '../base/encoding/bytes.ts'
 import { Reader } from '../base/encoding/msgpack.ts'
 import type { SkeinError } from '../base/errors.ts'
 import type { RowRange, RowReader } from '../base/row-interfaces.ts'
 import type { ReadonlyVector } from '../crdt/version-vector.ts'
 import type { StoredEntry } from '../replica/entry.ts'
 import type { AppliedDelta, Replica } from '../replica/replica.ts'
-import { prefixRange } from '../replica/row-keys.ts'
+import { localKey, prefixRange } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
-import { ConflictRows, conflictRowPrefix, type ConflictLabel } from './detect/conflict-rows.ts'
+import { ConflictRows, conflictRowsName, type ConflictLabel } from './detect/conflict-rows.ts'
 import { markMerged, markRecord } from './detect/mark-changes.ts'
 import { pendingGroupPrefix } from './meaning/unexamined-entry-groups.ts'
 import { Audit } from './record/audit-log.ts'
@@ -18,6 +17,7 @@ import { ConflictRecord, recordType } from './record/conflict-record.ts'
 import { ConflictJobs, noCapabilities, type ConflictCapabilities, type ConflictJob } from './resolve/conflict-jobs.ts'
 import { SpaceConflicts } from './space-conflicts.ts'
 import { recordIdOf } from './system-keys.ts'
+import { fromUtf8 } from '../base/encoding/bytes.ts'
 
 export interface ConflictsConfig {
   readonly replica: Replica
@@ -51,7 +51,10 @@ export type ConflictWorkEvent =
   | { readonly kind: 'rescan'; readonly space: Space }
 
 /** The ranges of local rows that the node must read at startup and pass to `Conflicts.load`. */
-export const conflictRowRanges: readonly RowRange[] = [prefixRange(conflictRowPrefix), prefixRange(pendingGroupPrefix)]
+export const conflictRowRanges: readonly RowRange[] = [
+  prefixRange(localKey(`${conflictRowsName}/`)),
+  prefixRange(pendingGroupPrefix),
+]
 
 /** How often old records are looked for. */
 const sweepIntervalMs = 3_600_000
@@ -132,15 +135,13 @@ export class Conflicts {
 
   /** Loads one row at startup, after the spaces have been loaded. */
   load(key: Uint8Array, value: Uint8Array): void {
-    const reader = new Reader(value)
-    const name = reader.string()
-    const generation = reader.uint()
-    const space = this.#config.replica.find(name)
+    const [, kind, number, name = ''] = /^(\w+)\/(\d+)\/(.*)$/s.exec(fromUtf8(key.subarray(1))) ?? none
+    const space = this.#config.replica.numbered(Number(number))
     // Delete a row whose space no longer exists. Such a row is left behind if the node stops between deleting a space
     // and deleting its rows.
-    if (space?.generation !== generation) return void this.#config.replica.putLocal(key.slice(), undefined)
-    if (equalBytes(key.subarray(0, pendingGroupPrefix.length), pendingGroupPrefix)) this.of(space).groups.load(reader)
-    else this.#rowsOf(space).load(reader)
+    if (space === undefined) this.#config.replica.putLocal(key.slice(), undefined)
+    else if (kind === conflictRowsName) this.#rowsOf(space).load(name, value)
+    else this.of(space).groups.load(new Reader(value))
   }
 
   /**

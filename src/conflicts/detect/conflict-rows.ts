@@ -4,9 +4,7 @@
  * therefore complete after a crash. They do not depend on the rules, so new rules need only evaluate them again.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { concatBytes } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import type { Reader } from '../../base/encoding/msgpack.ts'
 import { asList } from '../../base/encoding/value.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
@@ -14,9 +12,11 @@ import type { Space } from '../../replica/space.ts'
 import { conflictId, isUserKey, parseSubject, type Subject } from '../conflict.ts'
 import { guardedKeys } from '../rules/double-claim.ts'
 import type { Severity } from '../rules/rule-interface.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 
-const rowsName = 'conflict/'
-export const conflictRowPrefix: Uint8Array = localKey(rowsName)
+export const conflictRowsName = 'conflict'
+/** Begins the name of an entry's row, which is stored under the entry's key rather than an id that does not compress. */
+const entryMark = '='
 
 /** What listings and metrics need to know about an open conflict. Rows share equal labels. */
 export interface ConflictLabel {
@@ -130,10 +130,10 @@ export class ConflictRows {
     this.#replica.putLocal(this.#rowKey(row), undefined)
   }
 
-  /** Loads one row when the node starts, after the name and generation of its space. */
-  load(reader: Reader): void {
-    const [stored, keys, sinceMs] = asList(reader.value())
-    const subject = parseSubject(stored)
+  /** Loads one row when the node starts. `name` is the part of its key that follows the space. */
+  load(name: string, value: Uint8Array): void {
+    const [sinceMs = 0, keys, stored] = asList(tryDecodeValue(value))
+    const subject = parseSubject(name.startsWith(entryMark) ? ['entry', name.slice(1)] : stored)
     if (subject === undefined) return
     const id = conflictId(this.#space.id, subject)
     const otherKeys = asList(keys).filter(isUserKey)
@@ -162,17 +162,14 @@ export class ConflictRows {
   }
 
   #persist(row: ConflictRow): void {
-    const { name, generation } = this.#space
-    this.#replica.putLocal(this.#rowKey(row), () =>
-      concatBytes(
-        [name, generation, [row.subject, row.otherKeys, Math.floor(row.sinceMs)]].map((part) => encodeValue(part)),
-      ),
-    )
+    this.#replica.putLocal(this.#rowKey(row), () => {
+      const { subject, otherKeys, sinceMs } = row
+      return encodeValue([Math.floor(sinceMs), otherKeys, ...(subject[0] === 'entry' ? none : [subject])])
+    })
   }
 
-  /** The row of an entry is stored under its key rather than its id, which would not compress. */
   #rowKey({ id, subject }: ConflictRow): Uint8Array {
-    return localKey(`${rowsName}${this.#space.number}/${subject[0] === 'entry' ? `=${subject[1]}` : id}`)
+    return localKey(`${conflictRowsName}/${this.#space.number}/${subject[0] === 'entry' ? entryMark + subject[1] : id}`)
   }
 }
 

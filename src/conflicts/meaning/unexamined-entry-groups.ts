@@ -134,13 +134,10 @@ export class PendingGroups {
   }
 
   #persist({ id, rule, key, since }: PendingGroup): void {
-    const { space, replica } = this.#config
     const row = new Writer(256)
-    row.string(space.name)
-    row.number(space.generation)
     for (const field of [id, rule, key]) row.string(field)
     row.number(since)
-    replica.putLocal(this.#rowKey(id), row.finish())
+    this.#config.replica.putLocal(this.#rowKey(id), row.finish())
   }
 
   #rowKey(id: string): Uint8Array {

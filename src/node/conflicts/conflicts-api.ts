@@ -585,7 +585,10 @@ export class NodeConflicts {
         return row !== undefined && conflicts.index.isOpen(row)
       }
       let [open, closed] = [0, 0]
-      for await (const id of this.#paced(space, conflicts.index.rows.sortedIds)) if (isOpen(id)) open++
+      const { rows } = conflicts.index
+      for (const row of rows.all()) if (row.label !== undefined && !rows.dirty.has(row)) open++
+      const changed = Array.from(rows.dirty, ({ id }) => id)
+      for await (const id of this.#paced(space, changed)) if (isOpen(id)) open++
       const closedBy = { policy: 0, person: 0, agent: 0 }
       const read = (entry: StoredEntry): { id: string; last: Pick<Decision, 'agent' | 'time'> | undefined } => {
         const id = recordIdOf(entry.key) ?? ''
