@@ -30,7 +30,7 @@ const repairOf = (task: Conflict['task']): ReturnType<typeof repairApprovalPromp
   task?.escalation?.reason === 'approve' ? repairApprovalPrompt(task) : undefined
 
 /** Returns the part of the summary that the title does not cover. */
-export function detailOf({ kind, summary, description, sides, task, verdicts }: Conflict): string {
+export function detailOf({ kind, summary, description, reasons, sides, task, verdicts }: Conflict): string {
   if (verdicts !== undefined) return sentence(verdicts.map(verdictText).join('; '))
   const reason = task?.escalation?.reason
   const repair = repairOf(task)
@@ -40,9 +40,15 @@ export function detailOf({ kind, summary, description, sides, task, verdicts }: 
   if (task !== undefined) return reason === 'ask' ? `Asked by ${task.id}` : task.summary
   if (kind === 'question') return ''
   if (summary.includes(` concurrently: ${description}`)) return summary.replace(`: ${description}`, '')
+  const found = reasons[0]?.description
+  if (!summary.endsWith(`: ${found}.`)) return summary
   const agents = [...new Set(sides.flatMap(({ agent }) => agent ?? []))]
-  return summary.endsWith(`: ${description}.`) ? `Written by ${listText(agents)}.` : summary
+  return `Written by ${listText(agents)}${found === description ? '' : `: ${found}`}.`
 }
+
+/** Groups the reasons by what they say, since a declared rule often finds the same as a default rule. */
+export const distinctReasons = ({ reasons }: Conflict): ReadonlyMap<string, Conflict['reasons']> =>
+  Map.groupBy(reasons, ({ description }) => description)
 
 /** A conflict due within this time is marked urgent. Untuned. */
 const urgentWithinMs = 15 * 60_000

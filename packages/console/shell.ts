@@ -167,10 +167,10 @@ function NotLoaded(): VNode {
     <//>`
 }
 
-/** The number of open conflicts, whoever is to decide them. */
+/** The number of open conflicts, whoever is to decide them. It is muted if none needs a person. */
 function Badge({ data }: { readonly data: string }): VNode | null {
-  const open = useHealth(data === 'conflicts').value?.conflicts ?? 0
-  return open === 0 ? null : html`<b aria-label=${`${open} open`}>${open}</b>`
+  const { conflicts: open = 0, decisions = 0 } = useHealth(data === 'conflicts').value ?? {}
+  return open === 0 ? null : html`<b class=${decisions === 0 ? 'calm' : ''} aria-label=${`${open} open`}>${open}</b>`
 }
 
 function ConnectionStatus(): VNode {

@@ -10,7 +10,7 @@ import { detailOf, identityOf, isUrgent, markOf, titleOf, useOpenConflicts } fro
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
 import { nodeNow } from '../connection.ts'
-import { useQuery } from '../use-query.ts'
+import { useQuery, type Loaded } from '../use-query.ts'
 import { isUserPermitted, myName } from '../user-name.ts'
 import { QueryResult, TerminalCommand, Empty, Failure, Heading, StateLabel, Time } from '../components.ts'
 import { go, route, to } from '../route.ts'
@@ -24,7 +24,7 @@ export function ConflictScreen(): VNode {
   const { path, query } = route.value
   const { space } = query
   const id = path[0] ?? ''
-  const loaded = useQuery('conflict', { conflict: id, ...(space !== undefined && { space }) }, { after })
+  const loaded = useConflict(id, space)
   const [decided] = useState(takeDecided)
   return html`
     ${
@@ -47,6 +47,18 @@ export function ConflictScreen(): VNode {
           >`
     }
   `
+}
+
+/**
+ * Loads a conflict, and from then on also watches its entries. A write to an undisputed field causes no conflict event,
+ * but it changes the revision and the result of each choice.
+ */
+function useConflict(id: string, space: string | undefined): Loaded<Conflict> {
+  const args = { conflict: id, ...(space !== undefined && { space }) }
+  const first = useQuery('conflict', args, { after })
+  const entries = first.value?.current.map(({ key }) => ({ do: 'watch', space: first.value?.space, key })) ?? []
+  const watched = useQuery('conflict', args, { after: [...after, ...entries] })
+  return watched.value === undefined ? first : watched
 }
 
 const back = (): void => go(to(['conflicts']))

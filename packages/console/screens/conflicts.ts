@@ -7,6 +7,7 @@ import { withUserName } from '../name-prompt.ts'
 import { useWrite } from '../use-write.ts'
 import {
   detailOf,
+  distinctReasons,
   isUrgent,
   groupKeyOf,
   identityOf,
@@ -166,7 +167,8 @@ interface RowProps {
 
 function Row({ conflict, isChosen, groupSize }: RowProps): VNode {
   const nowMs = nodeNow()
-  const { id, space, dueAt, snoozed, state, decisions, reasons } = conflict
+  const { id, space, dueAt, snoozed, state, decisions } = conflict
+  const moreReasons = distinctReasons(conflict).size - 1
   const isClosed = state === 'closed'
   const at = isClosed ? closedAt(conflict) : (snoozed?.untilMs ?? dueAt)
   const assignee = isClosed ? decisions.at(-1)?.agent : conflict.owner
@@ -177,7 +179,7 @@ function Row({ conflict, isChosen, groupSize }: RowProps): VNode {
     >
     <span class="assignee ${assignee === undefined ? 'faint' : 'soft'}">${assignee ?? 'unassigned'}</span>
     <${Time} relative at=${at} class=${`due ${isUrgent(conflict, nowMs) ? 'danger strong' : 'soft'}`} />
-    <p>${detailOf(conflict)}${reasons.length > 1 && ` ${count(reasons.length - 1, 'more reason')}.`}</p>
+    <p>${detailOf(conflict)}${moreReasons > 0 && ` ${count(moreReasons, 'more reason')}.`}</p>
   </li>`
 }
 

@@ -176,7 +176,7 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
     ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
     ${option && html`<${Consequences} data=${option.effects} />`}
-    ${option?.result && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
+    ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"
       label=${['Reason, for the audit log', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
@@ -285,7 +285,7 @@ function sideOptions(
     }
   })
   const both =
-    sides.length === 1 ? 'Keep it as it is' : sides.length === 2 ? 'Keep both sides' : `Keep all ${sides.length} sides`
+    picks.length === 0 ? 'Keep it as it is' : sides.length === 2 ? 'Keep both sides' : `Keep all ${sides.length} sides`
   return [
     ...picks,
     ...undos,

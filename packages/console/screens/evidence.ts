@@ -6,6 +6,7 @@ import type { VNode } from 'preact'
 import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
 import { attemptRow } from '@skein/core/views'
 import { historyTexts } from '@skein/core/history-text'
+import { distinctReasons } from '../conflict-summary.ts'
 import { html } from '../html.ts'
 import { useQuery } from '../use-query.ts'
 import { Time, ValueBlock, count, thead, valueText } from '../components.ts'
@@ -32,10 +33,10 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
 
 function Reasons({ conflict }: { readonly conflict: Conflict }): VNode {
   return html`<ul class="reasons" aria-label="Reasons">
-    ${conflict.reasons.map(
-      ({ rule, severity, description }) =>
-        html`<li>${description} <span class="faint">rule “${rule}”, ${severity}</span></li>`,
-    )}
+    ${Array.from(distinctReasons(conflict), ([description, reasons]) => {
+      const rules = reasons.map(({ rule, severity }) => `rule “${rule}”, ${severity}`)
+      return html`<li>${description} <span class="faint">· ${rules.join(' · ')}</span></li>`
+    })}
   </ul>`
 }
 
@@ -94,9 +95,11 @@ function Sides({
   readonly conflict: Conflict
   readonly items: readonly ConflictHistoryItem[]
 }): VNode {
-  const { sides, current, passages = [] } = conflict
-  const valuesOf = ({ values }: ConflictSide): readonly DisputedValue[] =>
-    values.filter(({ key }) => !passages.some((passage) => passage.key === key))
+  const { sides, passages = [] } = conflict
+  // A text has no preview. Its passages stand in for one.
+  const hasPassages = ({ key }: { readonly key: string }): boolean => passages.some((passage) => passage.key === key)
+  const current = conflict.current.filter((entry) => !hasPassages(entry))
+  const valuesOf = ({ values }: ConflictSide): readonly DisputedValue[] => values.filter((value) => !hasPassages(value))
   const names = new Set(sides.flatMap(valuesOf).map((value) => rowName(value, conflict)))
   const written = (side: ConflictSide, name: string): unknown => {
     if (side.agent === undefined) return 'deleted'
@@ -127,14 +130,20 @@ function Sides({
         ${row('time', ({ at }) => at !== undefined && html`<${Time} at=${at} />`)}
         ${row('had seen', (side) => side.agent !== undefined && seenText(side, conflict, items))}
         ${
+          current.length > 0 &&
           sides.some(({ result }) => result !== undefined) &&
           row('if kept', ({ result }) => result && html`<${EntryPreviews} data=${result} current=${current} />`)
         }
         ${
-          current.length > 0 &&
+          conflict.current.length > 0 &&
           html`<tr>
             <th scope="row">now</th>
-            <td colspan=${sides.length}><${EntryPreviews} data=${current} current=${current} /></td>
+            <td colspan=${sides.length}>
+              ${passages.map(({ merged }) => html`<p>${merged}</p>`)}<${EntryPreviews}
+                data=${current}
+                current=${current}
+              />
+            </td>
           </tr>`
         }
       </tbody>

@@ -84,10 +84,13 @@ describeInBrowser('conflicts', (stage) => {
       return (await page.getByRole('group', { name: 'Result' }).getByRole('listitem').allInnerTexts()).sort()
     }
     expect(await result('b')).toEqual(['owner: bob', 'parcel: 7', 'status: void'])
-    expect(await result('1')).toEqual(['owner: ada', 'parcel: 7', 'status: sent'])
+    // A write to an undisputed field changes the results too.
+    spaceOf('ada').record('order').set({ parcel: 8 })
+    await page.getByText('The conflict has changed.').waitFor()
+    expect(await result('1')).toEqual(['owner: ada', 'parcel: 8', 'status: sent'])
     await page.keyboard.press('Control+Enter')
     await page.getByText('Decided: order').waitFor()
-    expect(spaceOf('ada').record('order').get().value).toEqual({ owner: 'ada', parcel: 7, status: 'sent' })
+    expect(spaceOf('ada').record('order').get().value).toEqual({ owner: 'ada', parcel: 8, status: 'sent' })
     expect(tab.errors).toEqual([])
   })
 

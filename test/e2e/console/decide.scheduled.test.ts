@@ -59,11 +59,11 @@ describeWithFleet('decisions', (stage) => {
     const { page } = tab
     await page.keyboard.press('1')
     await page.getByText('Only its rival values are removed').waitFor()
-    // A new value clears the selection.
+    // A second disputed field clears the selection.
     await stage.fleet.network.partition([1], { mode: 'reset' })
     while (stage.fleet.one.peers.list().some(({ linked }) => linked)) await new Promise((next) => setTimeout(next, 20))
-    await stage.fleet.one.space('shop').record('order-311').set({ due: '1 May' }).durable
-    await stage.fleet.two.space('shop').record('order-311').set({ due: '2 May' }).durable
+    await stage.fleet.one.space('shop').record('order-311').set({ delivery: '1 May' }).durable
+    await stage.fleet.two.space('shop').record('order-311').set({ delivery: '2 May' }).durable
     await stage.fleet.network.heal()
     await page.getByText('The conflict has changed.').waitFor()
     expect(await page.getByRole('radio', { checked: true }).count()).toBe(0)
