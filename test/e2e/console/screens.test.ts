@@ -90,6 +90,7 @@ describeWithFleet('every screen', (stage) => {
     await visit('light', async (page, route) => {
       const name = route.split('/')[0] ?? ''
       if (!['overview', 'conflict'].includes(name)) return
+      if (name === 'conflict') await page.getByText('Surrounding history').waitFor()
       await page.setViewportSize({ width: 1280, height: 800 })
       const picture = await page.screenshot({ type: 'png' })
       expect(picture.length).toBeGreaterThan(10_000)
