@@ -18,7 +18,7 @@ import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import { beginRollout } from './plan-rollout.ts'
 import { isEqual, rejectSecrets, recordedStatePrefix } from '@skein/core/tasks'
 import type { SpaceHandle } from '@skein/core'
-import type { Versions } from '@skein/core/util'
+import type { EntryVersions } from '@skein/core/util'
 import {
   agentOf,
   requirePermission,
@@ -153,7 +153,7 @@ export async function writeAll(
   caller: Caller,
   { space, agent, reason }: Authored,
   operations: readonly KeyedOperation[],
-  basedOn?: Versions,
+  basedOn?: EntryVersions,
 ): Promise<void> {
   const writing = {
     ...(basedOn !== undefined && { basedOn }),

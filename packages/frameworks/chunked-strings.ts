@@ -5,7 +5,7 @@
  */
 import { toHex, utf8 } from '@skein/core/bytes'
 import { SkeinError } from '@skein/core/common'
-import type { Versions } from '@skein/core/util'
+import type { EntryVersions } from '@skein/core/util'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 
 /** The string itself, or the digests of its pieces. */
@@ -53,7 +53,7 @@ interface WriteConditions {
   /** Returns the keys of the entries that must exist. It is called before each transaction. */
   readonly requiredKeys?: () => readonly string[]
   /** The precondition of the last transaction, which writes the entries. */
-  readonly basedOn?: Versions
+  readonly basedOn?: EntryVersions
 }
 
 /**

@@ -3,13 +3,13 @@ import { SkeinError } from './errors.ts'
 import { limits } from './limits.ts'
 
 /** Entry versions by key. */
-export type Versions = Readonly<Record<string, string>>
+export type EntryVersions = Readonly<Record<string, string>>
 
 /**
  * The versions on which a write is based. A write to one entry may give just that entry's version. `''` stands for an
  * entry that does not exist, and `'*'` for any version of one that does.
  */
-export type BasedOn = string | Versions
+export type BasedOn = string | EntryVersions
 
 export const anyVersion = '*'
 
@@ -59,7 +59,7 @@ export function checkBasedOn(basedOn: unknown): BasedOn {
 }
 
 /** Returns the versions by key. `key` is the entry that the write changes, or undefined for a transaction. */
-export function versionsOf(basedOn: BasedOn, key: string | undefined): Versions {
+export function versionsOf(basedOn: BasedOn, key: string | undefined): EntryVersions {
   if (typeof basedOn !== 'string') return basedOn
   if (key !== undefined) return { [key]: basedOn }
   const message = 'basedOn must map keys to versions in a transaction, such as { [key]: version }'
@@ -70,7 +70,7 @@ export function versionsOf(basedOn: BasedOn, key: string | undefined): Versions 
  * Returns the keys that `versions` names although no operation of the request writes them. Throws `too_large` if there
  * are more than `limits.premises`.
  */
-export function premiseKeys(versions: Versions, operations: readonly { readonly key: string }[]): string[] {
+export function premiseKeys(versions: EntryVersions, operations: readonly { readonly key: string }[]): string[] {
   const written = new Set(operations.map(({ key }) => key))
   const keys = Object.keys(versions).filter((key) => !written.has(key))
   checkPremiseCount(keys.length)

@@ -285,7 +285,7 @@ function parseRule(name: string, declaration: RuleSettings): ConflictRule | unde
 }
 
 /** Returns the options with which a rule set was declared. */
-export function optionsOf({ bytes }: RuleSet): RuleSetOptions {
+export function ruleSetOptionsOf({ bytes }: RuleSet): RuleSetOptions {
   const { disable, lastWriteWins, escalation } = asFields(tryDecodeValue(bytes))
   const options = { ...(disable && { disable }), ...(lastWriteWins && { lastWriteWins }), ...asFields(escalation) }
   return parseLenient(ruleSetOptions, options) ?? {}

@@ -22,7 +22,9 @@ import { taskListingIndex } from '../tasks/dispatcher/task-listing-index.ts'
 import { rendezvousRank } from '../tasks/rendezvous.ts'
 import { idOfTask } from '../tasks/task-record.ts'
 import { ActiveRules } from './active-rules.ts'
-import { conflictId, keysOf, type DerivedConflict, type Reason } from './conflict.ts'
+import { conflictId } from './record/subject.ts'
+import { keysOf, type Reason } from './rules/finding.ts'
+import { type DerivedConflict, escalationReasonOf } from './record/derived-conflict.ts'
 import { ConflictIndex, type Transition } from './detect/conflict-index.ts'
 import type { ConflictRow, ConflictRows } from './detect/conflict-rows.ts'
 import { EditCollisions } from './detect/edit-collisions.ts'
@@ -34,7 +36,13 @@ import { PendingGroups } from './meaning/unexamined-entry-groups.ts'
 import type { Audit, AuditFact } from './record/audit-log.ts'
 import { choiceValue } from './record/choice.ts'
 import { triageEventOf, type ConflictEvent } from './record/conflict-events.ts'
-import { ConflictRecord, RecordWriter, findingPath, parseDecision, type Decision } from './record/conflict-record.ts'
+import {
+  ConflictRecord,
+  ConflictRecordWriter,
+  findingPath,
+  parseDecision,
+  type RecordedDecision,
+} from './record/conflict-record.ts'
 import { resourceAuditFacts } from './record/resource-audit-facts.ts'
 import type { ConflictsConfig } from './replica-conflict-manager.ts'
 import { tryWrite, type ConflictJobs } from './resolve/conflict-jobs.ts'
@@ -42,11 +50,11 @@ import { Decisions } from './resolve/decisions.ts'
 import { includesAgent, repeatsOf } from './resolve/escalation-policy.ts'
 import { actionTasks } from './resolve/external-tasks.ts'
 import { crossedPicks, lastCrossedPick, undoCrossedPicks } from './resolve/pick.ts'
-import { Retention } from './resolve/retention.ts'
+import { ConflictRetention } from './resolve/retention.ts'
 import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
 import { watches, type ConflictRule } from './rules/rule-interface.ts'
 import { ruleView, sawUpTo } from './rules/space-view.ts'
-import { escalationReasonOf, question } from './rules/task-escalation.ts'
+import { question } from './rules/task-escalation.ts'
 import { isPolicyAgent, recordIdOf, rulesKey, systemAgent } from './system-keys.ts'
 
 interface SpaceConflictsConfig extends ConflictsConfig {
@@ -71,7 +79,7 @@ export class SpaceConflicts {
   readonly index: ConflictIndex
   readonly decisions: Decisions
   readonly groups: PendingGroups
-  readonly #retention: Retention
+  readonly #retention: ConflictRetention
   #edits!: EditCollisions
   #editsUsedMs = 0
   /** The collisions of edits that have yet to be recorded, by the key of their entry. */
@@ -93,7 +101,7 @@ export class SpaceConflicts {
       wake: () => config.wake(),
     })
     this.decisions = new Decisions(space, replica, this.index, this.rules)
-    this.#retention = new Retention(space, replica, this.index, this.decisions)
+    this.#retention = new ConflictRetention(space, replica, this.index, this.decisions)
     const notify = (): void => config.requestWork({ kind: 'detect', space })
     this.groups = new PendingGroups({ space, replica, detectors: config.capabilities?.detectors, notify })
     this.#useRules()
@@ -319,7 +327,7 @@ export class SpaceConflicts {
     if (conflict !== undefined) this.#config.event({ ...this.#describe(conflict), change: triage.change, local: own })
   }
 
-  #decided(id: string, decision: Decision, own: boolean, nowMs: number): void {
+  #decided(id: string, decision: RecordedDecision, own: boolean, nowMs: number): void {
     const { agent, reason, revision, choice } = decision
     const decided = this.index.asDecided(id, (other) => sameDot(other, decision))
     if (decided === undefined) return
@@ -414,7 +422,7 @@ export class SpaceConflicts {
       const stored = this.#recordOfEntry(key)
       const fresh = collisions.filter((each) => stored.get(findingPath(each)).length === 0 && !stored.accepts(each))
       replica.transact(space, { nowMs, agent: systemAgent, reason: 'conflict' }, (change) => {
-        const writer = fresh.length === 0 ? undefined : new RecordWriter(change, space, ['entry', key], [key])
+        const writer = fresh.length === 0 ? undefined : new ConflictRecordWriter(change, space, ['entry', key], [key])
         for (const collision of fresh.slice(0, limits.conflictWrites)) writer?.addFinding(collision)
       })
       this.#collisions.delete(key)

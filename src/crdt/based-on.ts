@@ -5,7 +5,7 @@
  * Otherwise the write leaves a note in the entry, because a change that this node has not received can only be seen
  * after a merge. The note lists the write's *premises*, which are the entries that it read but did not write.
  */
-import { anyVersion, checkPremiseCount, splitBasedOn, type Versions } from '../base/based-on-validation.ts'
+import { anyVersion, checkPremiseCount, splitBasedOn, type EntryVersions } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
 import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -79,7 +79,11 @@ function reportedValue(entry: Entry): { readonly value?: Value } {
  * Stages the notes of a transaction whose `versions` have been checked. Each written entry that has a version gets
  * one. The premises go to one written entry only, so that one stale decision is one conflict.
  */
-export function noteConditionalWrites(change: ChangeSet, versions: Versions, entryOf: (key: string) => Entry): void {
+export function noteConditionalWrites(
+  change: ChangeSet,
+  versions: EntryVersions,
+  entryOf: (key: string) => Entry,
+): void {
   const changed = new Set<string>()
   const written: { readonly entry: Entry; readonly puts: readonly CellWrite[] }[] = []
   change.eachChanged((entry, writes) => {

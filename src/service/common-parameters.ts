@@ -1,5 +1,5 @@
 /** Parameters that several operations share. */
-import type { BasedOn, Versions } from '../base/based-on-validation.ts'
+import type { BasedOn, EntryVersions } from '../base/based-on-validation.ts'
 import { limits } from '../base/limits.ts'
 import {
   count,
@@ -122,7 +122,7 @@ export const basedOnVersion: Schema<string> = {
 }
 
 /** The precondition of a transaction. */
-export const basedOnVersions: Schema<Versions> = mapOf(
+export const basedOnVersions: Schema<EntryVersions> = mapOf(
   string,
   `The versions that were read, by key, also of entries that are not written. The write fails with \`version_mismatch\` if one has changed. ${versionMeaning}`,
 )

@@ -48,7 +48,7 @@ import { awaitWriteConcern, parseWriteConcern, type WriteConcernResult } from '.
 import type { WriteRequest } from './entries/writes.ts'
 import type { actionResponse, renderedAuditLine } from './operations/conflict-responses.ts'
 import type { Serializable, ValueOf } from '../base/schema.ts'
-import { conflictId } from '../conflicts/conflict.ts'
+import { conflictId } from '../conflicts/record/subject.ts'
 
 export type RenderedAuditLine = Serializable<ValueOf<typeof renderedAuditLine>>
 

@@ -15,7 +15,7 @@ import { notesTypeId, type Cells, type CrdtType } from '../../src/crdt/crdt-type
 import { typeOf } from '../../src/crdt/types/all-types.ts'
 import { claim, claimAfterSettling } from '../../src/crdt/types/claim.ts'
 import { record } from '../../src/crdt/types/record.ts'
-import { DerivedConflict } from '../../src/conflicts/conflict.ts'
+import { DerivedConflict } from '../../src/conflicts/record/derived-conflict.ts'
 import { ConflictRecord, recordType } from '../../src/conflicts/record/conflict-record.ts'
 import { crossedPicks } from '../../src/conflicts/resolve/pick.ts'
 import { listLostRuleSets, readRuleSet, rulesType } from '../../src/conflicts/rule-set.ts'

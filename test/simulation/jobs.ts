@@ -3,7 +3,7 @@
  * and the finishing attempt writes a marker in the same transaction.
  */
 import type { ChangeSet } from '../../src/crdt/change-set.ts'
-import { conflictId } from '../../src/conflicts/conflict.ts'
+import { conflictId } from '../../src/conflicts/record/subject.ts'
 import type { Conflicts } from '../../src/conflicts/replica-conflict-manager.ts'
 import { taskEntry } from '../../src/conflicts/resolve/task-entry.ts'
 import { isDeletedSpace } from '../../src/conflicts/record/deleted-space-writes.ts'

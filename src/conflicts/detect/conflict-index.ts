@@ -9,11 +9,12 @@ import type { Delta } from '../../crdt/delta.ts'
 import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
 import type { IndexObserver } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
-import { DerivedConflict, type Subject, type Witness } from '../conflict.ts'
-import { ConflictRecord, type Decision } from '../record/conflict-record.ts'
+import type { Subject } from '../record/subject.ts'
+import type { Witness } from '../rules/finding.ts'
+import { DerivedConflict, escalationReasonOf } from '../record/derived-conflict.ts'
+import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { doubleEffect } from '../rules/duplicate-effect.ts'
-import { escalationReasonOf } from '../rules/task-escalation.ts'
 import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows } from './conflict-rows.ts'
 import { Dependents, premiseIndex } from './dependents.ts'
 import { Evaluator, type Evaluation } from './evaluator.ts'
@@ -141,7 +142,7 @@ export class ConflictIndex implements IndexObserver {
   }
 
   /** Returns a conflict as the last of the matching decisions recorded it. */
-  asDecided(id: string, matches: (decision: Decision) => boolean): DerivedConflict | undefined {
+  asDecided(id: string, matches: (decision: RecordedDecision) => boolean): DerivedConflict | undefined {
     const stored = ConflictRecord.read(this.#space, id)
     const { subject } = stored
     const decision = stored.decisions.findLast(matches)

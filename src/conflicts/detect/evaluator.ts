@@ -5,16 +5,9 @@ import { isReservedKey, taskPrefix } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { Space } from '../../replica/space.ts'
-import {
-  DerivedConflict,
-  conflictId,
-  keysOf,
-  type Dispute,
-  type Finding,
-  type Reason,
-  type Subject,
-  type Witness,
-} from '../conflict.ts'
+import { conflictId, type Subject } from '../record/subject.ts'
+import { keysOf, type Dispute, type Finding, type Reason, type Witness } from '../rules/finding.ts'
+import { DerivedConflict } from '../record/derived-conflict.ts'
 import { dotName } from '../dot-codec.ts'
 import { ConflictRecord } from '../record/conflict-record.ts'
 import { crossedPicks } from '../resolve/pick.ts'

@@ -6,8 +6,9 @@ import { limits } from '../../base/limits.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
 import type { Space } from '../../replica/space.ts'
-import { conflictId, distinctWitnesses, isUserKey, type Reason, type Subject, type Witness } from '../conflict.ts'
-import { ConflictRecord, RecordWriter, recordType } from '../record/conflict-record.ts'
+import { conflictId, type Subject } from '../record/subject.ts'
+import { distinctWitnesses, isUserKey, type Reason, type Witness } from '../rules/finding.ts'
+import { ConflictRecord, ConflictRecordWriter, recordType } from '../record/conflict-record.ts'
 import type { IndexedState, Invariant, InvariantViolation, ViolationKey } from '../rules/invariant-interface.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
 import { recordKey } from '../system-keys.ts'
@@ -102,7 +103,7 @@ export class Invariants {
     for (const entry of entries.values()) {
       const erased = watches(rule, entry.key) ? invariant.erased?.(this.#space.entry(entry.key), entry) : undefined
       for (const { about, witness } of erased ?? none) {
-        const writer = new RecordWriter(change, this.#space, subjectOf(active, about), [entry.key])
+        const writer = new ConflictRecordWriter(change, this.#space, subjectOf(active, about), [entry.key])
         if (writer.record.list('found').length < limits.conflictWrites)
           writer.addFinding({ rule, witnesses: [witness] })
       }

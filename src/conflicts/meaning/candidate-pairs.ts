@@ -20,7 +20,7 @@ import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
 import { passagesOf } from './edited-passages.ts'
 import { liveWrites } from './load-written-values.ts'
-import { byTime, type Timed } from '../conflict.ts'
+import { byTime, type Timed } from '../rules/finding.ts'
 import { reportedId } from './raise-conflict.ts'
 
 /** One of the two statements that a contradiction detector compares. */

@@ -28,7 +28,7 @@ import type { SharedType } from '../../crdt/types/yjs-text-roots.ts'
 import { plainDot } from '../dot-codec.ts'
 import { dot } from '../record/choice.ts'
 import { editOfDelta, type TextEdit } from './load-text-edits.ts'
-import { byTime } from '../conflict.ts'
+import { byTime } from '../rules/finding.ts'
 
 /** Characters of the changed part of a passage, in a request to a resolver or detector. Untuned. */
 const maxPassageLength = 65_536

@@ -13,7 +13,7 @@ import { Edits } from '../rules/delta-edits.ts'
 import { isEdit, parseYjsUpdates } from '../rules/document.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
 import { writeAt } from './load-written-values.ts'
-import type { Timed } from '../conflict.ts'
+import type { Timed } from '../rules/finding.ts'
 
 /** What one delta did to a text. */
 export interface TextEdit extends Timed, EditRanges {

@@ -8,7 +8,7 @@ import { text } from '../../crdt/types/text.ts'
 import { isEdit } from '../rules/document.ts'
 import { rebuildDeltas, type LiveCell } from '../rules/delta-edits.ts'
 import type { SpaceView } from '../rules/space-view.ts'
-import { byTime, cellNameOf, type Witness } from '../conflict.ts'
+import { byTime, cellNameOf, type Witness } from '../rules/finding.ts'
 
 export type WriteSource = Pick<SpaceView, 'entry' | 'delta'>
 

@@ -14,17 +14,18 @@ import { text } from '../../crdt/types/text.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Committed, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import { conflictId, witnessOf, type Reason, type Subject, type Witness } from '../conflict.ts'
+import { conflictId, type Subject } from '../record/subject.ts'
+import { witnessOf, type Reason, type Witness } from '../rules/finding.ts'
 import { textWitness } from '../detect/edit-collisions.ts'
 import { dotName, plainDot } from '../dot-codec.ts'
-import { ConflictRecord, RecordWriter, findingPath } from '../record/conflict-record.ts'
+import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/conflict-record.ts'
 import { addVerdict, takesVerdict, type VerdictInput } from '../record/verdicts.ts'
 import { isReservedField } from '../rules/delta-edits.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
 import { ruleView } from '../rules/space-view.ts'
 import { liveWrites, writeAt, type WriteSource } from './load-written-values.ts'
 
-export interface Report {
+export interface ContradictionReport {
   readonly rule: ConflictRule
   readonly keys: readonly string[]
   /** The writes that contradict each other. The default is the newest live writes of each entry. */
@@ -53,7 +54,12 @@ export function isReported(space: Space, rule: ConflictRule, report: string, key
  * Writes the report and the verdict in one delta, and returns the id of the conflict. Throws `not_found` unless each dot
  * changed one of the entries, and each entry was changed by one of the dots.
  */
-export function raiseConflict(replica: Replica, space: Space, report: Report, nowMs: number): Committed<string> {
+export function raiseConflict(
+  replica: Replica,
+  space: Space,
+  report: ContradictionReport,
+  nowMs: number,
+): Committed<string> {
   const { keys, agent, verdict } = report
   const reason = reasonOf(space, report)
   const subject = subjectOfReport(reason.mark, keys)
@@ -66,14 +72,14 @@ export function raiseConflict(replica: Replica, space: Space, report: Report, no
     throw new SkeinError('too_large', `conflict ${id} already has ${limit} reports: decide it first`, { limit })
   }
   return replica.transact(space, { nowMs, agent, reason: verdict.reason }, (change) => {
-    const writer = new RecordWriter(change, space, subject, keys)
+    const writer = new ConflictRecordWriter(change, space, subject, keys)
     writer.addFinding(reason)
     addVerdict(writer, reason.mark, agent, verdict)
     return id
   })
 }
 
-function reasonOf(space: Space, report: Report): Reason & { readonly mark: string } {
+function reasonOf(space: Space, report: ContradictionReport): Reason & { readonly mark: string } {
   const { rule, keys } = report
   const perEntry = limits.conflictWrites / limits.raisedKeys
   const dots = report.dots ?? keys.flatMap((key) => liveWrites(space.entry(key)).slice(-perEntry).map(plainDot))

@@ -34,18 +34,9 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
-import {
-  byTime,
-  conflictId,
-  distinctWitnesses,
-  isUserKey,
-  keysOf,
-  parseSubject,
-  type DerivedConflict,
-  type Reason,
-  type Subject,
-  type Timed,
-} from '../conflict.ts'
+import { conflictId, parseSubject, type Subject } from './subject.ts'
+import { byTime, distinctWitnesses, isUserKey, keysOf, type Reason, type Timed } from '../rules/finding.ts'
+import type { DerivedConflict } from './derived-conflict.ts'
 import { dotName, dotValue, parseDots } from '../dot-codec.ts'
 import { isSameValue } from '../rules/entry-state.ts'
 import { recordKey, systemTypes } from '../system-keys.ts'
@@ -73,7 +64,7 @@ const maxDecisions = 16
 /** Keys that the head lists. A reason that records a value lists its key too. */
 const maxHeadKeys = 16
 
-export interface Decision extends Timed {
+export interface RecordedDecision extends Timed {
   readonly choice: Choice
   readonly agent: string
   readonly reason: string | undefined
@@ -103,7 +94,7 @@ export class ConflictRecord {
   readonly #cells: Cells | undefined
   #byKind: ReadonlyMap<Value | undefined, readonly (readonly [Path, Siblings])[]> | undefined
   #found: readonly Reason[] | undefined
-  #decisions: readonly Decision[] | undefined
+  #decisions: readonly RecordedDecision[] | undefined
 
   constructor(id: string, cells?: Cells) {
     this.id = id
@@ -153,14 +144,14 @@ export class ConflictRecord {
   }
 
   /** Oldest first. */
-  get decisions(): readonly Decision[] {
+  get decisions(): readonly RecordedDecision[] {
     return (this.#decisions ??= this.list('decision')
       .flatMap(([, siblings]) => siblings.flatMap(parseDecision))
       .sort(byTime))
   }
 
   /** The last decisions, if they were concurrent and differ. They accept nothing. */
-  get rivalDecisions(): readonly Decision[] {
+  get rivalDecisions(): readonly RecordedDecision[] {
     const latest = this.get(recordPath('latest'))
     const differ = latest.some(({ value }) => !isSameValue(value, latest[0]?.value))
     return differ ? this.decisions.filter((decision) => hasDot(latest, decision)) : none
@@ -173,7 +164,7 @@ export class ConflictRecord {
   /** Reports whether a decision has accepted a finding, which then opens no conflict. */
   accepts(reason: Reason): boolean {
     const { excess, witnesses } = reason
-    const accepts = (decision: Decision): boolean => {
+    const accepts = (decision: RecordedDecision): boolean => {
       if (!decision.accepted.includes(acceptanceName(reason))) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each))
       if (excess === undefined) return unseen.length === 0
@@ -189,7 +180,7 @@ function newestValue(siblings: Siblings): Value | undefined {
   return last && tryDecodeValue(last.value)
 }
 
-export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling, 'expires'>): Decision[] {
+export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling, 'expires'>): RecordedDecision[] {
   const fields = asFields(tryDecodeValue(value))
   const choice = parseChoice(fields)
   const reasons = parseReasons(fields['reasons'])
@@ -210,7 +201,7 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
 }
 
 /** Stages writes to the record of a conflict. */
-export class RecordWriter {
+export class ConflictRecordWriter {
   readonly change: ChangeSet
   readonly #space: Pick<Space, 'id' | 'entry' | 'vector'>
   readonly #id: string
@@ -262,7 +253,7 @@ export class RecordWriter {
   /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */
   addDecision(
     conflict: DerivedConflict,
-    { choice, reason, revision }: Pick<Decision, 'choice' | 'reason' | 'revision'>,
+    { choice, reason, revision }: Pick<RecordedDecision, 'choice' | 'reason' | 'revision'>,
     accepted: readonly Reason[],
   ): void {
     const { record } = this

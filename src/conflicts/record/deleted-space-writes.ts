@@ -37,8 +37,9 @@ import { rescuedPrefix, systemAgent, systemTypes } from '../system-keys.ts'
 import type { Choice } from './choice.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
-import { byTime, conflictId, withoutValue, witnessOf, type Subject } from '../conflict.ts'
-import { RecordWriter } from './conflict-record.ts'
+import { conflictId, type Subject } from './subject.ts'
+import { byTime, withoutValue, witnessOf } from '../rules/finding.ts'
+import { ConflictRecordWriter } from './conflict-record.ts'
 import { plainRule } from '../rules/rule-interface.ts'
 
 /**
@@ -136,7 +137,7 @@ export function rescue(replica: Replica, deleted: Space, values: readonly Rescue
         const witness = witnessOf({ key, type: name.charCodeAt(0), path: name.slice(1) }, { ...write, value })
         return documentTypes.includes(witness.type) ? withoutValue(witness) : witness
       })
-      new RecordWriter(change, space, subject, none).addFinding({ rule: plainRule(deletedSpace), witnesses })
+      new ConflictRecordWriter(change, space, subject, none).addFinding({ rule: plainRule(deletedSpace), witnesses })
     })
   }
 }

@@ -6,9 +6,9 @@ import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asFields, asList, asString, isObject, type Value } from '../../base/encoding/value.ts'
 import { newest, type Path, type Siblings } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import { recordPath, type RecordWriter } from './conflict-record.ts'
+import { recordPath, type ConflictRecordWriter } from './conflict-record.ts'
 import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
-import type { DerivedConflict } from '../conflict.ts'
+import type { DerivedConflict } from './derived-conflict.ts'
 import { none } from '../../base/collections/short-lists.ts'
 
 export interface Attribution {
@@ -77,7 +77,10 @@ export function isActionJob(name: string | undefined): boolean {
   return name?.startsWith('run ') === true || name?.startsWith('notify-missing ') === true
 }
 
-export function setJobStatus(writer: RecordWriter, { name, state, node, result, about }: JobStatusUpdate): void {
+export function setJobStatus(
+  writer: ConflictRecordWriter,
+  { name, state, node, result, about }: JobStatusUpdate,
+): void {
   const path = recordPath('job', name)
   if (state === undefined) return writer.remove(path)
   writer.put(path, { state, node, ...(result !== undefined && { result }), ...(about !== undefined && { about }) })

@@ -28,11 +28,11 @@ import {
   type ValueOf,
 } from '../../base/schema.ts'
 import type { Severity } from '../rules/rule-interface.ts'
-import type { DerivedConflict } from '../conflict.ts'
+import type { DerivedConflict } from './derived-conflict.ts'
 import { plainDot } from '../dot-codec.ts'
 import { asString } from '../../base/encoding/value.ts'
 import { compareDots } from '../../crdt/version-vector.ts'
-import { recordPath, type RecordCell, type RecordWriter } from './conflict-record.ts'
+import { recordPath, type RecordCell, type ConflictRecordWriter } from './conflict-record.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 
@@ -226,7 +226,7 @@ export function isRepetition(triage: TriageState, change: TriageChange, agent: s
 }
 
 export function stageTriage(
-  writer: RecordWriter,
+  writer: ConflictRecordWriter,
   conflict: DerivedConflict,
   { proposals }: TriageState,
   change: TriageChange,

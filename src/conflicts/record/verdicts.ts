@@ -2,11 +2,11 @@
 import { limits } from '../../base/limits.ts'
 import { integer, number, object, parseLenient, string, type Serializable, type ValueOf } from '../../base/schema.ts'
 import { readAttributedValue } from './job-status.ts'
-import type { DerivedConflict } from '../conflict.ts'
+import type { DerivedConflict } from './derived-conflict.ts'
 import type { Path } from '../../crdt/cell-model-and-merge.ts'
 import { asList, asString } from '../../base/encoding/value.ts'
 import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
-import { recordPath, type ConflictRecord, type RecordWriter } from './conflict-record.ts'
+import { recordPath, type ConflictRecord, type ConflictRecordWriter } from './conflict-record.ts'
 
 const verdictFields = {
   'reason?': string,
@@ -43,7 +43,7 @@ export function takesVerdict(record: ConflictRecord, report: string, agent: stri
   return record.get(recordPath('verdict', report, agent)).length === 0 && others.length < limits.conflictProposals
 }
 
-export function addVerdict(writer: RecordWriter, report: string, agent: string, verdict: VerdictInput): void {
+export function addVerdict(writer: ConflictRecordWriter, report: string, agent: string, verdict: VerdictInput): void {
   const { record } = writer
   const shown = [...record.found, ...record.decisions.slice(-1).flatMap(({ reasons }) => reasons)]
   for (const [path] of record.list('verdict'))

@@ -34,7 +34,7 @@ import type { Decisions } from './decisions.ts'
 import { systemAgent } from '../system-keys.ts'
 import { ConflictRecord } from '../record/conflict-record.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import type { DerivedConflict } from '../conflict.ts'
+import type { DerivedConflict } from '../record/derived-conflict.ts'
 import type { TriageState } from '../record/triage.ts'
 import { taskEntry } from './task-entry.ts'
 

@@ -6,10 +6,11 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import type { Committed, Replica, WriteOptions } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { decideTask } from '../../tasks/decisions.ts'
-import { deletionSide, type DerivedConflict, type Witness } from '../conflict.ts'
+import type { Witness } from '../rules/finding.ts'
+import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
-import { ConflictRecord, RecordWriter, type Decision } from '../record/conflict-record.ts'
+import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
 import { isActionJob, jobNameAt, setJobStatus, type JobStatusUpdate } from '../record/job-status.ts'
 import {
@@ -150,8 +151,8 @@ export class Decisions {
     )
   }
 
-  writerOf(change: ChangeSet, { subject, keys }: DerivedConflict): RecordWriter {
-    return new RecordWriter(change, this.#space, subject, keys)
+  writerOf(change: ChangeSet, { subject, keys }: DerivedConflict): ConflictRecordWriter {
+    return new ConflictRecordWriter(change, this.#space, subject, keys)
   }
 
   /**
@@ -160,7 +161,7 @@ export class Decisions {
    */
   resolve(id: string, resolution: Resolution, nowMs: number): Committed<void> {
     const { choice, revision, agent, reason, automatic } = resolution
-    const isSame = (decision: Decision): boolean =>
+    const isSame = (decision: RecordedDecision): boolean =>
       decision.revision === revision &&
       decision.agent === agent &&
       choiceDigest(decision.choice) === choiceDigest(choice)

@@ -33,11 +33,12 @@ import {
   type Schema,
   type ValueOf,
 } from '../../base/schema.ts'
-import { byStrictness, type DerivedConflict, type Reason, type Side } from '../conflict.ts'
+import { byStrictness, type Reason } from '../rules/finding.ts'
+import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { jobNames, readJobStatus } from '../record/job-status.ts'
 import { question } from '../rules/task-escalation.ts'
-import type { Decision } from '../record/conflict-record.ts'
+import type { RecordedDecision } from '../record/conflict-record.ts'
 import { textOverlap } from '../rules/text.ts'
 import { deletion } from '../rules/deletion.ts'
 import { canPick } from './pick.ts'
@@ -257,7 +258,7 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
 }
 
 /** Returns the decisions on the present incident, which did not end it or were contradicted. */
-function earlierDecisions(conflict: DerivedConflict): readonly Decision[] {
+function earlierDecisions(conflict: DerivedConflict): readonly RecordedDecision[] {
   const { rivalDecisions, decisions } = conflict.record
   return conflict.isContradictory ? rivalDecisions : decisions.filter(({ marks }) => conflict.hasAnyOf(marks))
 }

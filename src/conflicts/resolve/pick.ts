@@ -29,8 +29,9 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import { deletionSide, type DerivedConflict, type Dispute, type Reason, type Side, type Witness } from '../conflict.ts'
-import { RecordWriter, recordPath } from '../record/conflict-record.ts'
+import type { Dispute, Reason, Witness } from '../rules/finding.ts'
+import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
+import { ConflictRecordWriter, recordPath } from '../record/conflict-record.ts'
 import { deletion } from '../rules/deletion.ts'
 import { fieldNamesOf } from '../rules/delta-edits.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
@@ -151,7 +152,7 @@ export function undoCrossedPicks(replica: Replica, space: Space, key: string, no
         const entry = space.entry(key)
         change.repair(entry, cellKey(type, path), noSiblings, value, expires)
         if (entry.cells(notesTypeId).get(note).length > 0) writeNote(change, entry, note, undefined)
-        new RecordWriter(change, space, ['entry', key], [key]).put(recordPath('restored', change.time), true)
+        new ConflictRecordWriter(change, space, ['entry', key], [key]).put(recordPath('restored', change.time), true)
       })
     }
   }

@@ -12,7 +12,7 @@ import { claim, overlappingTenures } from '../../crdt/types/claim.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { phaseOf } from '../../tasks/task-state.ts'
-import type { DerivedConflict } from '../conflict.ts'
+import type { DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { ConflictRecord } from '../record/conflict-record.ts'
 import { hasUndecidedValues } from '../record/deleted-space-writes.ts'
@@ -23,7 +23,7 @@ import { actionTasks, readExternalTask, type ExternalTask } from './external-tas
 /** The agent that dismisses a conflict over a claim. */
 const expiryAgent = 'policy:expiry'
 
-export class Retention {
+export class ConflictRetention {
   readonly #space: Space
   readonly #replica: Replica
   readonly #index: ConflictIndex

@@ -16,15 +16,8 @@ import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '.
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import {
-  cellNameOf,
-  deletionSide,
-  keysOf,
-  type DerivedConflict,
-  type Dispute,
-  type Reason,
-  type Side,
-} from '../conflict.ts'
+import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
+import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'

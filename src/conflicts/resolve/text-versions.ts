@@ -10,7 +10,7 @@ import { EditedText, type EditedParagraph, type Passage } from '../meaning/edite
 import { editsOfWrites, type TextEdit } from '../meaning/load-text-edits.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { textOverlap } from '../rules/text.ts'
-import type { DerivedConflict, Side } from '../conflict.ts'
+import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 
 /** Returns the passages that the sides of a conflict edited, omitting texts that this node cannot load. */
 export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict): Passage[] {

@@ -19,7 +19,7 @@ import { isField } from './delta-edits.ts'
 import type { IndexedState, Invariant, ViolationKey } from './invariant-interface.ts'
 import { defineRule, type ConflictRule } from './rule-interface.ts'
 import { fieldName, invalidSetting, nonEmptyStringList } from './common-setting-schemas.ts'
-import { byTime, isUserKey, type Witness } from '../conflict.ts'
+import { byTime, isUserKey, type Witness } from './finding.ts'
 import { liveValues } from './entry-state.ts'
 
 /**

@@ -7,7 +7,7 @@ import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { isDeletedAndUpdated, notesExistence } from '../../crdt/entry-notes.ts'
 import { record } from '../../crdt/types/record.ts'
-import { byTime, type Witness } from '../conflict.ts'
+import { byTime, type Witness } from './finding.ts'
 import { liveValues } from './entry-state.ts'
 import { defineRule } from './rule-interface.ts'
 

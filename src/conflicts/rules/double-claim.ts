@@ -7,7 +7,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { claim, overlappingTenures } from '../../crdt/types/claim.ts'
-import { isUserKey, witnessOf, type Finding } from '../conflict.ts'
+import { isUserKey, witnessOf, type Finding } from './finding.ts'
 import { defineRule } from './rule-interface.ts'
 
 export const doubleClaim = defineRule({

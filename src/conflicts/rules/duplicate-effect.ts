@@ -12,7 +12,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { compareSiblings, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
-import { distinctWitnesses, keysOf, type Witness } from '../conflict.ts'
+import { distinctWitnesses, keysOf, type Witness } from './finding.ts'
 import { fieldName } from './common-setting-schemas.ts'
 import { nestable } from './delta-edits.ts'
 import {

@@ -2,7 +2,7 @@
  * The interface of a rule that compares concurrent edits of a text or document. `touches` lists the places that a delta
  * changed, and `collide` judges two concurrent changes to one place.
  */
-import type { Timed, Witness } from '../conflict.ts'
+import type { Timed, Witness } from './finding.ts'
 import type { Edits } from './delta-edits.ts'
 
 /** What one delta did to one place. */

@@ -11,7 +11,7 @@ import { hasNestedFields, isUncontested, record } from '../../crdt/types/record.
 import { register } from '../../crdt/types/register.ts'
 import { covers } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from '../conflict.ts'
+import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
 import { fieldNamesOf, isReservedField } from './delta-edits.ts'
 
 export interface StalePremise {

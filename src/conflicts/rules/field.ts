@@ -5,10 +5,10 @@ import type { Entry } from '../../crdt/change-set.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { byTime, type Finding } from '../conflict.ts'
+import { byTime, type Dispute, type Finding } from './finding.ts'
 import { fieldNameList } from './common-setting-schemas.ts'
 import { fieldNamesOf } from './delta-edits.ts'
-import { liveValues } from './entry-state.ts'
+import { isSameValue, liveValues } from './entry-state.ts'
 import { defineRule, type ConflictRule } from './rule-interface.ts'
 
 export const field = defineRule({
@@ -17,13 +17,13 @@ export const field = defineRule({
   severity: 'medium',
   safe: 'keep-last',
   advice:
-    'Pick a side, which wins in the fields that collide, or write a merged value. Until then the newer value is visible.',
+    'Pick a side, which wins in the fields that collide, or write the right values. Until then the newer value is visible.',
   settings: { 'fields?': fieldNameList },
   readsCell: isCompared,
   inspect: ({ entry, disputes, lastWriteWins }, rule) => [
     ...disputes
       .filter(({ type, path }) => isCompared(type, path, rule) && !isListed(lastWriteWins, type, path))
-      .map((dispute) => ({ witnesses: dispute.values, dispute })),
+      .map((dispute) => ({ witnesses: dispute.values, dispute, ...describeEqualValues(dispute) })),
     ...(entry.types().length > 1 && rule.settings['fields'] === undefined ? [rivalTypes(entry)] : none),
   ],
 })
@@ -36,6 +36,13 @@ function isCompared(type: TypeId, path: Path, { settings }: ConflictRule): boole
 /** Reports whether a cell is one of these top-level fields of a record, or lies inside one. */
 function isListed(fields: readonly string[], type: TypeId, path: Path): boolean {
   return type === record.id && fields.includes(fieldNamesOf(path)[0] ?? '')
+}
+
+/** Equal values are in dispute only if both writes were conditional. No pick can then restore what was lost. */
+function describeEqualValues({ key, path, values }: Dispute): Pick<Finding, 'detail'> {
+  if (!values.every(({ value }) => isSameValue(value, values[0]?.value))) return {}
+  const place = fieldNamesOf(path).join('.') || key
+  return { detail: `both wrote the same value to ${place} based on one version, so an update may have been lost` }
 }
 
 function rivalTypes(entry: Entry): Finding {

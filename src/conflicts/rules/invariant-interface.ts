@@ -18,7 +18,7 @@ import { register } from '../../crdt/types/register.ts'
 import { set } from '../../crdt/types/set.ts'
 import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/secondary-index.ts'
 import { isField, type LiveCell } from './delta-edits.ts'
-import { witnessOf, type Witness } from '../conflict.ts'
+import { witnessOf, type Witness } from './finding.ts'
 
 /** What one violation is about, such as a duplicated value. */
 export type ViolationKey = readonly Value[]

@@ -6,7 +6,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { fieldValues, fieldWitness, partWithFields, partsWithValue, valueExcerpt } from './invariant-interface.ts'
 import { defineRule } from './rule-interface.ts'
 import { fieldName } from './common-setting-schemas.ts'
-import { isUserKey } from '../conflict.ts'
+import { isUserKey } from './finding.ts'
 
 export const reference = defineRule({
   name: 'reference',

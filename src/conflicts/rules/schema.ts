@@ -11,7 +11,7 @@ import { fieldNamesOf } from './delta-edits.ts'
 import { defineRule } from './rule-interface.ts'
 import { checkShape, matchesShape, type KnownField } from './json-schema-subset.ts'
 import { liveValues } from './entry-state.ts'
-import { isUserKey } from '../conflict.ts'
+import { isUserKey } from './finding.ts'
 
 export const schema = defineRule({
   name: 'schema',

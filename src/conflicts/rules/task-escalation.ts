@@ -9,7 +9,7 @@ import { oneOf } from '../../base/schema.ts'
 import { invalidSetting, nonEmptyString } from './common-setting-schemas.ts'
 import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import { witnessOf, type DerivedConflict, type Reason } from '../conflict.ts'
+import { witnessOf, type Reason } from './finding.ts'
 import { record } from '../../crdt/types/record.ts'
 import { parseTask, type Task } from '../../tasks/task-record.ts'
 import { phaseOf, type Escalation } from '../../tasks/task-state.ts'
@@ -67,11 +67,6 @@ export function findEscalation(entry: Entry, rules: readonly ConflictRule[]): re
   )
   const { reason, fence } = escalation
   return [{ rule: escalationRuleFor(key, reason, rules), witnesses, keys: [key], mark: `${reason} ${fence}` }]
-}
-
-/** Returns why the task of a conflict was escalated, or undefined for any other conflict. */
-export function escalationReasonOf({ reasons: [first] }: DerivedConflict): string | undefined {
-  return first?.rule.kind === question ? first.mark?.slice(0, first.mark.lastIndexOf(' ')) : undefined
 }
 
 export function readEscalation(entry: Entry): { readonly task: Task; readonly escalation: Escalation } | undefined {

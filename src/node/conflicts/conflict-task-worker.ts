@@ -35,9 +35,9 @@ import {
   type ResolverBody,
   type ResolverResponse,
 } from './notifier.ts'
-import type { Decision } from '../../conflicts/record/conflict-record.ts'
+import type { RecordedDecision } from '../../conflicts/record/conflict-record.ts'
 import { passagesOfConflict } from '../../conflicts/resolve/text-versions.ts'
-import type { DerivedConflict } from '../../conflicts/conflict.ts'
+import type { DerivedConflict } from '../../conflicts/record/derived-conflict.ts'
 import { systemAgent } from '../../conflicts/system-keys.ts'
 import type { ProposalInput } from '../../conflicts/record/triage.ts'
 import { jobNames } from '../../conflicts/record/job-status.ts'
@@ -176,7 +176,7 @@ export class ConflictTaskWorker {
   }
 
   async #run(space: Space, { name, endpoint }: Callee, id: string, key: string): Promise<Value> {
-    const isCause = ({ marks }: Decision): boolean => actionKey(id, name, marks) === key
+    const isCause = ({ marks }: RecordedDecision): boolean => actionKey(id, name, marks) === key
     const decided = this.#node.machine.conflicts.of(space).index.asDecided(id, isCause)
     if (decided === undefined) throw new Error('the conflict no longer exists')
     const body: ActionBody = { event: 'compensate', action: name, key, conflict: await this.#view(space, decided) }

@@ -17,7 +17,7 @@ import type { Durability } from '../../base/row-interfaces.ts'
 import {
   defaultRuleSet,
   isSameRuleSet,
-  optionsOf,
+  ruleSetOptionsOf,
   type RuleDeclaration,
   type RuleSet,
   type RuleSetOptions,
@@ -54,11 +54,16 @@ import { hasDot, newest } from '../../crdt/cell-model-and-merge.ts'
 import { plainRule } from '../../conflicts/rules/rule-interface.ts'
 import { raised } from '../../conflicts/rules/meaning.ts'
 import { raiseConflict } from '../../conflicts/meaning/raise-conflict.ts'
-import type { DerivedConflict } from '../../conflicts/conflict.ts'
+import type { DerivedConflict } from '../../conflicts/record/derived-conflict.ts'
 import { conflictNotFound, type Author, type Decisions } from '../../conflicts/resolve/decisions.ts'
 import type { TriageChange } from '../../conflicts/record/triage.ts'
 import type { SpaceConflicts } from '../../conflicts/space-conflicts.ts'
-import { ConflictRecord, recordPath, recordType, type Decision } from '../../conflicts/record/conflict-record.ts'
+import {
+  ConflictRecord,
+  recordPath,
+  recordType,
+  type RecordedDecision,
+} from '../../conflicts/record/conflict-record.ts'
 import { recordIdOf, recordKey, recordPrefix } from '../../conflicts/system-keys.ts'
 import type { RuleImpact } from '../../conflicts/detect/rule-preview.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
@@ -590,7 +595,7 @@ export class NodeConflicts {
       const changed = Array.from(rows.dirty, ({ id }) => id)
       for await (const id of this.#paced(space, changed)) if (isOpen(id)) open++
       const closedBy = { policy: 0, person: 0, agent: 0 }
-      const read = (entry: StoredEntry): { id: string; last: Pick<Decision, 'agent' | 'time'> | undefined } => {
+      const read = (entry: StoredEntry): { id: string; last: Pick<RecordedDecision, 'agent' | 'time'> | undefined } => {
         const id = recordIdOf(entry.key) ?? ''
         const last = newest(new ConflictRecord(id, entry.cells(recordType.id)).get(recordPath('latest')))
         return { id, last: last && { agent: last.agent, time: last.time } }
@@ -682,7 +687,7 @@ export class NodeConflicts {
     const { set } = this.#conflicts.of(target).rules
     const { version, declared, notEvaluated } = set
     return {
-      ...optionsOf(set),
+      ...ruleSetOptionsOf(set),
       version,
       rules: declared.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
         rule: kind.name,

@@ -32,7 +32,7 @@ import type { NodeCore } from '../node-core-interface.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import { NonRetryableError } from '../egress/call-endpoint.ts'
 import { truncateText, type DetectorBody } from './notifier.ts'
-import type { Reason } from '../../conflicts/conflict.ts'
+import type { Reason } from '../../conflicts/rules/finding.ts'
 import { isReported, raiseConflict } from '../../conflicts/meaning/raise-conflict.ts'
 import { taskEntry } from '../../conflicts/resolve/task-entry.ts'
 

@@ -24,7 +24,7 @@ import { removeDroppedIndexes } from '../conflicts/secondary-index-builder.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { conflictId } from '../../conflicts/conflict.ts'
+import { conflictId } from '../../conflicts/record/subject.ts'
 import { ConflictRecord, recordType } from '../../conflicts/record/conflict-record.ts'
 
 export const purgeReport = object(

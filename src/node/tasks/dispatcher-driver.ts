@@ -41,7 +41,7 @@ import { runOperation } from '../../base/async/run-generator.ts'
 import { addRuns, addTaskOrSchedule, nextScheduleCheck, scheduleState } from './schedules.ts'
 import { TaskListing } from './task-listing.ts'
 import { Waits } from './keyed-waits.ts'
-import { conflictId } from '../../conflicts/conflict.ts'
+import { conflictId } from '../../conflicts/record/subject.ts'
 
 /** A task with a running attempt. */
 interface RunningTask {

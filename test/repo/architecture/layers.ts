@@ -142,7 +142,7 @@ export const layers: readonly Layer[] = [
     path: 'src/conflicts/',
     pure: true,
     purpose:
-      'Conflicts that merging cannot resolve: the rules that detect them, their replicated records, and their resolution.',
+      'Conflicts that merging cannot resolve: the rules that find them in the state, their local index, and their resolution.',
   },
   { path: 'src/store/store-interface.ts', purpose: 'The store interface.' },
   { path: 'src/store/format-version.ts', purpose: 'The version of the stored format.' },

@@ -2,18 +2,14 @@
  * The model of a conflict. A conflict is everything that the present state shows to be in dispute about one subject,
  * usually an entry. It is derived on demand, and stored nowhere.
  */
-import { none } from '../base/collections/short-lists.ts'
-import { compareUtf8 } from '../base/encoding/bytes.ts'
-import { digestOf } from '../base/encoding/value-digest.ts'
-import { asList, type Value } from '../base/encoding/value.ts'
-import { limits } from '../base/limits.ts'
-import { isSystemKey } from '../base/reserved-keys.ts'
-import type { Premise } from '../crdt/based-on.ts'
-import { hasDot, type Path, type TypeId } from '../crdt/cell-model-and-merge.ts'
-import { compareDots, type Dot } from '../crdt/version-vector.ts'
-import { dotName } from './dot-codec.ts'
-import type { ConflictRecord } from './record/conflict-record.ts'
-import { isSameValue } from './rules/entry-state.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { compareUtf8 } from '../../base/encoding/bytes.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import { dotName } from '../dot-codec.ts'
+import type { ConflictRecord } from './conflict-record.ts'
+import { isSameValue } from '../rules/entry-state.ts'
 import {
   deciders,
   severities,
@@ -22,119 +18,19 @@ import {
   type RuleKind,
   type SafeOutcome,
   type Severity,
-} from './rules/rule-interface.ts'
-
-/** What a conflict is about. Its id is derived from this, and so is the same on every node and for every recurrence. */
-export type Subject =
-  | readonly [kind: 'entry', key: string]
-  | readonly [kind: 'claim', key: string]
-  /** A violation that spans entries. `signature` identifies the rule with its settings. */
-  | readonly [kind: 'invariant', signature: string, about: readonly Value[]]
-  /** A report about several entries, or about a deleted space. */
-  | readonly [kind: 'report', name: string]
-
-export function conflictId(space: string, subject: Subject): string {
-  return digestOf([space, subject])
-}
-
-export function parseSubject(value: Value | undefined): Subject | undefined {
-  const [kind, name, about] = asList(value)
-  if (typeof name !== 'string') return undefined
-  if (kind === 'entry' || kind === 'claim') return isUserKey(name) ? [kind, name] : undefined
-  if (kind === 'invariant') return Array.isArray(about) ? [kind, name, about as readonly Value[]] : undefined
-  return kind === 'report' ? [kind, name] : undefined
-}
-
-/** Reports whether an untrusted value can be looked up as the key of an entry. */
-export function isUserKey(key: Value | undefined): key is string {
-  return typeof key === 'string' && key !== '' && key.length <= limits.keyBytes && !isSystemKey(key)
-}
-
-export interface Timed extends Dot {
-  /** The hybrid logical clock time of the write. */
-  readonly time: number
-}
-
-/** Orders writes from oldest to newest. A plain read shows the last one. */
-export function byTime(a: Timed, b: Timed): number {
-  return a.time - b.time || compareDots(a, b)
-}
-
-/** One value that is in dispute, with the write that made it. */
-export interface Witness extends Timed {
-  readonly agent: string
-  readonly key: string
-  readonly type: TypeId
-  readonly path: Path
-  /** The encoded value. Undefined for a removal, and if only its size is known. */
-  readonly value: Uint8Array | undefined
-  /** The size of a value that was too long to record, otherwise 0. */
-  readonly omittedBytes: number
-}
-
-export function witnessOf(
-  { key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>,
-  { origin, seq, time, agent, value }: Timed & Pick<Witness, 'agent' | 'value'>,
-): Witness {
-  return { origin, seq, time, agent, key, type, path, value, omittedBytes: 0 }
-}
-
-export function withoutValue(witness: Witness): Witness {
-  return { ...witness, value: undefined, omittedBytes: witness.value?.length ?? witness.omittedBytes }
-}
-
-/** Returns the witnesses without duplicates, oldest first. */
-export function distinctWitnesses(witnesses: readonly Witness[]): Witness[] {
-  const byName = new Map(witnesses.map((each) => [`${dotName(each)} ${cellNameOf(each)}`, each]))
-  return [...byName.values()].sort((a, b) => byTime(a, b) || (cellNameOf(a) < cellNameOf(b) ? -1 : 1))
-}
-
-export function cellNameOf({ key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>): string {
-  return `${key}\u0000${type}\u0000${path}`
-}
-
-/** Live values of which a read can show only one: those of one field, and of the fields nested in it. */
-export interface Dispute {
-  readonly key: string
-  readonly type: TypeId
-  readonly path: Path
-  /** Oldest first. */
-  readonly values: readonly Witness[]
-}
-
-/** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
-export interface Finding {
-  readonly witnesses: readonly Witness[]
-  /** The entries involved. The default is those of the witnesses. */
-  readonly keys?: readonly string[]
-  /** The entries that the rule holds, if it holds any. The default is all that are involved. */
-  readonly heldKeys?: readonly string[]
-  /** What is wrong, as a clause. The default is the description of the rule. */
-  readonly detail?: string
-  /** Set if a pick can settle the finding. */
-  readonly dispute?: Dispute
-  /** For a bound: by how much it is exceeded. */
-  readonly excess?: bigint
-  /** For a stale premise: the entry that was read, and its version. */
-  readonly premise?: Premise
-  /** Identifies the incident for acknowledgements and notifications. The default is the dots of the witnesses. */
-  readonly mark?: string
-}
-
-export interface Reason extends Finding {
-  readonly rule: ConflictRule
-}
-
-export function keysOf(reasons: readonly Finding[]): readonly string[] {
-  return [...new Set(reasons.flatMap(({ keys, witnesses }) => keys ?? witnesses.map(({ key }) => key)))].sort()
-}
-
-/** Orders rules from the strictest to the most lenient: by who decides, then by whether they hold, then by severity. */
-export function byStrictness(a: ConflictRule, b: ConflictRule): number {
-  const rank = ({ decides, safe, severity }: ConflictRule): number =>
-    (decides === 'person' ? 16 : 0) + (safe === 'hold' ? 8 : 0) + severities.indexOf(severity)
-  return rank(b) - rank(a)
-}
+} from '../rules/rule-interface.ts'
+import { question } from '../rules/task-escalation.ts'
+import type { Subject } from './subject.ts'
+import {
+  byTime,
+  type Witness,
+  distinctWitnesses,
+  cellNameOf,
+  type Dispute,
+  type Reason,
+  keysOf,
+  byStrictness,
+} from '../rules/finding.ts'
 
 /** An agent with its disputed values, or the deletion of the entry, which leaves neither a value nor an author. */
 export interface Side {
@@ -269,4 +165,9 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
     return isUnique ? side : { ...side, name: `${side.name}#${namesakes.indexOf(side) + 1}` }
   })
   return hasDeletion ? [...named, deletionSide] : named
+}
+
+/** Returns why the task of a conflict was escalated, or undefined for any other conflict. */
+export function escalationReasonOf({ reasons: [first] }: DerivedConflict): string | undefined {
+  return first?.rule.kind === question ? first.mark?.slice(0, first.mark.lastIndexOf(' ')) : undefined
 }

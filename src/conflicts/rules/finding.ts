@@ -1,0 +1,100 @@
+/** What rules report: the values that are in dispute, and what is wrong with them. */
+import type { Value } from '../../base/encoding/value.ts'
+import { limits } from '../../base/limits.ts'
+import { isSystemKey } from '../../base/reserved-keys.ts'
+import type { Premise } from '../../crdt/based-on.ts'
+import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { compareDots, type Dot } from '../../crdt/version-vector.ts'
+import { dotName } from '../dot-codec.ts'
+import { severities, type ConflictRule } from './rule-interface.ts'
+
+/** Reports whether an untrusted value can be looked up as the key of an entry. */
+export function isUserKey(key: Value | undefined): key is string {
+  return typeof key === 'string' && key !== '' && key.length <= limits.keyBytes && !isSystemKey(key)
+}
+
+export interface Timed extends Dot {
+  /** The hybrid logical clock time of the write. */
+  readonly time: number
+}
+
+/** Orders writes from oldest to newest. A plain read shows the last one. */
+export function byTime(a: Timed, b: Timed): number {
+  return a.time - b.time || compareDots(a, b)
+}
+
+/** One value that is in dispute, with the write that made it. */
+export interface Witness extends Timed {
+  readonly agent: string
+  readonly key: string
+  readonly type: TypeId
+  readonly path: Path
+  /** The encoded value. Undefined for a removal, and if only its size is known. */
+  readonly value: Uint8Array | undefined
+  /** The size of a value that was too long to record, otherwise 0. */
+  readonly omittedBytes: number
+}
+
+export function witnessOf(
+  { key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>,
+  { origin, seq, time, agent, value }: Timed & Pick<Witness, 'agent' | 'value'>,
+): Witness {
+  return { origin, seq, time, agent, key, type, path, value, omittedBytes: 0 }
+}
+
+export function withoutValue(witness: Witness): Witness {
+  return { ...witness, value: undefined, omittedBytes: witness.value?.length ?? witness.omittedBytes }
+}
+
+/** Returns the witnesses without duplicates, oldest first. */
+export function distinctWitnesses(witnesses: readonly Witness[]): Witness[] {
+  const byName = new Map(witnesses.map((each) => [`${dotName(each)} ${cellNameOf(each)}`, each]))
+  return [...byName.values()].sort((a, b) => byTime(a, b) || (cellNameOf(a) < cellNameOf(b) ? -1 : 1))
+}
+
+export function cellNameOf({ key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>): string {
+  return `${key}\u0000${type}\u0000${path}`
+}
+
+/** Live values of which a read can show only one: those of one field, and of the fields nested in it. */
+export interface Dispute {
+  readonly key: string
+  readonly type: TypeId
+  readonly path: Path
+  /** Oldest first. */
+  readonly values: readonly Witness[]
+}
+
+/** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
+export interface Finding {
+  readonly witnesses: readonly Witness[]
+  /** The entries involved. The default is those of the witnesses. */
+  readonly keys?: readonly string[]
+  /** The entries that the rule holds, if it holds any. The default is all that are involved. */
+  readonly heldKeys?: readonly string[]
+  /** What is wrong, as a clause. The default is the description of the rule. */
+  readonly detail?: string
+  /** Set if a pick can settle the finding. */
+  readonly dispute?: Dispute
+  /** For a bound: by how much it is exceeded. */
+  readonly excess?: bigint
+  /** For a stale premise: the entry that was read, and its version. */
+  readonly premise?: Premise
+  /** Identifies the incident for acknowledgements and notifications. The default is the dots of the witnesses. */
+  readonly mark?: string
+}
+
+export interface Reason extends Finding {
+  readonly rule: ConflictRule
+}
+
+export function keysOf(reasons: readonly Finding[]): readonly string[] {
+  return [...new Set(reasons.flatMap(({ keys, witnesses }) => keys ?? witnesses.map(({ key }) => key)))].sort()
+}
+
+/** Orders rules from the strictest to the most lenient: by who decides, then by whether they hold, then by severity. */
+export function byStrictness(a: ConflictRule, b: ConflictRule): number {
+  const rank = ({ decides, safe, severity }: ConflictRule): number =>
+    (decides === 'person' ? 16 : 0) + (safe === 'hold' ? 8 : 0) + severities.indexOf(severity)
+  return rank(b) - rank(a)
+}
