@@ -469,7 +469,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const lines = (await succeed(['conflicts', 'show', id.slice(0, 8)], at)).trim().split('\n')
   expect(lines).toEqual([
     expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in [^,]*$`),
-    'ada and bob changed refund-9 concurrently: one idempotency key has two different receipts (receipt).',
+    'refund-9: "refund-9" must have one receipt, but has 2.',
     expect.stringMatching(/^rule effect: /),
     expect.stringMatching(/^rule field: .*amount/),
     expect.stringMatching(`^side 1, ada at ${time}: refund-9 .*receipt = "re_1".* \\(box broken\\)$`),
@@ -770,8 +770,9 @@ describe.runIf(isFullSize)('demo', () => {
     expect(out).not.toContain('UNEXPECTED')
     for (const line of [
       /^ {3}one conflict, raised once, under one id on all three nodes: [0-9a-f]{8}$/m,
-      /^ {3}ada and cyd changed refund-9 concurrently: one idempotency key has two different receipts/m,
-      /^ {3}side 1, ada at .*receipt = re_51, status = paid \(customer called\)$/m,
+      /^ {3}rule one-receipt: .* must have one receipt, but has 2$/m,
+      /^ {3}side 1, ada at .*receipt = "re_51" \(customer called\)$/m,
+      /^ {3}--pick ada leaves: refund-9 .*"receipt":"re_51"/m,
       /^ {3}cyd at cairo +refund-9: status = closed +rejected: /m,
       /^ {3}cyd at cairo +keep both +rejected: /m,
       /^ {3}eve at lima +reverse re_77, since the bank shows both payments$/m,

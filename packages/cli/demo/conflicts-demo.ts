@@ -90,7 +90,9 @@ async function play(stage: Stage, fleet: DemoFleet): Promise<ConflictDemoResult>
     `${operator} is on duty. This is what \`skein conflicts show ${short(id)}\` prints, on any of the nodes:`,
   )
   const conflict = lima.conflicts.get(id)
-  for (const line of conflict === undefined ? [] : conflictLines(conflict, Date.now())) await stage.line(line)
+  const history = await lima.conflicts.history(id)
+  for (const line of conflict === undefined ? [] : conflictLines({ ...conflict, history }, Date.now()))
+    await stage.line(line)
   await stage.check(
     conflict?.sides.length === 2 && conflict.duplicateRisk === 'high',
     'it shows both sides, and the risk of a duplicate effect',
