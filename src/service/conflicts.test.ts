@@ -355,7 +355,7 @@ test('[M9] a token needs permission on all entries of a conflict to read or reso
 test('conflicts are resolved in bulk, as far as the caller may read and decide them', async () => {
   await using folder = await temporaryDir()
   const [node] = await clash(fleet, ['t-1', 't-2', 't-3', 't-4'])
-  await node.space('s').tasks.add('close/7', { input: 'Close it?', options: ['yes', 'no'] })
+  await node.space('s').tasks.add('close/7', { input: 7, approve: true })
   const tokens = new TokenStore(folder.path('tokens.json'))
   const grants = [
     ...['t-1', 't-2'].map((prefix) => ({ space: 's', prefix, permissions: ['read', 'resolve'] as const })),

@@ -225,3 +225,14 @@ test('a dead member is logged as a warning, and one that leaves gracefully is no
   const records = lines.map((line) => JSON.parse(line) as { level: string; msg: string })
   expect(records.map(({ level, msg }) => `${level} ${msg}`)).toEqual(['info member left', 'warn member dead'])
 })
+
+test('conflicts of low severity are counted, but not logged', async () => {
+  const [metrics, lines] = [openMetrics(), [] as string[]]
+  await using node = await openNode({ memory: true, observer: observer('one', metrics, lines) })
+  for (const severity of ['low', 'high'] as const) {
+    node.space('s').register(severity).set(1)
+    node.conflicts.raise({ space: 's', keys: [severity], severity, reason: 'wrong' })
+  }
+  await expect.poll(() => metrics.text()).toContain('skein_conflicts_total{rule="raised",outcome="opened"} 2')
+  expect(lines.filter((line) => line.includes('conflict opened'))).toEqual([expect.stringContaining('"high"')])
+})

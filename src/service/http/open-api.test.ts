@@ -76,7 +76,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   },
   'POST /v1/conflicts': {
     path: '/v1/conflicts',
-    init: { body: { space: 's', keys: ['t-1'], reason: 'out of date' } },
+    init: { body: { space: 's', keys: ['t-3'], reason: 'out of date' } },
   },
   'POST /v1/conflicts/{id}/ack': { path: '/v1/conflicts/{id2}/ack' },
   'POST /v1/conflicts/{id}/assign': { path: '/v1/conflicts/{id2}/assign', init: { body: { to: null } } },
@@ -213,7 +213,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
 }
 
 test('every route in the OpenAPI document responds according to its schema', async () => {
-  const [node, , first] = await clash(fleet, ['t-1', 't-2'])
+  const [node, , first] = await clash(fleet, ['t-1', 't-2', 't-3'])
   const [second] = await Array.fromAsync(node.conflicts.list({ prefix: 't-2' }))
   const { tasks } = node.space('s')
   for (let at = 1; at <= 3; at++) await tasks.add(`job/${at}`, { input: at })
