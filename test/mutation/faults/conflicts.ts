@@ -15,8 +15,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 1: the rows of conflicts are not loaded at a restart',
     file: 'src/conflicts/replica-conflict-manager.ts',
-    find: 'else this.#rowsOf(space).load(reader)',
-    replace: '',
+    find: 'this.#rowsOf(space).load(name, value)',
+    replace: 'this.#rowsOf(space)',
     tests: oracle,
   },
   {
@@ -44,8 +44,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 3: a decision accepts values that it had not seen',
     file: 'src/conflicts/record/conflict-record.ts',
-    find: 'witnesses.every((each) => covers(decision.seen, each))',
-    replace: 'witnesses.some((each) => covers(decision.seen, each))',
+    find: 'return unseen.length === 0',
+    replace: 'return unseen.length < witnesses.length',
     tests: oracle,
   },
   {
