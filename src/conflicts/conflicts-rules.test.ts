@@ -213,7 +213,8 @@ const scenarios: readonly Scenario[] = [
     before: put('plan', ['owner'], 'nobody'),
     left: put('plan', ['owner'], 'ada'),
     right: put('plan', ['owner'], 'ben'),
-    read: [['plan', doc]],
+    // The visible value depends on the ids of the origins.
+    read: [],
     harmless: [put('plan', ['owner'], 'ada'), put('plan', ['goal'], 'ben'), put('other', ['owner'], 'ben')],
   },
   {

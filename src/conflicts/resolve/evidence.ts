@@ -24,9 +24,9 @@ import { record } from '../../crdt/types/record.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
-import { keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import { cellNameOf, keysOf, type Reason, type Witness } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side, escalationReasonOf } from '../record/derived-conflict.ts'
-import { plainDot } from '../dot-codec.ts'
+import { dotName, plainDot } from '../dot-codec.ts'
 import { passage } from '../meaning/edited-passages.ts'
 import { loggedWrite, writtenValue } from '../meaning/load-written-values.ts'
 import { dot } from '../record/choice.ts'
@@ -309,9 +309,13 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
 }
 
 function describePremises(space: SpaceView, derived: DerivedConflict): PremiseChange[] {
+  // Each rule that applies finds the same premise, and so does each write that was based on it.
+  const shown = new Set<string>()
   const changes = derived.reasons.flatMap(({ premise, witnesses }) =>
     witnesses.flatMap((witness) => {
-      if (witness.key !== premise?.key) return none
+      const name = `${dotName(witness)} ${cellNameOf(witness)}`
+      if (witness.key !== premise?.key || shown.has(name)) return none
+      shown.add(name)
       const { key, path, value: actual, at } = describeValue(space, witness, { leftBytes: 0 })
       const bytes = valueThatWasRead(space, witness, premise)
       const read = bytes !== undefined && bytes.length <= limits.conflictValueBytes ? tryDecodeValue(bytes) : undefined
