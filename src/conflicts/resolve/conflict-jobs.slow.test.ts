@@ -102,7 +102,9 @@ test('[M22] a policy that cannot write because the disk is slow closes the confl
   expect(agreed(history).state).toBe('open')
   for (const spy of all) spy.mockRestore()
   history.pass(40)
-  expect(agreed(history)).toMatchObject({ state: 'closed', decisions: [{ agent: 'policy:late' }] })
+  // The retries of two nodes may coincide. They then decide alike.
+  const { state, decisions } = agreed(history)
+  expect([state, new Set(decisions.map(({ agent }) => agent))]).toEqual(['closed', new Set(['policy:late'])])
 })
 
 test('[M22] only a policy that names the rule resolves a conflict that requires a person', () => {

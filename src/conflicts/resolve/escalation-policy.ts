@@ -16,6 +16,7 @@ import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList, isObject, type Value } from '../../base/encoding/value.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
 import { defaultDueMs, type DueTimes, type Proposal, type TriageState } from '../record/triage.ts'
 import { severities } from '../rules/rule-interface.ts'
@@ -263,8 +264,11 @@ function earlierDecisions(conflict: DerivedConflict): readonly RecordedDecision[
   return conflict.isContradictory ? rivalDecisions : decisions.filter(({ marks }) => conflict.hasAnyOf(marks))
 }
 
+/** A value that a human's decision wrote counts as that decision, also in a dispute with a write that arrived later. */
 function mayDecide(conflict: DerivedConflict, approvers: readonly string[]): boolean {
-  return !conflict.isContradictory && !earlierDecisions(conflict).some(({ agent }) => includesAgent(approvers, agent))
+  const writers = conflict.record.decisions.filter((decision) => hasDot(conflict.witnesses, decision))
+  const decisions = [...earlierDecisions(conflict), ...writers]
+  return !conflict.isContradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))
 }
 
 function choiceBy(
