@@ -11,6 +11,8 @@ import {
   type Site,
   type Work,
 } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { modelRules, violationsAt } from '../../test/support/conflicts/invariants.test-model.ts'
+import { prng } from '../base/prng.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { log } from '../crdt/types/log.ts'
 import { record } from '../crdt/types/record.ts'
@@ -271,6 +273,46 @@ test('a rule ignores the entries in `except`', () => {
   unique.right(left)
   history.heal()
   expect([left.rejection, left.ids()]).toEqual([undefined, []])
+})
+
+test('[M31] random histories have a conflict for exactly the violations that the model finds', () => {
+  const violatedRules = new Set<string | undefined>()
+  for (let seed = 1; seed <= 12; seed++) {
+    const random = prng(seed)
+    const before: Work = (site) => {
+      add('stock-0', 4)(site)
+      for (const at of [0, 1, 2]) for (const key of [`plan-${at}`, `job-${at}`]) set(key, { owner: 'ada' })(site)
+    }
+    const [history] = begin({ rule: modelRules, options: { disable: ['field', 'delete'] }, before })
+    const receipts = new Map<string, Set<number>>()
+    for (let step = 0; step < 50; step++) {
+      const [site, other] = [random.below(3), random.below(3)].map((at) => history.sites[at]) as [Site, Site]
+      const [job, plan, pay, n] = [
+        `job-${random.below(3)}`,
+        String(random.below(3)),
+        `pay-${random.below(3)}`,
+        random.below(2),
+      ]
+      const writeReceipt: Work = () => {
+        set(pay, { receipt: n })(site)
+        receipts.set(pay, (receipts.get(pay) ?? new Set<number>()).add(n))
+      }
+      const works: readonly Work[] = [
+        ...[{ mail: `m${n}` }, { plan }, { done: 'yes' }].map((fields) => set(job, fields)),
+        ...[job, `plan-${plan}`, pay].map(remove),
+        unset(job, 'owner'),
+        add(`stock-${n}`, -2),
+        writeReceipt,
+        () => (site === other ? site.restart() : n === 0 ? site.merge(other) : site.pullAll(other)),
+      ]
+      random.pick(works)(site)
+    }
+    history.healBySnapshots()
+    const found = history.agreed().map(({ rule, keys }) => `${rule} ${keys.join()}`)
+    expect(found.sort(), `seed ${seed}`).toEqual(violationsAt(history.sites[0] as Site, receipts))
+    for (const violation of found) violatedRules.add(violation.split(' ')[0])
+  }
+  expect(violatedRules.size).toBe(modelRules.length)
 })
 
 describe('effect', () => {
