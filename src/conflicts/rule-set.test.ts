@@ -239,7 +239,7 @@ describe('changing the rules', () => {
     for (let step = steps.next(); ; step = steps.next()) if (step.done === true) return step.value
   }
 
-  test.each<[RuleDeclaration, number, number]>([
+  const impacts: readonly (readonly [RuleDeclaration, flagged: number, held: number])[] = [
     [exclusive, 2, 2],
     [effect, 2, 2],
     [unique, 4, 4],
@@ -250,7 +250,9 @@ describe('changing the rules', () => {
     [{ rule: 'bound', field: 'n', max: 4 }, 1, 1],
     [{ rule: 'bound', field: 'n', prefix: 'n/', together: true, max: 7 }, 2, 2],
     [{ rule: 'unique', field: 'n' }, 0, 0],
-  ])('[M56] the preview of %j counts what declaring it then flags and holds', (rule, flagged, held) => {
+  ]
+
+  test.each(impacts)('[M56] the preview of %j counts what declaring it then flags and holds', (rule, flagged, held) => {
     const [, site] = disputed([])
     for (const n of [3, 5]) set(`n/${n}`, { n })(site)
     const vector = new Map(site.space.vector)

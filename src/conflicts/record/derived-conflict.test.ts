@@ -1,9 +1,9 @@
 /** The shape of a conflict: one for each entry, with all of its reasons, and one side for each agent. */
 import { describe, expect, test } from 'vitest'
-import { begin, clash, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
-import { limits } from '../base/limits.ts'
-import { record } from '../crdt/types/record.ts'
-import type { RuleDeclaration } from './rule-set.ts'
+import { begin, clash, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { limits } from '../../base/limits.ts'
+import { record } from '../../crdt/types/record.ts'
+import type { RuleDeclaration } from '../rule-set.ts'
 
 const exclusive: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['shipped', 'cancelled']] }
 
