@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { defaultKinds } from '../../src/conflicts/rule-set.ts'
 import { defineSpace, openNode, type SkeinNode } from '../../src/index.ts'
-import { newWrites, overwrites } from '../harness/data.ts'
+import { newWrites, overwrites, type FieldWrite } from '../harness/data.ts'
 import { exactly, spread } from '../harness/measure.ts'
 import type { Figure, Scenario, Suite } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
@@ -17,7 +17,7 @@ function processorMs(): number {
   return (user + system) / 1000
 }
 
-async function writeAll(node: SkeinNode, writes: ReturnType<typeof newWrites>): Promise<void> {
+async function writeAll(node: SkeinNode, writes: readonly Pick<FieldWrite, 'key' | 'fields'>[]): Promise<void> {
   const space = node.space('tasks')
   for (const [at, { key, fields }] of writes.entries()) {
     space.record(key).set(fields)

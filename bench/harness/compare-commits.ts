@@ -73,7 +73,7 @@ const workloads: Readonly<Record<string, Workload>> = {
     open: openWatcher,
     summarize: (costs) => percentile(costs, 0.25),
   },
-  // These use the mean, because a quartile would leave out periodic work, such as writing and closing cases.
+  // These use the mean, because a quartile would leave out periodic work, such as evaluating conflicts.
   uncontended: {
     daemons: 3,
     warmingWrites: 10_000,

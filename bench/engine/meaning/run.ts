@@ -38,7 +38,7 @@ export async function meaning(args: readonly string[]): Promise<number> {
   const key = process.env['SKEIN_CONFLICT_MODEL_KEY']
   const chat = new ChatModel({ url, model, tokensPerDay: Infinity, ...(key && { key }) }, meter, timeoutMs)
   const side = (text: string): DetectorSide => ({ key: 'note', agent: 'agent', dots: [], text })
-  /** A failed call raises no case, as in a node. */
+  /** A failed call raises no conflict, as in a node. */
   const isFlagged = async ([a, b]: Pair, label: string): Promise<boolean> => {
     try {
       const { score } = await chat.detect({ sides: [side(a), side(b)] }, AbortSignal.timeout(timeoutMs))

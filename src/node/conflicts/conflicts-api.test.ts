@@ -288,7 +288,7 @@ test('[M9] resolveAll decides the conflicts that match, and says why others stay
     problems: [
       {
         space: 's',
-        id: space.record('card/deleted').get().conflicts[0],
+        id: space.record('card/deleted').get().conflicts?.[0],
         message: expect.stringContaining('does not apply') as string,
       },
     ],

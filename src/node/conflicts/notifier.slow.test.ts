@@ -403,22 +403,24 @@ test('[M23] a resolver task ends without another call once the values in dispute
   const asked: unknown[] = []
   const changed = Promise.withResolvers<void>()
   const model = async ({ conflict }: ResolverBody): Promise<ResolverResponse> => {
-    if (asked.push(conflict.sides[0]?.values[0]?.value) > 1) return { choice: { kind: 'keep-both' }, confidence: 1 }
+    if (asked.push(conflict.sides[0]?.values[0]?.value) > 1) return { choice: { kind: 'keep-both' }, confidence: 0.1 }
     await changed.promise
     throw new Error('unavailable')
   }
-  const policies = [{ name: 'sure', resolution: 'accept', resolver: 'model' }] as const
+  const policies = [{ name: 'sure', resolution: 'accept', resolver: 'model', confidence: 0.9 }] as const
   const { nodes } = await nodePair({ rules: [], policies, conflicts: { resolvers: { model } } })
   collide(nodes, 1)
   await until(() => asked[0])
   collide(nodes, 2)
-  await expect.poll(() => Array.fromAsync(nodes[0].conflicts.list({ stage: 'resolved' })), eventually).toHaveLength(1)
+  await expect.poll(() => Array.fromAsync(nodes[0].conflicts.list({ stage: 'proposed' })), eventually).toHaveLength(1)
   changed.resolve()
   const tasks = async (): Promise<string[]> =>
-    (await nodes[0].space('s').tasks.list({ name: 'skein:resolver:model' })).tasks.map(({ state }) => state)
-  await expect.poll(tasks, { ...eventually, timeout: 15_000 }).toEqual(['done', 'done'])
+    (await nodes[0].space('s').tasks.list({ name: 'skein:resolver:model' })).tasks
+      .map(({ state, attempts }) => `${state} ${attempts.length}`)
+      .sort()
+  await expect.poll(tasks, eventually).toEqual(['done 1', 'done 2'])
   expect(asked).toEqual([expect.stringMatching(/ 1$/), expect.stringMatching(/ 2$/)])
-  expect(await Array.fromAsync(nodes[0].conflicts.list())).toEqual([])
+  expect(await Array.fromAsync(nodes[0].conflicts.list())).toMatchObject([{ rule: 'field' }])
 })
 
 test("[M23] a target is notified if the resolver's response is invalid", async () => {

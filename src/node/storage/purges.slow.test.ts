@@ -68,7 +68,7 @@ test('[PU5] a purge that arrives with the rival value leaves no conflict and no 
   receive(before)
   receive(after)
   await until(() => (space.purged('t').done.includes(node.id) ? true : undefined))
-  await until(() => (space.record('u').get().conflicts.length > 0 ? true : undefined))
+  await until(() => (space.record('u').get().conflicts?.length === 1 ? true : undefined))
   const conflicts = await Array.fromAsync(node.conflicts.list({ state: 'all' }))
   expect(JSON.stringify(conflicts)).not.toContain('secret-of-right')
   expect(conflicts.map(({ keys }) => keys)).toEqual([['u']])
