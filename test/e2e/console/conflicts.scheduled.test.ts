@@ -9,7 +9,16 @@ import { openTab, type Tab } from './browser.ts'
 import { describeInBrowser } from './suite.ts'
 
 const board = defineSpace({
-  rules: [{ rule: 'exclusive', prefix: 'order', field: 'status', values: [['sent', 'void']], decides: 'person' }],
+  rules: [
+    {
+      rule: 'exclusive',
+      prefix: 'order',
+      field: 'status',
+      values: [['sent', 'void']],
+      decides: 'person',
+      safe: 'keep-both',
+    },
+  ],
 })
 const cards = [1, 2, 3, 4, 5, 6].map((number) => `card/${number}`)
 
