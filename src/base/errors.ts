@@ -83,7 +83,7 @@ const rejectedWrites = {
     action: 'Retry shortly. If the error persists, `skein peers` shows which member has not confirmed.',
   },
   constraint_violation: {
-    meaning: "The write would violate a `unique`, `reference`, `bound` or `schema` rule on this node's replica.",
+    meaning: "The write would violate a rule on this node's replica: an invariant such as `unique`, or a step that `transition` or `exclusive` forbids.",
     action:
       'Change the write, or change both entries in one transaction. The details contain `rule`, `key` and `other`.',
   },
@@ -93,7 +93,7 @@ const rejectedWrites = {
   },
   entry_held: {
     meaning: 'An open conflict blocks writes to the entry on this node.',
-    action: 'Resolve the conflict that `conflict` names, or wait until it is closed. Then retry the write.',
+    action: 'Resolve the conflict whose id is in the details, or wait until it is closed. Then retry the write.',
   },
   type_mismatch: {
     meaning: 'The entry exists with a different type.',
@@ -178,7 +178,7 @@ const requests = {
 const work = {
   conflict_closed: {
     meaning: 'The conflict is already resolved or dismissed.',
-    action: 'Read the decision. A new one is possible only after another branch reopens the conflict.',
+    action: 'Read the decision. A new one is possible only if the conflict opens again.',
   },
   not_permitted: {
     meaning:
