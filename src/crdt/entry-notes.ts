@@ -9,6 +9,7 @@
  * | `[1, time]` | the write at that time was conditional; see `based-on.ts` |
  * | `[2, digest]` | the values that a pick kept; see `conflicts/resolve/pick.ts` |
  */
+import { none } from '../base/collections/short-lists.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
 import { pathOf, rootPath, type Path, type Sibling, type Siblings, type TypeId } from './cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
@@ -95,7 +96,7 @@ function hasLastingValue(
 export function updateNotes(change: ChangeSet): void {
   change.eachChanged((entry, writes, isCleared) => {
     if (isReservedKey(entry.key)) return
-    if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes)
+    if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes, isCleared)
     if (!writes.some(isLastingWrite) || change.cells(entry, notesType).get(rootPath).length > 0) return
     // An entry that still has values from before a concurrent deletion stays without the note.
     const isOlder = (sibling: Sibling): boolean => !change.isOwn(sibling)
@@ -114,7 +115,7 @@ export function maxNoteUpdates(entry: Entry): { readonly writes: number; readonl
   return { writes, sizeBytes }
 }
 
-function isLastingWrite({ type, value, expires }: CellWrite): boolean {
+export function isLastingWrite({ type, value, expires }: CellWrite): boolean {
   return value !== undefined && expires === 0 && notesExistence(type)
 }
 
@@ -130,22 +131,29 @@ function stagedCells(change: ChangeSet, entry: Entry): (type: TypeId) => Cells {
   return (id) => change.cells(entry, { id })
 }
 
-function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly CellWrite[]): void {
+function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly CellWrite[], isCleared: boolean): void {
   if (entry.cells(notesTypeId).empty) return
   const cellsOf = stagedCells(change, entry)
   const types = change.types(entry)
-  const isEmptied = ({ type, path }: CellWrite, note: Path): boolean =>
-    cellsOf(type).get(path).length === 0 && keptNotePath(type, path) === note
+  const replacesLastingValue = ({ type, path }: CellWrite): boolean =>
+    entry
+      .cells(type)
+      .get(path)
+      .some(({ expires }) => expires === 0)
+  let emptied: ReadonlySet<Path> | undefined
+  const isEmptied = (note: Path): boolean => {
+    emptied ??= new Set(
+      writes.flatMap(({ type, path }) => (cellsOf(type).get(path).length === 0 ? keptNotePath(type, path) : none)),
+    )
+    return emptied.has(note)
+  }
   const isObsolete = (path: Path): boolean => {
     if (types.length === 0) return true
     // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
-    if (path === rootPath) return !hasLastingValue(types, cellsOf) && !writes.some(isPick)
+    if (path === rootPath)
+      return (isCleared || writes.some(replacesLastingValue)) && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
     // A kept value must not be restored after its field was removed.
-    return (
-      isNoteOf('kept', path) &&
-      writes.some((write) => isEmptied(write, path)) &&
-      !change.wrote(entry, notesTypeId, path)
-    )
+    return isNoteOf('kept', path) && !change.wrote(entry, notesTypeId, path) && isEmptied(path)
   }
   for (const [path] of [...cellsOf(notesTypeId).all()]) if (isObsolete(path)) writeNote(change, entry, path, undefined)
 }

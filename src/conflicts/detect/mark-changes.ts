@@ -39,7 +39,7 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
 
 type Written = Pick<CellWrite, 'type' | 'path' | 'value'>
 
-function markCell(rows: ConflictRows, entry: StoredEntry, written: Written | undefined): void {
+function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined): void {
   const { key } = entry
   if (isSystemKey(key)) return
   rows.changed(key)

@@ -43,6 +43,14 @@ export interface Side {
 
 export const deletionSide: Side = { name: 'deletion', agent: undefined, values: none }
 
+const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
+
+/** Reports whether a value is one of a side's, in constant time. */
+export function isOnSide(side: Side, value: Witness): boolean {
+  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(dotName)))
+  return value.agent === side.agent && writesOfSides.get(side)?.has(dotName(value)) === true
+}
+
 /** Marks that identify an incident. One that still has any of them is the same incident. Untuned. */
 const maxMarks = 16
 

@@ -30,7 +30,7 @@ import { register } from '../../crdt/types/register.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Dispute, Reason, Witness } from '../rules/finding.ts'
-import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
+import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { ConflictRecordWriter, recordPath } from '../record/conflict-record.ts'
 import { deletion } from '../rules/deletion.ts'
 import { fieldNamesOf } from '../rules/delta-edits.ts'
@@ -49,9 +49,8 @@ function split(
   { values }: Dispute,
   side: Side,
 ): { readonly kept: readonly Witness[]; readonly lost: readonly Witness[] } {
-  const [kept, others] = [true, false].map((isOwn) =>
-    values.filter((value) => (value.agent === side.agent && hasDot(side.values, value)) === isOwn),
-  ) as [Witness[], Witness[]]
+  const kept = values.filter((value) => isOnSide(side, value))
+  const others = values.filter((value) => !isOnSide(side, value))
   const hides = (outer: Witness, inner: Witness): boolean => !isObjectMarker(outer) && encloses(outer.path, inner.path)
   const collides = (other: Witness): boolean =>
     kept.some((own) => own.path === other.path || hides(own, other) || hides(other, own))
@@ -67,8 +66,7 @@ function encloses(outer: Path, inner: Path): boolean {
 export function canPick(conflict: DerivedConflict, side: Side): boolean {
   if (conflict.state === 'closed') return false
   const isPickable = ({ rule: { kind }, witnesses }: Reason): boolean =>
-    [deletion, doubleClaim, textOverlap].some((each) => each === kind) &&
-    witnesses.some((each) => hasDot(side.values, each))
+    [deletion, doubleClaim, textOverlap].some((each) => each === kind) && witnesses.some((each) => isOnSide(side, each))
   if (side === deletionSide || conflict.reasons.some(isPickable)) return true
   return conflict.disputes.some((dispute) => split(dispute, side).lost.length > 0)
 }

@@ -4,8 +4,9 @@ import { equalBytes } from '../../base/encoding/bytes.ts'
 import { conditionalWrites, type ConditionalWrite, type Premise } from '../../crdt/based-on.ts'
 import { hasDot, rootPath, sameDot, type Path, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
-import { isDeletedAndUpdated } from '../../crdt/entry-notes.ts'
+import { isDeletedAndUpdated, isLastingWrite } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { hasNestedFields, isUncontested, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
@@ -51,11 +52,14 @@ export class EntryState {
  * A cheap test of whether a change may have given an entry rival values, or left it deleted and updated. `changed` is
  * the cell that was written; without it, all cells are examined.
  */
-export function mayBeContested(entry: StoredEntry, changed?: Pick<CellWrite, 'type' | 'path'>): boolean {
+export function mayBeContested(entry: StoredEntry, changed?: CellWrite): boolean {
   const types = entry.types()
   const [type] = types
   if (type === undefined) return false
-  if (types.length > 1 || isDeletedAndUpdated(entry)) return true
+  // Only a lasting value or the loss of a note leaves an entry deleted and updated. Testing after any other write would
+  // read every field of a record whose values all expire.
+  const mayLackNote = changed === undefined || changed.type === notesTypeId || isLastingWrite(changed)
+  if (types.length > 1 || (mayLackNote && isDeletedAndUpdated(entry))) return true
   if (type === register.id) return entry.cells(type).get(rootPath).length > 1
   if (type !== record.id) return false
   const cells = entry.cells(type)
