@@ -2,15 +2,16 @@
 import { none } from '../../base/collections/short-lists.ts'
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { conditionalWrites, type ConditionalWrite, type Premise } from '../../crdt/based-on.ts'
-import { hasDot, rootPath, sameDot, type Path, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot, rootPath, sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { isDeletedAndUpdated, isLastingWrite } from '../../crdt/entry-notes.ts'
+import { summarizeEntry } from '../../crdt/entry-summary.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import { hasNestedFields, isUncontested, record } from '../../crdt/types/record.ts'
+import { contestedCells, hasNestedFields, isUncontested, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { covers } from '../../crdt/version-vector.ts'
+import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
 import { fieldNamesOf, isReservedField } from './delta-edits.ts'
@@ -70,9 +71,12 @@ export function mayBeContested(entry: StoredEntry, changed?: CellWrite): boolean
 
 /** Returns the live values of one type, in path order. Of the encoded edits of a document it gives only the size. */
 export function liveValues(entry: Entry, type: TypeId): Witness[] {
-  const { key } = entry
+  return valuesIn(entry.key, type, entry.cells(type).all())
+}
+
+function valuesIn(key: string, type: TypeId, cells: Iterable<readonly [Path, Siblings]>): Witness[] {
   const readable = (witness: Witness): Witness => (typeOf(type)?.isDocument === true ? withoutValue(witness) : witness)
-  return Array.from(entry.cells(type).all()).flatMap(([path, siblings]) =>
+  return Array.from(cells).flatMap(([path, siblings]) =>
     isReservedField({ type, path })
       ? none
       : siblings.map((sibling) => readable(witnessOf({ key, type, path }, sibling))),
@@ -92,7 +96,8 @@ function disputesOf(entry: Entry, conditional: readonly ConditionalWrite[]): Dis
   }
   return [record.id, register.id].flatMap((type) => {
     if (!entry.types().includes(type)) return none
-    return [...groupByField(liveValues(entry, type))].flatMap(([path, values]) =>
+    const cells = type === record.id ? contestedCells(entry.cells(type)) : entry.cells(type).all()
+    return [...groupByField(valuesIn(entry.key, type, cells))].flatMap(([path, values]) =>
       values.length > 1 && areRivals(values) ? [{ key: entry.key, type, path, values: values.sort(byTime) }] : none,
     )
   })
@@ -138,6 +143,10 @@ function stalePremisesOf(
   return premises.flatMap((premise) => {
     if (!isUserKey(premise.key) || premise.key === entry.key) return none
     const read = entryOf(premise.key)
+    // The writer's own node would have rejected the write, so only the values of other origins can have been missed.
+    const isRead = ([origin, seq]: readonly [OriginId, number]): boolean =>
+      origin === note.origin || covers(premise.read, { origin, seq })
+    if ([...summarizeEntry(read).heads].every(isRead)) return none
     const missed = read
       .types()
       .flatMap((type) => liveValues(read, type))

@@ -414,6 +414,18 @@ export function isUncontested(cells: Cells, path: Path): boolean {
   return isMarker(only) || !hasAny(pathsBelow(cells, path))
 }
 
+/** Returns the cells that have several values, or a value that hides the fields below it, and those fields. */
+export function contestedCells(cells: Cells): readonly (readonly [Path, Siblings])[] {
+  const all = [...cells.all()]
+  const maxDepth = all.reduce((max, [path]) => Math.max(max, depthOf(path)), 0)
+  const hidden = new Set<Path>()
+  return all.filter(([path, siblings]) => {
+    const below = depthOf(path) < maxDepth && !siblings.every(isMarker) ? [...pathsBelow(cells, path)] : noPaths
+    for (const other of below) hidden.add(other)
+    return siblings.length > 1 || below.length > 0 || hidden.has(path)
+  })
+}
+
 export const record: CrdtType<Fields> = {
   id: 2,
   name: 'record',
