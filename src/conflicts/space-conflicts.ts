@@ -341,7 +341,7 @@ export class SpaceConflicts {
     if (transition !== undefined && transition.kind !== 'closed') return this.#report(transition, nowMs)
     const by = this.deciderOf(agent)
     this.#config.event({ ...this.#describe(decided), change: 'closed', local: own, by, waitedMs: nowMs - sinceMs })
-    this.#resumePolicies(decided.keys)
+    if (decided.decides === 'person') this.#resumePolicies(decided.keys)
   }
 
   /** Checks the other conflicts on these entries again, whose policies may have waited for a person. */
@@ -372,7 +372,8 @@ export class SpaceConflicts {
       const about = { space: space.name, id, rule, severity, keys, ...(escalationReason && { escalationReason }) }
       this.#config.event({ ...about, change: 'closed', local: false, waitedMs: nowMs - sinceMs })
       jobs.examine(space, id)
-      return this.#resumePolicies(keys)
+      if (label.needsPerson) this.#resumePolicies(keys)
+      return
     }
     const { kind, conflict } = transition
     const { id, rule, severity, keys, marks } = conflict

@@ -209,9 +209,15 @@ export class ConflictIndex implements IndexObserver {
   }
 
   #labelOf(conflict: DerivedConflict): ConflictLabel {
-    const { rule, severity, safe } = conflict
-    const label = { rule: rule.name, severity, isHeld: safe === 'hold', escalationReason: escalationReasonOf(conflict) }
-    const name = `${label.rule} ${severity} ${safe} ${label.escalationReason}`
+    const { rule, severity, safe, decides } = conflict
+    const label = {
+      rule: rule.name,
+      severity,
+      isHeld: safe === 'hold',
+      needsPerson: decides === 'person',
+      escalationReason: escalationReasonOf(conflict),
+    }
+    const name = `${label.rule} ${severity} ${safe} ${decides} ${label.escalationReason}`
     if (!this.#labels.has(name)) this.#labels.set(name, label)
     return this.#labels.get(name) as ConflictLabel
   }

@@ -24,6 +24,7 @@ export interface ConflictLabel {
   readonly rule: string
   readonly severity: Severity
   readonly isHeld: boolean
+  readonly needsPerson: boolean
   /** Why a task was escalated. Undefined for other conflicts. */
   readonly escalationReason: string | undefined
 }

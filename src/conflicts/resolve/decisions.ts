@@ -102,7 +102,7 @@ export class Decisions {
   /** Returns the rule of another open conflict that requires a person, and that this choice could end. */
   #reservingRule(conflict: DerivedConflict, { kind }: Choice): string | undefined {
     if (kind !== 'pick' && kind !== 'write') return undefined
-    const others = conflict.keys.flatMap((key) => this.#index.conflictsOn(key))
+    const others = conflict.keys.flatMap((key) => this.#index.conflictsOn(key, ({ needsPerson }) => needsPerson))
     return others.find(({ id, decides }) => id !== conflict.id && decides === 'person')?.rule.name
   }
 
