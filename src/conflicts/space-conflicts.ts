@@ -218,9 +218,12 @@ export class SpaceConflicts {
   }
 
   #hasMaxCollisions(key: string): boolean {
-    return (
-      this.#recordOfEntry(key).list('found').length + (this.#collisions.get(key)?.length ?? 0) >= limits.conflictWrites
-    )
+    const room = limits.conflictWrites - (this.#collisions.get(key)?.length ?? 0)
+    const stored = this.#recordOfEntry(key)
+    if (stored.list('found').length < room) return false
+    // A record also holds collisions that no longer count, such as those of a text that was deleted since.
+    const open = this.index.open(stored.id)?.reasons ?? none
+    return open.filter(({ rule }) => rule.kind.edits !== undefined).length >= room
   }
 
   /** Call this when a snapshot has changed an entry. `seen` is what this node had before, unless it repaired the entry. */

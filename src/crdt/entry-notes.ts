@@ -67,6 +67,12 @@ export function hasExistenceNote(entry: Entry): boolean {
   return entry.cells(notesTypeId).get(rootPath).length > 0
 }
 
+/** Reports whether the entry was created after this hybrid time, as it is if it was deleted and created again since. */
+export function wasCreatedAfter(entry: Entry, time: number): boolean {
+  const notes = entry.cells(notesTypeId).get(rootPath)
+  return notes.length > 0 && notes.every((note) => note.time > time)
+}
+
 /**
  * Reports whether the entry was deleted concurrently with an update: the update's values are live, but the note of the
  * entry's creation is gone. Values with a time to live do not count, because the note would have to expire with them.

@@ -3,6 +3,7 @@ import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { isReservedKey, taskPrefix } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import { wasCreatedAfter } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
@@ -130,8 +131,10 @@ export class Evaluator {
     )
     // Other types compact or accumulate their writes, so only a deletion shows that one has no effect any more.
     const isLive = (witness: Witness): boolean => {
-      const cells = this.#space.entry(witness.key).cells(witness.type)
-      return typeOf(witness.type)?.overwrites === true ? hasDot(cells.get(witness.path), witness) : !cells.empty
+      const entry = this.#space.entry(witness.key)
+      const cells = entry.cells(witness.type)
+      if (typeOf(witness.type)?.overwrites === true) return hasDot(cells.get(witness.path), witness)
+      return !cells.empty && !wasCreatedAfter(entry, witness.time)
     }
     const liveWrites = new Set(reason.witnesses.filter(isLive).map(dotName))
     return rule !== undefined && liveWrites.size > 1 ? [{ ...reason, rule }] : none
