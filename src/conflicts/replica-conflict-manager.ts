@@ -31,7 +31,7 @@ export interface ConflictsConfig {
   requestWork(event: ConflictWorkEvent): void
   /** Retention period of the audit log. By default the newest lines are kept, regardless of age. */
   readonly auditMs?: number | undefined
-  /** Called when declared rules lose to another rule set. */
+  /** Called when declared rules lose to another rule set, and when picked values cannot be written back. */
   failed?(error: SkeinError): void
 }
 

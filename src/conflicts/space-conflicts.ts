@@ -414,9 +414,11 @@ export class SpaceConflicts {
   }
 
   #refresh(row: ConflictRow, wallMs: number): Transition | undefined {
+    // This comes first, because it takes the row off the queue even if a corrupt entry makes it throw.
+    const transition = this.index.refresh(row, wallMs)
     const [kind, key] = row.subject
     if (kind === 'entry' && crossedPicks(this.space.entry(key)).length > 0) this.#crossed.add(key)
-    return this.index.refresh(row, wallMs)
+    return transition
   }
 
   /** Every node that finds a collision records it. They all write the same cells. */
@@ -445,7 +447,9 @@ export class SpaceConflicts {
         const isLive = this.#config.livePeers(space).some((peer) => pick.origin.startsWith(peer))
         if (isLive || !this.#isInCharge) continue
       }
-      undoCrossedPicks(replica, space, key, nowMs)
+      const rejection = tryWrite(() => undoCrossedPicks(replica, space, key, nowMs))
+      if (rejection?.retryable === true) throw rejection
+      if (rejection !== undefined) this.#config.failed?.(rejection)
       this.#crossed.delete(key)
     }
   }

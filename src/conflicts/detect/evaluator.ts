@@ -121,8 +121,11 @@ export class Evaluator {
     }
   }
 
-  /** Returns a recorded finding under the rule that is now in force, or nothing if that rule or its cause is gone. */
-  #ifStillValid(reason: Reason): readonly Reason[] {
+  /**
+   * Returns a recorded finding under the rule that is now in force, or nothing if that rule or its cause is gone. Only
+   * the state can show a dispute, whatever a peer has recorded.
+   */
+  #ifStillValid({ dispute: _, ...reason }: Reason): readonly Reason[] {
     const { name, kind } = reason.rule
     if (builtInKinds.includes(kind)) return [reason]
     const keys = keysOf([reason])
