@@ -506,7 +506,7 @@ export class Machine {
     return this.#unpersisted.awaitsDisk || this.#sync.durability.isReportPending
   }
 
-  /** Whether anti-entropy or a burst of conflicts is blocked until a batch is stored. */
+  /** Whether anti-entropy is blocked until a batch is stored. */
   get awaitsStore(): boolean {
     return this.#sync.awaitsStore
   }
