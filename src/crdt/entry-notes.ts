@@ -157,7 +157,9 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
     if (types.length === 0) return true
     // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
     if (path === rootPath)
-      return (isCleared || writes.some(replacesLastingValue)) && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
+      return (
+        (isCleared || writes.some(replacesLastingValue)) && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
+      )
     // A kept value must not be restored after its field was removed.
     return isNoteOf('kept', path) && !change.wrote(entry, notesTypeId, path) && isEmptied(path)
   }

@@ -149,3 +149,32 @@ test('a logged delta that the snapshot lacks is applied again under its own dot,
   expect(space.vector.get(bystander.origin)).toBe(1)
   expect(space.entry('k').siblings()).toContainEqual(expect.objectContaining(unrelated))
 })
+
+test('a record whose creation is rewritten does not look deleted, although another node has updated it', () => {
+  const epoch = '9'.repeat(16)
+  const open = (node: string, more = {}): Replica => openReplica(new MapRows(), node.repeat(16), more)
+  const [loser, winner, writer, there] = [open('a', { epoch }), open('a', { epoch }), open('b'), open('d')]
+  const rows = new MapRows()
+  const here = openReplica(rows, 'c'.repeat(16))
+  const write = (replica: Replica, fields: object): Dot => {
+    const from = replica.open('s')
+    const { dot } = replica.transact(from, { nowMs, agent: 'a', reason: undefined }, (change) =>
+      change.run(from.entry('card'), record, requireOperation(record, 'set'), { fields }),
+    )
+    return dot as Dot
+  }
+  give(put(loser, 0), loser, here, writer)
+  give(write(loser, { title: 'x' }), loser, here, writer)
+  give(write(writer, { owner: 'y' }), writer, here)
+  commit(here, rows)
+  give(put(winner, 1), winner, there)
+  const link = there.open('s').history.log(winner.origin).chainHashAt(1) as Uint8Array
+  there.close(there.open('s'), winner.origin, { seq: 1, at: 1, link }, nowMs)
+  const { positions } = there.open('s').state()
+  const space = here.open('s')
+  space.staging = new SnapshotStaging(space.number)
+  const snapshot = { positions, ranges: new LeafRanges(new Uint8Array(0)), lastKeys: [], keys: new Set(['card']) }
+  recoverFromFork(here, space, snapshot, nowMs)
+  expect(record.read(space.entry('card').cells(record.id)).value).toEqual({ title: 'x', owner: 'y' })
+  expect(hasExistenceNote(space.entry('card'))).toBe(true)
+})

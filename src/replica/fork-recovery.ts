@@ -21,7 +21,8 @@
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { cellKey } from '../crdt/change-set.ts'
-import { hasDot, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
+import { hasDot, rootPath, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
+import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import { bytesToWrite, decodeDelta, type Delta } from '../crdt/delta.ts'
 import { maxNoteUpdates } from '../crdt/entry-notes.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
@@ -256,7 +257,8 @@ function rescue(
   for (const { key, name, sibling } of lost) {
     const live = space.entry(key).at(name)
     if (live.some(({ value }) => equalBytes(value, sibling.value))) continue
-    if (isCopied(name.charCodeAt(0))) cellAt(key, name).value = sibling
+    // Without the note of its creation, an entry that another origin has updated would look deleted.
+    if (isCopied(name.charCodeAt(0)) || name === cellKey(notesTypeId, rootPath)) cellAt(key, name).value = sibling
   }
   for (const { delta, seen } of losing) {
     for (const { key, type, path, supersedes } of delta.writes) {
