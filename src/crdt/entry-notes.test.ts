@@ -5,6 +5,7 @@ import { openNode } from '../node/open/open.ts'
 import type { StoredEntry } from '../replica/entry.ts'
 import type { Replica } from '../replica/replica.ts'
 import { listPrefixes } from '../service/entries/prefixes.ts'
+import { pathOf } from './cell-model-and-merge.ts'
 import type { ChangeSet } from './change-set.ts'
 import { notesTypeId } from './crdt-type-interface.ts'
 import {
@@ -13,7 +14,7 @@ import {
   listNotes,
   maxNoteUpdates,
   noteExistence,
-  notePath,
+  keptNotePath,
   writeNote,
 } from './entry-notes.ts'
 import { requireOperation, requireType, typeOf } from './types/all-types.ts'
@@ -31,7 +32,8 @@ function operation(typeName: string, name: string, args: Arguments, ttlMs?: numb
 const set = (fields: object, ttlMs?: number): Edit => operation('record', 'set', { fields }, ttlMs)
 const unset = (field: string): Edit => operation('record', 'unset', { paths: [field] })
 const remove: Edit = (change, entry) => change.delete(entry, typeOf)
-const keep: Edit = (change, entry) => writeNote(change, entry, notePath('kept', 'digest'), new Uint8Array([0xc0]))
+const keep: Edit = (change, entry) =>
+  writeNote(change, entry, keptNotePath(requireType('record').id, pathOf(['x'])), new Uint8Array([0xc0]))
 
 /** A replica with one entry, whose deltas reach another replica only through `sendTo`. */
 class Side {
