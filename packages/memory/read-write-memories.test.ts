@@ -112,8 +112,8 @@ test('concurrent writes keep all facts, a removal wins over a repeated add, and 
   await it.connect()
   const conflicts = async (): Promise<readonly string[]> =>
     (await Array.fromAsync(here.node.conflicts.list(), ({ rule, keys }) => `${rule} ${keys[0]?.split('//')[0]}`)).sort()
-  // The default rules cover memories, so they report that one agent removed a fact while another stated it.
-  await expect.poll(conflicts).toEqual(['corrections memory/eve', 'delete memory/ada'])
+  // A removal writes a tombstone, which wins over the repeated add without a conflict.
+  await expect.poll(conflicts).toEqual(['corrections memory/eve'])
   for (const { request } of it.nodes) {
     await expect.poll(() => texts(request, 'customer')).toEqual(agents)
     expect(await texts(request, 'ada')).toEqual([])
