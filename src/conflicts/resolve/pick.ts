@@ -11,6 +11,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList, isNonNegativeInteger } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
+import { noteConditionalWrites } from '../../crdt/based-on.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
 import {
   hasDot,
@@ -149,6 +150,8 @@ export function undoCrossedPicks(replica: Replica, space: Space, key: string, no
       replica.transact(space, { nowMs, agent, reason, rescues: true }, (change) => {
         const entry = space.entry(key)
         change.repair(entry, cellKey(type, path), noSiblings, value, expires)
+        // As conditional writes, the values are in conflict again even if they are equal.
+        noteConditionalWrites(change, { [key]: '' }, (other) => space.entry(other))
         if (entry.cells(notesTypeId).get(note).length > 0) writeNote(change, entry, note, undefined)
         new ConflictRecordWriter(change, space, ['entry', key], [key]).put(recordPath('restored', change.time), true)
       })
