@@ -56,3 +56,19 @@ test.each([
   history.heal()
   expect(third.only().rule).toBe('reserved')
 })
+
+test.each([1, 2])('opposite picks of 1 and %i undo a concurrent removal of the field, but never silently', (amount) => {
+  const history = new History(3)
+  const [first, second, third] = history.sites as [Site, Site, Site]
+  set('k', { amount: 0, name: 'x' })(first)
+  history.heal()
+  first.writeBasedOn(['k'], 'k', { amount: 1 })
+  second.writeBasedOn(['k'], 'k', { amount })
+  history.heal()
+  first.pick('agent-a')
+  second.pick('agent-b')
+  third.write('k', record, 'unset', { paths: ['amount'] })
+  history.heal()
+  expect(third.read('k', record)).toEqual({ amount, name: 'x' })
+  expect(third.only()).toMatchObject({ kind: 'field', contradictory: true })
+})
