@@ -10,14 +10,13 @@ import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { keptNotePath, notePath } from '../../crdt/entry-notes.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
-import { prefixRange } from '../../replica/row-keys.ts'
 import { recordType } from '../record/conflict-record.ts'
 import { recordKey } from '../system-keys.ts'
-import { conflictRowPrefix } from './conflict-rows.ts'
+import { conflictRowRanges } from '../replica-conflict-manager.ts'
 
 function storedRows(site: Site): number {
   site.commit()
-  return site.rows.list(prefixRange(conflictRowPrefix)).length
+  return conflictRowRanges.flatMap((range) => site.rows.list(range)).length
 }
 
 test('[M8] opening and ending a conflict replicates nothing, and leaves no row', () => {
