@@ -160,7 +160,7 @@ export type { KeyStatus, RotateOptions } from './node/fleet/fleet-keys.ts'
 export { newFleetKey } from './node/security/fleet-key.ts'
 
 // Tasks, claims, and JSON Lines export
-export type { BasedOn, Versions } from './base/based-on-validation.ts'
+export type { BasedOn, EntryVersions } from './base/based-on-validation.ts'
 export type {
   AttemptWriteOptions,
   NextOptions,

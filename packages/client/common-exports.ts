@@ -38,7 +38,7 @@ export type {
   TaskQueue,
   AttemptWriteOptions,
   BasedOn,
-  Versions,
+  EntryVersions,
   TaskView,
   TextUndoOptions,
   WatchOptions as ClientWatchOptions,

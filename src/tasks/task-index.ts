@@ -119,7 +119,7 @@ type Queues = Map<number, readonly Map<string, number>[]>
 /**
  * For each task name, the version that a worker implements. The worker skips tasks that began under a higher version.
  */
-export type EntryVersions = Readonly<Record<string, number>>
+export type Versions = Readonly<Record<string, number>>
 
 /** Ready tasks of one name that no worker has taken for a long time. */
 export interface UntakenTasks {
@@ -418,7 +418,7 @@ export class TaskIndex {
   }
 
   /** Reports whether a worker with these versions may work on the task. */
-  isFor(key: string, versions: EntryVersions = {}): boolean {
+  isFor(key: string, versions: Versions = {}): boolean {
     return (this.#rows.get(key)?.version ?? 0) <= (versions[taskName(key)] ?? Infinity)
   }
 
@@ -426,7 +426,7 @@ export class TaskIndex {
    * Returns a task that could run now, but that this node is still leaving to the nodes ahead of it in rendezvous
    * order. It is used for a worker that asks for a task without waiting.
    */
-  nextOffered(names: readonly string[], versions: EntryVersions = {}): string | undefined {
+  nextOffered(names: readonly string[], versions: Versions = {}): string | undefined {
     const isEligible = (key: string): boolean => names.includes(taskName(key)) && this.isFor(key, versions)
     return [...this.#offered].find(isEligible)
   }
@@ -448,12 +448,12 @@ export class TaskIndex {
   }
 
   /** Reports whether a task of this name is ready that a worker with these versions may take. */
-  has(name: string, versions: EntryVersions = {}): boolean {
+  has(name: string, versions: Versions = {}): boolean {
     return this.#queuesUpTo(name, versions[name]).some((queues) => queues.some(({ size }) => size > 0))
   }
 
   /** Returns the task to take next. It stays in its queue until its record changes. */
-  next(names: readonly string[], versions: EntryVersions = {}): string | undefined {
+  next(names: readonly string[], versions: Versions = {}): string | undefined {
     this.#pickCount += 1
     const isFair = this.#pickCount % fairEvery === 0
     let best: { readonly key: string; readonly rank: number; readonly sinceMs: number } | undefined

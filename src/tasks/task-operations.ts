@@ -1,7 +1,7 @@
 /** The task operations of a space, shared by embedded nodes and remote clients. */
-import type { EntryVersions as EntryVersions } from '../base/based-on-validation.ts'
+import type { EntryVersions } from '../base/based-on-validation.ts'
 import type { Value } from '../base/encoding/value.ts'
-import type { EntryVersions } from './task-index.ts'
+import type { Versions } from './task-index.ts'
 import { jsonValue, listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../base/schema.ts'
 import { workerRequirements, taskId, type WorkerRequirements, type NewTask } from './task-spec.ts'
 import { attemptSchema, type TaskKind, type TaskState, type TaskView } from './task-view.ts'
@@ -19,7 +19,7 @@ export interface NextOptions {
   /**
    * For each task name, the version that the worker implements. Tasks that began under a higher version are skipped.
    */
-  readonly versions?: EntryVersions
+  readonly versions?: Versions
   /** A random request id. If the response is lost, a retry with the same id gets the same response. */
   readonly request?: string
   /** The worker runs in a different process from the node, and may outlive it. Always true for a client. */

@@ -35,7 +35,7 @@ const maxPassageLength = 65_536
 
 const passageSide = object({
   agent: string,
-  dots: { ...listOf(dot), description: "This writer's conflicting edits, oldest first. Pass one to `pick`." },
+  dots: { ...listOf(dot), description: "This writer's conflicting edits, oldest first." },
   text: { ...string, description: "The passage with this writer's edits, but without those of the other writers." },
   inserted: string,
   deleted: string,
