@@ -52,6 +52,7 @@ import { actionTasks } from './resolve/external-tasks.ts'
 import { crossedPicks, lastCrossedPick, undoCrossedPicks } from './resolve/pick.ts'
 import { ConflictRetention } from './resolve/retention.ts'
 import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
+import { nestable } from './rules/delta-edits.ts'
 import { watches, type ConflictRule } from './rules/rule-interface.ts'
 import { ruleView, sawUpTo } from './rules/space-view.ts'
 import { question } from './rules/task-escalation.ts'
@@ -335,7 +336,9 @@ export class SpaceConflicts {
     const decided = this.index.asDecided(id, (other) => sameDot(other, decision))
     if (decided === undefined) return
     const task = decided.rule.kind === question ? { task: idOfTask(decided.subject[1]) } : {}
-    const details = { ...choiceValue(choice), keys: decided.keys, resolves: decided.marks, ...task }
+    // A value that is nested too deeply for the audit log must not keep its decision out of it.
+    const chosen = Object.entries(choiceValue(choice)).map(([name, value]) => [name, nestable(value)] as const)
+    const details = { ...Object.fromEntries(chosen), keys: decided.keys, resolves: decided.marks, ...task }
     const fact = { id, rule: decided.rule.name, agent, reason, revision, dot: dotName(decision), details }
     this.#audit({ what: 'closed', ...fact }, nowMs)
     const row = this.index.rows.get(id)
