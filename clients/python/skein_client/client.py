@@ -464,7 +464,8 @@ class Conflicts:
         """
         Resolves the open conflicts of a space that match the filters. The kind of `choice` is `pick` with a `side`,
         `keep-first`, `keep-last`, `keep-both` or `dismiss`. Returns the counts `resolved` and `remaining`, and the
-        `problems` that keep the first of the remaining conflicts open.
+        `problems` that keep the first of the remaining conflicts open. If a lost response makes the client repeat the
+        request, `resolved` counts only the decisions of the repetition.
         """
         body = omit_none(space=space, choice=choice, reason=reason, prefix=prefix, rule=rule, severity=severity)
         result: dict[str, Any] = self._nodes.write(space, path("conflicts", "resolve"), body, wait_ms=_BULK_WAIT_MS)

@@ -294,7 +294,10 @@ class Work(unittest.TestCase):
             space.set(key, {"text": "Deploy on Friday."})
             client.conflicts.report("fleet", [key], "Friday is within the freeze")
         result = client.conflicts.resolve_all("fleet", {"kind": "dismiss"}, "the freeze is over", prefix="bulk/")
-        self.assertEqual(result, {"resolved": 2, "remaining": 0, "problems": []})
+        # If the response is lost, the repeated request finds nothing left to resolve.
+        self.assertIn(result, [{"resolved": count, "remaining": 0, "problems": []} for count in (2, 0)])
+        closed = [item["keys"] for item in client.conflicts.list("fleet", state="closed")]
+        self.assertEqual(sorted(keys for keys in closed if keys[0].startswith("bulk/")), [["bulk/1"], ["bulk/2"]])
 
     def test_the_provider_is_queried_before_an_effect_is_retried(self) -> None:
         calls = []
