@@ -202,7 +202,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'UnreachableSeed',
     'Value',
     'VerifyResult',
-    'Versions',
+    'EntryVersions',
     'Watch',
     'WatchEvent',
     'WatchGap',

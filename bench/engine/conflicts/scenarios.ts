@@ -272,6 +272,12 @@ const groups: readonly Group[] = [
   },
   {
     rules: [{ rule: 'stale' }],
+    setup: [acquire('job')],
+    contradictions: [['work that names its claim, after a takeover', takeOver, [derive('result', 'job')]]],
+    harmless: [['work that names its claim, before a takeover', [derive('result', 'job')], takeOver]],
+  },
+  {
+    rules: [{ rule: 'stale' }],
     setup: [status('open'), set('customer', { name: 'Ada' })],
     contradictions: [
       ['the input was changed', [order({ status: 'void', total: 0 })], [derive('invoice', 'order')]],
