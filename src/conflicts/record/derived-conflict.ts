@@ -153,7 +153,7 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
     for (const [agent, own] of Map.groupBy(values, (value) => value.agent)) {
       // Copies of one value, which several nodes may have restored, are no contradiction.
       const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
-      if (dispute !== undefined && !differs) continue
+      if (dispute !== undefined && !differs && hasSeveralAgents) continue
       const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
       const sharesOrigin =
         dispute !== undefined && new Set(own.map(({ origin, path }) => origin + path)).size < own.length

@@ -27,10 +27,12 @@ export function findDoubleClaim(entry: Entry): readonly Finding[] {
   return witnesses.length === 0 ? none : [{ witnesses }]
 }
 
+const guardPatterns = [/^(?:lock|claim|lease)s?[/:](.+)$/s, /^(.+)[/:](?:lock|claim|lease)$/s]
+
 /**
- * Returns the keys of the entries that a claim may guard: its own key without the first or the last segment. A conflict
- * over `lock/card/7` or `card/7/lock` is part of the conflict of `card/7`, if that has one.
+ * Returns the keys of the entries that a claim guards, by its name. A conflict over `lock/card/7` or `card/7/lock` is
+ * part of the conflict of `card/7`, if that has one.
  */
 export function guardedKeys(key: string): readonly string[] {
-  return [/^[^/:]*[/:](.+)$/s.exec(key)?.[1], /^(.+)[/:][^/:]*$/s.exec(key)?.[1]].filter(isUserKey)
+  return guardPatterns.map((pattern) => pattern.exec(key)?.[1]).filter(isUserKey)
 }

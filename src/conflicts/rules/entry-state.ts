@@ -84,15 +84,15 @@ function valuesIn(key: string, type: TypeId, cells: Iterable<readonly [Path, Sib
 }
 
 /**
- * Equal values are rivals too if two agents wrote them conditionally. Both then built on one read, as when each adds 1
- * to the number that it read.
+ * Equal values are rivals too if they were written conditionally. Both then built on one read, as when each adds 1 to
+ * the number that it read. That holds for one agent name on two nodes too, which may be two copies of a worker.
  */
 function disputesOf(entry: Entry, conditional: readonly ConditionalWrite[]): Dispute[] {
   const notes = conditional.map(({ note }) => note)
   const areRivals = (values: readonly Witness[]): boolean => {
     const [first] = values as [Witness]
     if (values.some(({ path, value }) => path !== first.path || !isSameValue(value, first.value))) return true
-    return new Set(values.filter((value) => hasDot(notes, value)).map(({ agent }) => agent)).size > 1
+    return values.filter((value) => hasDot(notes, value)).length > 1
   }
   return [record.id, register.id].flatMap((type) => {
     if (!entry.types().includes(type)) return none
