@@ -186,11 +186,10 @@ export class DisputingAgents {
     const earlier = this.#shown.findLast(({ id }) => id === current.id)
     this.#shown.push(current)
     const isProposal = random.below(4) === 0
-    const conflict = !isProposal && random.below(4) === 0 ? (earlier ?? current) : current
-    const { id, revision } = conflict
-    const choice = someChoice(conflict, random)
+    const { id, revision } = !isProposal && random.below(4) === 0 ? (earlier ?? current) : current
+    const choice = someChoice(current, random)
     const agent = isProposal ? 'resolver:model' : pick(random, [person, person, 'ann'])
-    this.last = `${agent} ${isProposal ? 'proposes' : 'decides'} ${JSON.stringify(choice)} on "${conflict.summary}"`
+    this.last = `${agent} ${isProposal ? 'proposes' : 'decides'} ${JSON.stringify(choice)} on "${current.summary}"`
     const author = { agent, reason: 'by chance', nowMs: node.nowMs() }
     if (!isProposal) return decisions.resolve(id, { ...author, choice, revision }, author.nowMs)
     const signature = index.open(id)?.signature ?? ''
