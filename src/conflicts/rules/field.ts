@@ -50,6 +50,6 @@ function rivalTypes(entry: Entry): Finding {
   return {
     witnesses: entry.types().flatMap((type) => liveValues(entry, type).sort(byTime).slice(-1)),
     keys: [entry.key],
-    detail: `it was created both as ${names.join(' and as ')}; copy what you need, then delete it or dismiss the conflict`,
+    detail: `it was created both as ${names.join(' and as ')}, so no side can be picked`,
   }
 }
