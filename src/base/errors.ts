@@ -83,7 +83,8 @@ const rejectedWrites = {
     action: 'Retry shortly. If the error persists, `skein peers` shows which member has not confirmed.',
   },
   constraint_violation: {
-    meaning: "The write would violate a rule on this node's replica: an invariant such as `unique`, or a step that `transition` or `exclusive` forbids.",
+    meaning:
+      "The write would violate a rule on this node's replica: an invariant such as `unique`, or a step that `transition` or `exclusive` forbids.",
     action:
       'Change the write, or change both entries in one transaction. The details contain `rule`, `key` and `other`.',
   },

@@ -163,5 +163,6 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
     // A kept value must not be restored after its field was removed.
     return isNoteOf('kept', path) && !change.wrote(entry, notesTypeId, path) && isEmptied(path)
   }
-  for (const [path] of [...cellsOf(notesTypeId).all()]) if (isObsolete(path)) writeNote(change, entry, path, undefined)
+  const obsolete = Array.from(cellsOf(notesTypeId).all(), ([path]) => path).filter(isObsolete)
+  for (const path of obsolete) writeNote(change, entry, path, undefined)
 }

@@ -121,11 +121,8 @@ export class Evaluator {
     }
   }
 
-  /**
-   * Returns a recorded finding under the rule that is now in force, or nothing if that rule or its cause is gone. Only
-   * the state can show a dispute, whatever a peer has recorded.
-   */
-  #ifStillValid({ dispute: _, ...reason }: Reason): readonly Reason[] {
+  /** Returns a recorded finding under the rule that is now in force, or nothing if that rule or its cause is gone. */
+  #ifStillValid(reason: Reason): readonly Reason[] {
     const { name, kind } = reason.rule
     if (builtInKinds.includes(kind)) return [reason]
     const keys = keysOf([reason])
@@ -148,8 +145,12 @@ function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
   return findings.map((finding) => ({ ...finding, rule }))
 }
 
-/** A pick can settle a report about rival values, whether or not a `field` rule flags them too. */
-function withDispute({ dispute: _, ...reason }: Reason, disputes: readonly Dispute[] = none): Reason {
+/**
+ * A pick can settle a report about rival values, whether or not a `field` rule flags them too. Only the state can show
+ * a dispute, whatever a peer has recorded.
+ */
+function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Reason {
+  const { dispute: _, ...reason } = recorded
   const dispute = disputes.find(({ values }) => values.filter((value) => hasDot(reason.witnesses, value)).length > 1)
   return { ...reason, ...(dispute && { dispute }) }
 }

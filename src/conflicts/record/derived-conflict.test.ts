@@ -24,7 +24,10 @@ describe('reasons', () => {
     history.heal()
     expect(history.agreed()).toMatchObject([
       {
-        ...{ rule: 'schema', severity: 'critical', safe: 'hold', decides: 'person' },
+        rule: 'schema',
+        severity: 'critical',
+        safe: 'hold',
+        decides: 'person',
         reasons: [{ rule: 'schema' }, { rule: 'exclusive' }, { rule: 'prices' }, { rule: 'field' }],
         sides: [{ name: 'agent-a' }, { name: 'agent-b' }],
       },

@@ -7,7 +7,7 @@ import { asFields, asList, asString, isObject, type Value } from '../../base/enc
 import { newest, type Path, type Siblings } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { recordPath, type ConflictRecordWriter } from './conflict-record.ts'
-import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { jobNameAt } from './job-names.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import { none } from '../../base/collections/short-lists.ts'
 
@@ -60,23 +60,6 @@ export function readAttributedValue(siblings: Siblings): AttributedValue | undef
   return { value, agent: last.agent, at: timeToMs(last.time), reason: typeof reason === 'string' ? reason : undefined }
 }
 
-/**
- * Builds the names of a conflict's jobs. Each includes what must change for the job to run again: the strictest rule,
- * the conflict's signature, or the idempotency key of an action.
- */
-export const jobNames = {
-  notify: (level: number, rule: string): string => `notify ${level} ${rule}`,
-  ask: (resolver: string, signature: string): string => `ask ${signature} ${resolver}`,
-  run: (key: string): string => `run ${key}`,
-  /** The job that notifies operators when a decision requires an action that no node provides. */
-  missing: (key: string): string => `notify-missing ${key}`,
-}
-
-/** Reports whether a job carries out a decision, and therefore outlasts it. */
-export function isActionJob(name: string | undefined): boolean {
-  return name?.startsWith('run ') === true || name?.startsWith('notify-missing ') === true
-}
-
 export function setJobStatus(
   writer: ConflictRecordWriter,
   { name, state, node, result, about }: JobStatusUpdate,
@@ -84,12 +67,6 @@ export function setJobStatus(
   const path = recordPath('job', name)
   if (state === undefined) return writer.remove(path)
   writer.put(path, { state, node, ...(result !== undefined && { result }), ...(about !== undefined && { about }) })
-}
-
-/** Returns the name of the job whose status is stored at this path. */
-export function jobNameAt(path: Path): string | undefined {
-  const [cell, name] = asList(valueOfPath(path))
-  return cell === 'job' ? asString(name) : undefined
 }
 
 /** Returns the values of a cell that concern the present incident. The record may also hold those of an earlier one. */

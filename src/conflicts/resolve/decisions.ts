@@ -12,7 +12,8 @@ import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
 import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
-import { isActionJob, jobNameAt, setJobStatus, type JobStatusUpdate } from '../record/job-status.ts'
+import { isActionJob, jobNameAt } from '../record/job-names.ts'
+import { setJobStatus, type JobStatusUpdate } from '../record/job-status.ts'
 import {
   isRepetition,
   readTriageState,
@@ -119,7 +120,7 @@ export class Decisions {
       const reads = ({ key, type, path }: Witness): boolean =>
         watches(rule, key) &&
         (invariant?.partOf(cellKey(type, path)) !== undefined || rule.kind.readsCell?.(type, path, rule) === true)
-      const readsAny = (invariant ?? rule.kind.readsCell ?? rule.kind.edits) !== undefined
+      const readsAny = rule.kind.readsCell !== undefined || (invariant ?? rule.kind.edits) !== undefined
       return isWholeEntry ? readsAny && conflict.keys.some((key) => watches(rule, key)) : conflict.witnesses.some(reads)
     })
   }

@@ -210,7 +210,7 @@ describe('opposite picks', () => {
           .get(pathOf(['a'])),
       ]
         .map(({ expires }) => expires)
-        .sort()
+        .sort((a, b) => a - b)
     const before = expiries()
     left.pick('agent-a')
     right.pick('agent-b')

@@ -40,7 +40,7 @@ import { passagesOfConflict } from '../../conflicts/resolve/text-versions.ts'
 import type { DerivedConflict } from '../../conflicts/record/derived-conflict.ts'
 import { systemAgent } from '../../conflicts/system-keys.ts'
 import type { ProposalInput } from '../../conflicts/record/triage.ts'
-import { jobNames } from '../../conflicts/record/job-status.ts'
+import { jobNames } from '../../conflicts/record/job-names.ts'
 
 interface Callee extends Pick<ExternalTask, 'kind' | 'name'> {
   readonly endpoint: Endpoint | ChatEndpoint

@@ -607,7 +607,11 @@ export class NodeConflicts {
       }
       const { rules, version, notEvaluated } = conflicts.rules.set
       statuses.push({
-        ...{ space: space.name, open, closed, pending: conflicts.pending, unexamined: conflicts.groups.missed },
+        space: space.name,
+        open,
+        closed,
+        pending: conflicts.pending,
+        unexamined: conflicts.groups.missed,
         rulesVersion: version,
         rules: [...new Set(rules.map(({ name }) => name))],
         notEvaluated: [...notEvaluated, ...conflicts.groups.notEvaluated],

@@ -38,7 +38,13 @@ export function conflictOutline(conflict: Conflict): object {
     return shown.length > 0 && JSON.stringify(values).length <= maxPreviewLength ? values : undefined
   }
   return {
-    ...{ id, space, revision, severity, summary, keys, advice },
+    id,
+    space,
+    revision,
+    severity,
+    summary,
+    keys,
+    advice,
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
     sides: sides.map(({ name, canPick, result }) => ({ name, canPick, result: entries(result) })),
     current: entries(current),

@@ -25,10 +25,10 @@ const cards = [1, 2, 3, 4, 5, 6].map((number) => `card/${number}`)
 describeInBrowser('conflicts', (stage) => {
   let fleet: Cluster
   let server: HttpServer
-  const spaceOf = (agent: 'ada' | 'bob') => fleet.nodes[agent === 'ada' ? 0 : 1].space('board', board).as({ agent })
+  const spaceOf = (agent: 'ada' | 'bob') => fleet.nodes[agent === 'ada' ? 0 : 1]!.space('board', board).as({ agent })
   beforeAll(async () => {
     fleet = await cluster(2, { node: () => ({ plugins: defaultPlugins() }) })
-    server = await createHttp({ node: fleet.nodes[0], auth: 'none', port: 0 })
+    server = await createHttp({ node: fleet.nodes[0]!, auth: 'none', port: 0 })
     const [ada, bob] = [spaceOf('ada'), spaceOf('bob')]
     for (const key of ['order', 'draft', 'note']) ada.record(key).set({ status: 'new', owner: 'eve' })
     ada.record('policy').set({ refunds: 'allowed' })
@@ -60,7 +60,7 @@ describeInBrowser('conflicts', (stage) => {
 
   /** Opens the list, or the page of the conflict on `key`. */
   async function open(key?: string): Promise<Tab> {
-    const conflicts = await Array.fromAsync(fleet.nodes[0].conflicts.list())
+    const conflicts = await Array.fromAsync(fleet.nodes[0]!.conflicts.list())
     const id = conflicts.find(({ keys }) => key !== undefined && keys.includes(key))?.id
     const tab = await openTab(stage.browser, `${server.url}/#/${key === undefined ? 'conflicts' : `conflict/${id}`}`)
     await tab.page.evaluate("localStorage.setItem('skein-name', 'eve')")

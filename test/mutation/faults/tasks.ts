@@ -156,8 +156,8 @@ export const taskFaults: readonly Fault[] = [
   {
     name: 'escalations: a later escalation is mistaken for one that was decided',
     file: 'src/conflicts/rules/task-escalation.ts',
-    find: 'mark: `${reason} ${fence}`',
-    replace: 'mark: `${reason} 0`',
+    find: '{fence}` }',
+    replace: '{0}` }',
     tests: escalations,
   },
   {

@@ -26,7 +26,8 @@ import {
 import type { ConflictEvent } from '../../../src/conflicts/record/conflict-events.ts'
 import type { ConflictCapabilities, ConflictJob } from '../../../src/conflicts/resolve/conflict-jobs.ts'
 import { taskEntry } from '../../../src/conflicts/resolve/task-entry.ts'
-import { jobNames, type JobOutcome } from '../../../src/conflicts/record/job-status.ts'
+import { jobNames } from '../../../src/conflicts/record/job-names.ts'
+import type { JobOutcome } from '../../../src/conflicts/record/job-status.ts'
 import { beginAttempt, endAttempt } from '../../../src/tasks/task-transitions.ts'
 import { phaseOf } from '../../../src/tasks/task-state.ts'
 import { parseTask, type AttemptEnd } from '../../../src/tasks/task-record.ts'
@@ -400,7 +401,10 @@ export class Site {
 
   /** Returns the conflicts without the times that are local to this site, so that equal replicas give equal results. */
   shared(): Omit<Conflict, 'raisedAt' | 'dueAt' | 'overdue'>[] {
-    return this.all().map(({ raisedAt: _, dueAt: __, overdue: ___, ...conflict }) => conflict)
+    return this.all().map((conflict) => {
+      const { raisedAt: _, dueAt: __, overdue: ___, ...shared } = conflict
+      return shared
+    })
   }
 
   /** Changes the triage of the only conflict. A proposal is on its present revision. Returns false if nothing changed. */
