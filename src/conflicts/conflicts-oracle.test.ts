@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { History, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { History, clash, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { runHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { seeds, sized } from '../../test/support/random-runs.ts'
 import { record } from '../crdt/types/record.ts'
@@ -71,4 +71,22 @@ test.each([1, 2])('opposite picks of 1 and %i undo a concurrent removal of the f
   history.heal()
   expect(third.read('k', record)).toEqual({ amount, name: 'x' })
   expect(third.only()).toMatchObject({ kind: 'field', contradictory: true })
+})
+
+test('one pick ends a conflict whose values several nodes have written back', () => {
+  const [history, left, right, third] = clash()
+  left.pick('agent-a')
+  right.pick('agent-b')
+  third.pullAll(left)
+  left.pullAll(right)
+  third.pullAll(right)
+  for (const site of history.sites) site.isDown = true
+  for (let second = 0; second < 30; second++) {
+    history.nowMs += 1_000
+    for (const site of history.sites) site.due()
+  }
+  for (const site of history.sites) site.isDown = false
+  history.heal()
+  expect(third.only().sides[0]?.values.length).toBeGreaterThan(1)
+  expect(third.pick('agent-a')).toBe('closed')
 })

@@ -150,8 +150,9 @@ export function undoCrossedPicks(replica: Replica, space: Space, key: string, no
       replica.transact(space, { nowMs, agent, reason, rescues: true }, (change) => {
         const entry = space.entry(key)
         change.repair(entry, cellKey(type, path), noSiblings, value, expires)
-        // As conditional writes, the values are in conflict again even if they are equal.
-        noteConditionalWrites(change, { [key]: '' }, (other) => space.entry(other))
+        // Equal values are rivals only as conditional writes.
+        if (values.every((other) => equalBytes(other.value, value)))
+          noteConditionalWrites(change, { [key]: '' }, (other) => space.entry(other))
         if (entry.cells(notesTypeId).get(note).length > 0) writeNote(change, entry, note, undefined)
         new ConflictRecordWriter(change, space, ['entry', key], [key]).put(recordPath('restored', change.time), true)
       })
