@@ -58,8 +58,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 5: two conditional writes of one value are no conflict',
     file: 'src/conflicts/rules/entry-state.ts',
-    find: '.map(({ agent }) => agent)).size > 1',
-    replace: '.map(({ agent }) => agent)).size > 9',
+    find: 'hasDot(notes, value)).length > 1',
+    replace: 'hasDot(notes, value)).length > 9',
     tests: oracle,
   },
   {

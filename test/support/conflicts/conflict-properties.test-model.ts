@@ -410,10 +410,7 @@ export class ConflictOracle {
       const isEqual = a.path === b.path && a.bytes === b.bytes
       if (isConditional)
         this.#report.count(`two conditional writes of ${isEqual ? 'one value' : 'different values'} meet`)
-      // Values that were written back may have undone a removal, so a decider must look at them even if they agree.
-      const isRestored =
-        a.agent !== b.agent && [a, b].every((each) => this.#writes.get(nameOf(each))?.delta.reason === restoredReason)
-      if (isListed || (isEqual && !isConditional && !isRestored)) continue
+      if (isListed || (isEqual && !isConditional)) continue
       const sawBoth = ({ keys, seen }: Omit<Decision, 'delta'>): boolean =>
         keys.includes(a.key) && covers(seen, a) && covers(seen, b)
       if (this.#acceptances(node).some(sawBoth)) continue
