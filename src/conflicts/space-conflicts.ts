@@ -1,7 +1,7 @@
 /** Wires together the conflict handling of one space: its rules, its index of conflicts, decisions and retention. */
 import { firstItems, none } from '../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
-import { asList } from '../base/encoding/value.ts'
+import { asList, type Fields } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { isSystemKey } from '../base/reserved-keys.ts'
@@ -335,7 +335,7 @@ export class SpaceConflicts {
     const { agent, reason, revision, choice } = decision
     const decided = this.index.asDecided(id, (other) => sameDot(other, decision))
     if (decided === undefined) return
-    const task = decided.rule.kind === question ? { task: idOfTask(decided.subject[1]) } : {}
+    const task: Fields = decided.rule.kind === question ? { task: idOfTask(decided.subject[1]) } : {}
     // A value that is nested too deeply for the audit log must not keep its decision out of it.
     const chosen = Object.entries(choiceValue(choice)).map(([name, value]) => [name, nestable(value)] as const)
     const details = { ...Object.fromEntries(chosen), keys: decided.keys, resolves: decided.marks, ...task }

@@ -3,8 +3,8 @@
  * job's outcome. It is a cell of the conflict's record.
  */
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
-import { asFields, asList, asString, isObject, type Value } from '../../base/encoding/value.ts'
-import { newest, type Path, type Siblings } from '../../crdt/cell-model-and-merge.ts'
+import { asFields, asList, isObject, type Value } from '../../base/encoding/value.ts'
+import { newest, type Siblings } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { recordPath, type ConflictRecordWriter } from './conflict-record.ts'
 import { jobNameAt } from './job-names.ts'

@@ -30,7 +30,7 @@ import {
 import type { Severity } from '../rules/rule-interface.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import { plainDot } from '../dot-codec.ts'
-import { asString } from '../../base/encoding/value.ts'
+import { asString, type Fields } from '../../base/encoding/value.ts'
 import { compareDots } from '../../crdt/version-vector.ts'
 import { recordPath, type RecordCell, type ConflictRecordWriter } from './conflict-record.ts'
 import { none } from '../../base/collections/short-lists.ts'
@@ -232,7 +232,7 @@ export function stageTriage(
   change: TriageChange,
   reason: string | undefined,
 ): void {
-  const why = reason === undefined ? {} : { reason }
+  const why: Fields = reason === undefined ? {} : { reason }
   if (change.kind !== 'proposed') {
     const { kind, ...fields } = change
     return writer.put(recordPath(kind), { ...fields, ...why, about: conflict.marks })

@@ -48,7 +48,7 @@ test('[M9] a decision on one node closes the conflict on all nodes', async () =>
   const [left, right, conflict] = await clash()
   expect(conflict).toMatchObject({ kind: 'field', state: 'open', keys: ['t-1'] })
   const there = await until(() => right.conflicts.get(conflict.id))
-  expect(there.sides.map(({ agent }) => agent).sort()).toEqual(['agent-a', 'agent-b'])
+  expect(there.sides.map(({ name }) => name).sort()).toEqual(['agent-a', 'agent-b'])
   const [listed] = await Array.fromAsync(right.conflicts.list({ space: 's', rule: 'field' }))
   expect(listed?.id).toBe(conflict.id)
   const changes = [left, right].map((node) => node.space('s').watch().next())

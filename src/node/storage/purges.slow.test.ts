@@ -85,7 +85,7 @@ const rules = [
 /** Each incident leaves the word `secret` in the listed entries only. */
 const incidents: Record<
   string,
-  { keys: readonly string[]; write(space: SpaceHandle, side: number): unknown; choice: Choice }
+  { keys: readonly string[]; write: (space: SpaceHandle, side: number) => unknown; choice: Choice }
 > = {
   'rival values': {
     keys: ['card'],
