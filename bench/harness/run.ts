@@ -78,7 +78,7 @@ const commands: Readonly<Record<string, Command>> = {
   },
   conflicts: {
     description: 'recall and precision of conflict detection, for five ways in which two writes meet',
-    supports: 'the table in docs/guide/conflicts.md',
+    supports: 'the table in docs/reference/conflicts.md',
     run: benchConflicts,
   },
   meaning: {

@@ -479,7 +479,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
     'now: refund-9 {"amount":40,"receipt":"re_2"}',
     expect.stringMatching(/^Check with the provider what happened/),
     expect.stringMatching(
-      ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick ada\\|bob --reason '…'$`,
+      ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick SIDE --reason '…'$`,
     ),
   ])
   const shown = (await json(['conflicts', 'show', id], at)) as { history: unknown[] }

@@ -26,15 +26,17 @@ test('resolve --all counts the conflicts, and decides them only with --yes', asy
   const skein = await cliFor(node)
   const resolveAll = (...words: string[]) => skein('conflicts', 'resolve', '--all', ...words)
   expect((await skein('health')).text).toMatch(/^3 open conflicts\.\n\nOpen conflicts: 3 medium\. .* resolve --all`/)
-  expect(await resolveAll('--keep-last')).toMatchObject({ data: { matching: 3 }, ok: false })
+  expect(await resolveAll('--keep-last')).toMatchObject({
+    text: '--yes would decide 3 conflicts (3 medium), as far as --keep-last applies',
+    ok: false,
+  })
   expect(await resolveAll('--pick', 'agent-a', '--prefix', 't-1', '--yes')).toMatchObject({
     text: 'decided 1 conflict',
   })
   expect(node.space('s').record('t-1').get().value).toEqual({ status: 'todo' })
-  expect(await resolveAll('--pick', 'nobody', '--yes')).toMatchObject({
-    text: expect.stringMatching(/^decided 0 conflicts; 2 still open\n.* in s: .*must be one of agent-a, agent-b/),
-    ok: false,
-  })
+  const unknownSide = await resolveAll('--pick', 'nobody', '--yes')
+  expect(unknownSide.text).toMatch(/^decided 0 conflicts; 2 still open\n.* in s: .*must be one of agent-a, agent-b/)
+  expect(unknownSide.ok).toBe(false)
   for (const words of [[], ['--dismiss'], ['--keep-last', '--keep-both'], ['--value', '1'], ['abcd', '--keep-last']])
     await expect(resolveAll(...words, '--yes')).rejects.toThrow(UsageError)
   await expect(skein('conflicts', 'resolve', 'abcd', '--keep-last')).rejects.toThrow('--keep-last requires --all')
@@ -85,7 +87,9 @@ test('spaces rules reports what the rules flag, and needs --yes if they hold ent
   )
   const declare = (...words: string[]) => skein('spaces', 'rules', 's', file, ...words)
   expect((await declare('--dry-run')).text).toMatch(/^rule unique flags 2 entries, and holds \d$/)
-  expect(await declare()).toMatchObject({ text: expect.stringContaining('--yes would declare'), ok: false })
+  const unconfirmed = await declare()
+  expect(unconfirmed.text).toContain('--yes would declare')
+  expect(unconfirmed.ok).toBe(false)
   expect(node.conflicts.rules('s').version).toBe(0)
   expect((await declare('--yes')).text).toMatch(/\n1 rule of version 1 in s$/)
   expect((await skein('spaces', 'rules', 's')).note).toBe('disabled default rules: text')

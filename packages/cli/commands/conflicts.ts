@@ -299,10 +299,9 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
   const { id, revision, space, severity, summary, reasons, sides, proposals, decisions, task } = conflict
   const { verdicts = [], premises = [], passages = [] } = conflict
   const current = conflict.current.filter(({ key }) => !passages.some((passage) => passage.key === key))
-  const pickable = sides.filter((side) => side.canPick).map(({ name }) => name)
   const decide =
     task?.escalation === undefined
-      ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${pickable.length > 0 ? `--pick ${pickable.join('|')}` : '--keep-both'}`
+      ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${sides.some((side) => side.canPick) ? '--pick SIDE' : '--keep-both'}`
       : `tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`
   return [
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}`,
@@ -324,10 +323,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
       return `decided by ${agent}: ${choiceText(choice)}${because(reason)}`
     }),
     ...(conflict.state === 'open'
-      ? [
-          `${conflict.advice} ${sentence(deciderLabels[conflict.isEscalated ? 'person' : conflict.decides])}`,
-          `${programName} ${decide} --reason '…'`,
-        ]
+      ? [`${conflict.advice} ${sentence(deciderLabels[conflict.decides])}`, `${programName} ${decide} --reason '…'`]
       : []),
   ].map(oneLine)
 }
@@ -365,12 +361,7 @@ async function resolveAll(call: Call): Promise<CommandResult> {
   if (kind === 'dismiss' && reason === undefined) throw new UsageError('--dismiss requires --reason')
   const choice: BulkChoice = { kind, ...(side !== undefined && { side }) }
   const filters = { ...parseFilters(call), space: call.text('space') }
-  if (!call.has('yes')) {
-    let count = 0
-    for await (const _ of listConflicts(call.client(), { ...filters, limit: limits.pageItems })) count++
-    const text = `--yes would decide ${countText(count, 'conflict')}, as far as --${kind} applies`
-    return { data: { matching: count }, text: count === 0 ? 'no conflicts match' : text, ok: count === 0 }
-  }
+  if (!call.has('yes')) return countMatches(call.client(), filters, kind)
   const result = await call
     .client()
     .call('resolveAll', { ...filters, choice, reason }, { timeoutMs: longRequestTimeoutMs })
@@ -381,6 +372,24 @@ async function resolveAll(call: Call): Promise<CommandResult> {
     ...(remaining > problems.length ? [`and ${remaining - problems.length} more`] : []),
   ]
   return { data: result, text: lines.map(oneLine).join('\n'), ok: remaining === 0 }
+}
+
+/** Says what `resolve --all` would decide, by severity, so that a critical conflict does not pass among many low ones. */
+async function countMatches(
+  client: Client,
+  filters: AsTyped<ArgumentsOf<'conflicts'>>,
+  choice: string,
+): Promise<CommandResult> {
+  const counts = new Map<string, number>()
+  let matching = 0
+  for await (const { severity } of listConflicts(client, { ...filters, limit: limits.pageItems })) {
+    counts.set(severity, (counts.get(severity) ?? 0) + 1)
+    matching++
+  }
+  if (matching === 0) return { data: { matching }, text: 'no conflicts match' }
+  const parts = severities.toReversed().flatMap((each) => (counts.has(each) ? `${counts.get(each)} ${each}` : []))
+  const text = `--yes would decide ${countText(matching, 'conflict')} (${parts.join(', ')}), as far as --${choice} applies`
+  return { data: { matching }, text, ok: false }
 }
 
 async function list(call: Call): Promise<CommandResult> {

@@ -122,7 +122,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
       isOpen &&
       html`<div class="conflict-meta">
         <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} relative at=${dueAt} /></span
-        ><span>${deciderLabels[conflict.isEscalated ? 'person' : decides]}</span
+        ><span>${deciderLabels[decides]}</span
         >${task === undefined && html`<span>${safeOutcomeLabels[safe]}</span>`}<span
           >${owner === undefined ? 'unassigned' : `assigned to ${owner}`}</span
         >
