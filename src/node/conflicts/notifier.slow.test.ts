@@ -101,7 +101,7 @@ test('[M24] three nodes call a webhook once, signed and with all evidence', asyn
       kind: 'field',
       duplicateRisk: 'none',
       advice:
-        'Pick a side, which wins in the fields that collide, or write a merged value. Until then the newer value is visible.',
+        'Pick a side, which wins in the fields that collide, or write the right values. Until then the newer value is visible.',
       keys: ['t-1'],
       sides: [{ agent: 'agent-a', result: [{ value: { status: 'todo' } }] }, { agent: 'agent-b' }],
       current: [{ key: 't-1' }],
