@@ -12,8 +12,9 @@ atB.record('task-1').set({ owner: 'bob' })
 
 await b.synced()
 console.log(atA.counter('tokens').get().value, atB.counter('tokens').get().value)
-for await (const { keys, sides } of b.conflicts.list()) console.log('conflict:', keys, sides[0]?.values[0]?.path)
+for await (const { keys, sides } of b.conflicts.list())
+  console.log('conflict:', keys, sides.map(({ name }) => name).sort())
 
 // prints:
 // 200 200
-// conflict: [ 'task-1' ] [ 'owner' ]
+// conflict: [ 'task-1' ] [ 'ada', 'bob' ]
