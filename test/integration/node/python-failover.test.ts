@@ -183,7 +183,7 @@ client.memory.add("prefers letters", about="bob")`)
     // Concurrent checkpoints are written as a group, whose writes are resent one by one after a rejection.
     await run(`
 from skein_client.group_commit import GroupCommit, _Write
-group = [_Write([{"key": key, "type": "list", "op": "insert", "at": 0, "values": [1]}], None, False) for key in "ab"]
+group = [_Write([{"key": key, "type": "list", "op": "insert", "at": 0, "values": [1]}], {}, None, False) for key in "ab"]
 GroupCommit(connect().space("s"))._send(group)`)
     expect(await run('[write.failure and write.failure.code for write in group]')).toEqual([
       'outcome_unknown',
