@@ -386,7 +386,7 @@ async function countMatches(
     counts.set(severity, (counts.get(severity) ?? 0) + 1)
     matching++
   }
-  if (matching === 0) return { data: { matching }, text: 'no conflicts match' }
+  if (matching === 0) return { data: { matching }, text: 'no conflicts match', ok: true }
   const parts = severities.toReversed().flatMap((each) => (counts.has(each) ? `${counts.get(each)} ${each}` : []))
   const text = `--yes would decide ${countText(matching, 'conflict')} (${parts.join(', ')}), as far as --${choice} applies`
   return { data: { matching }, text, ok: false }

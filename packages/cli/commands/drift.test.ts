@@ -19,6 +19,7 @@ function commandRunner(node: string) {
       args,
       has: (option) => options.has(option),
       text: (option) => options.get(option)?.at(-1),
+      texts: (option) => options.get(option) ?? [],
       client: () => new Client({ node, token: undefined, agent: 'operator' }),
     }
     return (await found.command.run(call as Call)) as CommandResult
