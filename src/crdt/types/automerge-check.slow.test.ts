@@ -58,15 +58,15 @@ const rejectionOf = (bytes: Uint8Array): string => {
 }
 
 /**
- * Processor milliseconds of `run`. If they exceed `enough`, the minimum of a few attempts, because the machine may be
- * busy.
+ * Processor milliseconds for which `run` blocks this thread; V8 compiles WebAssembly on other threads meanwhile. If they
+ * exceed `enough`, the minimum of a few attempts, because the machine may be busy.
  */
 function cost(enough: number, run: () => void): number {
   let min = Infinity
   for (let tries = 0; tries < 5 && min > enough; tries++) {
-    const before = process.cpuUsage()
+    const before = process.threadCpuUsage()
     run()
-    const { user, system } = process.cpuUsage(before)
+    const { user, system } = process.threadCpuUsage(before)
     min = Math.min(min, (user + system) / 1000)
   }
   return min
