@@ -8,6 +8,7 @@ import { expect, test } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
 import { wireLimits } from '../../src/base/wire-limits.ts'
 import { fromHex } from '../../src/base/encoding/bytes.ts'
+import { notesType } from '../../src/crdt/entry-notes.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
 import { decodePacket, frameCodecs, protocolVersion } from '../../src/wire/codec.ts'
 import { protocolVectors } from './protocol-vectors.ts'
@@ -42,7 +43,7 @@ test('[P7] docs/internals/protocol.md lists each kind and type with its number a
   expect(rows.sort(byName)).toEqual(coded.sort(byName))
   expect(text).toContain(`version ${protocolVersion} of the protocol`)
   const numbered = [...text.matchAll(/^\| (\d+) \| ([a-z]+) \|/gm)].map(([, id, name]) => [Number(id), name])
-  expect(numbered).toEqual(types.map(({ id, name }) => [id, name]))
+  expect(numbered).toEqual([...types, notesType].map(({ id, name }) => [id, name]))
   // The page refers to limits by name, and generated tables have their values.
   for (const [, name = ''] of text.matchAll(/limit `(\w+)`/g))
     expect(Object.keys({ ...limits, ...wireLimits })).toContain(name)
