@@ -35,18 +35,20 @@ export type {
   NodeConflicts,
   ProposeOptions,
   RaiseOptions,
+  ResolveAllOptions,
   ResolveOptions,
   SnoozeOptions,
   SpaceRules,
 } from './node/conflicts/conflicts-api.ts'
 export type { ConflictOptions } from './node/conflicts/conflict-filter.ts'
 export type {
-  BranchEvidence,
   Conflict,
+  ConflictReason,
+  ConflictSide,
   DecisionEvidence,
-  Difference,
-  PreviousValue,
-  PartEvidence,
+  DisputedValue,
+  EntryPreview,
+  PremiseChange,
 } from './conflicts/resolve/evidence.ts'
 export type { Choice, DecisionKind, EntryOperation } from './conflicts/record/choice.ts'
 export type {
@@ -56,7 +58,7 @@ export type {
   ConflictNotification,
   Proposal,
   Stage,
-} from './conflicts/record/case-triage.ts'
+} from './conflicts/record/triage.ts'
 export type { Attribution } from './conflicts/record/job-status.ts'
 export type { PolicyDeclaration, EscalationDeclaration } from './conflicts/resolve/escalation-policy.ts'
 export type {
@@ -76,9 +78,11 @@ export type {
 export type { ChatModelOptions } from './node/conflicts/chat-model.ts'
 export type { DetectorSide } from './conflicts/meaning/candidate-pairs.ts'
 export type { Passage, PassageSide } from './conflicts/meaning/edited-passages.ts'
-export type { ConflictVerdict } from './conflicts/record/raised-case-verdicts.ts'
-export type { ConflictEvent } from './conflicts/record/case-events.ts'
-export { defaultRules, type RuleDeclaration, type RuleSet } from './conflicts/rule-set.ts'
+export type { ConflictVerdict } from './conflicts/record/verdicts.ts'
+export type { ConflictEvent } from './conflicts/record/conflict-events.ts'
+export type { RuleImpact } from './conflicts/detect/rule-preview.ts'
+export type { BulkChoice, BulkResult } from './conflicts/resolve/bulk-choice.ts'
+export type { RuleDeclaration, RuleSet, RuleSetOptions } from './conflicts/rule-set.ts'
 export type { Decider, SafeOutcome, Severity } from './conflicts/rules/rule-interface.ts'
 
 // Types
@@ -156,7 +160,16 @@ export type { KeyStatus, RotateOptions } from './node/fleet/fleet-keys.ts'
 export { newFleetKey } from './node/security/fleet-key.ts'
 
 // Tasks, claims, and JSON Lines export
-export type { NextOptions, Outcome, TakenTask, TaskQueue, TaskPage, TaskQuery } from './tasks/task-operations.ts'
+export type { BasedOn, EntryVersions } from './base/based-on-validation.ts'
+export type {
+  AttemptWriteOptions,
+  NextOptions,
+  Outcome,
+  TakenTask,
+  TaskQueue,
+  TaskPage,
+  TaskQuery,
+} from './tasks/task-operations.ts'
 export type { AttemptView, TaskView } from './tasks/task-view.ts'
 export type { NewTask } from './tasks/task-spec.ts'
 export type { Held, HoldOptions, Work } from './crdt/handles/with-claim.ts'

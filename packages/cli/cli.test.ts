@@ -108,26 +108,26 @@ describe('entries', () => {
     )
   })
 
-  test('a register is written only if its version is as expected', async () => {
-    await succeed(['set', 'config', 'region', '--value', 'eu-1'])
-    const { value, version } = (await json(['get', 'config', 'region'])) as { value: unknown; version: string }
-    expect(value).toBe('eu-1')
-    await succeed(['set', 'config', 'region', '--value', 'eu-2', '--if-version', version])
-    const late = await run(['set', 'config', 'region', '--value', 'eu-3', '--if-version', version])
-    expect(late.code).toBe(1)
-    expect(late.err).toMatch(/^version_mismatch: region is at a different version\n/)
-  })
-
-  test('[M35] a write based on a read preserves later changes by others', async () => {
-    await succeed(['set', 'config', 'zone', '--value', 'a', '--based-on', ''])
-    const { version } = (await json(['get', 'config', 'zone'])) as { version: string }
-    await succeed(['set', 'config', 'zone', '--value', 'b', '--agent', 'bob'])
-    await succeed(['set', 'config', 'zone', '--value', 'c', '--based-on', version])
-    expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'c', concurrent: [{ value: 'b' }] })
-    await succeed(['del', 'config', 'zone', '--based-on', version])
-    await succeed(['set', 'config', 'zone', '--value', 'd', '--based-on', ''])
-    expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'd', concurrent: [{ value: 'b' }] })
-    await succeed(['del', 'config', 'zone'])
+  test('[M35] a stale write is rejected, and the error shows the current value and version', async () => {
+    const set = ['set', 'config', 'region', '--value']
+    const { version } = (await json([...set, 'eu-1', '--based-on', ''])) as { version: string }
+    const { version: current } = (await json([...set, 'eu-2', '--based-on', version])) as { version: string }
+    for (const argv of [
+      [...set, 'eu-3', '--based-on', version],
+      [...set, 'eu-3', '--based-on', ''],
+      ['del', 'config', 'region', '--based-on', version],
+      ['incr', 'config', 'moves', '--based-on', '', '--based-on', `region=${version}`],
+    ]) {
+      const { code, err } = await run(argv)
+      expect(code).toBe(1)
+      expect(err.split('\n').slice(0, 3)).toEqual([
+        'version_mismatch: region has changed since it was read',
+        'current value: eu-2',
+        `current version: ${current}`,
+      ])
+    }
+    const { out } = await run([...set, 'eu-3', '--based-on', version, '--json'])
+    expect(JSON.parse(out)).toMatchObject({ details: { key: 'region', value: 'eu-2', version: current } })
   })
 
   test('a counter counts up and down', async () => {
@@ -453,13 +453,13 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const rows = (await succeed(['conflicts', 'ls'], at)).split('\n').map((line) => line.split('\t'))
   // Most severe first.
   expect(rows.slice(0, 2).map(([, severity, space, keys, rule, who]) => [severity, space, keys, rule, who])).toEqual([
-    ['critical', 'orders', 'refund-9', 'effect', 'ada, bob'],
+    ['critical', 'orders', 'refund-9', 'effect, field', 'ada, bob'],
     ['medium', 'orders', 't-1', 'field', 'operator'],
   ])
   expect(await json(['conflicts', 'ls', '--rule', 'none'], at)).toEqual([])
   expect(await json(['conflicts', 'ls', '--prefix', 't-', '--limit', '1'], at)).toHaveLength(1)
   expect(await json(['conflicts', 'ls', '--overdue'], at)).toEqual([])
-  expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t2\t\n')
+  expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t6\t\n')
 
   const { id, revision } = listed.find(({ rule }) => rule === 'effect') as (typeof listed)[number]
   expect(await succeed(['get', 'orders', 'refund-9'], at)).toMatch(
@@ -468,18 +468,22 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const time = String.raw`[\d:.TZ-]{24}`
   const lines = (await succeed(['conflicts', 'show', id.slice(0, 8)], at)).trim().split('\n')
   expect(lines).toEqual([
-    expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in .*, detected by rule effect$`),
-    'ada and bob changed refund-9 concurrently: one idempotency key has two different receipts.',
-    expect.stringMatching(`^side 1, ada at ${time}: receipt = re_1, amount = 30 \\(box broken\\)$`),
-    expect.stringMatching(`^side 2, bob at ${time}: receipt = re_2, amount = 40$`),
-    'now: receipt re_2 by bob, amount 40 by bob',
+    expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in [^,]*$`),
+    'refund-9: "refund-9" must have one receipt, but has 2.',
+    expect.stringMatching(/^rule effect: /),
+    expect.stringMatching(/^rule field: .*amount/),
+    expect.stringMatching(`^side 1, ada at ${time}: refund-9 .*receipt = "re_1".* \\(box broken\\)$`),
+    '--pick ada leaves: refund-9 {"amount":30,"receipt":"re_1"}',
+    expect.stringMatching(`^side 2, bob at ${time}: refund-9 .*amount = 40`),
+    '--pick bob leaves: refund-9 {"amount":40,"receipt":"re_2"}',
+    'now: refund-9 {"amount":40,"receipt":"re_2"}',
     expect.stringMatching(/^Check with the provider what happened/),
     expect.stringMatching(
-      ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick 1 --reason '…'$`,
+      ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick SIDE --reason '…'$`,
     ),
   ])
   const shown = (await json(['conflicts', 'show', id], at)) as { history: unknown[] }
-  expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, branches: [{}, {}] })
+  expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, sides: [{}, {}] })
   expect(shown.history).toHaveLength(2)
 
   expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toMatch(/ is acknowledged, due in/)
@@ -495,7 +499,9 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   const resolve = (...words: readonly string[]): Promise<CliResult> => run(['conflicts', 'resolve', id, ...words], at)
   expect(await resolve()).toMatchObject({ code: 2 })
   expect((await resolve('--pick', '1')).err).toMatch(/^--revision is required/)
-  expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(/^--pick must be a side from 1 to 2/)
+  expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(
+    /^--pick must be one of ada, bob, or a number/,
+  )
   expect((await resolve('--pick', '1', '--dismiss', '--revision', revision)).code).toBe(2)
   expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^version_mismatch: /)
   expect((await resolve('--value', '5', '--revision', revision)).err).toMatch(/^invalid_argument: /)
@@ -723,6 +729,8 @@ describe('errors', () => {
     expect(err).toMatch(/connection refused\nStart a node with `.*skein\.js up`/)
     const machine = await run(['status', '--node', 'http://127.0.0.1:1', '--json'])
     expect(JSON.parse(machine.out)).toMatchObject({ code: 'unreachable' })
+    const stopped = await run(['status', '--node', './stopped'])
+    expect(stopped.err).toMatch(/Start it with `.*skein\.js up --dir \.\/stopped`/)
   })
 
   test('the error for a directory in use names its process, and that for an address in use says what to do', async () => {
@@ -762,8 +770,9 @@ describe.runIf(isFullSize)('demo', () => {
     expect(out).not.toContain('UNEXPECTED')
     for (const line of [
       /^ {3}one conflict, raised once, under one id on all three nodes: [0-9a-f]{8}$/m,
-      /^ {3}ada and cyd changed refund-9 concurrently: one idempotency key has two different receipts/m,
-      /^ {3}side 1, ada at .*receipt = re_51, status = paid \(customer called\)$/m,
+      /^ {3}rule one-receipt: .* must have one receipt, but has 2$/m,
+      /^ {3}side 1, ada at .*receipt = "re_51" \(customer called\)$/m,
+      /^ {3}--pick ada leaves: refund-9 .*"receipt":"re_51"/m,
       /^ {3}cyd at cairo +refund-9: status = closed +rejected: /m,
       /^ {3}cyd at cairo +keep both +rejected: /m,
       /^ {3}eve at lima +reverse re_77, since the bank shows both payments$/m,

@@ -14,7 +14,6 @@ import {
   hasPermission,
   isSpaceVisible,
   localNodeProblems,
-  needsHumanDecision,
   type Caller,
   type HealthChecks,
   type NodeProblem,
@@ -126,7 +125,11 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
   const findings = await Promise.all(checks.map((check) => check.inspect(service, caller, { spaces, isIsolated })))
   const isExplained: IsExplained = (symptom) => findings.some((finding) => finding.explains?.(symptom) === true)
-  const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(needsHumanDecision)
+  const waiting = await service.conflicts.awaitingPerson(caller, spaces)
+  const conflictsBySeverity = node.conflicts.counts.bySeverity(
+    (name) => isReadable(name) && hasPermission(caller, 'read', name),
+  )
+  const conflicts = Object.values(conflictsBySeverity).reduce((sum, count) => sum + count, 0)
   const problems = [
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, isExplained, redundancy)),
@@ -140,12 +143,16 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     ...retentionProblems(service, spaces),
     ...findings.flatMap((finding) => finding.problems),
   ].toSorted(bySeverity(withAddedKinds(checks)))
-  const [headline = defaultHeadline(problems)] = findings.flatMap((finding) => finding.headline?.(problems) ?? [])
+  const [headline = defaultHeadline(problems, conflicts)] = findings.flatMap(
+    (finding) => finding.headline?.(problems) ?? [],
+  )
   return {
     node: service.nameOf(node.id),
     now,
     ...headline,
     highlights: findings.flatMap(({ highlights = [] }) => highlights),
+    conflicts,
+    conflictsBySeverity,
     decisions: waiting.length,
     screens: await screensFor(service, caller, spaces, checks),
     problems: [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((group) =>
@@ -181,10 +188,16 @@ function bySeverity(kinds: readonly string[]): (a: HealthProblem, b: HealthProbl
   }
 }
 
-function defaultHeadline([first, second]: readonly HealthProblem[]): Pick<Health, 'summary' | 'detail'> {
+function defaultHeadline(
+  [first, second]: readonly HealthProblem[],
+  conflicts: number,
+): Pick<Health, 'summary' | 'detail'> {
   // What else an isolated node knows may be stale.
   const detail = second === undefined || first?.kind === 'isolated' ? '' : `Also: ${second.summary}.`
-  return { summary: first?.summary ?? 'No problems', detail }
+  return {
+    summary: first?.summary ?? (conflicts === 0 ? 'No problems' : countText(conflicts, 'open conflict')),
+    detail,
+  }
 }
 
 // --- nodes ------------------------------------------------------------------------------------------------------
@@ -335,7 +348,8 @@ function lagProblems(service: Service): readonly HealthProblem[] {
 /** Reports effects that may have run twice, and the number of other conflicts that await a human decision. */
 function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained): readonly HealthProblem[] {
   const open = waiting.filter(({ task }) => task === undefined || !isExplained({ kind: 'escalation', taskId: task.id }))
-  const isDuplicate = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'duplicate_effect'
+  const isDuplicate = ({ reasons, task }: Conflict): boolean =>
+    reasons.some(({ kind }) => kind === 'effect') || task?.escalation?.reason === 'duplicate_effect'
   const [duplicates, others] = [open.filter(isDuplicate), open.filter((conflict) => !isDuplicate(conflict))]
   const endsAt = (group: readonly Conflict[]): Partial<HealthProblem> => ({
     count: group.length,
@@ -345,9 +359,9 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
   const names = listText(
     duplicates.flatMap(({ keys }) => keys.map((key) => (key.startsWith(taskPrefix) ? idOfTask(key) : key))),
   )
-  const agents = listText([...new Set(duplicates.flatMap(({ branches }) => branches.map(({ agent }) => agent)))])
+  const agents = listText([...new Set(duplicates.flatMap(({ sides }) => sides.flatMap(({ agent }) => agent ?? [])))])
   const remedy = 'Compare the effects at the provider, undo any duplicate, and record a decision.'
-  const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['inbox']
+  const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['conflicts']
   const count = `${countText(others.length, 'decision')} ${others.length === 1 ? 'is' : 'are'} pending`
   return [
     ...(first === undefined
@@ -363,8 +377,8 @@ function conflictProblems(waiting: readonly Conflict[], isExplained: IsExplained
       : [
           createProblem(
             'decision',
-            [count, 'The affected work is blocked.', 'Review the inbox.'],
-            ['inbox'],
+            [count, 'The affected work is blocked.', 'Review the open conflicts.'],
+            ['conflicts'],
             endsAt(others),
           ),
         ]),

@@ -2,12 +2,12 @@
  * Reads and writes the memories of a space. Every API (HTTP, the client stream and the MCP tools) goes through these
  * functions. `packages/memory/storage-layout.ts` defines the records.
  */
-import type { Fields } from '@skein/core/common'
+import { limits, type Fields } from '@skein/core/common'
 import { compareUtf8 } from '@skein/core/bytes'
 import { PageItems } from '@skein/core/encoding'
+import { checkName } from '@skein/core/handles'
 import {
   declareRules,
-  defaultRules,
   hasPermission,
   readEntry,
   record,
@@ -53,12 +53,10 @@ export interface MemoryRow extends Omit<ValueOf<typeof memoryView>, 'score'> {}
 const tombstoneTtlMs = 365 * 86_400_000
 
 /**
- * The default conflict rules, plus a rule that raises a conflict if two different memories each correct the same
- * earlier memory. These rules are declared when the first correction is written to a space, unless the space already
- * has rules of its own.
+ * A rule that raises a conflict if two different memories each correct the same earlier memory. It is declared when the
+ * first correction is written to a space, unless the space already has rules of its own.
  */
 const correctionRules = declareRules([
-  ...defaultRules,
   { rule: 'unique', name: 'corrections', prefix: memoryPrefix, field: 'replaces', severity: 'low' },
 ])
 
@@ -255,6 +253,7 @@ async function* readCooperatively(
  */
 function readableSpace(service: Service, caller: Caller, name: string): SpaceHandle | undefined {
   requirePermissionInSpace(caller, 'read', name)
+  checkName(name, 'space name', limits.spaceNameBytes)
   service.node.checkReadable()
   service.node.firstCatchUp.check(name)
   return service.node.replica.find(name) === undefined ? undefined : service.node.space(name)

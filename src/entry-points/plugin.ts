@@ -1,7 +1,7 @@
 /** The entry point `@skein/core/plugin`: what a plugin needs to define operations, tools and hooks. */
 export type { SessionReport, SyncEvent } from '../anti-entropy/outputs-and-limits.ts'
 export { auditHead } from '../conflicts/record/audit-log.ts'
-export { declareRules, defaultRules } from '../conflicts/rule-set.ts'
+export { declareRules } from '../conflicts/rule-set.ts'
 export { pathOf, type Sibling } from '../crdt/cell-model-and-merge.ts'
 export type { TypeName } from '../crdt/types/all-types.ts'
 export type { Arguments } from '../crdt/types/argument-validators.ts'
@@ -14,7 +14,6 @@ export { periodsOf } from '../node/api/budget-periods.ts'
 export { readEntry, siblingsOf, stampOf } from '../node/api/untyped-entry-read.ts'
 export { withTtl } from '../node/api/transaction.ts'
 export type { ArbiterStatus } from '../node/arbiter/verified-arbiter.ts'
-export { needsHumanDecision } from '../node/conflicts/conflict-filter.ts'
 export type { ActionStatus, ConflictView, StatsOptions } from '../node/conflicts/conflicts-api.ts'
 export type { Commit } from '../node/driver/group-commit.ts'
 export type { Endpoint } from '../node/egress/call-endpoint.ts'
@@ -46,16 +45,14 @@ export type { EventHead, EventRow } from '../service/entries/encode-event-rows.t
 export type { FoundEntry } from '../service/entries/substring-search.ts'
 export { maxKeySuffix } from '../service/entries/prefixes.ts'
 export type { GroupResponse, GroupRow } from '../service/entries/write-groups.ts'
-export {
-  checkConditions,
-  type AppliedWrite,
-  type KeyedOperation,
-  type TransactResult,
-  type TypedOperation,
-  type VersionConditions,
-  type WriteOutcome,
-  type WriteRequest,
-  type SessionResponses,
+export type {
+  AppliedWrite,
+  KeyedOperation,
+  TransactResult,
+  TypedOperation,
+  WriteOutcome,
+  WriteRequest,
+  SessionResponses,
 } from '../service/entries/writes.ts'
 export type { PeerView, VerifiedSpace } from '../service/fleet-view.ts'
 export { pickFields, tool, type Tool, type ToolContext, type ToolInput } from '../service/mcp/tool.ts'
@@ -73,7 +70,7 @@ export type {
 } from '../service/operation-types.ts'
 export { operation, type OperationTypes } from '../service/operation.ts'
 export { writeResponseFields } from '../service/operations/common-response-schemas.ts'
-export { authorship, paging, versionConditions, writeParameters, writeStatuses } from '../service/common-parameters.ts'
+export { authorship, paging, basedOnVersion, writeParameters, writeStatuses } from '../service/common-parameters.ts'
 export type { HealthChecks, HealthFindings, HealthScope, Plugin, PluginProblem, Symptom } from '../service/plugin.ts'
 export type { Deadlines, EntryResponse, NodeView, Page, Paging, Service } from '../service/service.ts'
 export { existingTasksOf } from '../service/existing-tasks-lookup.ts'

@@ -21,8 +21,10 @@
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { cellKey } from '../crdt/change-set.ts'
-import { hasDot, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
+import { hasDot, rootPath, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
+import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import { bytesToWrite, decodeDelta, type Delta } from '../crdt/delta.ts'
+import { maxNoteUpdates } from '../crdt/entry-notes.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
 import { winningSibling, typeOf } from '../crdt/types/all-types.ts'
 import type { ChainHead } from '../wire/frame-types.ts'
@@ -255,7 +257,8 @@ function rescue(
   for (const { key, name, sibling } of lost) {
     const live = space.entry(key).at(name)
     if (live.some(({ value }) => equalBytes(value, sibling.value))) continue
-    if (isCopied(name.charCodeAt(0))) cellAt(key, name).value = sibling
+    // Without the note of its creation, an entry that another origin has updated would look deleted.
+    if (isCopied(name.charCodeAt(0)) || name === cellKey(notesTypeId, rootPath)) cellAt(key, name).value = sibling
   }
   for (const { delta, seen } of losing) {
     for (const { key, type, path, supersedes } of delta.writes) {
@@ -292,6 +295,7 @@ function rescue(
   }
   let batch: typeof cells extends Map<string, infer Cell> ? Cell[] : never = []
   let sizeBytes = 0
+  let noteWrites = 0
   const write = (): void => {
     if (batch.length === 0) return
     replica.transact(space, { nowMs, agent: 'skein', reason: 'rescued', rescues: true }, (change) => {
@@ -300,7 +304,7 @@ function rescue(
       }
     })
     batch = []
-    sizeBytes = 0
+    sizeBytes = noteWrites = 0
   }
   const all = [...cells.values()]
   const sizeOf = ({ key, name, value, removed }: (typeof all)[number]): number =>
@@ -313,9 +317,14 @@ function rescue(
     write()
   }
   for (const cell of all) {
+    if (batch.at(-1)?.key !== cell.key) {
+      const notes = maxNoteUpdates(space.entry(cell.key))
+      noteWrites += notes.writes
+      sizeBytes += notes.sizeBytes
+    }
     batch.push(cell)
     sizeBytes += sizeOf(cell)
-    if (sizeBytes > rescueBytes || batch.length >= limits.deltaWrites / 2) write()
+    if (sizeBytes > rescueBytes || batch.length + noteWrites >= limits.deltaWrites / 2) write()
   }
   write()
 }

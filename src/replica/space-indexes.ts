@@ -32,8 +32,8 @@ export interface IndexObserver {
    * or now has at least one index term.
    */
   indexed(index: SecondaryIndex, key: string, change: TermsChange, isScanned: boolean): void
-  /** An entry was created, or lost its last cell. */
-  existenceChanged(key: string): void
+  /** An entry has lost its last value. */
+  entryRemoved(key: string): void
   /** A scan of the index has finished. */
   built(index: SecondaryIndex): void
   /** Called when an index needs a scan of the entries. The driver gets the scan from `nextScan`. */
@@ -75,7 +75,7 @@ type Catalog = readonly [
 ]
 
 interface ChangedEntry {
-  readonly wasEmpty: boolean
+  readonly existed: boolean
   /** The cells that changed. Undefined if the space has only sorted indexes, which do not need them. */
   readonly cells: Set<string> | undefined
   /** The sort keys of the entry before the change, for each index in `sorted`. */
@@ -203,14 +203,6 @@ export class SpaceIndexes {
     this.#observer?.scanNeeded()
   }
 
-  /** Reports every entry to the observer again. The indexes remain usable. */
-  rescan(): void {
-    for (const index of this.#indexes)
-      if (index instanceof SecondaryIndex) this.#scans.set(index, { cursor: '', visited: 0 })
-    this.#space.touch()
-    this.#observer?.scanNeeded()
-  }
-
   /** Call this before a cell changes, and `update` when the change is complete. */
   cellChanging(entry: StoredEntry, cell: string): void {
     if (this.#indexes.length === 0 || isSystemKey(entry.key)) return
@@ -218,7 +210,7 @@ export class SpaceIndexes {
     if (changed !== undefined) return void changed.cells?.add(cell)
     const sortKeys = this.guarded(() => this.#sorted.map((index) => index.sortKeys(entry))) ?? none
     const cells = this.#indexes.length > this.#sorted.length ? new Set([cell]) : undefined
-    this.#changed.set(entry, { wasEmpty: entry.empty, cells, sortKeys })
+    this.#changed.set(entry, { existed: entry.exists, cells, sortKeys })
   }
 
   /** Like `cellChanging`, for all cells of a page. */
@@ -229,11 +221,11 @@ export class SpaceIndexes {
   update(): void {
     if (this.#changed.size === 0) return
     this.guarded(() => {
-      for (const [entry, { wasEmpty, cells, sortKeys }] of this.#changed) {
+      for (const [entry, { existed, cells, sortKeys }] of this.#changed) {
         this.#sorted.forEach((index, at) => index.update(entry, sortKeys[at] ?? none))
         if (cells === undefined) continue
         for (const index of this.#indexes) if (index instanceof SecondaryIndex) this.#index(index, entry, cells, false)
-        if (entry.empty !== wasEmpty) this.#observer?.existenceChanged(entry.key)
+        if (existed && !entry.exists) this.#observer?.entryRemoved(entry.key)
       }
     })
     this.#changed.clear()
@@ -256,23 +248,9 @@ export class SpaceIndexes {
     const { definition } = index
     if (!entry.key.startsWith(definition.prefix)) return
     for (const part of indexedParts(definition, cells)) {
-      const change = index.update(entry, part, false)
+      const change = index.update(entry, part)
       if (change.before.length + change.after.length > 0) this.#observer?.indexed(index, entry.key, change, isScanned)
     }
-  }
-
-  /**
-   * Re-indexes a purged entry from its current content alone. A normal update may keep index terms from the entry's
-   * earlier states, and such terms could still contain purged values.
-   */
-  forget(key: string): void {
-    const covering = this.#indexes
-      .filter((index) => index instanceof SecondaryIndex)
-      .filter(({ definition }) => key.startsWith(definition.prefix))
-    if (covering.length === 0 || isSystemKey(key)) return
-    const entry = this.#space.entry(key)
-    this.guarded(() => covering.forEach((index) => index.update(entry, '', true)))
-    this.#space.touch()
   }
 
   /** The next scan that the driver must run, if there is one. Changes during a scan are indexed as usual. */

@@ -14,8 +14,8 @@ import { materializeText, text } from '../../crdt/types/text.ts'
 import { isInSpans } from '../../crdt/types/text-journal.ts'
 import {
   copyStructs,
-  listItems,
   idsOf,
+  listItems,
   splitAt,
   typeIn,
   valuesOfKey,
@@ -27,15 +27,15 @@ import type { EditRanges, Restoration } from '../../crdt/types/yjs-revert.ts'
 import type { SharedType } from '../../crdt/types/yjs-text-roots.ts'
 import { plainDot } from '../dot-codec.ts'
 import { dot } from '../record/choice.ts'
-import { byTime } from '../rules/rule-interface.ts'
 import { editOfDelta, type TextEdit } from './load-text-edits.ts'
+import { byTime } from '../rules/finding.ts'
 
 /** Characters of the changed part of a passage, in a request to a resolver or detector. Untuned. */
 const maxPassageLength = 65_536
 
 const passageSide = object({
   agent: string,
-  dots: { ...listOf(dot), description: "This writer's conflicting edits, oldest first. Pass one to `pick`." },
+  dots: { ...listOf(dot), description: "This writer's conflicting edits, oldest first." },
   text: { ...string, description: "The passage with this writer's edits, but without those of the other writers." },
   inserted: string,
   deleted: string,

@@ -6,7 +6,7 @@ import type { Row, RowReader } from '../../base/row-interfaces.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { PresenceInput, PresenceOutput } from '../../gossip/presence.ts'
-import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
+import type { ConflictEvent } from '../../conflicts/record/conflict-events.ts'
 import type { ConflictWorkEvent, ConflictsConfig } from '../../conflicts/replica-conflict-manager.ts'
 import type { Blocker } from '../../replica/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
@@ -213,7 +213,7 @@ export type MachineEvent =
    * A deleted space has been searched for writes that were concurrent with its deletion. Its rows may now be removed.
    */
   | { readonly kind: 'rescued'; readonly space: string }
-  /** A conflict was recorded, gained a branch, or was closed. */
+  /** A conflict has opened, changed or closed, or an agent has acted on it. */
   | { readonly kind: 'conflict'; readonly event: ConflictEvent }
   | { readonly kind: 'conflict-work'; readonly event: ConflictWorkEvent }
   /** An agent appeared, changed its presence, or left. */

@@ -149,6 +149,9 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['invalid_argument', 'GET', `/v1/spaces/${'s'.repeat(300)}/entries?after=`],
   ['not_found', 'GET', '/v1/nowhere'],
   ['method_not_allowed', 'PATCH', '/v1/spaces'],
+  ['invalid_argument', 'POST', '/v1/spaces/s/count', { body: 'null', headers: { 'content-type': 'application/json' } }],
+  ['invalid_argument', 'POST', `/v1/spaces/${'s'.repeat(300)}/drop`],
+  ['invalid_argument', 'GET', `/v1/memory/${'s'.repeat(300)}`],
   ['not_found', 'DELETE', '/v1/spaces/nowhere'],
   ['not_found', 'POST', '/v1/sync?space=nowhere'],
   ['not_found', 'GET', '/v1/watch?space=nowhere'],
@@ -304,7 +307,7 @@ test('invalid decisions and rules get their documented error codes', async () =>
     ['invalid_argument', path, { revision }],
     ['invalid_argument', path, { ...body, choice: { kind: 'toss' } }],
     ['invalid_argument', path, { ...body, choice: { kind: 'pick' } }],
-    ['invalid_argument', path, { ...body, choice: { kind: 'pick', branch: { origin: 'x', seq: 1 } } }],
+    ['invalid_argument', path, { ...body, choice: { kind: 'pick', side: 'nobody' } }],
     ['invalid_argument', path, { ...body, choice: { kind: 'write', value: { a: 1 } } }],
     ['invalid_argument', path, { ...body, choice: { kind: 'write', operations: [null] } }],
     [

@@ -70,9 +70,13 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
     path: '/v1/conflicts/{id}/resolve',
     init: { body: { revision: '{revision}', choice: { kind: 'write', value: 'doing' }, reason: 'both' } },
   },
+  'POST /v1/conflicts/resolve': {
+    path: '/v1/conflicts/resolve',
+    init: { body: { space: 's', prefix: 't-2', choice: { kind: 'pick', side: 'nobody' }, reason: 'none' } },
+  },
   'POST /v1/conflicts': {
     path: '/v1/conflicts',
-    init: { body: { space: 's', keys: ['t-1'], reason: 'out of date' } },
+    init: { body: { space: 's', keys: ['t-3'], reason: 'out of date' } },
   },
   'POST /v1/conflicts/{id}/ack': { path: '/v1/conflicts/{id2}/ack' },
   'POST /v1/conflicts/{id}/assign': { path: '/v1/conflicts/{id2}/assign', init: { body: { to: null } } },
@@ -209,7 +213,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
 }
 
 test('every route in the OpenAPI document responds according to its schema', async () => {
-  const [node, , first] = await clash(fleet, ['t-1', 't-2'])
+  const [node, , first] = await clash(fleet, ['t-1', 't-2', 't-3'])
   const [second] = await Array.fromAsync(node.conflicts.list({ prefix: 't-2' }))
   const { tasks } = node.space('s')
   for (let at = 1; at <= 3; at++) await tasks.add(`job/${at}`, { input: at })
@@ -311,6 +315,11 @@ test('an existing path rejects other methods, and lists those that it allows', a
     expect(await response.json()).toMatchObject({ code: 'method_not_allowed' })
   }
   expect((await fetch(`${it.server.url}/v1/nothing`, { method: 'PATCH' })).status).toBe(404)
+  // A fixed segment takes precedence over the parameter of `GET /v1/tasks/{space}/{task}`.
+  for (const method of ['GET', 'PATCH']) {
+    const response = await fetch(`${it.server.url}/v1/tasks/s/begin`, { method })
+    expect([response.status, response.headers.get('allow')]).toEqual([405, 'POST'])
+  }
   // The method is rejected before the body is parsed.
   const malformed = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: '{' }
   expect((await fetch(`${it.server.url}/v1/status?x=1`, malformed)).status).toBe(405)

@@ -1,0 +1,181 @@
+/**
+ * The model of a conflict. A conflict is everything that the present state shows to be in dispute about one subject,
+ * usually an entry. It is derived on demand, and stored nowhere.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { compareUtf8 } from '../../base/encoding/bytes.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import { dotName } from '../dot-codec.ts'
+import type { ConflictRecord } from './conflict-record.ts'
+import { isSameValue } from '../rules/entry-state.ts'
+import {
+  deciders,
+  severities,
+  type ConflictRule,
+  type Decider,
+  type RuleKind,
+  type SafeOutcome,
+  type Severity,
+} from '../rules/rule-interface.ts'
+import { question } from '../rules/task-escalation.ts'
+import type { Subject } from './subject.ts'
+import {
+  byTime,
+  type Witness,
+  distinctWitnesses,
+  cellNameOf,
+  type Dispute,
+  type Reason,
+  keysOf,
+  byStrictness,
+} from '../rules/finding.ts'
+
+/** An agent with its disputed values, or the deletion of the entry, which leaves neither a value nor an author. */
+export interface Side {
+  /** The agent's name. If one agent is on several sides, a number follows it. */
+  readonly name: string
+  readonly agent: string | undefined
+  /** Oldest first. */
+  readonly values: readonly Witness[]
+}
+
+export const deletionSide: Side = { name: 'deletion', agent: undefined, values: none }
+
+const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
+
+/** Reports whether a value is one of a side's, in constant time. */
+export function isOnSide(side: Side, value: Witness): boolean {
+  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(dotName)))
+  return value.agent === side.agent && writesOfSides.get(side)?.has(dotName(value)) === true
+}
+
+/** Marks that identify an incident. One that still has any of them is the same incident. Untuned. */
+const maxMarks = 16
+
+/** A conflict as the state shows it or, once it is closed, as its last decision recorded it. */
+export class DerivedConflict {
+  readonly id: string
+  readonly subject: Subject
+  readonly state: 'open' | 'closed'
+  /** The strictest first. Never empty. */
+  readonly reasons: readonly Reason[]
+  readonly record: ConflictRecord
+  readonly keys: readonly string[]
+  #witnesses: readonly Witness[] | undefined
+  #sides: readonly Side[] | undefined
+
+  constructor(subject: Subject, state: 'open' | 'closed', reasons: readonly Reason[], record: ConflictRecord) {
+    this.id = record.id
+    this.subject = subject
+    this.state = state
+    this.reasons = reasons.toSorted((a, b) => byStrictness(a.rule, b.rule) || compareUtf8(a.rule.name, b.rule.name))
+    this.record = record
+    this.keys = keysOf(reasons)
+  }
+
+  /** The strictest rule, which names the conflict. */
+  get rule(): ConflictRule {
+    return (this.reasons[0] as Reason).rule
+  }
+
+  get severity(): Severity {
+    return severities.findLast((severity) => this.reasons.some(({ rule }) => rule.severity === severity)) ?? 'low'
+  }
+
+  get safe(): SafeOutcome {
+    return this.reasons.some(({ rule }) => rule.safe === 'hold') ? 'hold' : this.rule.safe
+  }
+
+  get decides(): Decider {
+    return deciders.findLast((decider) => this.reasons.some(({ rule }) => rule.decides === decider)) ?? 'agent'
+  }
+
+  reasonsOf(kind: RuleKind): readonly Reason[] {
+    return this.reasons.filter(({ rule }) => rule.kind === kind)
+  }
+
+  get witnesses(): readonly Witness[] {
+    return (this.#witnesses ??= distinctWitnesses(this.reasons.flatMap(({ witnesses }) => witnesses)))
+  }
+
+  get disputes(): readonly Dispute[] {
+    return [
+      ...new Map(this.reasons.flatMap(({ dispute }) => (dispute ? [[cellNameOf(dispute), dispute]] : []))).values(),
+    ]
+  }
+
+  /** Ordered by their newest values, oldest first. A deletion comes last. */
+  get sides(): readonly Side[] {
+    return (this.#sides ??= sidesOf(this))
+  }
+
+  /** Names everything that is in dispute. */
+  get #allMarks(): readonly string[] {
+    return [...new Set(this.reasons.flatMap(({ mark, witnesses }) => mark ?? witnesses.map(dotName)))]
+  }
+
+  get marks(): readonly string[] {
+    return this.#allMarks.slice(0, maxMarks)
+  }
+
+  /** Reports whether something that was recorded with these marks is about the present incident. */
+  hasAnyOf(marks: readonly Value[]): boolean {
+    return this.#allMarks.some((mark) => marks.includes(mark))
+  }
+
+  /** Changes with the rules and values in dispute and with each decision, but not with other writes to the entries. */
+  get signature(): string {
+    const rules = this.reasons.map(({ rule }) => rule.name)
+    return digestOf([rules, this.#allMarks, this.record.decisions.map(dotName)]).slice(0, 16)
+  }
+
+  /** Whether the conflict is open because two concurrent decisions differ. */
+  get isContradictory(): boolean {
+    const { rivalDecisions, restorations } = this.record
+    if (this.state === 'closed' || rivalDecisions.length === 0) return false
+    return (
+      rivalDecisions.some(({ marks }) => this.hasAnyOf(marks)) ||
+      this.witnesses.some((each) => hasDot(restorations, each) || hasDot(rivalDecisions, each))
+    )
+  }
+}
+
+/**
+ * Groups the disputed values by agent. An agent that contradicts itself, such as one name that is used on two nodes, is
+ * split by origin, and if necessary by write.
+ */
+function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
+  const splits = new Map<string, (witness: Witness) => string>()
+  const hasSeveralAgents = new Set(witnesses.map(({ agent }) => agent)).size > 1
+  for (const { rule, dispute, witnesses: values } of reasons) {
+    for (const [agent, own] of Map.groupBy(values, (value) => value.agent)) {
+      // Copies of one value, which several nodes may have restored, are no contradiction.
+      const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
+      if (dispute !== undefined && !differs && hasSeveralAgents) continue
+      const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
+      const sharesOrigin =
+        dispute !== undefined && new Set(own.map(({ origin, path }) => origin + path)).size < own.length
+      if (sharesOrigin || (rule.kind.hasSideForEachWrite === true && own.length > 1)) splits.set(agent, dotName)
+      else if (splits.has(agent) || rule.kind.hasOneSide === true) continue
+      else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents)) splits.set(agent, ({ origin }) => origin)
+    }
+  }
+  const groups = Map.groupBy(witnesses, (each) => `${each.agent}\u0000${splits.get(each.agent)?.(each) ?? ''}`)
+  const sides: Side[] = [...groups.values()]
+    .sort((a, b) => byTime(a.at(-1) as Witness, b.at(-1) as Witness))
+    .map((values) => ({ name: (values[0] as Witness).agent, agent: (values[0] as Witness).agent, values }))
+  const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
+  const named = sides.map((side) => {
+    const namesakes = sides.filter(({ name }) => name === side.name)
+    const isUnique = namesakes.length === 1 && !(hasDeletion && side.name === deletionSide.name)
+    return isUnique ? side : { ...side, name: `${side.name}#${namesakes.indexOf(side) + 1}` }
+  })
+  return hasDeletion ? [...named, deletionSide] : named
+}
+
+/** Returns why the task of a conflict was escalated, or undefined for any other conflict. */
+export function escalationReasonOf({ reasons: [first] }: DerivedConflict): string | undefined {
+  return first?.rule.kind === question ? first.mark?.slice(0, first.mark.lastIndexOf(' ')) : undefined
+}
