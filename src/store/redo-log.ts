@@ -33,7 +33,7 @@ const headerBytes = 20
  * While syncs take less than this on average, they run on the main thread. Handing one to the thread pool and back adds
  * 0.1 to 0.2 ms, and doubles its processor time (docs/internals/decisions/hop.md). A slower disk must not block reads.
  */
-const maxBlockingSyncMs = Number(process.env['BLOCK'] ?? 2)
+const maxBlockingSyncMs = 2
 
 /** What a redo log contains after the position that the database covers. */
 export interface RedoTail {
