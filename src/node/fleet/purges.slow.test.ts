@@ -218,6 +218,18 @@ test('a node that is restored from a backup reports the earlier purges as done',
   expect(again.space('s').purged('t').done).toContain(again.id)
 })
 
+test('a purge inside a listing returns, and completes once the listing has ended', async () => {
+  await using folder = await temporaryDir()
+  await using node = await openNode({ dir: folder.path('data') })
+  const space = node.space('s')
+  const keys = ['user/1', 'user/2', 'user/3']
+  for (const key of keys) await space.record(key).set({ note: 'secret' })
+  for await (const { key } of space.entries('user/'))
+    expect(await space.purge(key)).toEqual({ done: [], waiting: [node.id] })
+  await vi.waitUntil(() => keys.every((key) => space.purged(key).done.includes(node.id)), 10_000)
+  expect(await storedText(node)).not.toContain('secret')
+})
+
 test('a step of a purge reads only a few large deltas', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('s')

@@ -28,7 +28,7 @@ export const purgeReport = object(
 )
 export interface PurgeReport extends ValueOf<typeof purgeReport> {}
 
-/** The delay before retrying a failed purge. The disk may have been full, or a snapshot transfer in progress. */
+/** The delay before retrying a failed purge. The disk may have been full, or a scan or snapshot transfer in progress. */
 const retryMs = 2_000
 const pollIntervalMs = 50
 /** Maximum purge records that one delta marks as done, which keeps the delta to about 100 KB. */
@@ -49,6 +49,11 @@ export class Purges implements NodeHooks {
    * node has not executed yet.
    */
   readonly #waiting = new Map<Space, Set<string>>()
+  /**
+   * The records whose last attempt failed because a scan keeps the old rows. No caller waits for them on this node,
+   * because the scan may be the caller's own.
+   */
+  readonly #behindScan = new Set<string>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
 
@@ -78,7 +83,10 @@ export class Purges implements NodeHooks {
     void this.#scanRecords(space).catch(() => undefined)
   }
 
-  /** Records the purge in the space, so that every node executes it. Resolves once it is complete and durable here. */
+  /**
+   * Records the purge in the space, so that every node executes it. Resolves once it is complete and durable here, or
+   * has to wait for a scan.
+   */
   async purge(space: Space, key: string, reason: string | undefined, agent: string): Promise<PurgeReport> {
     const node = this.#node
     node.checkWritable()
@@ -87,7 +95,10 @@ export class Purges implements NodeHooks {
     const { batch } = beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
     node.requestCommit(batch, 'os')
     const record = purgeKey(key)
-    await this.#until(() => this.#isDoneBy(space, record, node.id), { timeoutMs: Infinity })
+    const name = recordName(space, record)
+    this.#behindScan.delete(name)
+    const hasEnded = (): boolean => this.#isDoneBy(space, record, node.id) || this.#behindScan.has(name)
+    await this.#until(hasEnded, { timeoutMs: Infinity })
     return this.status(space, key)
   }
 
@@ -105,9 +116,9 @@ export class Purges implements NodeHooks {
     }
   }
 
-  /** Waits until all live members have confirmed the purge. Returns early on timeout or abort. */
+  /** Waits until all other live members have confirmed the purge. Returns early on timeout or abort. */
   async awaitMembers(space: Space, key: string, options: ReachOptions): Promise<PurgeReport> {
-    await this.#until(() => this.status(space, key).waiting.length === 0, options)
+    await this.#until(() => this.status(space, key).waiting.every((node) => node === this.#node.id), options)
     return this.status(space, key)
   }
 
@@ -213,7 +224,7 @@ export class Purges implements NodeHooks {
     // A dropped index is no longer updated, so its rows may still contain the purged values.
     await removeDroppedIndexes({ replica, store, flush: () => this.#flush() }, space)
     await this.#flush()
-    if (due.length > 0) await store.compact()
+    if (due.length > 0) await this.#compact(open.map((record) => recordName(space, record)))
     node.checkWritable()
     for (const { dot } of due) replica.putLocal(doneKey(space, dot), encodeValue(node.now()))
     const done = open.map((record) => {
@@ -229,6 +240,16 @@ export class Purges implements NodeHooks {
     await node.flush()
   }
 
+  async #compact(names: readonly string[]): Promise<void> {
+    try {
+      await this.#node.store.compact()
+      for (const name of names) this.#behindScan.delete(name)
+    } catch (error) {
+      if (error instanceof SkeinError && error.code === 'busy') for (const name of names) this.#behindScan.add(name)
+      throw error
+    }
+  }
+
   async #flush(): Promise<void> {
     this.#node.requestCommit(this.#node.replica.batch, 'os')
     await this.#node.flush()
@@ -238,6 +259,10 @@ export class Purges implements NodeHooks {
     const row = this.#node.store.get(doneKey(space, dot))
     return row !== undefined && typeof decodeValue(row) === 'number'
   }
+}
+
+function recordName({ number }: Space, record: string): string {
+  return `${number} ${record}`
 }
 
 function isAmong(purges: readonly Purge[], { origin, seq }: Dot): boolean {
