@@ -129,6 +129,15 @@ describe('durability', () => {
   })
 })
 
+test('the writes that a restart replays are not samples of the replication lag', async () => {
+  const disk = openCrashableStore()
+  const killed = await open(disk, { durability: 'disk' })
+  for (let count = 0; count < 2; count++) await killed.space('s').counter('n').incr()
+  await using node = await open(disk.crashProcess(), { now: () => Date.now() + 3_600_000 })
+  expect(node.space('s').counter('n').get().value).toBe(2)
+  expect(node.writeLatency.arrival.total(node.now())).toBeUndefined()
+})
+
 describe('a full disk', () => {
   test('[N4] rejects new writes, retains earlier ones, allows reads, and recovers automatically', async () => {
     const store = faulty()

@@ -108,14 +108,14 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
   })
   const uncommitted = tracing === undefined ? undefined : new CommitTracer(tracing)
   return {
-    applied({ space, delta, body, nowMs, own, fault }, batch) {
+    applied({ space, delta, body, nowMs, own, source, fault }, batch) {
       if (fault !== undefined) voided()
       const count = own ? written : received
       count()
       const bytes = own ? writtenBytes : receivedBytes
       bytes(body.length)
       const writtenMs = timeToMs(delta.time)
-      if (!own) lagOf(delta.origin)((nowMs - writtenMs) / 1000)
+      if (source?.from !== undefined) lagOf(delta.origin)((nowMs - writtenMs) / 1000)
       const dot = { space: space.name, origin: delta.origin, seq: delta.seq }
       if (own) tracing?.span('write', dot, nowMs, nowMs)
       else tracing?.span('apply', dot, writtenMs, Math.max(writtenMs, nowMs))

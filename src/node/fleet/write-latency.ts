@@ -54,9 +54,9 @@ export class WriteLatency implements NodeHooks {
     if (durability === 'disk') this.#disk.add(tookMs, this.#node.now())
   }
 
-  applied({ own, space, delta, nowMs }: AppliedDelta): void {
-    if (!own) this.arrival.add(nowMs - timeToMs(delta.time), nowMs)
-    else if (this.#samplingEndsMs !== -Infinity) this.#sampleIfDue(space, delta)
+  applied({ own, source, space, delta, nowMs }: AppliedDelta): void {
+    if (source?.from !== undefined) this.arrival.add(nowMs - timeToMs(delta.time), nowMs)
+    else if (own && this.#samplingEndsMs !== -Infinity) this.#sampleIfDue(space, delta)
   }
 
   #sampleIfDue(space: Space, dot: Dot): void {
