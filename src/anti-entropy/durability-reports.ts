@@ -18,8 +18,8 @@ export class DurabilityReports {
   }
 
   /**
-   * Whether a peer is waiting for confirmation that a delta is durable, and this node has applied that delta but not
-   * yet synced it to disk.
+   * Whether a peer is waiting for confirmation that a delta is durable, and this node has applied that delta but
+   * no checkpoint has stored it.
    */
   get isReportPending(): boolean {
     for (const { awaited } of this.#awaiting) {

@@ -96,7 +96,7 @@ export class OriginLog implements Dot {
   #digestSeq = 0
   #digest1 = 0
   #digest2 = 0
-  /** Deltas that are not on disk yet, and their positions in this node's apply order. */
+  /** Deltas that no batch has stored yet, and their positions in this node's apply order. */
   readonly #pending: Uint8Array[] = []
   readonly #localSeqs: number[] = []
   /** The number of pending deltas that are in the batch being written. */

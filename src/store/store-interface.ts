@@ -1,6 +1,7 @@
 /**
  * The contract between a node and its row store: synchronous point reads, ordered scans of a snapshot, atomic batches of
- * rows, and a redo log for what is committed between two batches. There are two adapters (level.ts, memory-store.ts). Any other must pass store.suite.ts.
+ * rows, and a redo log for what is committed between two batches. There are two adapters (level.ts, memory-store.ts).
+ * Any other must pass store.suite.ts.
  *
  * Every adapter guarantees:
  *

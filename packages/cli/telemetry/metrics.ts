@@ -115,7 +115,7 @@ export const metricTable = {
   members: gauge(['state'], 'Known members, by state.'),
   links: gauge([], 'Peers connected to this node.'),
   probe_seconds: histogram('lag', [], 'Time from a ping to its ack.'),
-  store_commit_seconds: histogram('work', ['durability'], 'Time to write one batch to disk.'),
+  store_commit_seconds: histogram('work', ['durability'], 'Time of one append to the redo log, or of one checkpoint.'),
   store_bytes: gauge([], 'Size of the data directory.'),
   store_pending_bytes: gauge([], 'Bytes not yet persisted.'),
   store_rejecting_writes: gauge([], '1 while the disk rejects writes, otherwise 0.'),

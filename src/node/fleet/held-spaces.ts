@@ -173,7 +173,7 @@ export class HeldSpaces {
       const refusals = new Map<NodeId, string>()
       const candidates = machine.replicaSets.of(space).map(({ node }) => node)
       this.#checkDroppable(space, signal)
-      // The first request asks for the peers' whole version vectors. The second makes them sync their disks.
+      // The first request asks for the peers' whole version vectors. The second makes them take a checkpoint.
       for (const dots of [[], dotsOf(space)]) driver.feed({ kind: 'request-stored', space, vector: dots })
       for (const node of candidates) {
         const link = machine.links.peer(node)

@@ -182,7 +182,7 @@ export type DepartureStage = 'none' | 'announced' | 'sealed'
 export type Output =
   | ReplicaChange
   | LinkOutput
-  /** The replica has unstored rows. Write them as a batch, as soon as no other batch is being written. */
+  /** The replica has changes that no checkpoint has taken. Plan their commit and their checkpoint. */
   | { readonly kind: 'persist' }
   /**
    * Take a snapshot of the store now, to scan one table (`rows`) of one space. `space` is the space's numeric id on
