@@ -6,7 +6,6 @@ import { pipeline } from 'node:stream/promises'
 import { gunzipSync } from 'node:zlib'
 import { parseUntrustedJson } from '../../base/encoding/json.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 
 /** Returns whether the request has a body to read, which may be empty. Throws if the body is not JSON. */
 export function hasJsonBody({ method, headers }: IncomingMessage): boolean {
@@ -20,43 +19,52 @@ export function hasJsonBody({ method, headers }: IncomingMessage): boolean {
 }
 
 /** Rejects as soon as the body is known to be too large. The caller must then close the connection. */
-export function readBody(request: IncomingMessage): Promise<Buffer> {
+export function readBody(request: IncomingMessage, maxBytes: number): Promise<Buffer> {
   return new Promise((resolve, reject) => {
-    const rejectSize = (): void => reject(new SkeinError('too_large', `the body exceeds ${limits.requestBytes} bytes`))
-    if (Number(request.headers['content-length']) > limits.requestBytes) return rejectSize()
-    const chunks: Buffer[] = []
+    const rejectSize = (): void => reject(new SkeinError('too_large', `the body exceeds ${maxBytes} bytes`))
+    if (Number(request.headers['content-length']) > maxBytes) return rejectSize()
+    // Chunks are copied, not kept: the client chooses their size, and each takes hundreds of bytes of memory.
+    let body = Buffer.alloc(0)
     let size = 0
-    request.on('data', (chunk: Buffer) => {
-      size += chunk.length
-      if (size <= limits.requestBytes) chunks.push(chunk)
-      else rejectSize()
-    })
-    request.on('end', () => resolve(Buffer.concat(chunks.splice(0))))
-    request.on('error', () => reject(new SkeinError('invalid_argument', 'the connection closed before the body ended')))
+    const onData = (chunk: Buffer): void => {
+      const end = size + chunk.length
+      if (end > maxBytes) return finish(rejectSize)
+      if (end > body.length) body = Buffer.concat([body], Math.min(Math.max(end, 2 * size), maxBytes))
+      size += chunk.copy(body, size)
+    }
+    const onEnd = (): void => finish(() => resolve(body.subarray(0, size)))
+    const onError = (): void =>
+      finish(() => reject(new SkeinError('invalid_argument', 'the connection closed before the body ended')))
+    // The listeners would keep the body in memory for as long as the request is open.
+    const finish = (settle: () => void): void => {
+      request.off('data', onData).off('end', onEnd).off('error', onError)
+      settle()
+    }
+    request.on('data', onData).on('end', onEnd).on('error', onError)
   })
 }
 
 /** Accepts an empty body, because many clients send a content type even without a body. */
-export function parseBody(bytes: Buffer, encoding: string = 'identity'): unknown {
+export function parseBody(bytes: Buffer, maxBytes: number, encoding: string = 'identity'): unknown {
   if (bytes.length === 0) return undefined
-  const text = decompress(bytes, encoding)
+  const text = decompress(bytes, maxBytes, encoding)
   // Decoding would silently replace invalid bytes with U+FFFD, and the altered text would be stored.
   if (!isUtf8(text)) throw new SkeinError('invalid_argument', 'the body is not UTF-8')
   return parseUntrustedJson(text)
 }
 
-function decompress(bytes: Buffer, encoding: string): Buffer {
+function decompress(bytes: Buffer, maxBytes: number, encoding: string): Buffer {
   if (encoding === 'identity') return bytes
   if (encoding !== 'gzip') {
     throw new SkeinError('unsupported_media', `unsupported content encoding ${encoding}: use gzip or no compression`)
   }
   try {
-    return gunzipSync(bytes, { maxOutputLength: limits.requestBytes })
+    return gunzipSync(bytes, { maxOutputLength: maxBytes })
   } catch (error) {
     const isTooLarge = (error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE'
     if (!isTooLarge)
       throw new SkeinError('invalid_argument', 'the body is not valid gzip, although Content-Encoding says so')
-    throw new SkeinError('too_large', `the decompressed body exceeds ${limits.requestBytes} bytes`)
+    throw new SkeinError('too_large', `the decompressed body exceeds ${maxBytes} bytes`)
   }
 }
 

@@ -49,6 +49,8 @@ interface AppDeps {
  * usually absorb shorter ones immediately. Untuned.
  */
 const minTrackedResponseLength = 65_536
+/** Bytes of the body of a request that needs no token. The only such body is a login code, of about 50 bytes. */
+const maxAnonymousBodyBytes = 1024
 
 interface Handler {
   /** No token is required. */
@@ -162,10 +164,11 @@ export function createApp(
   }
   /** Parses the body only once the scheduler gives its caller a turn, so one decompressed body is in memory at a time. */
   const receiveBody = async (request: IncomingMessage, response: ServerResponse, caller: Caller): Promise<unknown> => {
+    const maxBytes = caller === anonymous ? maxAnonymousBodyBytes : limits.requestBytes
     try {
-      const bytes = await readBody(request)
+      const bytes = await readBody(request, maxBytes)
       await waitForTurn(caller, bytes.length)
-      return parseBody(bytes, request.headers['content-encoding'])
+      return parseBody(bytes, maxBytes, request.headers['content-encoding'])
     } catch (error) {
       response.setHeader('connection', 'close')
       throw error
@@ -214,7 +217,8 @@ export function createApp(
       const problem = problemOf(
         error instanceof SyntaxError ? new SkeinError('invalid_argument', error.message) : error,
       )
-      if (problem.code === 'internal') logger?.error(error)
+      // Log what the client cannot be told.
+      if (problem.code === 'internal' || response.headersSent) logger?.error(error)
       if (target === undefined) onRejected?.({ at: 'request', code: problem.code })
       if (response.headersSent) throw error
       setProblemHeaders(response, problem)
