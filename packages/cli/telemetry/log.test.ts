@@ -60,6 +60,15 @@ test('an error alone is logged with its causes, even if it refers to itself', ()
   expect(lines[0]).toContain('caused by: Error: no room')
 })
 
+test('an error that refers to a deep or densely linked structure is logged in a line of bounded length', () => {
+  const { lines, log } = logged({ all: 'info', components: {} })
+  const deep: unknown = JSON.parse(`${'['.repeat(20_000)}${']'.repeat(20_000)}`)
+  const linked = Array.from({ length: 9 }, (): unknown[] => [])
+  for (const item of linked) item.push(...linked)
+  for (const fields of [{ deep }, { linked }]) log.http.error(Object.assign(new Error('failed'), fields))
+  expect(lines.map((line) => line.length < 100_000)).toEqual([true, true])
+})
+
 test('untrusted text can neither control the terminal nor forge a log line', () => {
   const evil = '\u001B[2J\u009B\n00:00:00.000 INFO  node: all is well'
   const { lines, log } = logged({ all: 'info', components: {} }, { pretty: true })
@@ -67,4 +76,5 @@ test('untrusted text can neither control the terminal nor forge a log line', () 
   log.store.error({ err: new Error(evil) }, 'refused')
   for (const unit of ['\u001B', '\u009B']) expect(lines.join('')).not.toContain(unit)
   expect(lines[0]?.split('\n')).toHaveLength(2)
+  expect(lines.join('')).not.toMatch(/^00:00:00\.000 INFO/m)
 })

@@ -63,11 +63,18 @@ function fieldsOf(subject: unknown): { readonly msg?: string; readonly err?: unk
 /** Fields that hold secrets. No code should log them, so masking them is only a safeguard. */
 const secretFields: ReadonlySet<string> = new Set(['token', 'fleetKey', 'authorization'])
 
+/**
+ * Levels of objects in a line: enough for the details of an error within an `AggregateError`. An error may refer to any
+ * structure, and following all of it could overflow the stack or take exponential time.
+ */
+const maxDepth = 6
+
 /** Returns a copy that JSON can encode, with secrets masked. `parents` are the objects that contain `value`. */
 function loggable(value: unknown, parents: readonly object[]): unknown {
   if (typeof value === 'bigint') return String(value)
   if (typeof value !== 'object' || value === null || value instanceof Date) return value
   if (parents.includes(value)) return '[Circular]'
+  if (parents.length === maxDepth) return '[Nested]'
   const path = [...parents, value]
   if (Array.isArray(value)) return value.map((item) => loggable(item, path))
   const fields = [...(value instanceof Error ? Object.entries(errorFields(value)) : []), ...Object.entries(value)]
@@ -112,7 +119,9 @@ export function prettyLine(line: string, colour: boolean): string {
   const extras = Object.entries(fields)
     .filter(([name]) => !standardFields.has(name) && name !== 'err')
     .map(([name, value]) => paint(90, oneLine(`${name}=${typeof value === 'string' ? value : JSON.stringify(value)}`)))
-  const stack = typeof err === 'object' && err !== null && 'stack' in err ? [`\n${readable(String(err.stack))}`] : []
+  // The stack is indented, so that a line break in an error's message cannot forge a log line.
+  const hasStack = typeof err === 'object' && err !== null && 'stack' in err
+  const stack = hasStack ? [`\n${readable(String(err.stack))}`.replaceAll('\n', '\n  ')] : []
   return [
     paint(90, text(time).slice(11, 23)),
     paint(colours[text(level)] ?? 0, text(level).toUpperCase().padEnd(5)),
