@@ -181,8 +181,9 @@ export class RemoteSpaceAccess implements Access<Remote> {
     checkJson(args)
     if (this.schemas !== undefined) checkOperation(this.schemas, key, type, op, args)
     // A write cannot join a group if it has a signal or `basedOn`, because all writes of a group share the same
-    // settings. Nor can an operation on a claim, which may have to be retried on its own after `catching_up`.
-    if (type !== 'claim' && this.settings.signal === undefined && this.settings.basedOn === undefined) {
+    // settings. Nor can one that depends on the absence of its entry, which is retried on its own after `catching_up`.
+    const dependsOnAbsence = type === 'claim' || op === 'grantOnce'
+    if (!dependsOnAbsence && this.settings.signal === undefined && this.settings.basedOn === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
       const { session } = this
       if (row.length <= maxRowCharacters)

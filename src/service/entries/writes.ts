@@ -140,6 +140,9 @@ export class Writes {
     const stored = new Set<Promise<void>>()
     const existed = this.#node.replica.find(space) !== undefined
     let isNeeded = existed
+    // Fail the whole request, which the client resends. It would report the failure of a single write as final.
+    if (first === undefined && local !== true)
+      this.#inSpace(space, once, () => this.#node.firstCatchUp.checkWritable(space))
     const handle = this.#node.space(space).as(settings)
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })

@@ -262,6 +262,18 @@ test('a node that is catching up is left for another, or else fails the call in 
   expect(await errorCode(alone.space('s').counter('n').get())).toBe('catching_up')
 })
 
+test('writes wait, in their order, until the node has joined its fleet', async () => {
+  const listen = `ws://127.0.0.1:${await freePort()}`
+  await using late = await serveNode(await openNode({ memory: true, join: listen, joinTimeoutMs: 0, observer: {} }))
+  await using client = await connect({ node: late.server.url, timeoutMs: 30_000 })
+  const space = client.space('s')
+  const writes = [space.register('a').set(1), space.budget('b').grantOnce(5), space.register('a').set(2)]
+  await client.call('status', {})
+  await using host = await openNode({ memory: true, listen })
+  await Promise.all(writes)
+  await expect.poll(() => host.space('s').register('a').get().value).toBe(2)
+})
+
 test('rules and indexes are declared once the node has joined its fleet, and not before', async () => {
   const listen = `ws://127.0.0.1:${await freePort()}`
   await using late = await serveNode(await openNode({ memory: true, join: listen, joinTimeoutMs: 0, observer: {} }))
