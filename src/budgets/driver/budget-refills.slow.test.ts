@@ -117,10 +117,10 @@ test('[TA29] a time zone unknown to this host does not break the budget', async 
   await refunds.grant(5).durable
   const space = node.replica.find('shop') as Space
   const refill = { ...monthly, timeZone: 'Mars/Olympus' }
-  const { batch } = node.replica.transact(space, { nowMs: node.now(), agent: 'newer', reason: undefined }, (change) =>
+  node.replica.transact(space, { nowMs: node.now(), agent: 'newer', reason: undefined }, (change) =>
     change.run(space.entry('refunds'), budget, budget.operations['refill'] as TypeOperation, refill),
   )
-  node.requestCommit(batch, 'memory')
+  node.requestCommit('memory')
   await sleep(1_200)
   expect(refunds.get().value).toMatchObject({ granted: 5 })
 })

@@ -19,7 +19,7 @@ interface HandoverParts {
   readonly fleet: Fleet
   readonly rights: BudgetRights
   now(): number
-  requestCommit(batch: number, durability: Durability): void
+  requestCommit(durability: Durability): void
 }
 
 export class RightsHandover implements NodeHooks {
@@ -34,7 +34,7 @@ export class RightsHandover implements NodeHooks {
     const { replica, rights, fleet } = this.#parts
     const spaces = rights.leave(this.#parts.now())
     if (spaces.size === 0) return
-    this.#parts.requestCommit(replica.batch, 'disk')
+    this.#parts.requestCommit('disk')
     const { origin } = replica
     const last = (space: Space): Dot => ({ origin, seq: space.vector.get(origin) ?? 0 })
     await Promise.all([...spaces].map((space) => fleet.awaitHandover(space, [last(space)], handoverTimeoutMs)))
@@ -55,12 +55,12 @@ export class RightsHandover implements NodeHooks {
   }
 
   async prepareDrop(space: Space): Promise<DropHandover> {
-    const { replica, rights } = this.#parts
+    const { rights } = this.#parts
     const keys = await this.#findBudgets(space)
     return (heir) => {
       // Add the budgets that this node first wrote during the search.
       for (const own of rights.own) if (own.space === space) keys.add(own.key)
-      if (rights.handOver(space, [...keys], heir, this.#parts.now())) this.#parts.requestCommit(replica.batch, 'disk')
+      if (rights.handOver(space, [...keys], heir, this.#parts.now())) this.#parts.requestCommit('disk')
     }
   }
 

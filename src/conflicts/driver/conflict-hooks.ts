@@ -59,7 +59,7 @@ async function loadCallers(endpoints: Endpoints): Promise<(node: SkeinNode, conf
         find: (name) => node.replica.find(name),
         history: (space, id) => node.conflicts.history(id, { space }),
         stored: (batch) => node.whenStored(batch),
-        wrote: (batch) => node.requestCommit(batch, node.settings.durability),
+        wrote: () => node.requestCommit(node.settings.durability),
         step: () => node.driver.wrote(),
         jobEnded,
       })

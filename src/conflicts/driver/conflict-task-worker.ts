@@ -229,7 +229,7 @@ export class ConflictTaskWorker {
         const { durability } = node.store.supports
         node.checkWritable(durability)
         const batch = node.replica.putLocal(key, value)
-        node.requestCommit(batch, durability)
+        node.requestCommit(durability)
         return node.whenStored(batch)
       },
     }
@@ -257,10 +257,8 @@ export class ConflictTaskWorker {
   ): void {
     const node = this.#node
     const { decisions } = conflictsOf(node.machine).of(space)
-    node.requestCommit(
-      decisions.outcome(id, { name, node: node.id, ...jobStatus }, { ...by, nowMs: node.now() }, proposal).batch,
-      'os',
-    )
+    decisions.outcome(id, { name, node: node.id, ...jobStatus }, { ...by, nowMs: node.now() }, proposal)
+    node.requestCommit('os')
   }
 }
 

@@ -554,7 +554,7 @@ export class NodeConflicts {
   #receipt<Result>(space: Space, { result, dot, batch }: Committed<Result>, durability: Durability): Receipt<Result> {
     const node = this.#node
     if (dot === undefined) return new Receipt(node, result, undefined, dot, node.batchToAwait(durability))
-    node.requestCommit(batch, durability)
+    node.requestCommit(durability)
     return new Receipt(node, result, space, dot, batch)
   }
 
@@ -729,8 +729,8 @@ export class NodeConflicts {
   declare(space: Space, rules: RuleSet, agent: string = this.#node.settings.agent): void {
     const node = this.#node
     node.checkWritable()
-    const { dot, batch } = this.#conflicts.of(space).declare(rules, node.now(), agent)
-    if (dot !== undefined) node.requestCommit(batch, node.settings.durability)
+    const { dot } = this.#conflicts.of(space).declare(rules, node.now(), agent)
+    if (dot !== undefined) node.requestCommit(node.settings.durability)
   }
 
   /** @internal */
@@ -745,7 +745,8 @@ export class NodeConflicts {
     const plan = conflicts.rules.schemas.plan(schemas)
     if (plan.changes.length === 0) return plan
     node.checkWritable()
-    node.requestCommit(conflicts.declareSchemas(plan.changes, node.now(), agent).batch, node.settings.durability)
+    conflicts.declareSchemas(plan.changes, node.now(), agent)
+    node.requestCommit(node.settings.durability)
     return plan
   }
 

@@ -150,7 +150,7 @@ export class Detection {
       if (tasks.length > 0) active.set(group.rule, count + 1)
       if (tasks.length === 0 && group.version === version) groups.remove(group)
       else groups.postpone(group)
-      node.requestCommit(node.replica.batch, node.settings.durability)
+      node.requestCommit(node.settings.durability)
     }
   }
 
@@ -278,7 +278,8 @@ export class Detection {
       verdict,
     }
     try {
-      node.requestCommit(raiseConflict(node.replica, node.replica.read(space), report, node.now()).batch, 'os')
+      raiseConflict(node.replica, node.replica.read(space), report, node.now())
+      node.requestCommit('os')
     } catch (error) {
       // One of the writes was purged during the call.
       if (!(error instanceof SkeinError && error.code === 'not_found')) throw error

@@ -34,7 +34,7 @@ export interface NotifierHost {
   history(space: string, id: string): Promise<readonly ConflictHistoryItem[]>
   /** Resolves when the batch is on disk. */
   stored(batch: number): Promise<void>
-  wrote(batch: number): void
+  wrote(): void
   /** Wakes the state machine when it has work to do. */
   step(): void
   jobEnded(report: JobReport): void
@@ -78,7 +78,7 @@ export class ConflictNotifier {
   /** Sends the notification of a job, once `batch`, which records the claim, is stored. */
   async enqueue(job: ConflictJob, batch: number): Promise<void> {
     if (batch > 0) {
-      this.#host.wrote(batch)
+      this.#host.wrote()
       try {
         await this.#host.stored(batch)
       } catch {
@@ -199,7 +199,7 @@ export class ConflictNotifier {
     while (!signal.aborted) {
       try {
         const batch = host.conflicts.jobs.finish(jobs, outcome, host.now())
-        if (batch > 0) host.wrote(batch)
+        if (batch > 0) host.wrote()
         return host.step()
       } catch (error) {
         if (!(error instanceof SkeinError)) throw error

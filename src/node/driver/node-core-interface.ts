@@ -29,7 +29,7 @@ export interface NodeCore {
   /** Throws unless the node currently accepts writes at this durability. */
   readonly checkWritable: (durability?: Durability) => void
   /** Requests a commit and a step of the state machine. Must be called after every write to the replica. */
-  readonly requestCommit: (batch: number, durability: Durability) => void
+  readonly requestCommit: (durability: Durability) => void
   /** Starts a commit if none is in progress. */
   readonly persist: () => void
   /**

@@ -290,7 +290,7 @@ export class FleetKeys {
       replica.audit.append({ ...fact, what: 'evicted', id: member, details: { node } }, nowMs)
       driver.feed({ kind: 'evict', node: member })
     }
-    this.#node.requestCommit(replica.batch, 'disk')
+    this.#node.requestCommit('disk')
   }
 
   /**

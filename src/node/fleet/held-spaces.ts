@@ -152,7 +152,7 @@ export class HeldSpaces {
     try {
       const heir = await this.#dropOnceConfirmed(space, handovers, timeoutMs, signal)
       const { batch } = this.#node.replica
-      this.#node.requestCommit(batch, 'disk')
+      this.#node.requestCommit('disk')
       await this.#node.whenStored(batch)
       return heir
     } finally {

@@ -46,7 +46,7 @@ export async function leaveFleet(node: LeaveHost, options: LeaveOptions): Promis
   await fleet.awaitSuccessors(options)
   try {
     driver.feed({ kind: 'departure', stage: 'announced' })
-    node.requestCommit(replica.batch, 'disk')
+    node.requestCommit('disk')
     await node.flush()
     await fleet
       .synced(() => replica.spaces, { ...options, peers: 'alive', timeoutMs: catchUpTimeoutMs })
@@ -56,7 +56,7 @@ export async function leaveFleet(node: LeaveHost, options: LeaveOptions): Promis
     const handovers = await Promise.all(node.hooks.flatMap((hooks) => hooks.prepareLeave?.() ?? []))
     for (const handover of handovers) handover.handOver()
     driver.feed({ kind: 'departure', stage: 'sealed' })
-    node.requestCommit(replica.batch, 'disk')
+    node.requestCommit('disk')
     await node.flush()
     const confirmedBy = await fleet.awaitSuccessors(options)
     return { node: node.id, confirmedBy, keptBudgets: handovers.flatMap((handover) => handover.kept()) }

@@ -126,7 +126,8 @@ export class OriginResumption {
     const row = store.get(ticketRow)
     if (row === undefined) return
     // Delete the ticket. Otherwise it would be presented again after a crash, although it is valid only once.
-    this.#deps.requestCommit(replica.putLocal(ticketRow, undefined), 'os')
+    replica.putLocal(ticketRow, undefined)
+    this.#deps.requestCommit('os')
     const stored = decodeTicket(replica, row)
     if (stored === undefined) return
     const isLinked = (): boolean => machine.links.peer(stored.peer) !== undefined

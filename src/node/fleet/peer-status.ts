@@ -379,7 +379,7 @@ export class Peers {
     if (nodes.length === 0) return
     const wallMs = replica.wall.now(this.#node.now())
     for (const node of nodes) machine.retired.retire(node as NodeId, this.#advertisedName(node), wallMs)
-    this.#node.requestCommit(replica.batch, 'disk')
+    this.#node.requestCommit('disk')
   }
 
   /** Returns the other nodes that have this name, including retired ones. */
@@ -535,7 +535,8 @@ export class Peers {
     this.#savedMs = this.#node.now()
     this.#isDirty = false
     const row = new TextEncoder().encode(JSON.stringify([...this.#records.values()]))
-    this.#node.requestCommit(this.#node.replica.putLocal(peersKey, row), 'os')
+    this.#node.replica.putLocal(peersKey, row)
+    this.#node.requestCommit('os')
   }
 }
 

@@ -92,8 +92,8 @@ export class Purges implements NodeHooks {
     node.checkWritable()
     const others: string[] = []
     for (const hooks of node.hooks) others.push(...((await hooks.purgedWith?.(space, key)) ?? []))
-    const { batch } = beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
-    node.requestCommit(batch, 'os')
+    beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
+    node.requestCommit('os')
     const record = purgeKey(key)
     const name = recordName(space, record)
     this.#behindScan.delete(name)
@@ -232,10 +232,8 @@ export class Purges implements NodeHooks {
       return { record, dots: dots.filter((dot) => this.#isDoneLocally(space, dot) || isAmong(due, dot)) }
     })
     for (let at = 0; at < done.length; at += maxDonePerDelta) {
-      node.requestCommit(
-        recordPurgesDone(replica, space, id, done.slice(at, at + maxDonePerDelta), node.now()).batch,
-        'os',
-      )
+      recordPurgesDone(replica, space, id, done.slice(at, at + maxDonePerDelta), node.now())
+      node.requestCommit('os')
     }
     await node.flush()
   }
@@ -251,7 +249,7 @@ export class Purges implements NodeHooks {
   }
 
   async #flush(): Promise<void> {
-    this.#node.requestCommit(this.#node.replica.batch, 'os')
+    this.#node.requestCommit('os')
     await this.#node.flush()
   }
 

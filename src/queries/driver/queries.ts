@@ -196,7 +196,7 @@ export class Queries {
     const { batch } = node.replica.transact(space, { nowMs: node.now(), agent, reason: 'indexes' }, (change) =>
       change.run(space.entry(indexesKey), indexesType, requireOperation(indexesType, action), { index }),
     )
-    node.requestCommit(batch, durability)
+    node.requestCommit(durability)
     return { changed: true, batch }
   }
 }

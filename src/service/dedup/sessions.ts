@@ -211,7 +211,7 @@ export class DedupSession {
       const batch = node.replica.logLocal(row.key, () => (encoded ??= this.#seal(numbers)))
       this.#rows.push(row)
       this.#openRow = { row, numbers, batch }
-      node.requestCommit(batch, 'memory')
+      node.requestCommit('memory')
     }
     const { row, numbers, batch } = this.#openRow
     numbers.push(number)

@@ -54,7 +54,7 @@ export class TaskRuntime {
         store,
         rpc,
         observer,
-        requestCommit: (batch, durability) => node.requestCommit(batch, durability),
+        requestCommit: (durability) => node.requestCommit(durability),
         whenStored: (batch) => node.whenStored(batch),
         flush: () => node.flush(),
       },

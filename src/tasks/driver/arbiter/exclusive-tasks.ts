@@ -92,7 +92,7 @@ export class ExclusiveWork {
       get: (key) => decodeStored(store.get(localKey(arbiterRowPrefix + key))),
       put: async (key, { value, version }) => {
         const batch = node.replica.putLocal(localKey(arbiterRowPrefix + key), encodeValue([value, version]))
-        node.requestCommit(batch, store.supports.durability)
+        node.requestCommit(store.supports.durability)
         await node.whenStored(batch)
       },
     }
@@ -151,7 +151,8 @@ export class ExclusiveWork {
       throw new SkeinError('misconfigured', 'exclusive tasks require an arbiter, but this node has none: set `arbiter`')
     }
     this.arbiter.fleet.compare(arbitersOf(node.replica, space), (record) => {
-      node.requestCommit(recordArbiter(node.replica, space, record, node.now()).batch, 'os')
+      recordArbiter(node.replica, space, record, node.now())
+      node.requestCommit('os')
     })
     if (this.arbiter.rejection !== undefined) throw this.arbiter.rejection
     return this.#claims
@@ -219,7 +220,8 @@ export class ExclusiveWork {
       const spaces = this.#spaces
       for (const space of spaces) {
         if (arbitersOf(replica, space).every(({ id }) => id === arbiter.id)) continue
-        node.requestCommit(recordArbiter(replica, space, arbiter, node.now()).batch, 'os')
+        recordArbiter(replica, space, arbiter, node.now())
+        node.requestCommit('os')
       }
       await node.flush()
       const { late: unconfirmed, beyond } = await fleet.missing(spaces)

@@ -142,7 +142,7 @@ test('[M64] a purge erases the text that the journal saved', async () => {
   expect(await isInStore()).toBe(true)
   const space = node.replica.find('docs') as Space
   const options = { nowMs: node.now(), agent: 'operator', reason: undefined }
-  const { batch } = beginPurge(node.replica, space, 'notes', [], options)
-  node.requestCommit(batch, 'os')
+  beginPurge(node.replica, space, 'notes', [], options)
+  node.requestCommit('os')
   await until(async () => expect(await isInStore()).toBe(false))
 })
