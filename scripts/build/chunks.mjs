@@ -115,7 +115,7 @@ export const withoutFacades = {
       if (target !== undefined && !isEntry) targets.set(`import("./${fileName}")`, `import("${target}")`)
     }
     for (const chunk of chunks) {
-      if (targets.has(`import("./${chunk.fileName}")`)) delete bundle[chunk.fileName]
+      if (targets.has(`import("./${chunk.fileName}")`)) Reflect.deleteProperty(bundle, chunk.fileName)
       else chunk.code = chunk.code.replaceAll(/import\("[^"]+"\)/g, (call) => targets.get(call) ?? call)
     }
   },

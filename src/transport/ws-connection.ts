@@ -4,7 +4,7 @@
  */
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
-import { frameOf, minUncopiedLength } from '../base/encoding/websocket-frame.ts'
+import { webSocketFrame, minUncopiedLength } from '../base/encoding/websocket-frame.ts'
 import type { Seals } from './crypto.ts'
 import type { LinkTotals } from './keepalive.ts'
 import { SocketConnection, type SocketParts } from './socket-connection.ts'
@@ -98,7 +98,7 @@ export class WsConnection extends SocketConnection<WsParts> {
   #write(payload: Uint8Array): void {
     const { web, socket, isMasked } = this.parts
     if (payload.length >= minUncopiedLength) web.send(payload)
-    else if (web.readyState === web.OPEN) socket.write(frameOf(payload, isMasked))
+    else if (web.readyState === web.OPEN) socket.write(webSocketFrame(payload, isMasked))
   }
 
   protected finish(): void {

@@ -64,7 +64,7 @@ async function openNode({ nearest }: Place): Promise<OpenNode> {
   const connection = await connected(nearest)
   const entries = await new Kvm(connection).open(bucket)
   const reader = await new Kvm(jetstream(connection, { timeout: readMs })).open(bucket)
-  const watch = await retryWhileStarting(() => entries.watch())
+  const watch: AsyncIterable<{ key: string; string(): string }> = await retryWhileStarting(() => entries.watch())
   let back: PromiseWithResolvers<void> | undefined
   void (async () => {
     for await (const { type } of connection.status()) {

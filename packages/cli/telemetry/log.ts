@@ -45,7 +45,7 @@ export function openLog({ levels, pretty, colour, sink }: LogConfig): Loggers {
       const line = JSON.stringify(loggable({ level, time, ...bindings, ...fields, msg: message ?? msg }, []))
       sink.write(`${pretty ? prettyLine(line, colour) : line}\n`)
     }
-    const functions = severities.map((level, at) => [
+    const functions = severities.map((level, at): [string, LogFunction] => [
       level,
       at < first ? () => undefined : write.bind(undefined, level),
     ])

@@ -11,7 +11,7 @@ export const minUncopiedLength = 4_096
  * Builds an unfragmented frame (RFC 6455, 5.2) of less than 64 KiB: a text frame for a string, and a binary one for
  * bytes. If a mask is required, it is all zeros and so leaves the payload unchanged.
  */
-export function frameOf(payload: Uint8Array | string, isMasked: boolean): Uint8Array {
+export function webSocketFrame(payload: Uint8Array | string, isMasked: boolean): Uint8Array {
   const isText = typeof payload === 'string'
   const length = isText ? Buffer.byteLength(payload) : payload.length
   const isLong = length > 125

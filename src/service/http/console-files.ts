@@ -1,7 +1,7 @@
 /** The files of the web console. They hold no data and need no token; the page gets its data through the public API. */
 import { gzipSync } from 'node:zlib'
 import { SkeinError } from '../../base/errors.ts'
-import type { HttpRequest } from './request-mapping.ts'
+import type { IncomingRequest } from './request-mapping.ts'
 import type { HttpCall } from './route.ts'
 
 interface File {
@@ -41,7 +41,7 @@ const headers = {
 /** Returns the handler for the file that the parameter `name` gives, or else for the page. */
 export function consoleFiles(
   load: () => Promise<ReadonlyMap<string, string>>,
-): (call: HttpCall, request: HttpRequest) => Promise<Buffer> {
+): (call: HttpCall, request: IncomingRequest) => Promise<Buffer> {
   let files: Promise<ReadonlyMap<string, File>> | undefined
   return async ({ response }, request) => {
     const { name = 'index.html' } = request.params

@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { Readable, type Duplex } from 'node:stream'
 import type { Socket } from 'node:net'
+import type { ReadableStream as NodeReadableStream } from 'node:stream/web'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { McpHandler, McpRequest } from '../mcp/http-handler.ts'
@@ -12,7 +13,7 @@ import { loadMcpOffer } from '../mcp/tool-sets.ts'
 import { whileAuthorized } from '../auth/authorization-timer.ts'
 import type { Caller } from '../auth/authorize.ts'
 import { executeOperation, type Registry } from '../operation.ts'
-import { decodeHeader, headers, type HttpRequest } from './request-mapping.ts'
+import { decodeHeader, headers, type IncomingRequest } from './request-mapping.ts'
 import { responseClosedSignal, type HttpCall } from './route.ts'
 import { check, object, string } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
@@ -53,7 +54,7 @@ export class McpRoute {
     return new McpHandler(this.#service.closing, this.#createServer)
   }
 
-  async respond(call: HttpCall, { body, query }: HttpRequest): Promise<Readable | undefined> {
+  async respond(call: HttpCall, { body, query }: IncomingRequest): Promise<Readable | undefined> {
     const { caller, response } = call
     const { req: request } = response
     check(parameters, query)
@@ -95,7 +96,7 @@ export class McpRoute {
     })
     response.statusCode = answer.status
     for (const [name, value] of answer.headers) response.setHeader(name, value)
-    return answer.body === null ? undefined : Readable.fromWeb(answer.body)
+    return answer.body === null ? undefined : Readable.fromWeb(answer.body as NodeReadableStream)
   }
 
   /**

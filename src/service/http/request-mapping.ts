@@ -22,7 +22,7 @@ const conditionHeaders: Readonly<Record<string, Schema>> = {
 }
 
 /** The parts of a request that carry arguments. */
-export interface HttpRequest {
+export interface IncomingRequest {
   readonly headers: IncomingHttpHeaders
   readonly params: Readonly<Record<string, string>>
   readonly query: ParsedUrlQuery
@@ -76,7 +76,7 @@ export function argumentLocations(route: EndpointSpec): ArgumentLocation[] {
 }
 
 /** Returns a function that collects the arguments of a request. They are not checked yet. */
-export function argumentReader(route: EndpointSpec): (request: HttpRequest) => Readonly<Record<string, unknown>> {
+export function argumentReader(route: EndpointSpec): (request: IncomingRequest) => Readonly<Record<string, unknown>> {
   const locations = argumentLocations(route)
   const inPath = locations.filter((location) => location.in === 'path')
   const inHeaders = locations.filter((location) => location.in === 'header')

@@ -14,9 +14,9 @@ import type { HttpOptions } from './create-http-api.ts'
 import { McpRoute } from './mcp.ts'
 import { openApi } from './open-api.ts'
 import { problemOf, type ProblemDetails } from '../problem-details.ts'
-import { argumentReader, headers, methodOf, routePath, type HttpRequest } from './request-mapping.ts'
+import { argumentReader, headers, methodOf, routePath, type IncomingRequest } from './request-mapping.ts'
 import type { HttpCall } from './route.ts'
-import { parseTarget, Router, type Match, type Target } from './router.ts'
+import { parseTarget, Router, type Match, type RequestTarget } from './router.ts'
 import type { Plugin } from '../plugin.ts'
 import { createServers, type Servers } from './port-and-socket-listeners.ts'
 import type { Service } from '../service.ts'
@@ -56,7 +56,7 @@ interface Handler {
   /** No token is required. */
   readonly open?: boolean
   /** Returns the body, as `Route.respond` does. */
-  readonly respond: (call: HttpCall, request: HttpRequest) => unknown
+  readonly respond: (call: HttpCall, request: IncomingRequest) => unknown
 }
 
 export function createApp(
@@ -176,7 +176,7 @@ export function createApp(
   }
   const serve = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const { method = '', url = '', socket } = request
-    let target: Target | undefined
+    let target: RequestTarget | undefined
     let match: Match<Handler> | undefined
     let caller = anonymous
     const startMs = performance.now()
@@ -301,7 +301,7 @@ function disconnectStalledReader(socket: Socket): void {
 /** `methods` are those that the path has. If there are any, the response lists them. */
 function noRouteError(
   method: string,
-  { path }: Target,
+  { path }: RequestTarget,
   methods: readonly string[],
   response: ServerResponse,
 ): SkeinError {

@@ -3,7 +3,7 @@ import { parse, type ParsedUrlQuery } from 'node:querystring'
 import { SkeinError } from '../../base/errors.ts'
 
 /** The target of a request, decoded. */
-export interface Target {
+export interface RequestTarget {
   /** The path as the client sent it, for messages. */
   readonly path: string
   readonly segments: readonly string[]
@@ -12,7 +12,7 @@ export interface Target {
 }
 
 /** Decodes the target of a request, which a proxy may send as an absolute URL (RFC 9112, section 3.2.2). */
-export function parseTarget(url: string): Target {
+export function parseTarget(url: string): RequestTarget {
   const relative = url.replace(/^https?:\/\/[^/?#]+\/?/i, '/')
   const [path = ''] = relative.split('?', 1)
   if (!path.startsWith('/') || path.includes('#')) {
@@ -66,7 +66,7 @@ export class Router<Handler> {
     this.#entries.push({ method, pattern, segments, parameterCount: segments.filter(isParameter).length, handler })
   }
 
-  find(method: string, { segments }: Target): Match<Handler> | undefined {
+  find(method: string, { segments }: RequestTarget): Match<Handler> | undefined {
     const entry = this.#entriesAt(segments).find((candidate) => candidate.method === method)
     if (entry === undefined) return undefined
     const params = entry.segments.flatMap((own, at) =>
@@ -76,7 +76,7 @@ export class Router<Handler> {
   }
 
   /** Returns the methods that the path has. */
-  methodsOf({ segments }: Target): readonly string[] {
+  methodsOf({ segments }: RequestTarget): readonly string[] {
     return this.#entriesAt(segments).map(({ method }) => method)
   }
 

@@ -1,7 +1,7 @@
 /** The outgoing side of a stream. Messages that become ready in the same tick share a frame. */
 import type { Duplex } from 'node:stream'
 import type { WebSocket } from 'ws'
-import { frameOf, minUncopiedLength } from '../../base/encoding/websocket-frame.ts'
+import { webSocketFrame, minUncopiedLength } from '../../base/encoding/websocket-frame.ts'
 import { limits } from '../../base/limits.ts'
 import type { FairScheduler } from '../../node/driver/fair-scheduler.ts'
 
@@ -74,7 +74,7 @@ export class Outbox {
     const socket = this.#socket
     // A small frame cannot fill an empty buffer, so it needs no callback unless output is already waiting for room.
     const isIdle = this.#stalled === undefined && socket.readyState === socket.OPEN && socket.bufferedAmount === 0
-    if (isIdle && text.length < minUncopiedLength) this.#host.raw.write(frameOf(text, false))
+    if (isIdle && text.length < minUncopiedLength) this.#host.raw.write(webSocketFrame(text, false))
     else socket.send(text, () => this.#sent())
   }
 
