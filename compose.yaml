@@ -1,4 +1,4 @@
-# Three nodes and an agent. The first start builds the image, and creates the fleet key and the agent's token.
+# Three nodes and an agent. The first start builds the image, and creates the join token and the agent's token.
 #
 #   docker compose up --detach --wait
 #   docker compose exec node-1 skein peers
@@ -31,7 +31,7 @@ x-settings: &settings
   SKEIN_JOIN: node-1:7400,node-2:7400,node-3:7400
   # A node that starts with a new volume makes its peers forget the node that had the old one.
   SKEIN_UNIQUE_NAME: 'on'
-  SKEIN_FLEET_KEY_FILE: /secrets/node/fleet.key
+  SKEIN_JOIN_TOKEN_FILE: /secrets/node/join.token
   SKEIN_TOKEN_FILE: /secrets/node/tokens
 
 services:
@@ -49,7 +49,7 @@ services:
     environment: { <<: *settings, SKEIN_NAME: node-3, SKEIN_ADVERTISE: 'node-3:7400' }
     volumes: ['node-3:/data', 'node-secrets:/secrets/node:ro']
 
-  # A stateless client of whichever node responds. It has a token, but not the fleet key.
+  # A stateless client of whichever node responds. It has a token, but not the join token.
   agent:
     <<: *container
     restart: unless-stopped
@@ -78,7 +78,7 @@ services:
       - |
         umask 077
         cd /secrets
-        [ -e node/fleet.key ] || skein key new node/fleet.key
+        [ -e node/join.token ] || skein join-token new node/join.token
         [ -s agent/token ] || node --print "'skt1_' + crypto.randomBytes(32).toString('base64url')" > agent/token
         echo "agent $$(cat agent/token) read,write,work,spend" > node/tokens.new
         chown 10001:10001 node/* agent/*

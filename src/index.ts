@@ -157,8 +157,8 @@ export type { Peers, PeerStatus, RemoveOptions } from './node/fleet/peer-status.
 export type { MemberState } from './wire/frame-types.ts'
 export type { Comparison } from './anti-entropy/outputs-and-limits.ts'
 export type { Connection, ConnectionHandlers, Transport, TransportEvent } from './transport/transport-interface.ts'
-export type { KeyStatus, RotateOptions } from './node/fleet/fleet-keys.ts'
-export { newFleetKey } from './node/security/fleet-key.ts'
+export type { KeyStatus, RotateOptions } from './node/fleet/join-tokens.ts'
+export { newJoinToken } from './node/security/join-token.ts'
 
 // Tasks, claims, and JSON Lines export
 export type { BasedOn, EntryVersions } from './base/based-on-validation.ts'

@@ -10,7 +10,7 @@ import { promisify } from 'node:util'
 import { brief } from '../../packages/cli/bench/charts.ts'
 import type { Report } from '../../packages/cli/bench/report.ts'
 import { Client } from '../../packages/cli/http-client.ts'
-import { newFleetKey } from '../../src/index.ts'
+import { newJoinToken } from '../../src/index.ts'
 import { Namespaces, namespacesUnavailableReason } from '../../test/cluster/namespaces.ts'
 
 const delayMs = 40
@@ -115,13 +115,13 @@ class NamespaceFleet implements AsyncDisposable {
     const proxy = [process.execPath, pathOf('accuracy-proxy.ts'), `${delayMs}`, `${firstProxyPort}`, ...targets]
     await this.#spawn(this.#inNamespace(proxyHost, proxy))
     const addressOf = (host: number): string => `ws://${proxyIp}:${firstProxyPort + host}`
-    const keyFile = join(this.#dir, 'fleet.key')
-    await writeFile(keyFile, newFleetKey(), { mode: 0o600 })
+    const keyFile = join(this.#dir, 'join.token')
+    await writeFile(keyFile, newJoinToken(), { mode: 0o600 })
     for (const host of hosts) {
       const flags = {
         name: `h${host}`,
         dir: join(this.#dir, `h${host}`),
-        'fleet-key-file': keyFile,
+        'join-token-file': keyFile,
         listen: targets[host] as string,
         advertise: addressOf(host),
         join: addressOf(0),

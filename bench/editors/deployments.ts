@@ -5,7 +5,7 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { newFleetKey } from '@skein/core'
+import { newJoinToken } from '@skein/core'
 import { installPackages, versionsIn } from '../convergence/competitors/packages.ts'
 import { programVersion, running } from '../convergence/competitors/program.ts'
 import type { Hub } from '../convergence/system.ts'
@@ -23,8 +23,8 @@ const competitors = new URL('competitors/', import.meta.url)
 /** Starts two daemons with their default settings, so each edit is synced to disk. `dir` may hold an earlier run. */
 export async function startSkein(dir: string): Promise<Deployment> {
   const [http, peer] = [await freePorts(), await freePorts()]
-  const keyFile = join(dir, 'fleet.key')
-  if (!existsSync(keyFile)) await writeFile(keyFile, newFleetKey(), { mode: 0o600 })
+  const keyFile = join(dir, 'join.token')
+  if (!existsSync(keyFile)) await writeFile(keyFile, newJoinToken(), { mode: 0o600 })
   const start = (index: 0 | 1): Promise<Hub> => {
     const flags = {
       dir: join(dir, `node-${index}`),
@@ -32,7 +32,7 @@ export async function startSkein(dir: string): Promise<Deployment> {
       'http-auth': 'none',
       listen: `${host}:${peer[index]}`,
       join: `ws://${host}:${peer[1 - index]}`,
-      'fleet-key-file': keyFile,
+      'join-token-file': keyFile,
       log: 'error',
     }
     const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value])

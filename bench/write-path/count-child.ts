@@ -8,7 +8,7 @@ import { start } from '../../packages/cli/daemon/up.ts'
 import { openLog } from '../../packages/cli/telemetry/log.ts'
 import { connect } from '../../packages/client/index.ts'
 import { openNode } from '../../src/index.ts'
-import { newFleetKey } from '../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../src/node/security/join-token.ts'
 import { spread } from '../harness/measure.ts'
 
 /** Each workload lasts several seconds of virtual time, so it includes its share of checkpoints and gossip rounds. */
@@ -32,12 +32,12 @@ interface Host {
   readonly addresses: readonly string[]
 }
 
-const fleetKey = newFleetKey()
+const joinToken = newJoinToken()
 
 async function openEmbedded(dir: string, seeds: readonly string[]): Promise<Host> {
   const node = await openNode({
     dir,
-    fleetKey,
+    joinToken,
     agent: 'bench',
     listen: 'ws://127.0.0.1:0',
     join: seeds,
@@ -49,7 +49,7 @@ async function openEmbedded(dir: string, seeds: readonly string[]): Promise<Host
 /** The node of `skein up`, and a client on its socket. */
 async function openDaemonAndClient(dir: string, seeds: readonly string[]): Promise<Host> {
   const flags = { dir: [dir], listen: ['127.0.0.1:0'], http: ['127.0.0.1:0'], log: ['error'] }
-  const { config } = resolveConfig({ flags, environment: { SKEIN_FLEET_KEY: fleetKey, SKEIN_JOIN: seeds.join() } })
+  const { config } = resolveConfig({ flags, environment: { SKEIN_JOIN_TOKEN: joinToken, SKEIN_JOIN: seeds.join() } })
   const log = openLog({ levels: config.log, pretty: false, colour: false, sink: process.stderr })
   const { http, advertise } = await start(config, 'fail', log)
   const client = await connect({ node: `unix:${http?.socketPath}`, agent: 'bench' })

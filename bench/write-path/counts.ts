@@ -1,6 +1,6 @@
 /**
  * The work of a write on its writer and on one peer that watches it, as counts rather than times. Both nodes have the
- * default durability and a fleet key. They run on a virtual host, so the counts do not depend on the machine's load.
+ * default durability and a join token. They run on a virtual host, so the counts do not depend on the machine's load.
  */
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'

@@ -1,14 +1,14 @@
 // Three nodes that replicate. Here they run in one process; usually each runs on its own host.
-import { newFleetKey, openNode } from 'skein'
+import { newJoinToken, openNode } from 'skein'
 
 // All nodes of a fleet share a key. Without one, a node only talks to nodes on its own host.
-const fleetKey = newFleetKey()
+const joinToken = newJoinToken()
 const listen = 'ws://127.0.0.1:0'
 
-await using a = await openNode({ memory: true, agent: 'agent-a', listen, fleetKey })
+await using a = await openNode({ memory: true, agent: 'agent-a', listen, joinToken })
 const join = a.status().addresses
-await using b = await openNode({ memory: true, agent: 'agent-b', listen, join, fleetKey })
-await using c = await openNode({ memory: true, agent: 'agent-c', listen, join, fleetKey })
+await using b = await openNode({ memory: true, agent: 'agent-b', listen, join, joinToken })
+await using c = await openNode({ memory: true, agent: 'agent-c', listen, join, joinToken })
 
 // Each node was given one seed address, and discovers the others by gossip.
 for (const node of [a, b, c]) {

@@ -232,10 +232,10 @@ describe('the node and its fleet', () => {
 
 // In CI, test/cluster covers replication and key rotation, and the README test runs the demo.
 test.runIf(isFullSize)(
-  'a write replicates to three nodes that share a fleet key, and each reports which nodes have it',
+  'a write replicates to three nodes that share a join token, and each reports which nodes have it',
   async () => {
-    expect(await succeed(['key', 'new', 'fleet.key'])).toMatch(/^key [0-9a-f]{8} is in fleet\.key/)
-    const key = ['--fleet-key-file', join(dir, 'fleet.key')]
+    expect(await succeed(['join-token', 'new', 'join.token'])).toMatch(/^key [0-9a-f]{8} is in fleet\.key/)
+    const key = ['--join-token-file', join(dir, 'join.token')]
     await using a = await daemon(['--dir', join(dir, 'a'), ...key])
     const join_ = ['--join', a.ready.listen[0] ?? '']
     await using b = await daemon(['--dir', join(dir, 'b'), ...key, ...join_])
@@ -280,8 +280,8 @@ test.runIf(isFullSize)(
 )
 
 test('[PU1] a purged value is in no file of three nodes, nor of a fourth that was offline and returns', async () => {
-  await succeed(['key', 'new', 'purge.key'])
-  const own = ['--fleet-key-file', join(dir, 'purge.key'), '--durability', 'os']
+  await succeed(['join-token', 'new', 'purge.key'])
+  const own = ['--join-token-file', join(dir, 'purge.key'), '--durability', 'os']
   const start = (name: string, ...more: string[]) => daemon(['--dir', join(dir, name), ...own, ...more])
   await using a = await start('p1')
   const join_ = ['--join', a.ready.listen[0] ?? '']
@@ -352,9 +352,9 @@ test('[PU1] a purged value is in no file of three nodes, nor of a fourth that wa
 })
 
 test('a node is evicted and the key is rotated, and only the socket hands out the key', async () => {
-  await succeed(['key', 'new', 'old.key'])
-  expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^invalid_argument: /)
-  const own = ['--fleet-key-file', join(dir, 'old.key'), '--durability', 'os']
+  await succeed(['join-token', 'new', 'old.key'])
+  expect((await run(['join-token', 'new', 'old.key'])).err).toMatch(/^invalid_argument: /)
+  const own = ['--join-token-file', join(dir, 'old.key'), '--durability', 'os']
   await using a = await daemon(['--dir', join(dir, 'r1'), '--name', 'host-a', ...own])
   await using b = await daemon([
     '--dir',
@@ -368,24 +368,24 @@ test('a node is evicted and the key is rotated, and only the socket hands out th
   const atSocket = { environment: { SKEIN_NODE: `unix:${join(dir, 'r1', 'node.sock')}` } }
   while (!(await succeed(['peers'], atSocket)).includes('host-b'));
   const metricsStatus = async (file: string): Promise<number> => {
-    const authorization = `Bearer ${(await succeed(['key', 'metrics', file])).trim()}`
+    const authorization = `Bearer ${(await succeed(['join-token', 'metrics', file])).trim()}`
     return (await fetch(`${a.ready.http}/metrics`, { headers: { authorization } })).status
   }
   expect(await metricsStatus('old.key')).toBe(200)
 
-  const rotated = await run(['key', 'rotate', '--timeout', '60s'], atSocket)
+  const rotated = await run(['join-token', 'rotate', '--timeout', '60s'], atSocket)
   expect(rotated.code).toBe(0)
   expect(rotated.out).toContain('2 of 2 members have confirmed')
-  expect(rotated.err).toContain('key export FILE')
-  await succeed(['key', 'new', 'next.key'])
+  expect(rotated.err).toContain('join-token export FILE')
+  await succeed(['join-token', 'new', 'next.key'])
   const evicted = await run(['peers', 'evict', 'host-b', '--key-file', 'next.key'], atSocket)
   expect(evicted.out).toContain(`evicted    ${b.ready.node}  host-b`)
-  expect(JSON.parse((await run(['key', 'status', '--json'], atSocket)).out)).toMatchObject({
+  expect(JSON.parse((await run(['join-token', 'status', '--json'], atSocket)).out)).toMatchObject({
     generation: 2,
     pending: [],
   })
   expect(await succeed(['log', '--audit'], atSocket)).toContain(`evicted ${b.ready.node} on node ${a.ready.node}`)
-  await succeed(['key', 'export', 'exported.key'], atSocket)
+  await succeed(['join-token', 'export', 'exported.key'], atSocket)
   expect(await readFile(join(dir, 'exported.key'), 'utf8')).toBe(await readFile(join(dir, 'next.key'), 'utf8'))
   expect((await stat(join(dir, 'exported.key'))).mode & 0o077).toBe(0)
 
@@ -394,9 +394,9 @@ test('a node is evicted and the key is rotated, and only the socket hands out th
     return { environment: { SKEIN_NODE: a.ready.http, SKEIN_TOKEN: (created as { token: string }).token } }
   }
   const [admin, writer] = [await tokenWith('admin'), await tokenWith('read,write')]
-  expect((await run(['key', 'export', '-'], admin)).err).toMatch(/^forbidden: .*socket/)
-  expect((await run(['key', 'rotate', '--key-file', 'old.key'], admin)).err).toContain('socket')
-  expect((await run(['key', 'rotate'], writer)).err).toMatch(/^forbidden: /)
+  expect((await run(['join-token', 'export', '-'], admin)).err).toMatch(/^forbidden: .*socket/)
+  expect((await run(['join-token', 'rotate', '--key-file', 'old.key'], admin)).err).toContain('socket')
+  expect((await run(['join-token', 'rotate'], writer)).err).toMatch(/^forbidden: /)
   expect((await run(['peers', 'evict', 'host-b'], writer)).err).toMatch(/^forbidden: /)
   expect([await metricsStatus('old.key'), await metricsStatus('exported.key')]).toEqual([401, 200])
 })
@@ -693,7 +693,7 @@ describe('keys and settings', () => {
     expect(settings).toContainEqual({ name: 'retentionMs', value: '2d', source: 'skein.json: retentionMs' })
     expect(errors.map(({ message }) => message)).toEqual([
       expect.stringMatching(/^unknown setting tsl/),
-      expect.stringMatching(/without a fleet key/),
+      expect.stringMatching(/without a join token/),
     ])
     expect(await succeed(['config', 'check'])).toContain('durability\tdisk\tdefault\n')
   })
@@ -896,6 +896,6 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     benchCommand,
   ].flat()
   for (const { name } of elsewhere) ran.add(name)
-  for (const name of ['down', 'key metrics', 'completion']) ran.add(name)
+  for (const name of ['down', 'join-token metrics', 'completion']) ran.add(name)
   expect(commands.map(({ name }) => name).filter((name) => !ran.has(name))).toEqual([])
 })

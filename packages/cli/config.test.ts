@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { variableOf, flagOf, parseKeyFile, resolveConfig, settingNames, settings, showSetting } from './config.ts'
 import { matchesSpacePattern } from '../../src/node/fleet/space-patterns.ts'
-import { newFleetKey } from '../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../src/node/security/join-token.ts'
 
-const key = newFleetKey()
+const key = newJoinToken()
 
 test('the defaults are valid, and give no warning', () => {
   const { errors, warnings, sources } = resolveConfig({})
@@ -167,7 +167,7 @@ const wrongFiles: readonly [title: string, text: string, finding: RegExp][] = [
   ['an unsupported scheme', '{ "join": ["http://a:1"] }', /unsupported scheme http:\/\//],
   ['a seed with port 0', '{ "join": "a:0" }', /must have a host and a port/],
   ['an unknown log component', '{ "log": "info,gosip=debug" }', /gosip is not one of.*Did you mean gossip\?/],
-  ['a short key', '{ "fleetKey": "secret" }', /invalid fleet key: it must start with skf1_/],
+  ['a short key', '{ "joinToken": "secret" }', /invalid join token: it must start with skj1_/],
   ['a host name with a port', '{ "httpNames": "host-a:7401" }', /host-a:7401 is not a bare host name/],
   [
     'an origin without a scheme',
@@ -208,9 +208,9 @@ test('all errors are reported at once', () => {
 })
 
 const unsafe: readonly [title: string, settings: Record<string, string>, finding: RegExp][] = [
-  ['a public peer port without a key', { listen: '0.0.0.0:7400' }, /without a fleet key any of them could join/],
-  ['a public libp2p port without a key', { libp2pListen: '/ip4/0.0.0.0/tcp/1' }, /which requires a fleet key/],
-  ['discovery without a key', { libp2pDiscover: 'on' }, /which requires a fleet key/],
+  ['a public peer port without a key', { listen: '0.0.0.0:7400' }, /without a join token any of them could join/],
+  ['a public libp2p port without a key', { libp2pListen: '/ip4/0.0.0.0/tcp/1' }, /which requires a join token/],
+  ['discovery without a key', { libp2pDiscover: 'on' }, /which requires a join token/],
   ['an invalid libp2p address', { libp2pListen: 'ws://127.0.0.1:1' }, /is not a multiaddress/],
   ['a certificate without its key', { tlsCert: 'c' }, /also requires --tls-key/],
   ['a key without its certificate', { tlsKey: 'k' }, /also requires --tls-cert/],
@@ -224,8 +224,8 @@ test.each(unsafe)('%s is rejected', (_, wrong, finding) => {
   expect(errors.map(({ message }) => message).join('\n')).toMatch(finding)
 })
 
-test('a node may listen on all interfaces if it has a fleet key and an address to advertise', () => {
-  const text = JSON.stringify({ listen: '0.0.0.0:7400', fleetKey: key, advertise: 'host-a:7400' })
+test('a node may listen on all interfaces if it has a join token and an address to advertise', () => {
+  const text = JSON.stringify({ listen: '0.0.0.0:7400', joinToken: key, advertise: 'host-a:7400' })
   const { config, errors, warnings } = resolveConfig({ file: { path: 'f', text } })
   expect([...errors, ...warnings]).toEqual([])
   expect(config.advertise).toBe('host-a:7400')
@@ -249,7 +249,7 @@ test('an advertised address gives a warning if the node does not listen there', 
   ).toEqual([0, 0, 0])
 })
 
-test('libp2p needs no fleet key if all addresses are on this host', () => {
+test('libp2p needs no join token if all addresses are on this host', () => {
   const text = JSON.stringify({
     libp2pListen: ['/ip4/127.0.0.1/tcp/1', '/ip6/::1/tcp/1'],
     join: '/dns/localhost/tcp/2',
@@ -259,7 +259,7 @@ test('libp2p needs no fleet key if all addresses are on this host', () => {
 })
 
 const risky: readonly [title: string, settings: Record<string, string>, finding: RegExp][] = [
-  ['an address that no peer can dial', { listen: '0.0.0.0:7400', fleetKey: key }, /no peer will dial it/],
+  ['an address that no peer can dial', { listen: '0.0.0.0:7400', joinToken: key }, /no peer will dial it/],
   ['public HTTP without TLS', { http: ':7401' }, /tokens travel in the clear/],
   ['a node that joins itself', { join: '127.0.0.1:7400' }, /is this node's own address/],
   ['a remote seed without a key', { join: '10.0.0.7:7400' }, /dials only loopback addresses/],
@@ -291,38 +291,38 @@ test('unknown SKEIN_ variables cause a warning, except those of Kubernetes and o
 })
 
 test('a key file contains one key', () => {
-  const flags = { fleetKeyFile: ['fleet.key'] }
+  const flags = { joinTokenFile: ['join.token'] }
   const text = `# fleet\n${key}\n`
   const found = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: true }) })
-  expect(found.config).toMatchObject({ fleetKey: key })
-  expect(found.sources.fleetKey).toBe('fleet.key')
+  expect(found.config).toMatchObject({ joinToken: key })
+  expect(found.sources.joinToken).toBe('join.token')
   expect([...found.errors, ...found.warnings]).toEqual([])
-  expect(() => parseKeyFile(text + newFleetKey())).toThrow('only one key')
+  expect(() => parseKeyFile(text + newJoinToken())).toThrow('only one key')
   const open = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: false }) })
-  expect(open.warnings.map(({ message }) => message)).toEqual(['other users can read fleet.key: chmod 600 it'])
+  expect(open.warnings.map(({ message }) => message)).toEqual(['other users can read join.token: chmod 600 it'])
   const empty = resolveConfig({ flags, readKeyFile: () => ({ text: '\n', isPrivate: true }) })
   expect(empty.errors[0]?.message).toMatch(/contains no key/)
   const twice = resolveConfig({
     flags,
-    environment: { SKEIN_FLEET_KEY: key },
+    environment: { SKEIN_JOIN_TOKEN: key },
     readKeyFile: () => ({ text, isPrivate: true }),
   })
-  expect(twice.errors[0]?.message).toMatch(/already set by SKEIN_FLEET_KEY/)
+  expect(twice.errors[0]?.message).toMatch(/already set by SKEIN_JOIN_TOKEN/)
 })
 
 test('secrets have no flag and are never shown', () => {
-  const { config } = resolveConfig({ environment: { SKEIN_FLEET_KEY: key } })
+  const { config } = resolveConfig({ environment: { SKEIN_JOIN_TOKEN: key } })
   for (const name of settingNames) {
     if ('secret' in settings[name]) expect(flagOf(name)).toBeUndefined()
     expect(showSetting(name, config)).not.toContain(key)
   }
-  expect(showSetting('fleetKey', config)).toBe('(set)')
-  expect(showSetting('fleetKey', resolveConfig({}).config)).toBe('')
+  expect(showSetting('joinToken', config)).toBe('(set)')
+  expect(showSetting('joinToken', resolveConfig({}).config)).toBe('')
 })
 
 test('the flag and the variable of a setting are derived from its name', () => {
   expect(flagOf('retentionMs')).toBe('retention-ms')
-  expect(variableOf('fleetKeyFile')).toBe('SKEIN_FLEET_KEY_FILE')
+  expect(variableOf('joinTokenFile')).toBe('SKEIN_JOIN_TOKEN_FILE')
 })
 
 test('the spaces that a node replicates are selected by name and by prefix', () => {

@@ -35,7 +35,7 @@ import {
 import type { ListenAddress } from './config-value-parsers.ts'
 import { bytes, duration, type ValueReader } from './parse-sizes-and-durations.ts'
 import { hasPassword, parseArbiterUrl } from '@skein/core/tasks/arbiter'
-import { isPrivateUrl, parseFleetKey } from '@skein/core/keys'
+import { isPrivateUrl, parseJoinToken } from '@skein/core/keys'
 
 /** The address of an arbiter. Logs and status show it without the password. */
 const arbiterText: ValueReader<string> = stringReader(
@@ -45,11 +45,11 @@ const arbiterText: ValueReader<string> = stringReader(
   (value) => (value === undefined ? '' : parseArbiterUrl(value).name),
 )
 
-/** A fleet key. It is validated with `parseFleetKey`, whose errors do not echo the key. */
+/** A join token. It is validated with `parseJoinToken`, whose errors do not echo the key. */
 const keyText: ValueReader<string> = stringReader(
   'KEY',
   'a string',
-  (key) => parseFleetKey(key) && key,
+  (key) => parseJoinToken(key) && key,
   () => '(set)',
 )
 
@@ -125,14 +125,14 @@ export const settings = {
     reader: advertiseText,
     help: 'The address that peers dial, if it differs from `listen`: `host:7400`, or `wss://host:7400` with TLS.',
   },
-  fleetKey: {
+  joinToken: {
     reader: keyText,
     secret: true,
-    help: 'The key that all nodes of a fleet share. It has no flag: use `fleetKeyFile` or the environment.',
+    help: 'The key that all nodes of a fleet share. It has no flag: use `joinTokenFile` or the environment.',
   },
-  fleetKeyFile: {
+  joinTokenFile: {
     reader: plainText('FILE'),
-    help: 'A file with the fleet key. `skein key new` creates the file.',
+    help: 'A file with the join token. `skein join-token new` creates the file.',
   },
   tlsCert: { reader: plainText('FILE'), help: 'Certificate chain (PEM) for links between nodes.' },
   tlsKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
@@ -345,7 +345,7 @@ interface ConfigSources {
   readonly flags?: Readonly<Partial<Record<SettingName, readonly string[]>>>
   readonly environment?: Readonly<Record<string, string | undefined>>
   readonly file?: { readonly path: string; readonly text: string }
-  /** Reads the file that the `fleetKeyFile` setting names. Throws if the file is unreadable. */
+  /** Reads the file that the `joinTokenFile` setting names. Throws if the file is unreadable. */
   readonly readKeyFile?: (path: string) => KeyFile
 }
 
@@ -407,25 +407,25 @@ function keysFromFile(
   errors: ConfigProblem[],
   warnings: ConfigProblem[],
 ): ConfigValues {
-  const { fleetKeyFile } = config
-  if (fleetKeyFile === undefined) return config
-  const source = sources['fleetKeyFile'] ?? ''
+  const { joinTokenFile } = config
+  if (joinTokenFile === undefined) return config
+  const source = sources['joinTokenFile'] ?? ''
   const fail = (message: string): ConfigValues => {
-    errors.push({ setting: 'fleetKeyFile', source, message })
+    errors.push({ setting: 'joinTokenFile', source, message })
     return config
   }
-  if (config.fleetKey !== undefined)
-    return fail(`a fleet key is already set by ${sources['fleetKey'] ?? ''}: use only one`)
+  if (config.joinToken !== undefined)
+    return fail(`a join token is already set by ${sources['joinToken'] ?? ''}: use only one`)
   try {
-    const { text, isPrivate } = readKeyFile(fleetKeyFile)
-    const fleetKey = parseKeyFile(text)
-    if (fleetKey === undefined) return fail(`${fleetKeyFile} contains no key; \`skein key new\` creates one`)
+    const { text, isPrivate } = readKeyFile(joinTokenFile)
+    const joinToken = parseKeyFile(text)
+    if (joinToken === undefined) return fail(`${joinTokenFile} contains no key; \`skein join-token new\` creates one`)
     if (!isPrivate) {
-      const message = `other users can read ${fleetKeyFile}: chmod 600 it`
-      warnings.push({ setting: 'fleetKeyFile', source, message })
+      const message = `other users can read ${joinTokenFile}: chmod 600 it`
+      warnings.push({ setting: 'joinTokenFile', source, message })
     }
-    sources['fleetKey'] = fleetKeyFile
-    return { ...config, fleetKey }
+    sources['joinToken'] = joinTokenFile
+    return { ...config, joinToken }
   } catch (error) {
     return fail((error as Error).message)
   }
@@ -451,19 +451,19 @@ function checkCombinations(
     source: sources[setting] ?? '',
     message,
   })
-  const { listen, http, advertise, fleetKey, join } = config
-  const hasKey = fleetKey !== undefined || config.fleetKeyFile !== undefined
+  const { listen, http, advertise, joinToken, join } = config
+  const hasKey = joinToken !== undefined || config.joinTokenFile !== undefined
   if (listen !== undefined && !isLoopback(listen.host) && !hasKey) {
-    const message = `${listen.host} is reachable from other hosts, and without a fleet key any of them could join and write. Create one with \`skein key new\` and pass it as --fleet-key-file, or listen on 127.0.0.1`
+    const message = `${listen.host} is reachable from other hosts, and without a join token any of them could join and write. Create one with \`skein join-token new\` and pass it as --join-token-file, or listen on 127.0.0.1`
     errors.push(problemAt('listen', message))
   }
   const exposed = config.libp2pListen.find((address) => !isLoopback(hostOf(address)))
   if (exposed !== undefined && !hasKey) {
-    errors.push(problemAt('libp2pListen', `${exposed} is reachable from other hosts, which requires a fleet key`))
+    errors.push(problemAt('libp2pListen', `${exposed} is reachable from other hosts, which requires a join token`))
   }
   if (config.libp2pDiscover === 'on' && !hasKey) {
     errors.push(
-      problemAt('libp2pDiscover', 'discovery exposes this node to the local network, which requires a fleet key'),
+      problemAt('libp2pDiscover', 'discovery exposes this node to the local network, which requires a join token'),
     )
   }
   if (http !== undefined && !isLoopback(http.host) && config.httpAuth === 'none') {
@@ -484,7 +484,7 @@ function checkCombinations(
   if (config.tlsMutual === 'on' && config.tlsCert === undefined) {
     errors.push(problemAt('tlsMutual', 'mutual TLS requires --tls-cert and --tls-key'))
   } else if (config.tlsMutual === 'on' && config.tlsCa === undefined) {
-    const message = 'a certificate from any CA that the system trusts is enough to reach the fleet key check'
+    const message = 'a certificate from any CA that the system trusts is enough to reach the join token check'
     warnings.push(problemAt('tlsMutual', `${message}: set --tls-ca`))
   }
   const boundEndpoints = new Map<string, SettingName>()
@@ -513,7 +513,7 @@ function checkCombinations(
     warnings.push(problemAt('join', `${ownAddress} is this node's own address`))
   }
   if (!hasKey && join.some((seed) => !isLoopback(hostOf(seed)))) {
-    warnings.push(problemAt('join', 'without a fleet key, this node dials only loopback addresses'))
+    warnings.push(problemAt('join', 'without a join token, this node dials only loopback addresses'))
   }
   const webhooks = [
     ...config.conflictTargets.map((endpoint) => ['conflictTargets', endpoint] as const),

@@ -5,8 +5,8 @@ import { hasSecretPermissions } from './read-files.ts'
 
 test.skipIf(process.getuid?.() !== 0)('a key file that only its group can read counts as private', async () => {
   await using folder = await temporaryDir()
-  const file = folder.path('fleet.key')
-  await writeFile(file, 'skf1_')
+  const file = folder.path('join.token')
+  await writeFile(file, 'skj1_')
   const secret = async (mode: number): Promise<boolean> => {
     await chmod(file, mode)
     return hasSecretPermissions(file)

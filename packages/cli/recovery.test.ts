@@ -25,14 +25,14 @@ test('[B4] a deleted entry and a deleted space are recovered into the fleet', { 
   const { dir: cwd } = temporary
   const shim = `#!/bin/sh\nexec '${process.execPath}' '${join(root, 'bin/skein.js')}' "$@"\n`
   await writeFile(join(cwd, 'skein'), shim, { mode: 0o700 })
-  await writeFile(join(cwd, 'fleet.key'), fleet.fleetKey, { mode: 0o600 })
+  await writeFile(join(cwd, 'join.token'), fleet.joinToken, { mode: 0o600 })
   // The operator's environment has all that it takes to join the fleet.
   const env = {
     PATH: `${cwd}:${process.env['PATH']}`,
     HOME: cwd,
     SKEIN_NODE: join(fleet.dir, 'node-0', 'data'),
     SKEIN_JOIN: fleet.addresses.join(),
-    SKEIN_FLEET_KEY_FILE: join(cwd, 'fleet.key'),
+    SKEIN_JOIN_TOKEN_FILE: join(cwd, 'join.token'),
   }
   const shell = async (script: string): Promise<string> =>
     (await promisify(execFile)('sh', ['-ec', script], { cwd, env })).stdout

@@ -1,10 +1,10 @@
 /**
  * Limits and closes the connections of the default host. Any libp2p peer can connect to it, so an incoming connection
- * is bounded in number, time, bytes and streams until one of its streams has proven the fleet key.
+ * is bounded in number, time, bytes and streams until one of its streams has proven the join token.
  */
 import type { Connection, MultiaddrConnection, Stream } from '@libp2p/interface'
 import { IncomingConnections, type ConnectionRejectionReason, type SocketLimits } from '@skein/core/transport'
-import type { Proof } from './fleet-key-proof.ts'
+import type { Proof } from './join-token-proof.ts'
 import { provenProtocol, type OwnedConnections } from './host.ts'
 import { beforeData, IncomingLibp2pSocket } from './incoming-socket.ts'
 
@@ -15,7 +15,7 @@ const maxUnauthenticatedStreams = 32
 
 interface GuardConfig {
   readonly limits: SocketLimits
-  readonly hasFleetKey: boolean
+  readonly hasJoinToken: boolean
   readonly onRejected: (remote: string, reason: ConnectionRejectionReason, message: string) => void
   /** Whether the connection may carry a relay reservation, which needs no open stream. */
   readonly hasReservation: (connection: Connection) => boolean
@@ -28,8 +28,8 @@ interface ConnectionState {
   /** Set once libp2p has upgraded the connection. */
   upgraded?: Connection
   isAdmitted?: true
-  /** The fleet key of the latest proof. */
-  fleetKey?: Uint8Array | undefined
+  /** The join token of the latest proof. */
+  joinToken?: Uint8Array | undefined
   idleTimer?: NodeJS.Timeout
 }
 
@@ -56,7 +56,7 @@ export class ConnectionGuard implements OwnedConnections {
       this.#incoming.reject(socket, 'request', error.message)
     })
     this.#incoming.add(socket)
-    if (this.#config.hasFleetKey) this.#limitUntilAdmitted(state, socket)
+    if (this.#config.hasJoinToken) this.#limitUntilAdmitted(state, socket)
     return !socket.destroyed
   }
 
@@ -86,8 +86,8 @@ export class ConnectionGuard implements OwnedConnections {
     if (state !== undefined) state.upgraded = connection
   }
 
-  fleetKeyOf(connection: Connection): Uint8Array | undefined {
-    return this.#states.get(connection.timeline)?.fleetKey
+  joinTokenOf(connection: Connection): Uint8Array | undefined {
+    return this.#states.get(connection.timeline)?.joinToken
   }
 
   #isAdmitted(connection: Connection): boolean {
@@ -99,7 +99,7 @@ export class ConnectionGuard implements OwnedConnections {
     if (state === undefined) return false
     if (!state.isAdmitted && state.socket !== undefined && !this.#incoming.admit(state.socket)) return false
     state.isAdmitted = true
-    state.fleetKey = proof?.fleetKey
+    state.joinToken = proof?.joinToken
     return true
   }
 

@@ -38,7 +38,7 @@ import { limits as fleetLimits, SkeinError } from '@skein/core/base'
 import { multiaddressText, parseMultiaddress, type Multiaddress } from '@skein/core/multiaddress'
 import type { ConnectionRejectionReason, Identity, SocketLimits } from '@skein/core/transport'
 import { ConnectionGuard } from './connection-guard.ts'
-import type { Credentials } from './fleet-key-proof.ts'
+import type { Credentials } from './join-token-proof.ts'
 import type { Libp2pHost, OnCandidate } from './host.ts'
 import { remoteHost } from './incoming-socket.ts'
 import { guardMuxer } from './yamux-guard.ts'
@@ -51,7 +51,7 @@ interface DefaultHostConfig {
   readonly isRelay: boolean
   /** The service name for mDNS. */
   readonly serviceName: string | undefined
-  /** Asks the peer of a connection to prove the fleet key, and admits the connection if it does. Never rejects. */
+  /** Asks the peer of a connection to prove the join token, and admits the connection if it does. Never rejects. */
   readonly challenge: (connection: Connection) => Promise<void>
   readonly onRejected: (remote: string, reason: ConnectionRejectionReason, message: string) => void
 }
@@ -97,7 +97,7 @@ export class DefaultHost implements Libp2pHost {
     this.connections = new ConnectionGuard({
       limits,
       onRejected,
-      hasFleetKey: credentials.fleetKeys.length > 0,
+      hasJoinToken: credentials.joinTokens.length > 0,
       hasReservation: (connection) => this.#mayCarryReservation(connection),
     })
   }
@@ -212,13 +212,13 @@ export class DefaultHost implements Libp2pHost {
     return this.libp2p.services.relay?.reservations.has(connection.remotePeer) === true
   }
 
-  /** Whether the peer has proven a fleet key that is still accepted. If it has not, it is asked to. */
+  /** Whether the peer has proven a join token that is still accepted. If it has not, it is asked to. */
   async #isMember(connection: Connection): Promise<boolean> {
-    const { fleetKeys } = this.#config.credentials
-    if (fleetKeys.length === 0) return this.connections.admit(connection)
+    const { joinTokens } = this.#config.credentials
+    if (joinTokens.length === 0) return this.connections.admit(connection)
     const hasCurrentKey = (): boolean => {
-      const proven = this.connections.fleetKeyOf(connection)
-      return proven !== undefined && fleetKeys.some((key) => Buffer.compare(key, proven) === 0)
+      const proven = this.connections.joinTokenOf(connection)
+      return proven !== undefined && joinTokens.some((key) => Buffer.compare(key, proven) === 0)
     }
     if (hasCurrentKey()) return true
     const challenge = this.#challenges.get(connection) ?? this.#config.challenge(connection)
@@ -289,7 +289,7 @@ export class DefaultHost implements Libp2pHost {
     this.#mdns.addEventListener('peer', ({ detail: { id, multiaddrs } }) => {
       const addresses = multiaddrs
         .map(String)
-        // Anyone can announce a relay, and the connection to a relay stays open without a proof of the fleet key.
+        // Anyone can announce a relay, and the connection to a relay stays open without a proof of the join token.
         .filter((address) => !address.includes('/p2p-circuit'))
         // With the peer id, a loopback address of another host cannot lead to the wrong node.
         .map((address) => `${address}/p2p/${id.toString()}`)

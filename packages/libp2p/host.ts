@@ -3,9 +3,9 @@
  * one that Skein creates (default-host.ts).
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
-import type { Proof } from './fleet-key-proof.ts'
+import type { Proof } from './join-token-proof.ts'
 
-/** A stream that starts with the proof of the fleet key. */
+/** A stream that starts with the proof of the join token. */
 export const provenProtocol = '/skein/2'
 /** A stream of a fleet without a key. */
 export const plainProtocol = '/skein/1'

@@ -72,7 +72,7 @@ transportSuite('libp2p', async () => ({
   ...(await prepare()()),
   garbage: garbage.map(([title, bytes]) => ({ title, send: (address) => sendOnStream(address, bytes) })),
 }))
-transportSuite('libp2p with a fleet key', prepare({ fleetKeys: [key(1)] }))
+transportSuite('libp2p with a join token', prepare({ joinTokens: [key(1)] }))
 
 describe('libp2p', () => {
   const never = new AbortController().signal
@@ -102,10 +102,10 @@ describe('libp2p', () => {
     const reasons = (): unknown[] => events.map((event) => (event.kind === 'rejected' ? event.reason : event.code))
     return { transport, events, ends, reasons, address: transport.addresses[0] as string }
   }
-  const secured = (...fills: readonly number[]): Partial<Libp2pTransportOptions> => ({ fleetKeys: fills.map(key) })
+  const secured = (...fills: readonly number[]): Partial<Libp2pTransportOptions> => ({ joinTokens: fills.map(key) })
   const dialCode = (transport: Transport, address: string): Promise<string> =>
     codeOf(transport.dial(address, () => expect.unreachable(), never))
-  /** Waits for the link from this node. A relay's check of the fleet key appears as a short link too. */
+  /** Waits for the link from this node. A relay's check of the join token appears as a short link too. */
   const linkFrom = async (ends: readonly End[], { publicKey }: Identity): Promise<End> => {
     const find = () => ends.find(({ connection }) => connection.node === nodeIdOf(publicKey))
     await until(() => find() !== undefined)
@@ -150,7 +150,7 @@ describe('libp2p', () => {
     expect(await dialCode(open(), `${server.address}/p2p/${peerIdOf(ephemeralIdentity())}`)).toBe('peer_rejected')
   })
 
-  test('[K6] without a fleet key, only loopback addresses can be bound or dialled, and discovery is off', async () => {
+  test('[K6] without a join token, only loopback addresses can be bound or dialled, and discovery is off', async () => {
     for (const address of [
       '/ip4/0.0.0.0/tcp/0',
       '/ip6/::/tcp/0',
@@ -166,7 +166,7 @@ describe('libp2p', () => {
     expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('misconfigured')
   })
 
-  test('[K7] both ends know the node id of the other, with and without a fleet key', async () => {
+  test('[K7] both ends know the node id of the other, with and without a join token', async () => {
     for (const security of [{}, secured(1)]) {
       const [one, two] = [ephemeralIdentity(), ephemeralIdentity()]
       const server = await listening({ ...security, identity: one })
@@ -177,7 +177,7 @@ describe('libp2p', () => {
     }
   })
 
-  test('[K44] a node with a fleet key does not serve the stream that has no proof', async () => {
+  test('[K44] a node with a join token does not serve the stream that has no proof', async () => {
     const server = await listening(secured(1))
     const dialling = (await stockNode()).dialProtocol(multiaddr(server.address), '/skein/1')
     await expect(dialling).rejects.toMatchObject({ name: 'UnsupportedProtocolError' })
@@ -211,13 +211,13 @@ describe('libp2p', () => {
     await until(() => relay.events.some(({ message }) => message.includes(RELAY_V2_STOP_CODEC)))
   })
 
-  test('[K43] a relay stops serving a peer whose fleet key it no longer accepts', async () => {
-    const fleetKeys = [key(1), key(2)]
-    const relay = await listening({ fleetKeys, relay: true })
+  test('[K43] a relay stops serving a peer whose join token it no longer accepts', async () => {
+    const joinTokens = [key(1), key(2)]
+    const relay = await listening({ joinTokens, relay: true })
     const behind = await listening({ ...secured(2, 1), listen: [`${relay.address}/p2p-circuit`] })
     const evicted = open(secured(1))
     await dial(evicted, behind.address)
-    fleetKeys.shift()
+    joinTokens.shift()
     expect(await dialCode(evicted, behind.address)).not.toBe('none')
     await dial(open(secured(2)), behind.address)
   })
@@ -250,7 +250,7 @@ describe('libp2p', () => {
     await dial(open(secured(1)), behind.address)
   })
 
-  test('[K9] nodes can always connect while the fleet key is being replaced', async () => {
+  test('[K9] nodes can always connect while the join token is being replaced', async () => {
     const steps = [[1], [2, 1], [1, 2], [2]]
     for (const [at, theirs] of steps.entries()) {
       const { address } = await listening(secured(...theirs))
@@ -261,13 +261,13 @@ describe('libp2p', () => {
     }
   })
 
-  test('[K8] a node with another fleet key, or with none, learns only that it was rejected', async () => {
+  test('[K8] a node with another join token, or with none, learns only that it was rejected', async () => {
     const server = await listening(secured(1))
     expect(await dialCode(open(secured(2)), server.address)).toBe('peer_rejected')
     expect(await dialCode(open(), server.address)).toBe('peer_rejected')
     expect(server.reasons()[0]).toBe('proof')
     const dialled = open(secured(2)).dial(server.address, (connection) => new End(connection), never)
-    await expect(dialled).rejects.toThrow('(does it use a different fleet key?)')
+    await expect(dialled).rejects.toThrow('(does it use a different join token?)')
     const careless = await listening()
     expect(await dialCode(open({ ...secured(1), limits: { handshakeMs: 500 } }), careless.address)).not.toBe('none')
     expect([...server.ends, ...careless.ends]).toEqual([])

@@ -2,7 +2,7 @@
  * Transport over libp2p. Each link is one stream, on the application's libp2p node or on one that Skein creates
  * (host.ts). Only this package loads libp2p, and it is loaded only when the configuration selects libp2p.
  *
- * libp2p authenticates the peer ids and encrypts the traffic. The stream then starts with the proof of the fleet key,
+ * libp2p authenticates the peer ids and encrypts the traffic. The stream then starts with the proof of the join token,
  * bound to both peer ids, and unauthenticated streams are limited exactly as connections are with ws. Without a fleet
  * key, only loopback addresses are allowed.
  */
@@ -27,7 +27,7 @@ import {
   PeerClosedError,
   type Credentials,
   type Proof,
-} from './fleet-key-proof.ts'
+} from './join-token-proof.ts'
 import { plainProtocol, provenProtocol, type Libp2pHost } from './host.ts'
 import { IncomingLibp2pSocket } from './incoming-socket.ts'
 import { checkMultiaddress, MountedHost } from './mounted-host.ts'
@@ -71,10 +71,10 @@ class Libp2pTransport extends SocketTransport implements Transport {
   #accept: Opened | undefined
 
   constructor(options: Libp2pTransportOptions) {
-    const { fleetKeys = [], identity } = options
-    super(options, fleetKeys)
+    const { joinTokens = [], identity } = options
+    super(options, joinTokens)
     this.#options = options
-    this.#credentials = { fleetKeys, identity }
+    this.#credentials = { joinTokens, identity }
   }
 
   supports(address: string): boolean {
@@ -83,11 +83,11 @@ class Libp2pTransport extends SocketTransport implements Transport {
 
   async listen(accept: Opened): Promise<void> {
     const { node, listen = [], join = [], advertise, discover } = this.#options
-    if (node !== undefined && !this.hasFleetKey) {
-      throw new SkeinError('misconfigured', 'libp2p.node requires a fleet key, because any peer can dial that node')
+    if (node !== undefined && !this.hasJoinToken) {
+      throw new SkeinError('misconfigured', 'libp2p.node requires a join token, because any peer can dial that node')
     }
-    if (discover !== undefined && !this.hasFleetKey) {
-      throw new SkeinError('misconfigured', 'discovering nodes on the local network requires a fleet key')
+    if (discover !== undefined && !this.hasJoinToken) {
+      throw new SkeinError('misconfigured', 'discovering nodes on the local network requires a join token')
     }
     for (const address of node === undefined ? listen : [...join, ...(advertise ?? [])]) this.#check(address)
     if (node === undefined && listen.length === 0 && discover === undefined) return
@@ -117,7 +117,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
   async #mount(): Promise<Libp2pHost> {
     const { node } = this.#options
     const host = node === undefined ? await this.#openDefaultHost() : new MountedHost(node as Libp2p)
-    const protocol = this.hasFleetKey ? provenProtocol : plainProtocol
+    const protocol = this.hasJoinToken ? provenProtocol : plainProtocol
     await host.libp2p.handle(protocol, (stream, connection) => this.#handle(host, connection, stream), streamOptions)
     return host
   }
@@ -156,7 +156,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (socket.destroyed || !this.incoming.admit(socket)) return
     if (this.isClosed || host.connections?.admit(connection, proof) === false) return socket.destroy()
     const link = this.#begin(connection, stream, proof, connection.remoteAddr.toString(), this.#accept)
-    // A node that only dials still proves the fleet key to its relay.
+    // A node that only dials still proves the join token to its relay.
     if (this.#accept === undefined) link.close()
   }
 
@@ -166,15 +166,15 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (encryption === undefined || encryption.startsWith('/plaintext/')) {
       throw new InvalidProofError('the libp2p connection must be encrypted, for example with Noise or TLS')
     }
-    if (this.hasFleetKey) {
+    if (this.hasJoinToken) {
       const self = host.libp2p.peerId
       const binding = stream.direction === 'outbound' ? peerBinding(self, remotePeer) : peerBinding(remotePeer, self)
       return exchangeProofs(stream, this.#credentials, binding, signal)
     }
     if (stream.protocol === provenProtocol)
-      throw new DialFailure('peer_rejected', 'proof', 'the peer requires a fleet key')
+      throw new DialFailure('peer_rejected', 'proof', 'the peer requires a join token')
     if (remotePeer.publicKey?.type !== 'Ed25519') throw new InvalidProofError('the peer id must be an Ed25519 key')
-    return { publicKey: remotePeer.publicKey.raw, fleetKey: undefined }
+    return { publicKey: remotePeer.publicKey.raw, joinToken: undefined }
   }
 
   async dial(address: string, opened: Opened, signal: AbortSignal): Promise<void> {
@@ -189,7 +189,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     }
   }
 
-  /** Finds out whether a discovered address leads to a node that has the fleet key. */
+  /** Finds out whether a discovered address leads to a node that has the join token. */
   async #probe(address: string): Promise<ProbeResult> {
     try {
       this.#check(address)
@@ -199,7 +199,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     } catch (error) {
       if (!(error instanceof DialFailure)) return { kind: 'failed' }
       if (isUnsupported(error.cause)) return { kind: 'foreign' }
-      // Unreachable candidates are normal, but a node with another fleet key may be a mistake.
+      // Unreachable candidates are normal, but a node with another join token may be a mistake.
       if (error.cause instanceof PeerClosedError) this.reportRejection('out', address, error.reason, error.message)
       return { kind: 'failed' }
     }
@@ -220,8 +220,8 @@ class Libp2pTransport extends SocketTransport implements Transport {
       cancellation.throwIfAborted()
       const connection = typeof target === 'string' ? await host.connect(target, dialling.signal) : target
       cleanUp = () => host.connections?.release(connection)
-      // A node without a fleet key offers both protocols, so that it can tell why a peer with a key would reject it.
-      const protocols = this.hasFleetKey ? [provenProtocol] : [provenProtocol, plainProtocol]
+      // A node without a join token offers both protocols, so that it can tell why a peer with a key would reject it.
+      const protocols = this.hasJoinToken ? [provenProtocol] : [provenProtocol, plainProtocol]
       const stream = await connection.newStream(protocols, { ...streamOptions, signal: dialling.signal })
       if (!releaseOnClose(host, connection, stream)) throw new PeerClosedError()
       cleanUp = (error) => stream.abort(error)
@@ -247,7 +247,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (error instanceof DialFailure) return error
     if (error instanceof PeerClosedError) return failure('peer_rejected', 'gone')
     if (isUnsupported(error))
-      return failure('peer_rejected', 'gone', 'the peer does not run Skein, or has no fleet key')
+      return failure('peer_rejected', 'gone', 'the peer does not run Skein, or has no join token')
     if (error instanceof InvalidProofError || error.name === 'EncryptionFailedError') {
       return failure('peer_rejected', 'proof')
     }
@@ -261,7 +261,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     remote: string,
     opened: Opened = () => ignoreEvents,
   ): Link {
-    const parts = { connection, stream, remote, node: nodeIdOf(proof.publicKey), fleetKey: proof.fleetKey }
+    const parts = { connection, stream, remote, node: nodeIdOf(proof.publicKey), joinToken: proof.joinToken }
     return this.begin((common) => new Libp2pConnection({ ...common, ...parts }), opened)
   }
 

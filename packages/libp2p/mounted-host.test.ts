@@ -9,14 +9,14 @@ import type { Libp2pOptions } from 'libp2p'
 import { expect, onTestFinished, test } from 'vitest'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { openNode, type OpenOptions } from '../../src/open/open.ts'
-import { newFleetKey } from '../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../src/node/security/join-token.ts'
 import { ephemeralIdentity } from '../../src/node/security/identity.ts'
 import type { TransportEvent } from '../../src/transport/transport-interface.ts'
 import { stockNode } from '../../test/support/libp2p/libp2p.test-kit.ts'
 import { codeOf, dial, End, until } from '../../test/support/transport/transport.suite.ts'
 import { libp2pPlugin, openLibp2pTransport, type Libp2pTransportOptions } from './libp2p.ts'
 
-const fleetKey = newFleetKey()
+const joinToken = newJoinToken()
 const wait = { timeoutMs: 120_000 }
 
 const overWebSocket = (options: Libp2pOptions = {}): Promise<Libp2p> =>
@@ -26,7 +26,7 @@ const isLinked = (node: SkeinNode, { id }: SkeinNode): boolean =>
   node.peers.list().some((peer) => peer.node === id && peer.linked)
 
 async function open(options: OpenOptions): Promise<SkeinNode> {
-  const node = await openNode({ memory: true, fleetKey, plugins: [libp2pPlugin], observer: {}, ...options })
+  const node = await openNode({ memory: true, joinToken, plugins: [libp2pPlugin], observer: {}, ...options })
   onTestFinished(() => node.close())
   return node
 }
@@ -38,7 +38,7 @@ async function mountTransport(node: Libp2p, options: Partial<Libp2pTransportOpti
   const transport = openLibp2pTransport({
     node,
     identity: ephemeralIdentity(),
-    fleetKeys: [new Uint8Array(32)],
+    joinTokens: [new Uint8Array(32)],
     onEvent: (event) => events.push(event),
     ...options,
     limits: { handshakeMs: 170_000, ...options.limits },
@@ -127,7 +127,7 @@ test('[FL41] mounted nodes sync through a stock relay', async () => {
   expect(b.space('s').register('large-29').get().value).toBe('29'.repeat(20_000))
 })
 
-test('[K41] a stock peer without the fleet key can dial a member, and gets no data', async () => {
+test('[K41] a stock peer without the join token can dial a member, and gets no data', async () => {
   const node = await overWebSocket()
   const reasons: unknown[] = []
   const member = await open({
@@ -237,7 +237,7 @@ test('options that cannot work with a mounted node are rejected, and leave it as
   const node = await overWebSocket()
   const stopped = await overWebSocket({ start: false })
   const codeWith = (options: OpenOptions) => codeOf(open({ libp2p: { node }, ...options }))
-  expect(await codeWith({ fleetKey: undefined })).toBe('misconfigured')
+  expect(await codeWith({ joinToken: undefined })).toBe('misconfigured')
   expect(await codeWith({ plugins: [] })).toBe('misconfigured')
   expect(await codeWith({ join: '/ip4/nonsense' })).toBe('invalid_argument')
   expect(await codeWith({ listen: '/ip4/127.0.0.1/tcp/0' })).toBe('invalid_argument')

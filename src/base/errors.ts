@@ -29,7 +29,7 @@ const everyApplication = {
       'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. The message says which, and why.',
     retry: true,
     action:
-      'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the fleet key. Pass `local` to accept the incomplete local state.',
+      'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. Pass `local` to accept the incomplete local state.',
   },
   replica_behind: {
     meaning:
@@ -258,7 +258,7 @@ const replication = {
 const hosts = {
   misconfigured: {
     meaning:
-      'A setting or an optional package that the operation needs is missing or wrong: the arbiter, the fleet key, libp2p or Automerge.',
+      'A setting or an optional package that the operation needs is missing or wrong: the arbiter, the join token, libp2p or Automerge.',
     action: 'Correct the setting, or install the package, that the message names.',
   },
   dependency_failed: {
@@ -326,10 +326,10 @@ const hosts = {
 const links = {
   peer_rejected: {
     meaning:
-      'The handshake failed: the peer has a different fleet key or an invalid certificate, is at its connection limit, or is not a Skein node.',
+      'The handshake failed: the peer has a different join token or an invalid certificate, is at its connection limit, or is not a Skein node.',
     retry: true,
     action:
-      'Check which process listens on that address, and compare the fleet keys. A peer that rejects a connection logs the reason.',
+      'Check which process listens on that address, and compare the join tokens. A peer that rejects a connection logs the reason.',
   },
   peer_protocol: {
     meaning:

@@ -59,7 +59,7 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
       return `deleted the space ${about}${origin}${relay}`
     }
     case 'key-rotated':
-      return `replaced the fleet key with ${about} on node ${valueText(fields['node'])}`
+      return `replaced the join token with ${about} on node ${valueText(fields['node'])}`
     case 'evicted':
       return `evicted ${about} on node ${valueText(fields['node'])}`
     case 'reclaimed': {

@@ -24,7 +24,7 @@ import { openComposed } from './features.ts'
 import type { NetworkConfig } from '../node/config.ts'
 import { matchesSpacePattern } from '../node/fleet/space-patterns.ts'
 import type { ArbiterSource } from '../tasks/driver/arbiter/verified-arbiter.ts'
-import { parseFleetKey } from '../node/security/fleet-key.ts'
+import { parseJoinToken } from '../node/security/join-token.ts'
 import { Keyring } from '../node/security/keyring.ts'
 import { ephemeralIdentity, openIdentity } from '../node/security/identity.ts'
 import { checkName } from '../crdt/handles/write-settings.ts'
@@ -78,7 +78,7 @@ export interface OpenOptions {
   /**
    * The addresses at which other nodes can dial this node: `ws://127.0.0.1:7400`, or `/ip4/127.0.0.1/tcp/7400` for
    * libp2p. Port 0 picks a free port. If the list has both ws and libp2p addresses, the first address is advertised. By
-   * default, a node that joins others without a fleet key listens on a free port of 127.0.0.1. With `[]`, the node does
+   * default, a node that joins others without a join token listens on a free port of 127.0.0.1. With `[]`, the node does
    * not listen.
    */
   readonly listen?: string | readonly string[]
@@ -104,7 +104,7 @@ export interface OpenOptions {
    * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. After
    * `node.keys.rotate()`, the key in `dir` takes precedence over the one that it replaced.
    */
-  readonly fleetKey?: string | undefined
+  readonly joinToken?: string | undefined
   /** Certificates for `wss:` addresses, as PEM. */
   readonly tls?: WsTls
   /**
@@ -116,7 +116,7 @@ export interface OpenOptions {
   readonly libp2p?: {
     /**
      * Mounts Skein as a protocol on this libp2p node, with its peer id, transports, relays and discovery. Requires
-     * `fleetKey`. Closing Skein leaves the node running.
+     * `joinToken`. Closing Skein leaves the node running.
      */
     readonly node?: Libp2pNode
     /** Lets other members be reached through this node. Cannot be used with `node`. */
@@ -194,7 +194,7 @@ export const openOptionsSchema = object({
   'join?': anything,
   'joinTimeoutMs?': amount,
   'fleet?': string,
-  'fleetKey?': string,
+  'joinToken?': string,
   'tls?': anything,
   'transport?': oneOf(['ws', 'libp2p']),
   'libp2p?': object({ 'node?': anything, 'relay?': boolean, 'discover?': boolean }),
@@ -272,7 +272,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   if (memory && durability !== 'memory')
     throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
   const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024, ...options.log }
-  const keyring = options.fleetKey === undefined ? undefined : new Keyring(parseFleetKey(options.fleetKey))
+  const keyring = options.joinToken === undefined ? undefined : new Keyring(parseJoinToken(options.joinToken))
   const networking = networkingOf(options, keyring)
   const { arbiterSessionMs: sessionMs } = options
   const arbiter = await arbiterOf(options)
@@ -440,7 +440,7 @@ function networkingOf(
   options: OpenOptions,
   keyring: Keyring | undefined,
 ): ((owner: TransportOwner) => Promise<NetworkConfig>) | undefined {
-  const fleetKeys = keyring?.linkKeys ?? []
+  const joinTokens = keyring?.linkKeys ?? []
   // Custom transports define their own address syntax.
   const join = listOf('join', options.join).map((at) =>
     options.transports === undefined && isPlain(at)
@@ -462,10 +462,10 @@ function networkingOf(
     else if (!isMounted) parseMultiaddress(address)
   }
   const dialsWs = join.some((address) => kindOf(address, transport) === 'ws')
-  // If `listen` is not set and there is no fleet key, listen on a loopback address by default. Two nodes that only dial
+  // If `listen` is not set and there is no join token, listen on a loopback address by default. Two nodes that only dial
   // could never connect to each other, and a fleet without a key is confined to one host anyway. This default does not
   // apply if TLS is configured, because the node may not want to accept plaintext connections.
-  const isLocal = fleetKeys.length === 0 && options.tls === undefined && dialsWs
+  const isLocal = joinTokens.length === 0 && options.tls === undefined && dialsWs
   const listen = addresses('listen', isLocal ? 'ws://127.0.0.1:0' : undefined)
   for (const [name, text] of Object.entries({ fleet, zone })) {
     if (!text.isWellFormed()) throw invalid(`${name} must not contain a lone surrogate`)
@@ -494,7 +494,7 @@ function networkingOf(
   return async (owner) => ({
     ...base,
     join,
-    transports: transports ?? (await openTransports({ listen, join, advertise, fleetKeys, ...owner }, options)),
+    transports: transports ?? (await openTransports({ listen, join, advertise, joinTokens, ...owner }, options)),
   })
 }
 
@@ -545,7 +545,7 @@ interface TransportSetup extends TransportOwner {
   readonly listen: readonly string[]
   readonly join: readonly string[]
   readonly advertise: readonly string[]
-  readonly fleetKeys: readonly Uint8Array[]
+  readonly joinTokens: readonly Uint8Array[]
 }
 
 type TransportKind = NonNullable<OpenOptions['transport']>
@@ -588,21 +588,21 @@ async function openTransports(
 }
 
 async function openWs(
-  { listen, advertise, fleetKeys, identity, onEvent }: TransportSetup,
+  { listen, advertise, joinTokens, identity, onEvent }: TransportSetup,
   { tls }: OpenOptions,
 ): Promise<Transport> {
   const { openWsTransport } = await import('../transport/ws.ts')
   return openWsTransport({
     listen,
     ...(advertise.length > 0 && { advertise }),
-    ...(fleetKeys.length > 0 && { security: { fleetKeys, identity } }),
+    ...(joinTokens.length > 0 && { security: { joinTokens, identity } }),
     ...(tls && { tls }),
     ...(onEvent && { onEvent }),
   })
 }
 
 async function openLibp2p(
-  { listen, join, advertise, fleetKeys, identity, discovery, onEvent }: TransportSetup,
+  { listen, join, advertise, joinTokens, identity, discovery, onEvent }: TransportSetup,
   { plugins = [], libp2p = {}, fleet = 'default' }: OpenOptions,
 ): Promise<Transport> {
   const plugin = plugins.find((candidate) => candidate.openLibp2p !== undefined)
@@ -618,7 +618,7 @@ async function openLibp2p(
     listen,
     join: join.filter(isMultiaddress),
     ...(advertise.length > 0 && { advertise }),
-    fleetKeys,
+    joinTokens,
     identity,
     relay,
     ...(discover && discovery && { discover: { name: `_skein-${fleetIdOf(fleet)}._udp.local`, ...discovery } }),

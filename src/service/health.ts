@@ -55,7 +55,7 @@ function joiningProblem(name: string, { reason, isFetching }: JoinObstacle): Nod
     detail: 'It is not ready, and requests fail with catching_up.',
     remedy: isFetching
       ? 'Wait.'
-      : 'Start its seeds, or correct its --join and its fleet key. A new fleet starts once all its seeds are running.',
+      : 'Start its seeds, or correct its --join and its join token. A new fleet starts once all its seeds are running.',
     selfHealing: isFetching,
   }
 }

@@ -19,7 +19,7 @@ function machine(role: 'dialler' | 'listener', side: Side = {}): Handshake {
   const { keys = [1], binding = new Uint8Array(0), fresh, identity = identities[role] } = side
   return new Handshake({
     role,
-    fleetKeys: keys.map(bytes),
+    joinTokens: keys.map(bytes),
     identity,
     fresh: () => keyPairOf(bytes(fresh ?? (role === 'dialler' ? 11 : 12))),
     binding,
@@ -164,7 +164,7 @@ test('a message of one role is not accepted as that of the other', () => {
 test('the listener takes the first of its own keys that the dialler offers', () => {
   const chosen = (dialling: readonly number[], listening: readonly number[]): unknown => {
     const { dialler, listener } = meet({ keys: dialling }, { keys: listening })
-    return [dialler, listener].map((end) => (end?.kind === 'accepted' ? end.fleetKey : end?.kind))
+    return [dialler, listener].map((end) => (end?.kind === 'accepted' ? end.joinToken : end?.kind))
   }
   expect(chosen([1, 2], [2, 1])).toEqual([1, 0])
   expect(chosen([1, 2, 3, 4], [3])).toEqual([2, 0])

@@ -1,21 +1,21 @@
 /**
- * The link handshake. Each end proves that it knows a fleet key and that it owns its identity, and binds both proofs to
+ * The link handshake. Each end proves that it knows a join token and that it owns its identity, and binds both proofs to
  * this connection. docs/internals/protocol.md specifies the bytes. The design is SIGMA-I (Krawczyk 2003): ephemeral
  * Diffie-Hellman keys, signatures over the transcript, and encrypted identities.
  *
  *   dialler                                               listener
- *   version, ephemeral key, a tag for each fleet key  ->
+ *   version, ephemeral key, a tag for each join token  ->
  *                            <-  matching tag, ephemeral key, box(identity, signature)
  *   box(identity, signature)                          ->
  *
- * - A peer without a fleet key gets no response, because the first message must already prove knowledge of one.
+ * - A peer without a join token gets no response, because the first message must already prove knowledge of one.
  *   Replaying that message yields only a box that its original sender alone can open.
- * - Traffic keys are derived from the fleet key and the ephemeral keys, so another member cannot read or forge the
- *   messages between two peers. Learning the fleet key later does not decrypt recorded traffic (forward secrecy).
+ * - Traffic keys are derived from the join token and the ephemeral keys, so another member cannot read or forge the
+ *   messages between two peers. Learning the join token later does not decrypt recorded traffic (forward secrecy).
  * - Signatures cover both ephemeral keys, the roles and the channel binding (exported by TLS, if present). Traffic keys
  *   cover the whole transcript. No part can therefore be removed, inserted or relayed to another connection.
  *
- * There may be several fleet keys. The dialler sends a tag for each of its keys, and the listener chooses the first of
+ * There may be several join tokens. The dialler sends a tag for each of its keys, and the listener chooses the first of
  * its own keys that matches, so two nodes that share any key can connect. After a rotation, the node
  * also checks who may still use an earlier key (node/security/key-rotation.ts).
  *
@@ -29,11 +29,11 @@ import { nodeIdOf, type Identity } from './transport-interface.ts'
 interface HandshakeConfig {
   readonly role: 'dialler' | 'listener'
   /** 32 bytes each. The listener prefers earlier ones. */
-  readonly fleetKeys: readonly Uint8Array[]
+  readonly joinTokens: readonly Uint8Array[]
   readonly identity: Identity
   /**
    * Creates an ephemeral X25519 key pair for this connection. Called once; a listener calls it only after the peer has
-   * proven that it knows a fleet key.
+   * proven that it knows a join token.
    */
   fresh(): KeyPair
   /** The channel binding: a value known only to the two ends of this connection. Empty without TLS. */
@@ -46,8 +46,8 @@ export type HandshakeOutput =
       readonly kind: 'accepted'
       readonly node: string
       readonly publicKey: Uint8Array
-      /** The index of the shared key in `fleetKeys`. */
-      readonly fleetKey: number
+      /** The index of the shared key in `joinTokens`. */
+      readonly joinToken: number
       readonly sendKey: Uint8Array
       readonly receiveKey: Uint8Array
     }
@@ -80,9 +80,9 @@ type State =
   | { readonly kind: 'third'; readonly transcript: Uint8Array; readonly secret: Secret }
   | { readonly kind: 'over' }
 
-/** The shared secrets, once both ends have the ephemeral keys and a common fleet key. */
+/** The shared secrets, once both ends have the ephemeral keys and a common join token. */
 interface Secret {
-  readonly fleetKey: number
+  readonly joinToken: number
   readonly member: Uint8Array
   readonly shared: Uint8Array
 }
@@ -97,11 +97,11 @@ export class Handshake {
   #state: State = { kind: 'fresh' }
 
   constructor(config: HandshakeConfig) {
-    const { fleetKeys, binding } = config
+    const { joinTokens, binding } = config
     this.#config = config
-    // Derive a separate key from each fleet key, so that the handshake proves knowledge of a fleet key without using
+    // Derive a separate key from each join token, so that the handshake proves knowledge of a join token without using
     // that key directly.
-    this.#memberKeys = fleetKeys.map((key) => primitives.derive(key, utf8(label), utf8('member')))
+    this.#memberKeys = joinTokens.map((key) => primitives.derive(key, utf8(label), utf8('member')))
     this.#channel = primitives.sha256(join(label, binding.length, binding))
   }
 
@@ -145,14 +145,14 @@ export class Handshake {
     const count = bytes[1] ?? 0
     const tagsAt = 2 + keyBytes
     if (bytes[0] !== version) throw new HandshakeRejection('unknown handshake version, or not a handshake')
-    if (count < 1 || count > limits.fleetKeys || bytes.length !== tagsAt + count * tagBytes) {
+    if (count < 1 || count > limits.joinTokens || bytes.length !== tagsAt + count * tagBytes) {
       throw new HandshakeRejection('invalid first handshake message')
     }
     const head = bytes.subarray(0, tagsAt)
     const theirs = bytes.subarray(2, tagsAt)
     let keyIndex = -1
     let tagIndex = -1
-    // Compare every local fleet key with every tag, even after a match, so that timing reveals nothing. The loop runs
+    // Compare every local join token with every tag, even after a match, so that timing reveals nothing. The loop runs
     // backwards so that the earliest matching local key is the one chosen.
     for (let mine = this.#memberKeys.length - 1; mine >= 0; mine--) {
       const tag = this.#tag(this.#memberKeys[mine] as Uint8Array, head)
@@ -163,7 +163,7 @@ export class Handshake {
         tagIndex = at
       }
     }
-    if (keyIndex === -1) throw new HandshakeRejection("the peer has none of this node's fleet keys")
+    if (keyIndex === -1) throw new HandshakeRejection("the peer has none of this node's join tokens")
     const fresh = this.#config.fresh()
     const secret = this.#secret(fresh, theirs, keyIndex)
     const transcript = primitives.sha256(join(this.#channel, bytes))
@@ -176,11 +176,11 @@ export class Handshake {
 
   #second(bytes: Uint8Array, transcript: Uint8Array, fresh: KeyPair): HandshakeOutput[] {
     const openBytes = 1 + keyBytes
-    const fleetKey = bytes[0] ?? 255
-    if (bytes.length !== openBytes + boxBytes || fleetKey >= this.#memberKeys.length) {
+    const joinToken = bytes[0] ?? 255
+    if (bytes.length !== openBytes + boxBytes || joinToken >= this.#memberKeys.length) {
       throw new HandshakeRejection('invalid second handshake message')
     }
-    const secret = this.#secret(fresh, bytes.subarray(1, openBytes), fleetKey)
+    const secret = this.#secret(fresh, bytes.subarray(1, openBytes), joinToken)
     const beforeBox = primitives.sha256(join(transcript, bytes.subarray(0, openBytes)))
     const box = bytes.subarray(openBytes)
     const publicKey = this.#checkProof('listener', secret, beforeBox, box)
@@ -204,7 +204,7 @@ export class Handshake {
       kind: 'accepted',
       node: nodeIdOf(publicKey),
       publicKey,
-      fleetKey: secret.fleetKey,
+      joinToken: secret.joinToken,
       sendKey: isDialler ? fromDialler : fromListener,
       receiveKey: isDialler ? fromListener : fromDialler,
     }
@@ -214,10 +214,10 @@ export class Handshake {
     return primitives.hmac(member, join('dial', this.#channel, head)).subarray(0, tagBytes)
   }
 
-  #secret(fresh: KeyPair, theirs: Uint8Array, fleetKey: number): Secret {
+  #secret(fresh: KeyPair, theirs: Uint8Array, joinToken: number): Secret {
     const shared = primitives.agree(fresh.privateKey, theirs)
     if (shared === undefined) throw new HandshakeRejection('weak ephemeral key')
-    return { fleetKey, member: this.#memberKeys[fleetKey] as Uint8Array, shared }
+    return { joinToken, member: this.#memberKeys[joinToken] as Uint8Array, shared }
   }
 
   #key({ shared, member }: Secret, purpose: string, transcript: Uint8Array): Uint8Array {

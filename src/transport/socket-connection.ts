@@ -8,7 +8,7 @@ import type { Connection, ConnectionHandlers, TransportEvent } from './transport
 export interface SocketParts {
   readonly remote: string
   readonly node: string | undefined
-  readonly fleetKey?: Uint8Array | undefined
+  readonly joinToken?: Uint8Array | undefined
   readonly limits: SocketLimits
   readonly onEvent: (event: TransportEvent) => void
   /** Called when the socket has closed. */
@@ -17,7 +17,7 @@ export interface SocketParts {
 
 export abstract class SocketConnection<Parts extends SocketParts> implements Connection {
   readonly node: string | undefined
-  readonly fleetKey: Uint8Array | undefined
+  readonly joinToken: Uint8Array | undefined
   protected readonly parts: Parts
   protected readonly keepalive: Keepalive
   protected handlers: ConnectionHandlers | undefined
@@ -35,7 +35,7 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   constructor(parts: Parts) {
     this.parts = parts
     this.node = parts.node
-    this.fleetKey = parts.fleetKey
+    this.joinToken = parts.joinToken
     this.keepalive = new Keepalive(parts.limits, performance.now())
   }
 
@@ -106,7 +106,7 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   /** Runs the periodic keepalive check. */
   check(nowMs: number, lateMs: number): void {
     if (this.state !== 'open') return
-    if (this.fleetKey !== undefined && nowMs - this.keyedMs >= this.parts.limits.maxKeyAgeMs) return this.#expire()
+    if (this.joinToken !== undefined && nowMs - this.keyedMs >= this.parts.limits.maxKeyAgeMs) return this.#expire()
     const output = this.keepalive.check(this.totals, nowMs, lateMs)
     if (output.kind === 'lost') this.fail('peer_lost', output.message)
     else if (output.kind === 'ping') this.ping()

@@ -1,5 +1,5 @@
 /**
- * The base class of the WebSocket and libp2p transports: their limits, the loopback-only rule without a fleet key, and
+ * The base class of the WebSocket and libp2p transports: their limits, the loopback-only rule without a join token, and
  * shutdown.
  */
 import { assert } from '../base/assert.ts'
@@ -53,14 +53,14 @@ export abstract class SocketTransport {
   protected readonly limits: SocketLimits
   protected readonly incoming: IncomingConnections
   protected readonly connections: LiveConnections<SocketConnection<SocketParts>>
-  protected readonly hasFleetKey: boolean
+  protected readonly hasJoinToken: boolean
   readonly #tell: (event: TransportEvent) => void
   #closed: Promise<void> | undefined
 
-  constructor({ limits: bounds, onEvent }: SocketOptions, fleetKeys: readonly Uint8Array[] = []) {
-    for (const { length } of fleetKeys) assert(length === 32, 'a fleet key has 32 bytes')
-    assert(fleetKeys.length <= limits.fleetKeys, 'the number of fleet keys is within the limit')
-    this.hasFleetKey = fleetKeys.length > 0
+  constructor({ limits: bounds, onEvent }: SocketOptions, joinTokens: readonly Uint8Array[] = []) {
+    for (const { length } of joinTokens) assert(length === 32, 'a join token has 32 bytes')
+    assert(joinTokens.length <= limits.joinTokens, 'the number of join tokens is within the limit')
+    this.hasJoinToken = joinTokens.length > 0
     this.limits = { ...defaultLimits, ...bounds }
     this.connections = new LiveConnections(this.limits)
     this.incoming = new IncomingConnections(this.limits, (...rejection) => this.reportRejection('in', ...rejection))
@@ -76,10 +76,10 @@ export abstract class SocketTransport {
   }
 
   protected checkAllowed(address: string, isLocal: boolean, example: string): void {
-    if (this.hasFleetKey || isLocal) return
+    if (this.hasJoinToken || isLocal) return
     throw new SkeinError(
       'misconfigured',
-      `${address} is not on this host. Without a fleet key, only loopback addresses like ${example} are allowed: give every node the same \`fleetKey\``,
+      `${address} is not on this host. Without a join token, only loopback addresses like ${example} are allowed: give every node the same \`joinToken\``,
       { address },
     )
   }

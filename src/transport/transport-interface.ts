@@ -32,12 +32,12 @@ export interface Connection {
   /** Ends the connection. Earlier messages are still sent if possible, for a limited time. No handler is called afterwards. */
   close(): void
   /**
-   * The peer's node id, as proven by the handshake. Undefined if there is no fleet key, because there is no handshake
+   * The peer's node id, as proven by the handshake. Undefined if there is no join token, because there is no handshake
    * then.
    */
   readonly node: string | undefined
-  /** The fleet key that the peer proved in the handshake. It is set only if the connection is encrypted. */
-  readonly fleetKey?: Uint8Array | undefined
+  /** The join token that the peer proved in the handshake. It is set only if the connection is encrypted. */
+  readonly joinToken?: Uint8Array | undefined
 }
 
 /** Handlers are never called during `send` or `close`, nor after `closed`. */
@@ -103,7 +103,7 @@ export type ConnectionRejectionReason =
   | 'slow'
   /** The client's request was not a valid request for a Skein link, or came from a web page. */
   | 'request'
-  /** The peer does not know the fleet key, or its proof is invalid. */
+  /** The peer does not know the join token, or its proof is invalid. */
   | 'proof'
   /** The peer disconnected too early. */
   | 'gone'

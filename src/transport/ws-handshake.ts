@@ -9,7 +9,7 @@ import type { Identity } from './transport-interface.ts'
 
 export interface Established {
   readonly node: string | undefined
-  readonly fleetKey?: Uint8Array | undefined
+  readonly joinToken?: Uint8Array | undefined
   /**
    * Encrypts each message on a connection without TLS. Undefined with TLS, where the handshake is bound to the TLS
    * connection instead.
@@ -27,22 +27,22 @@ function bindingOf(socket: Socket): Uint8Array {
 }
 
 /**
- * Runs the fleet key handshake over the WebSocket. Calls either `proven` or `onRejected` once, or neither if the
+ * Runs the join token handshake over the WebSocket. Calls either `proven` or `onRejected` once, or neither if the
  * WebSocket closes first.
  */
 export function proveOverWs(
   web: WebSocket,
   socket: Socket,
   role: 'dialler' | 'listener',
-  security: { readonly fleetKeys: readonly Uint8Array[]; readonly identity: Identity },
+  security: { readonly joinTokens: readonly Uint8Array[]; readonly identity: Identity },
   proven: (established: Established) => void,
   onRejected: (reason: string) => void,
 ): void {
   const { identity } = security
   // Copy the keys, because a rotation may replace them during the handshake.
-  const fleetKeys = [...security.fleetKeys]
+  const joinTokens = [...security.joinTokens]
   const binding = bindingOf(socket)
-  const machine = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
+  const machine = new Handshake({ role, joinTokens, identity, fresh: freshKeyPair, binding })
   const readBefore = socket.bytesRead
   let isOver = false
   const finish = (): void => {
@@ -59,7 +59,7 @@ export function proveOverWs(
         case 'accepted': {
           finish()
           const seals = binding.length > 0 ? undefined : sealsOf(output.sendKey, output.receiveKey)
-          proven({ node: output.node, fleetKey: fleetKeys[output.fleetKey], seals })
+          proven({ node: output.node, joinToken: joinTokens[output.joinToken], seals })
           break
         }
         case 'rejected':

@@ -59,7 +59,7 @@ function prepare(scheme: 'ws' | 'wss', more: () => WsTransportOptions): () => Pr
 }
 
 const secured = (...fills: readonly number[]): WsTransportOptions => ({
-  security: { fleetKeys: fills.map(key), identity: ephemeralIdentity() },
+  security: { joinTokens: fills.map(key), identity: ephemeralIdentity() },
 })
 
 transportSuite('ws', async () => ({
@@ -74,11 +74,11 @@ transportSuite('ws', async () => ({
   })),
 }))
 transportSuite(
-  'ws with a fleet key',
+  'ws with a join token',
   prepare('ws', () => secured(1)),
 )
 transportSuite(
-  'wss with a fleet key',
+  'wss with a join token',
   prepare('wss', () => ({ ...secured(1), tls })),
 )
 
@@ -109,7 +109,7 @@ describe('ws', () => {
   const dialCode = (transport: Transport, address: string): Promise<string> =>
     codeOf(transport.dial(address, () => expect.unreachable(), never))
 
-  test('[K6] without a fleet key, only loopback addresses can be bound or dialled', async () => {
+  test('[K6] without a join token, only loopback addresses can be bound or dialled', async () => {
     for (const address of [
       'ws://0.0.0.0:0',
       'ws://[::]:0',
@@ -117,7 +117,7 @@ describe('ws', () => {
       'wss://example.org:7400',
       'ws://127.0.0.1.example.org',
     ]) {
-      const transport = open({ listen: [address], security: { fleetKeys: [], identity: ephemeralIdentity() } })
+      const transport = open({ listen: [address], security: { joinTokens: [], identity: ephemeralIdentity() } })
       expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('misconfigured')
       expect(await dialCode(transport, address)).toBe('misconfigured')
     }
@@ -125,11 +125,11 @@ describe('ws', () => {
     expect((await dial(open({}), address)).connection.node).toBeUndefined()
   })
 
-  test('if only one of two nodes has a fleet key, both report this', async () => {
+  test('if only one of two nodes has a join token, both report this', async () => {
     const [bare, keyed] = [{}, secured(1)]
     for (const [here, there, received, message] of [
-      [bare, keyed, 'or does it have a fleet key?', 'the peer has no fleet key, but this node has one'],
-      [keyed, bare, 'or does it have no fleet key?', 'the peer has a fleet key, but this node has none'],
+      [bare, keyed, 'or does it have a join token?', 'the peer has no join token, but this node has one'],
+      [keyed, bare, 'or does it have no join token?', 'the peer has a join token, but this node has none'],
     ] as const) {
       const server = await listening(there)
       await expect(dial(open(here), server.address)).rejects.toThrow(received)
@@ -137,10 +137,10 @@ describe('ws', () => {
     }
   })
 
-  test('[K7] with a fleet key, any address can be bound, and both ends know the node id of the other', async () => {
+  test('[K7] with a join token, any address can be bound, and both ends know the node id of the other', async () => {
     const [one, two] = [ephemeralIdentity(), ephemeralIdentity()]
-    const server = await listening({ listen: ['ws://0.0.0.0:0'], security: { fleetKeys: [key(1)], identity: one } })
-    const client = open({ security: { fleetKeys: [key(1)], identity: two } })
+    const server = await listening({ listen: ['ws://0.0.0.0:0'], security: { joinTokens: [key(1)], identity: one } })
+    const client = open({ security: { joinTokens: [key(1)], identity: two } })
     expect(new URL(server.address).hostname).toBe(hostname().toLowerCase())
     const mine = await dial(client, `ws://127.0.0.1:${new URL(server.address).port}`)
     await until(() => server.ends.length === 1)
@@ -193,7 +193,7 @@ describe('ws', () => {
     expect(server.events).toEqual([])
   })
 
-  test('[K9] nodes can always connect while the fleet key is being replaced', async () => {
+  test('[K9] nodes can always connect while the join token is being replaced', async () => {
     // First the old key, then both in any order, then the new one. Two nodes may be one step apart.
     const steps = [[1], [2, 1], [1, 2], [2]]
     const meets = async (mine: readonly number[], theirs: readonly number[]): Promise<boolean> => {
@@ -213,7 +213,7 @@ describe('ws', () => {
     expect(await dialCode(open(secured(2)), server.address)).toBe('peer_rejected')
     expect(await dialCode(open({}), server.address)).toBe('peer_rejected')
     expect(server.reasons()).toEqual(['proof', 'request'])
-    await expect(dial(open(secured(2)), server.address)).rejects.toThrow('(does it use a different fleet key?)')
+    await expect(dial(open(secured(2)), server.address)).rejects.toThrow('(does it use a different join token?)')
     expect(server.ends).toEqual([])
     // A node with a key does not connect to one without.
     const careless = await listening({})
@@ -368,7 +368,7 @@ describe('ws', () => {
   test('if ws dials wss, both sides report this', async () => {
     const server = await listening({ ...secured(1), tls }, 'wss')
     const dialled = dial(open({ ...secured(1), tls }), server.address.replace('wss', 'ws'))
-    await expect(dialled).rejects.toThrow('(does it speak wss or libp2p, or does it have no fleet key?)')
+    await expect(dialled).rejects.toThrow('(does it speak wss or libp2p, or does it have no join token?)')
     await until(() => server.events.length === 1)
     expect(server.events).toMatchObject([{ reason: 'request', message: 'the peer dialled ws, but this node uses wss' }])
   })

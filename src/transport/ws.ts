@@ -2,7 +2,7 @@
  * The WebSocket transport (RFC 6455), built on the `ws` package: binary messages, no delay for small ones, and one
  * connection per pair of nodes. WebSocket compression is off, because wire/compression.ts compresses packets.
  *
- * Without a fleet key, only loopback addresses and peers of the same user are allowed. Connections that have not
+ * Without a join token, only loopback addresses and peers of the same user are allowed. Connections that have not
  * completed the handshake are counted separately, are limited in number, duration and bytes, and get no explanation when they are rejected. Web
  * pages are always rejected: browsers send an Origin header, and nodes do not.
  */
@@ -36,7 +36,7 @@ export interface WsTransportOptions extends SocketOptions {
    */
   readonly advertise?: readonly string[]
   /**
-   * With a fleet key, non-loopback addresses are allowed, and every connection begins with the authentication
+   * With a join token, non-loopback addresses are allowed, and every connection begins with the authentication
    * handshake.
    */
   readonly security?: WsSecurity
@@ -45,11 +45,11 @@ export interface WsTransportOptions extends SocketOptions {
 
 interface WsSecurity {
   /**
-   * The fleet keys, 32 bytes each. A peer is accepted if it proves that it knows any of them. If both ends share
+   * The join tokens, 32 bytes each. A peer is accepted if it proves that it knows any of them. If both ends share
    * several keys, they use the first of those in the listener's list. The content of the array may be replaced
    * at any time; new connections use the new keys.
    */
-  readonly fleetKeys: readonly Uint8Array[]
+  readonly joinTokens: readonly Uint8Array[]
   readonly identity: Identity
 }
 
@@ -67,9 +67,9 @@ export interface WsTls {
 }
 
 /**
- * The WebSocket subprotocol names: `open` for nodes without a fleet key, and `proven` for nodes with one. Both ends
+ * The WebSocket subprotocol names: `open` for nodes without a join token, and `proven` for nodes with one. Both ends
  * must use the same name, so a node does not mistake another WebSocket server for a peer. A mismatch also reveals at
- * once that only one side has a fleet key.
+ * once that only one side has a join token.
  */
 const subprotocols = { open: 'skein.1', proven: 'skein.1.proven' } as const
 
@@ -88,10 +88,10 @@ class WsTransport extends SocketTransport implements Transport {
 
   constructor(options: WsTransportOptions) {
     const { security } = options
-    super(options, security?.fleetKeys)
+    super(options, security?.joinTokens)
     this.#options = options
-    if (this.hasFleetKey) this.#security = security
-    this.#subprotocol = this.hasFleetKey ? subprotocols.proven : subprotocols.open
+    if (this.hasJoinToken) this.#security = security
+    this.#subprotocol = this.hasJoinToken ? subprotocols.proven : subprotocols.open
     this.#upgrader = new WebSocketServer({ noServer: true, clientTracking: false, ...this.#webOptions })
   }
 
@@ -222,9 +222,9 @@ class WsTransport extends SocketTransport implements Transport {
         socket,
         'request',
         offered === subprotocols.open
-          ? 'the peer has no fleet key, but this node has one'
+          ? 'the peer has no join token, but this node has one'
           : offered === subprotocols.proven
-            ? 'the peer has a fleet key, but this node has none'
+            ? 'the peer has a join token, but this node has none'
             : `the peer requested protocol ${JSON.stringify(offered)} instead of ${this.#subprotocol}`,
       )
     }
@@ -273,7 +273,7 @@ class WsTransport extends SocketTransport implements Transport {
       createConnection: () => socket,
       // Use an all-zero WebSocket mask, which saves a pass over every message. Masks exist only to stop a web page from
       // crafting bytes that a proxy mistakes for an HTTP request. That cannot happen here, because no web page chooses
-      // these bytes, and with a fleet key they are encrypted.
+      // these bytes, and with a join token they are encrypted.
       generateMask: (mask) => mask.fill(0),
     })
     const failed = (code: ErrorCode, reason: ConnectionRejectionReason, message: string, cause?: unknown): void => {
@@ -305,7 +305,7 @@ class WsTransport extends SocketTransport implements Transport {
       else if (reached === 'socket' && error.code !== 'ECONNRESET')
         failed('peer_rejected', 'proof', messageOf(error), error)
       else {
-        const key = `does it have ${this.#security === undefined ? 'a' : 'no'} fleet key?`
+        const key = `does it have ${this.#security === undefined ? 'a' : 'no'} join token?`
         const others = address.secure ? key : `does it speak wss or libp2p, or ${key}`
         const isHttp = error.message.endsWith(' 404')
         const hint = isHttp
@@ -318,7 +318,7 @@ class WsTransport extends SocketTransport implements Transport {
       failed(
         'peer_rejected',
         'gone',
-        'the peer closed the connection during setup (does it use a different fleet key?)',
+        'the peer closed the connection during setup (does it use a different join token?)',
       ),
     )
     web.on('open', () => {
@@ -333,7 +333,7 @@ class WsTransport extends SocketTransport implements Transport {
     })
   }
 
-  /** Authenticates the peer: by the handshake if there is a fleet key, and otherwise by the owner of its socket. */
+  /** Authenticates the peer: by the handshake if there is a join token, and otherwise by the owner of its socket. */
   #establish(
     web: WebSocket,
     socket: Socket,
@@ -343,7 +343,7 @@ class WsTransport extends SocketTransport implements Transport {
   ): void {
     if (this.#security !== undefined) proveOverWs(web, socket, role, this.#security, established, onRejected)
     else if (isPeerOwnUser(socket)) established({ node: undefined, seals: undefined })
-    else onRejected('the peer is not a process of this user: nodes of different users need a fleet key')
+    else onRejected('the peer is not a process of this user: nodes of different users need a join token')
   }
 
   #start(

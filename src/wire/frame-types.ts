@@ -138,9 +138,9 @@ export interface Retired {
   readonly uniqueName: string
 }
 
-/** The state of fleet key rotation. See node/security/key-rotation.ts. */
-export interface FleetKeysFrame {
-  readonly kind: 'fleet-keys'
+/** The state of join token rotation. See node/security/key-rotation.ts. */
+export interface JoinTokensFrame {
+  readonly kind: 'join-tokens'
   /** The rotations that no other has superseded. There are several only if they were concurrent. */
   readonly rotations: readonly Rotation[]
   /** The keys that the rotations have superseded, the newest first. */
@@ -579,7 +579,7 @@ export type Frame =
   | Nack
   | Members
   | Retired
-  | FleetKeysFrame
+  | JoinTokensFrame
   | Deltas
   | IHave
   | Pull

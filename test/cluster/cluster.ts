@@ -10,7 +10,7 @@ import type { Network, NodeEndpoint } from '../../packages/testing/cluster/netwo
 import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { Reaper } from '../../packages/testing/cluster/reaper.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import { newFleetKey } from '../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../src/node/security/join-token.ts'
 import { currentProgram, TestMember } from './member.ts'
 import { Namespaces } from './namespaces.ts'
 
@@ -43,8 +43,14 @@ export class TestCluster extends Cluster<SkeinClient> {
   readonly members: readonly TestMember[]
   readonly network: Network
 
-  private constructor(members: readonly TestMember[], network: Network, reaper: Reaper, dir: string, fleetKey: string) {
-    super({ members, network, reaper, dir, fleetKey })
+  private constructor(
+    members: readonly TestMember[],
+    network: Network,
+    reaper: Reaper,
+    dir: string,
+    joinToken: string,
+  ) {
+    super({ members, network, reaper, dir, joinToken })
     this.members = members
     this.network = network
   }
@@ -55,14 +61,14 @@ export class TestCluster extends Cluster<SkeinClient> {
     const network =
       settings.network === 'namespaces' ? new Namespaces(count) : new Proxies(() => random.uint32() / 2 ** 32)
     const reaper = new Reaper(undefined)
-    const fleetKey = newFleetKey()
+    const joinToken = newJoinToken()
     const members = (await network.openEndpoints(count, transport)).map((endpoint, index) => {
       const options = { args: args?.(index) ?? [] }
       const namespace = network instanceof Namespaces ? network.nameOf(index) : undefined
-      const config = { index, home: join(home, `node-${index}`), endpoint, fleetKey, reaper, options }
+      const config = { index, home: join(home, `node-${index}`), endpoint, joinToken, reaper, options }
       return new TestMember(config, { alteration, namespace, hasAdjustableClock: hasAdjustableClocks })
     })
-    return new TestCluster(members, network, reaper, home, fleetKey)
+    return new TestCluster(members, network, reaper, home, joinToken)
   }
 
   async startAll(): Promise<void> {

@@ -108,7 +108,7 @@ const steps: readonly Step[] = [
     },
   },
   {
-    title: 'the fleet key is replaced while the fleet runs',
+    title: 'the join token is replaced while the fleet runs',
     async run(context) {
       const { cluster, problems } = context
       const { code, error } = await cluster.skein(
@@ -119,16 +119,17 @@ const steps: readonly Step[] = [
         '--node',
         cluster.member(0).url ?? '',
       )
-      if (code !== 0) return void problems.push(`key rotate exited with ${code}: ${error}`)
+      if (code !== 0) return void problems.push(`join-token rotate exited with ${code}: ${error}`)
       await checkPropagation(context)
       // This node restarts with the old key in its configuration.
       await restartGracefully(context, 1)
       await checkPropagation(context)
       // Later steps start nodes on new directories, and those need the new key.
       const socket = `unix:${join(cluster.member(0).dataDir, 'node.sock')}`
-      const file = join(context.home, 'fleet.key')
-      const exported = await cluster.skein('key', 'export', file, '--node', socket)
-      if (exported.code !== 0) return void problems.push(`key export exited with ${exported.code}: ${exported.error}`)
+      const file = join(context.home, 'join.token')
+      const exported = await cluster.skein('join-token', 'export', file, '--node', socket)
+      if (exported.code !== 0)
+        return void problems.push(`join-token export exited with ${exported.code}: ${exported.error}`)
       for (const member of cluster.members) copyFileSync(file, member.keyFile)
     },
   },

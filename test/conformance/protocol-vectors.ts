@@ -238,7 +238,7 @@ function frames(): Frame[] {
       uniqueName: 'host-a',
     },
     {
-      kind: 'fleet-keys',
+      kind: 'join-tokens',
       rotations: [
         {
           key: new Uint8Array(32).fill(0x22),
@@ -376,7 +376,7 @@ function frames(): Frame[] {
 /** Two nodes complete the handshake, without and with a TLS binding, and then exchange sealed messages. */
 function links(): unknown {
   const filled = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
-  const fleetKeys = { dialler: [filled(0x11), filled(0x22)], listener: [filled(0x33), filled(0x22), filled(0x11)] }
+  const joinTokens = { dialler: [filled(0x11), filled(0x22)], listener: [filled(0x33), filled(0x22), filled(0x11)] }
   return [new Uint8Array(0), filled(0x99)].map((binding) => {
     const parts = { dialler: [0x41, 0x51], listener: [0x42, 0x52] } as const
     const made = (role: 'dialler' | 'listener') => {
@@ -384,7 +384,7 @@ function links(): unknown {
       const [identity, pair] = [identityOf(filled(secret)), keyPairOf(filled(fresh))]
       const machine = new Handshake({
         role,
-        fleetKeys: fleetKeys[role],
+        joinTokens: joinTokens[role],
         identity,
         fresh: () => pair,
         binding,
@@ -392,7 +392,7 @@ function links(): unknown {
       const { publicKey, node } = identity
       return {
         machine,
-        told: { fleetKeys: fleetKeys[role], secret: filled(secret), publicKey, node, fresh: pair },
+        told: { joinTokens: joinTokens[role], secret: filled(secret), publicKey, node, fresh: pair },
       }
     }
     const [dialler, listener] = [made('dialler'), made('listener')]

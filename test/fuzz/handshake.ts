@@ -1,7 +1,7 @@
 /**
  * The handshake with an attacker in between. The first byte of an input selects the point of attack, and the rest is
  * the message: to the listener, to the dialler, the third message, or the content of its encrypted part from an
- * attacker who has the fleet key. That part is built here after docs/internals/protocol.md, not by the code under test.
+ * attacker who has the join token. That part is built here after docs/internals/protocol.md, not by the code under test.
  *
  * For every input: nothing is thrown. Only the exact bytes of the honest end are accepted. An attacker without a fleet
  * key gets no byte, and causes no fresh key. After a rejection nothing more is sent.
@@ -13,14 +13,14 @@ import { keyPairOf, primitives } from '../../src/transport/crypto.ts'
 import { hold, taken, type Target } from './target.ts'
 
 const filled = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
-const fleetKeys = [filled(0x22), filled(0x11)]
+const joinTokens = [filled(0x22), filled(0x11)]
 const ends = {
   dialler: {
     identity: identityOf(filled(0x41)),
     pair: keyPairOf(filled(0x51)),
-    fleetKeys: [filled(0x33), filled(0x22)],
+    joinTokens: [filled(0x33), filled(0x22)],
   },
-  listener: { identity: identityOf(filled(0x42)), pair: keyPairOf(filled(0x52)), fleetKeys },
+  listener: { identity: identityOf(filled(0x42)), pair: keyPairOf(filled(0x52)), joinTokens },
 } as const
 
 interface End {
@@ -30,12 +30,12 @@ interface End {
 }
 
 function end(role: 'dialler' | 'listener'): End {
-  const { identity, pair, fleetKeys: own } = ends[role]
+  const { identity, pair, joinTokens: own } = ends[role]
   const fresh = (): typeof pair => {
     made.made++
     return pair
   }
-  const config = { role, fleetKeys: own, identity, fresh, binding: new Uint8Array(0) }
+  const config = { role, joinTokens: own, identity, fresh, binding: new Uint8Array(0) }
   const made: End = { machine: new Handshake(config), made: 0 }
   return made
 }
@@ -59,7 +59,7 @@ const member = (key: Uint8Array): Uint8Array => primitives.derive(key, utf8(labe
 
 function hasTag(first: Uint8Array): boolean {
   const said = joined('dial', channel, first.subarray(0, 34))
-  return fleetKeys.some((key) => {
+  return joinTokens.some((key) => {
     const tag = primitives.hmac(member(key), said).subarray(0, 16)
     for (let at = 34; at + 16 <= first.length; at += 16) if (equalBytes(tag, first.subarray(at, at + 16))) return true
     return false
@@ -106,10 +106,13 @@ export const handshake: Target = {
     }
     if (point === 0) {
       const answer = sent(outputs)
-      hold(answer.length === 0 || hasTag(said), 'a peer without a fleet key gets no byte')
+      hold(answer.length === 0 || hasTag(said), 'a peer without a join token gets no byte')
       const tags = (said.length - 34) / 16
       hold(answer.length === 0 || (said[1] === tags && tags <= 4), 'and no peer whose message has another form')
-      hold(one.made === before + (answer.length > 0 ? 1 : 0), 'a fresh key is only made after a proof of the fleet key')
+      hold(
+        one.made === before + (answer.length > 0 ? 1 : 0),
+        'a fresh key is only made after a proof of the join token',
+      )
       hold(answer.length === 0 || answer.length === 145, 'an answer has its length')
     }
     if (rejection?.kind === 'rejected') {

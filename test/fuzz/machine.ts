@@ -172,7 +172,7 @@ class Bench {
   #obey(node: Node, output: Output): void {
     this.#outputs++
     switch (output.kind) {
-      case 'fleet-keys':
+      case 'join-tokens':
         // These links are not encrypted, so there is no key to rotate.
         break
       case 'dial': {

@@ -45,7 +45,7 @@ export async function playSession(
     }
     const [http, listen] = [takeOption('--http'), takeOption('--listen')]
     const dir = words.includes('--dir') ? (words[words.indexOf('--dir') + 1] ?? '') : ''
-    // A node with a controller and no fleet key must not listen for peers.
+    // A node with a controller and no join token must not listen for peers.
     const peers = bin === agentsBinPath ? ['--listen', 'none'] : []
     const node = await daemon([...words.map(withRealAddresses), ...peers, '--http-auth', 'token'], { bin, cwd: folder })
     nodes.set(dir, node)

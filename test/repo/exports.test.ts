@@ -16,7 +16,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'errorTable',
     'exportLines',
     'importLines',
-    'newFleetKey',
+    'newJoinToken',
     'openNode',
     'restore',
   ])

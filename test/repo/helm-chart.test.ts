@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { parse, parseAllDocuments } from 'yaml'
 import { resolveConfig } from '../../packages/cli/config.ts'
-import { parseFleetKey } from '../../src/node/security/fleet-key.ts'
+import { parseJoinToken } from '../../src/node/security/join-token.ts'
 import { ProvisionedTokens } from '../../src/service/auth/provisioned-tokens.ts'
 import { routes } from '../support/daemon-routes.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
@@ -74,7 +74,7 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     environment['SKEIN_ZONE'] = ''
     const { config, errors, warnings } = resolveConfig({
       environment,
-      readKeyFile: () => ({ text: secretOf()['fleet.key'] ?? '', isPrivate: true }),
+      readKeyFile: () => ({ text: secretOf()['join.token'] ?? '', isPrivate: true }),
     })
     expect(errors).toEqual([])
     expect(warnings.map(({ message }) => message)).toEqual([expect.stringContaining('tokens travel in the clear')])
@@ -106,11 +106,11 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     return Object.fromEntries(Object.entries(data).map(([key, value]) => [key, atob(value)]))
   }
 
-  test('every installation gets its own valid fleet key and tokens', async () => {
+  test('every installation gets its own valid join token and tokens', async () => {
     const secret = secretOf('tokens.bot={read,write:tasks/t-}', 'tokens.prometheus=null')
     const other = secretOf()
-    expect(Object.keys(secret)).toEqual(['fleet.key', 'agent.token', 'bot.token', 'tokens'])
-    expect(parseFleetKey(secret['fleet.key'] ?? '')).not.toEqual(parseFleetKey(other['fleet.key'] ?? ''))
+    expect(Object.keys(secret)).toEqual(['join.token', 'agent.token', 'bot.token', 'tokens'])
+    expect(parseJoinToken(secret['join.token'] ?? '')).not.toEqual(parseJoinToken(other['join.token'] ?? ''))
     await using folder = await temporaryDir()
     await writeFile(join(folder.dir, 'tokens'), secret['tokens'] ?? '')
     const tokens = new ProvisionedTokens(join(folder.dir, 'tokens'))
@@ -147,7 +147,7 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     expect(ingress.flatMap(({ ports }) => ports)).toEqual([{ port: 7400 }])
   })
 
-  test.each(['replica=5', 'replicas=-1', 'tokens.bot={wrte}', 'settings.fleetKey=x', 'spread.zones=always'])(
+  test.each(['replica=5', 'replicas=-1', 'tokens.bot={wrte}', 'settings.joinToken=x', 'spread.zones=always'])(
     'the schema rejects %s',
     (value) => expect(() => render(value)).toThrow("values don't meet the specifications"),
   )

@@ -18,7 +18,7 @@ tokens:
   # Reads metrics, but no entries. The ServiceMonitor uses it.
   prometheus: ['read:prometheus']
 
-# A Secret of your own, with the keys `fleet.key`, `tokens` and `NAME.token`; `tokens` above is then ignored. Required
+# A Secret of your own, with the keys `join.token`, `tokens` and `NAME.token`; `tokens` above is then ignored. Required
 # with Argo CD or `helm template`, which cannot read the generated Secret and would replace its keys on every run.
 existingSecret: ''
 

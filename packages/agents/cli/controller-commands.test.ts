@@ -86,11 +86,11 @@ setTimeout(() => {}, 600_000)`
 test('a sandboxed agent reaches only its own socket, and no key, token or data of the node', async () => {
   await using folder = await temporaryDir()
   const [path, secrets, data] = [folder.path('bin'), folder.path('secrets'), folder.path('data')]
-  const [config, fleetKey] = [folder.path('skein.yaml'), folder.path('fleet.key')]
+  const [config, joinToken] = [folder.path('skein.yaml'), folder.path('join.token')]
   await Promise.all([path, secrets].map((dir) => mkdir(dir)))
   await writeFile(`${secrets}/bob`, 'sk_secret')
   await writeFile(folder.path('thief.cjs'), thief)
-  await skein(['key', 'new', fleetKey])
+  await skein(['join-token', 'new', joinToken])
   // An agent that could write the public keys, or the registry of nodes, could sign tokens or pose as the node.
   const [tokenFile, jwtKeys, registry] = [folder.path('tokens'), folder.path('jwt.pem'), folder.path('.skein-nodes')]
   await writeFile(tokenFile, `deploy skt1_${'t'.repeat(43)} admin\n`, { mode: 0o600 })
@@ -108,7 +108,7 @@ test('a sandboxed agent reaches only its own socket, and no key, token or data o
     const settings = { agents: { host: 'a', repair: 'now', allow, secrets, adapters: { stripe }, ...agents } }
     await writeFile(config, JSON.stringify(settings))
     const environment = { STRIPE_KEY: 'sk_secret', HOME: folder.dir, PATH: `${path}:${process.env['PATH']}` }
-    const keys = ['--fleet-key-file', fleetKey, '--token-file', tokenFile, '--jwt-keys', jwtKeys]
+    const keys = ['--join-token-file', joinToken, '--token-file', tokenFile, '--jwt-keys', jwtKeys]
     return agentsDaemon(['--dir', data, '--config', config, ...keys, '--http-auth', 'token'], { environment })
   }
   try {
@@ -116,7 +116,7 @@ test('a sandboxed agent reaches only its own socket, and no key, token or data o
     const sockets = ['sockets/mal/node.sock', 'sockets/ada/node.sock', 'sockets/mal/../ada/node.sock', 'node.sock']
     const port = { host: '127.0.0.1', port: new URL(node.ready.http).port }
     const addresses = [...sockets.map((socket) => ({ socketPath: `${data}/${socket}` })), port]
-    const paths = [data, secrets, registry, config, fleetKey, tokenFile, jwtKeys]
+    const paths = [data, secrets, registry, config, joinToken, tokenFile, jwtKeys]
     const targets = { result: folder.path('found'), paths, addresses }
     await writeFile(folder.path('targets.json'), JSON.stringify(targets))
     const there = { cwd: folder.path('.'), environment: { SKEIN_NODE: `unix:${data}/node.sock` } }
@@ -148,7 +148,7 @@ test('a sandboxed agent reaches only its own socket, and no key, token or data o
   await expect.poll(allowed.log, soon).toContain('managing the agents of host a')
 })
 
-test('a node with a controller and no fleet key does not listen for peers, and refuses to start if told to', async () => {
+test('a node with a controller and no join token does not listen for peers, and refuses to start if told to', async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: {}')
   const check = async (...flags: string[]): Promise<string> => {
@@ -156,19 +156,19 @@ test('a node with a controller and no fleet key does not listen for peers, and r
     return `${code === 0 ? 'valid' : 'invalid'}: ${out}${err}`
   }
   expect(await check()).not.toContain('7400')
-  const rejection = { code: 2, err: expect.stringMatching(/can join as a member.*--fleet-key-file/s) as string }
+  const rejection = { code: 2, err: expect.stringMatching(/can join as a member.*--join-token-file/s) as string }
   const up = ['up', '--dir', 'data', '--http', 'none', '--listen', '127.0.0.1:0']
   expect(await skeinAgents(up, { cwd: folder.dir })).toMatchObject(rejection)
   expect(await check('--listen', 'none', '--join', '127.0.0.1:7400')).toMatch(/^invalid.*can join as a member/s)
   expect(await check('--libp2p-listen', '/ip4/127.0.0.1/tcp/7402')).toMatch(/^invalid.*can join as a member/s)
-  await skein(['key', 'new', folder.path('fleet.key')])
-  expect(await check('--fleet-key-file', 'fleet.key')).toMatch(/^valid.*7400/s)
+  await skein(['join-token', 'new', folder.path('join.token')])
+  expect(await check('--join-token-file', 'join.token')).toMatch(/^valid.*7400/s)
   // Without a sandbox, an agent could read the key anyway.
   await writeFile(folder.path('skein.yaml'), 'agents: { sandbox: none }')
   expect(await check('--listen', '127.0.0.1:7400')).toMatch(/^valid.*can join as a member/s)
 })
 
-test('a separate controller rejects a node that accepts peers without a fleet key', async () => {
+test('a separate controller rejects a node that accepts peers without a join token', async () => {
   await using folder = await temporaryDir()
   await writeFile(folder.path('skein.yaml'), 'agents: {}')
   await using node = await agentsDaemon(['--dir', folder.path('data')])
@@ -176,7 +176,7 @@ test('a separate controller rejects a node that accepts peers without a fleet ke
     await skeinAgents(['controller'], { cwd: folder.dir, environment: { SKEIN_NODE: node.ready.http } }),
   ).toMatchObject({
     code: 1,
-    err: expect.stringMatching(/could join as a member.*--fleet-key-file/s) as string,
+    err: expect.stringMatching(/could join as a member.*--join-token-file/s) as string,
   })
 })
 

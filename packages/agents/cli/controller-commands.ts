@@ -134,8 +134,8 @@ async function requireClosedFleet(client: Client): Promise<void> {
     if (!(error instanceof CommandRejectedError) || error.code !== 'misconfigured') throw error
     throw new CommandRejectedError(
       error.code,
-      'the node accepts peers without a fleet key, so an agent that can run commands could join as a member',
-      'Create a key with `skein key new` and start the node with --fleet-key-file. Or start it with `--listen none`, and remove its peers with `skein peers forget`.',
+      'the node accepts peers without a join token, so an agent that can run commands could join as a member',
+      'Create a key with `skein join-token new` and start the node with --join-token-file. Or start it with `--listen none`, and remove its peers with `skein peers forget`.',
     )
   }
 }

@@ -33,13 +33,13 @@ async function resolveWithController(call: Call): Promise<ResolvedSettings> {
   } catch (error) {
     errors.push({ setting: undefined, source: section.path, message: (error as Error).message })
   }
-  // Without a fleet key, any process of this host can join as a member, and that includes the controller's agents.
+  // Without a join token, any process of this host can join as a member, and that includes the controller's agents.
   // Dialing is no safer than listening: an agent can join the seed, or take over its port.
-  const isKeyless = (config.fleetKey ?? config.fleetKeyFile) === undefined
+  const isKeyless = (config.joinToken ?? config.joinTokenFile) === undefined
   const peerSetting = peerSettings.find((name) => sources[name] !== 'default' && [config[name] ?? []].flat().length > 0)
   if (isKeyless && peerSetting !== undefined) {
-    const risk = 'without a fleet key, an agent that can run commands can join as a member'
-    const remedy = 'Create a key with `skein key new` and pass it as --fleet-key-file, or remove this setting'
+    const risk = 'without a join token, an agent that can run commands can join as a member'
+    const remedy = 'Create a key with `skein join-token new` and pass it as --join-token-file, or remove this setting'
     const problems = isSandboxed ? errors : warnings
     problems.push({ setting: peerSetting, source: sources[peerSetting], message: `${risk}. ${remedy}` })
   }
@@ -52,8 +52,8 @@ async function resolveWithController(call: Call): Promise<ResolvedSettings> {
 }
 
 /** The node's keys and tokens outside its data directory. */
-function keyFilesOf({ fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys }: ConfigValues): string[] {
-  return [fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
+function keyFilesOf({ joinTokenFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys }: ConfigValues): string[] {
+  return [joinTokenFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
 }
 
 async function runNode(call: Call): Promise<CommandResult | undefined> {

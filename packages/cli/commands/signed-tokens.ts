@@ -5,7 +5,7 @@ import { SkeinError } from '@skein/core/base'
 import { UsageError, type Command } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { parseDurationArgument } from './entries.ts'
-import { writeNew } from './fleet-keys.ts'
+import { writeNew } from './join-tokens.ts'
 import { parseGrantOption } from './tokens.ts'
 
 export const signedTokenCommands: readonly Command[] = [

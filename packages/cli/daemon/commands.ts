@@ -13,7 +13,7 @@ export const upCommand: Command = {
     ...settingOptions,
     quarantine: { help: 'If the data directory is corrupt, rename it and start empty.' },
   },
-  examples: ['skein up', 'skein up --dir /var/lib/skein/node --join ws://host-a:7400 --fleet-key-file fleet.key'],
+  examples: ['skein up', 'skein up --dir /var/lib/skein/node --join ws://host-a:7400 --join-token-file join.token'],
   local: true,
   run: async (call) => (await import('./up.ts')).up(call),
 }

@@ -101,19 +101,19 @@ test('without an HTTP port, the socket in the data directory serves requests, an
   expect(JSON.parse(out)).toMatchObject({ node: node.ready.node })
 })
 
-test('the token of `skein key metrics` reads the metrics of all nodes with that fleet key, and no entries', async () => {
+test('the token of `skein join-token metrics` reads the metrics of all nodes with that join token, and no entries', async () => {
   await using folder = await temporaryDir()
-  const [dir, fleet, other] = ['data', 'fleet.key', 'other.key'].map((name) => join(folder.dir, name)) as [
+  const [dir, fleet, other] = ['data', 'join.token', 'other.key'].map((name) => join(folder.dir, name)) as [
     string,
     string,
     string,
   ]
-  for (const file of [fleet, other]) expect((await skein(['key', 'new', file])).code).toBe(0)
-  expect((await skein(['key', 'metrics', join(folder.dir, 'none.key')])).err).toMatch(/^file_failed/)
-  await using node = await daemon(['--dir', dir, '--fleet-key-file', fleet])
+  for (const file of [fleet, other]) expect((await skein(['join-token', 'new', file])).code).toBe(0)
+  expect((await skein(['join-token', 'metrics', join(folder.dir, 'none.key')])).err).toMatch(/^file_failed/)
+  await using node = await daemon(['--dir', dir, '--join-token-file', fleet])
   expect((await skein(['key', 'agent', 'new', 'ada', '--dir', dir])).code).toBe(0)
   const statusOf = async (path: string, file: string): Promise<number> => {
-    const { out } = await skein(['key', 'metrics', file])
+    const { out } = await skein(['join-token', 'metrics', file])
     return (await fetch(node.ready.http + path, { headers: { authorization: `Bearer ${out.trim()}` } })).status
   }
   expect(await statusOf('/metrics', fleet)).toBe(200)

@@ -198,7 +198,7 @@ export async function start(
     join: config.join.map((seed) => (config.transport === 'ws' && !/^dns:|\//.test(seed) ? `ws://${seed}` : seed)),
     // A daemon keeps trying to join, and meanwhile tells probes and clients why it has not.
     joinTimeoutMs: 0,
-    fleetKey: config.fleetKey,
+    joinToken: config.joinToken,
     ...(tls !== undefined && { tls }),
     ...(config.name !== undefined && { name: config.name }),
     uniqueName: config.uniqueName === 'on',

@@ -204,7 +204,7 @@ test('unauthenticated clients cannot flood the log: each rejection is counted, b
   const metrics = openMetrics()
   const report = transportEventReporter(metrics, logInto(lines))
   const connectFrom = (remote: string): void =>
-    report({ kind: 'rejected', direction: 'in', remote, reason: 'proof', message: 'it knows no fleet key of ours' })
+    report({ kind: 'rejected', direction: 'in', remote, reason: 'proof', message: 'it knows no join token of ours' })
   for (let i = 0; i < 1000; i++) connectFrom('10.0.0.1')
   expect(lines).toHaveLength(1)
   for (let i = 0; i < 1000; i++) connectFrom(`fd00::${i}`)

@@ -61,7 +61,7 @@ function fieldsOf(subject: unknown): { readonly msg?: string; readonly err?: unk
 }
 
 /** Fields that hold secrets. No code should log them, so masking them is only a safeguard. */
-const secretFields: ReadonlySet<string> = new Set(['token', 'fleetKey', 'authorization'])
+const secretFields: ReadonlySet<string> = new Set(['token', 'joinToken', 'authorization'])
 
 /**
  * Levels of objects in a line: enough for the details of an error within an `AggregateError`. An error may refer to any

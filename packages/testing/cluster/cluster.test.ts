@@ -170,7 +170,7 @@ test.for(['kill', 'stop'] as const)('only a graceful stop ends the session at th
 test('a node outside the cluster can join it', async () => {
   await using fleet = await cluster(1, { transport: 'ws' })
   await write(fleet.nodes[0], 'k', 'v')
-  await using outsider = await openNode({ memory: true, join: fleet.addresses, fleetKey: fleet.fleetKey })
+  await using outsider = await openNode({ memory: true, join: fleet.addresses, joinToken: fleet.joinToken })
   await expect.poll(() => valueOn(outsider, 'k')).toBe('v')
 })
 

@@ -45,7 +45,7 @@ export interface ClusterParts<Handle extends NodeHandle> {
   readonly network: Network
   readonly reaper: Reaper
   readonly dir: string
-  readonly fleetKey: string
+  readonly joinToken: string
 }
 
 /** After a long partition, nodes wait up to 7.5 s before they redial. The rest is a margin for busy machines. */
@@ -58,8 +58,8 @@ const maxPollMs = 25
 export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisposable {
   /** The directory that contains `node-0`, `node-1` and so on. */
   readonly dir: string
-  /** The fleet key, with which a further node can join a cluster over ws or libp2p. */
-  readonly fleetKey: string
+  /** The join token, with which a further node can join a cluster over ws or libp2p. */
+  readonly joinToken: string
   readonly #members: readonly ClusterMember<Handle>[]
   readonly #network: Network
   readonly #reaper: Reaper
@@ -68,12 +68,12 @@ export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisp
   #closing: Promise<void> | undefined
 
   /** @internal */
-  constructor({ members, network, reaper, dir, fleetKey }: ClusterParts<Handle>) {
+  constructor({ members, network, reaper, dir, joinToken }: ClusterParts<Handle>) {
     this.#members = members
     this.#network = network
     this.#reaper = reaper
     this.dir = dir
-    this.fleetKey = fleetKey
+    this.joinToken = joinToken
   }
 
   /** The nodes, or their clients if they are processes. `restart` replaces an element. */

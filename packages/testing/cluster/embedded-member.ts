@@ -21,7 +21,7 @@ export function attachInMemory(network: MemoryNetwork, index: number, count: num
   }
 }
 
-export function attachToEndpoint(endpoint: NodeEndpoint, fleetKey: string): Attachment {
+export function attachToEndpoint(endpoint: NodeEndpoint, joinToken: string): Attachment {
   const { transport, listen, advertise, join, redirects } = endpoint
   const redirect = async (address: string): Promise<string> => {
     const port = redirects[portOf(address)]
@@ -33,7 +33,7 @@ export function attachToEndpoint(endpoint: NodeEndpoint, fleetKey: string): Atta
     bound: (address) => endpoint.bound(address),
     async options() {
       const plugins = transport === 'libp2p' ? [{ ...(await loadLibp2pPlugin()), ...redirection }] : [redirection]
-      return { transport, listen, advertise, join, fleetKey, plugins }
+      return { transport, listen, advertise, join, joinToken, plugins }
     },
   }
 }

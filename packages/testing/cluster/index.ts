@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import type { SkeinClient } from '@skein/client'
-import { newFleetKey, type SkeinNode } from '@skein/core'
+import { newJoinToken, type SkeinNode } from '@skein/core'
 import { checkOptions } from '@skein/core/primitives'
 import { Cluster, usageError } from './cluster.ts'
 import { attachInMemory, attachToEndpoint, EmbeddedMember } from './embedded-member.ts'
@@ -88,9 +88,9 @@ export async function cluster(count: number, options: ClusterOptions = {}): Prom
   mkdirSync(dir, { recursive: true })
   const reaper = new Reaper(options.dir === undefined ? dir : undefined)
   const network = transport === 'memory' ? new MemoryNetwork() : new Proxies()
-  const fleetKey = newFleetKey()
+  const joinToken = newJoinToken()
   const members: ClusterMember<NodeHandle>[] = []
-  const started = new Cluster({ members, network, reaper, dir, fleetKey })
+  const started = new Cluster({ members, network, reaper, dir, joinToken })
   try {
     const endpoints =
       network instanceof Proxies && transport !== 'memory' ? await network.openEndpoints(count, transport) : []
@@ -99,8 +99,8 @@ export async function cluster(count: number, options: ClusterOptions = {}): Prom
       const endpoint = endpoints[index]
       if (endpoint === undefined) {
         members.push(new EmbeddedMember(home, options, attachInMemory(network as MemoryNetwork, index, count)))
-      } else if (processes) members.push(new ProcessMember({ index, home, endpoint, fleetKey, reaper, options }))
-      else members.push(new EmbeddedMember(home, options, attachToEndpoint(endpoint, fleetKey)))
+      } else if (processes) members.push(new ProcessMember({ index, home, endpoint, joinToken, reaper, options }))
+      else members.push(new EmbeddedMember(home, options, attachToEndpoint(endpoint, joinToken)))
     }
     if (processes) await Promise.all(members.map((_, index) => started.restart(index)))
     // Started in order, each node reaches all earlier ones with its first dial, and none has to wait for a redial.

@@ -12,7 +12,7 @@ export const reservedOptions = [
   'join',
   'transport',
   'transports',
-  'fleetKey',
+  'joinToken',
   'tls',
   'synced',
 ] as const

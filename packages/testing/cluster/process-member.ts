@@ -26,7 +26,7 @@ export interface ProcessMemberConfig {
   /** The directory for the node's data directory, key file and log. */
   readonly home: string
   readonly endpoint: NodeEndpoint
-  readonly fleetKey: string
+  readonly joinToken: string
   readonly reaper: Reaper
   readonly options: ProcessNodeOptions
 }
@@ -71,9 +71,9 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
     this.home = config.home
     this.dataDir = join(config.home, 'data')
     this.logFile = join(config.home, 'log')
-    this.keyFile = join(config.home, 'fleet.key')
+    this.keyFile = join(config.home, 'join.token')
     mkdirSync(config.home, { recursive: true })
-    writeFileSync(this.keyFile, `${config.fleetKey}\n`, { mode: 0o600 })
+    writeFileSync(this.keyFile, `${config.joinToken}\n`, { mode: 0o600 })
   }
 
   get handle(): SkeinClient {
@@ -162,7 +162,7 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
       listen: endpoint.listen,
       advertise: endpoint.advertise,
       join: endpoint.join,
-      'fleet-key-file': this.keyFile,
+      'join-token-file': this.keyFile,
       name,
       zone,
       spaces: spaces === 'all' ? undefined : spaces,

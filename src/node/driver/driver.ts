@@ -5,7 +5,7 @@ import type { Row } from '../../base/row-interfaces.ts'
 import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import type { Connection, ConnectionHandlers, Transport } from '../../transport/transport-interface.ts'
-import type { FleetKeysFrame, NodeId } from '../../wire/frame-types.ts'
+import type { JoinTokensFrame, NodeId } from '../../wire/frame-types.ts'
 import { Inbox } from './inbox.ts'
 import { isProbePacket, type LinkId, type LinkOutput, type Peer } from '../machine/links.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -45,7 +45,7 @@ export interface DriverObserver {
 
 interface DriverHost extends Pick<NodeCore, 'machine' | 'store' | 'now'> {
   readonly observer: DriverObserver
-  readonly keys: { linked(peer: Peer): void; receive(peer: Peer, frame: FleetKeysFrame): void }
+  readonly keys: { linked(peer: Peer): void; receive(peer: Peer, frame: JoinTokensFrame): void }
   /** Returns 16 random hexadecimal digits. */
   randomId(): string
   /** Starts a commit if none is in progress. */
@@ -205,7 +205,7 @@ export class Driver {
         const epoch = this.#node.randomId()
         return queueMicrotask(() => this.feed({ kind: 'epoch', epoch }))
       }
-      case 'fleet-keys':
+      case 'join-tokens':
         return this.#node.keys.receive(output.peer, output.frame)
       case 'event':
         if (output.event.kind === 'peer' && output.event.state === 'up') this.#linked(output.event.node)
@@ -234,8 +234,8 @@ export class Driver {
 
   #opened(link: LinkId, connection: Connection, outgoing: boolean): ConnectionHandlers {
     this.#connections.set(link, connection)
-    const { node, fleetKey } = connection
-    this.feed({ kind: 'opened', link, outgoing, node: node as NodeId | undefined, fleetKey })
+    const { node, joinToken } = connection
+    this.feed({ kind: 'opened', link, outgoing, node: node as NodeId | undefined, joinToken })
     const isOpen = (): boolean => this.#connections.get(link) === connection
     let hasHandledHello = false
     const handle = (bytes: Uint8Array): void => {

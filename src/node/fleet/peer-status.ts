@@ -15,7 +15,7 @@ import type { NodeId } from '../../wire/frame-types.ts'
 import type { Journal } from './journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
-import type { FleetKeys, KeyStatus, RotateOptions } from './fleet-keys.ts'
+import type { JoinTokens, KeyStatus, RotateOptions } from './join-tokens.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 import type { SpaceHolders } from './space-holders.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -129,7 +129,7 @@ interface PeersHost extends Pick<
 > {
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
-  keys(): Pick<FleetKeys, 'evict'>
+  keys(): Pick<JoinTokens, 'evict'>
   readonly holders: Pick<SpaceHolders, 'checkRemovable' | 'lastCopiesOn'>
 }
 
@@ -302,7 +302,7 @@ export class Peers {
    * return. `member` is a node id, or a name, which stands for all members of that name that are not connected. Resolves
    * with their ids. Forgetting a member twice is not an error.
    *
-   * If the member is still running and has the fleet key, it rejoins within seconds, and loses nothing. For that reason
+   * If the member is still running and has the join token, it rejoins within seconds, and loses nothing. For that reason
    * this method throws for a member that is connected. It throws `last_copy` if the member
    * holds a space that no other live host holds, unless `force` is set.
    */
@@ -340,7 +340,7 @@ export class Peers {
   }
 
   /**
-   * Locks members out of the fleet: rotates the fleet key without them, closes their links on every node, and retires
+   * Locks members out of the fleet: rotates the join token without them, closes their links on every node, and retires
    * them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
    * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.keys().rotate`.
    */

@@ -402,7 +402,7 @@ test('the error of `synced` explains why no seed was reached', async () => {
   const node = await open(ws(), ['ws://10.0.0.1:7400'])
   await expect(node.synced({ timeoutMs: 100 })).rejects.toMatchObject({
     code: 'replication_timeout',
-    message: expect.stringContaining('Without a fleet key') as unknown,
+    message: expect.stringContaining('Without a join token') as unknown,
     cause: { code: 'misconfigured' },
   })
 })

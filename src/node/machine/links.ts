@@ -56,10 +56,10 @@ export interface Peer {
    */
   readonly skewMs: number
   /**
-   * The newest fleet key that the peer has proven on this link, in the handshake or by sending it. Undefined if the link
+   * The newest join token that the peer has proven on this link, in the handshake or by sending it. Undefined if the link
    * had no handshake.
    */
-  fleetKey: Uint8Array | undefined
+  joinToken: Uint8Array | undefined
   /** Whether the peer keeps its data only in memory. */
   readonly isDiskless: boolean
   /** Whether the peer itself has announced, on this link, that it is leaving the fleet. */
@@ -87,7 +87,7 @@ export interface Peer {
 
 interface LinksConfig extends Pick<
   MachineConfig,
-  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'isDetached' | 'checkFleetKey'
+  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'isDetached' | 'checkJoinToken'
 > {
   readonly node: NodeId
   epoch(): string
@@ -105,7 +105,7 @@ interface OpenLink {
   readonly outgoing: boolean
   readonly sinceMs: number
   readonly proven: NodeId | undefined
-  readonly fleetKey: Uint8Array | undefined
+  readonly joinToken: Uint8Array | undefined
 }
 
 /** A join address that currently leads to no member. */
@@ -318,10 +318,10 @@ export class Links {
 
   /**
    * Registers a newly opened link. `proven` is the id of the node at the other end, if the transport has authenticated
-   * it, and `fleetKey` is the key that it proved.
+   * it, and `joinToken` is the key that it proved.
    */
-  opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId, fleetKey?: Uint8Array): void {
-    this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven, fleetKey })
+  opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId, joinToken?: Uint8Array): void {
+    this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven, joinToken })
     // A detached node sends no hello, so that the peer never counts it as a member.
     if (!this.#searches.has(link) && this.#config.isDetached !== true) this.#sendHello(link, nowMs)
   }
@@ -396,7 +396,7 @@ export class Links {
     const skewMs = hello.nowMs - this.#config.wall(nowMs)
     const remote = hello.node
     const other = this.#peers.get(hello.node)
-    const keyRejection = opened.fleetKey && this.#config.checkFleetKey?.(hello.node, opened.fleetKey)
+    const keyRejection = opened.joinToken && this.#config.checkJoinToken?.(hello.node, opened.joinToken)
     // The reason is sent to the peer and logged on both sides, so it names both nodes by id.
     const rejection: readonly [code: string, reason: string] | undefined =
       hello.fleet !== fleet
@@ -435,7 +435,7 @@ export class Links {
       address,
       outgoing,
       skewMs,
-      fleetKey: opened.fleetKey,
+      joinToken: opened.joinToken,
       isDiskless: hello.isDiskless,
       isLeaving: false,
       joiningSeeds: undefined,

@@ -199,7 +199,7 @@ export class Machine {
     const links = this.#links
     switch (input.kind) {
       case 'opened':
-        return links.opened(input.link, input.outgoing, nowMs, input.node, input.fleetKey)
+        return links.opened(input.link, input.outgoing, nowMs, input.node, input.joinToken)
       case 'closed':
         return links.closed(input.link, nowMs, input.reason)
       case 'message':
@@ -441,8 +441,8 @@ export class Machine {
       case 'joining':
         peer.joiningSeeds = frame.hasJoined ? undefined : frame.seeds
         return
-      case 'fleet-keys':
-        return this.#emit({ kind: 'fleet-keys', peer, frame })
+      case 'join-tokens':
+        return this.#emit({ kind: 'join-tokens', peer, frame })
       case 'spaces':
       case 'space-changes':
         return this.#peerListed(peer, frame, nowMs)

@@ -74,7 +74,7 @@ export function isGated(frame: Frame): boolean {
   switch (frame.kind) {
     case 'hello':
     case 'reject':
-    case 'fleet-keys':
+    case 'join-tokens':
     case 'spaces':
     case 'tombstones':
     case 'members':

@@ -58,7 +58,7 @@ test('[K12] a corrupt, missing, unreadable or foreign identity is rejected, and 
   expect(await codeOf(openIdentity(dir, '0123456789abcdef'))).toBe('store_corrupt')
   const text = await readFile(path, 'utf8')
   const flipped = text.slice(0, 20) + (text[20] === 'A' ? 'B' : 'A') + text.slice(21)
-  for (const bad of ['', 'skf1_' + text.slice(5), text.slice(0, 30), flipped, `${text}${text}`]) {
+  for (const bad of ['', 'skj1_' + text.slice(5), text.slice(0, 30), flipped, `${text}${text}`]) {
     await writeFile(path, bad)
     expect(await codeOf(openIdentity(dir, undefined))).toBe('store_corrupt')
     expect(await readFile(path, 'utf8')).toBe(bad)

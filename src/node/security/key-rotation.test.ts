@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { toHex } from '../../base/encoding/bytes.ts'
 import { prng } from '../../base/prng.ts'
-import { maxKeyGeneration } from '../../wire/fleet-key-frames.ts'
+import { maxKeyGeneration } from '../../wire/join-token-frames.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import {
   currentKey,

@@ -1,5 +1,5 @@
 /**
- * The rules of fleet key rotation, as pure functions over the state that nodes exchange in the frame `fleet-keys`.
+ * The rules of join token rotation, as pure functions over the state that nodes exchange in the frame `join-tokens`.
  *
  * A rotation is a new key and the list of the members that may receive it. A node that has the new key accepts an
  * earlier key only from a listed member that has not confirmed yet, and then sends it the state. The handshake proves a
@@ -9,12 +9,12 @@
 import { hkdfSync } from 'node:crypto'
 import { compareBytes, concatBytes, equalBytes, toHex } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import { maxKeyGeneration } from '../../wire/fleet-key-frames.ts'
-import type { FleetKeysFrame, NodeId, PreviousKey, Rotation, RotationMember } from '../../wire/frame-types.ts'
+import { maxKeyGeneration } from '../../wire/join-token-frames.ts'
+import type { JoinTokensFrame, NodeId, PreviousKey, Rotation, RotationMember } from '../../wire/frame-types.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
 
 /** It always has at least one rotation. */
-export type RotationState = Omit<FleetKeysFrame, 'kind'>
+export type RotationState = Omit<JoinTokensFrame, 'kind'>
 
 /** A rotation as its initiator requests it. The initiator is among the members. */
 export interface RotationRequest extends Omit<Rotation, 'generation' | 'members'> {
@@ -22,14 +22,14 @@ export interface RotationRequest extends Omit<Rotation, 'generation' | 'members'
 }
 
 /**
- * Returns the fleet key. After concurrent rotations it is derived from all their keys, so a node that was left out of
+ * Returns the join token. After concurrent rotations it is derived from all their keys, so a node that was left out of
  * any of them does not know it.
  */
 export function currentKey({ rotations }: RotationState): Uint8Array {
   const keys = rotations.map(({ key }) => key).sort(compareBytes)
   const [only] = keys
   if (keys.length === 1 && only !== undefined) return only
-  return new Uint8Array(hkdfSync('sha256', concatBytes(keys), 'skein', 'merged fleet key', 32))
+  return new Uint8Array(hkdfSync('sha256', concatBytes(keys), 'skein', 'merged join token', 32))
 }
 
 export function currentGeneration({ rotations }: RotationState): number {
@@ -84,7 +84,7 @@ export function nextRotation(state: RotationState, request: RotationRequest): Ro
   // evicted node can plant a key with any generation through a member that has not confirmed.
   const maxOlder = Math.max(generation - 1, 0)
   const previous = knownKeys(state)
-    .slice(0, limits.fleetKeys)
+    .slice(0, limits.joinTokens)
     .map((known, index) => (index === 0 ? known : { ...known, generation: Math.min(known.generation, maxOlder) }))
   return {
     rotations: [{ ...request, generation: Math.min(generation + 1, maxKeyGeneration), members }],
@@ -112,13 +112,13 @@ export function mergeStates(ours: RotationState | undefined, theirs: RotationSta
   if (hasSameRotations({ rotations }, theirs)) return theirs
   const previous = distinctKeys([...ours.previous, ...theirs.previous])
     .sort((a, b) => b.generation - a.generation)
-    .slice(0, limits.fleetKeys)
+    .slice(0, limits.joinTokens)
   return { rotations, previous, confirmed: [] }
 }
 
 /**
  * Reports whether the node `self` must replace concurrent rotations with a new one. That is so if one of their keys
- * went to a node that another left out, because such nodes could derive the fleet key together. Only the initiators
+ * went to a node that another left out, because such nodes could derive the join token together. Only the initiators
  * do it, so that a large fleet does not create hundreds of keys at once.
  */
 export function needsFreshKey(state: RotationState, self: NodeId): boolean {

@@ -1,5 +1,5 @@
 /**
- * The fleet keys of one node: the one in its configuration, and those that rotations have brought since. The latter are
+ * The join tokens of one node: the one in its configuration, and those that rotations have brought since. The latter are
  * stored in a file of their own in the data directory. They are not in the store, which backups copy.
  */
 import { createHash } from 'node:crypto'
@@ -10,11 +10,11 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { NodeId, PreviousKey, RotationMember } from '../../wire/frame-types.ts'
-import { fleetKeyName } from './fleet-key.ts'
+import { joinTokenName } from './join-token.ts'
 import { isEntitled, knownKeys, membersOf, type RotationState } from './key-rotation.ts'
 import { replaceSecretFile } from './secret-file.ts'
 
-const fileName = 'fleet-keys'
+const fileName = 'join-tokens'
 
 export class Keyring {
   /** The key in the node's configuration. */
@@ -45,7 +45,7 @@ export class Keyring {
     return this.#members
   }
 
-  /** Reports whether the key is, or has been, the fleet key. */
+  /** Reports whether the key is, or has been, the join token. */
   hasUsed(key: Uint8Array): boolean {
     return equalBytes(key, this.current) || this.#keys.some((known) => equalBytes(known.key, key))
   }
@@ -72,19 +72,19 @@ export class Keyring {
     if (text === undefined) return
     const [configuredName = '', encoded = '', checksum] = text.split('\n')
     const [frame] = decodePacket(Buffer.from(encoded, 'base64')).frames
-    if (checksum !== checksumOf(configuredName, encoded) || frame?.kind !== 'fleet-keys') {
-      const message = `${path} is corrupt: delete it, and configure the key that \`skein key export\` writes on another node`
+    if (checksum !== checksumOf(configuredName, encoded) || frame?.kind !== 'join-tokens') {
+      const message = `${path} is corrupt: delete it, and configure the key that \`skein join-token export\` writes on another node`
       throw new SkeinError('invalid_argument', message)
     }
     const isKnown = knownKeys(frame).some(({ key }) => equalBytes(key, this.current))
-    if (isKnown || configuredName === fleetKeyName(this.current)) this.adopt(frame)
+    if (isKnown || configuredName === joinTokenName(this.current)) this.adopt(frame)
   }
 
   /** Stores a state durably. Does nothing on a diskless node. Throws `file_failed`. */
   save(state: RotationState): void {
     if (this.#dir === undefined) return
-    const configuredName = fleetKeyName(this.configured)
-    const encoded = Buffer.from(encodePacket([{ ...state, kind: 'fleet-keys' }])).toString('base64')
+    const configuredName = joinTokenName(this.configured)
+    const encoded = Buffer.from(encodePacket([{ ...state, kind: 'join-tokens' }])).toString('base64')
     const text = `${configuredName}\n${encoded}\n${checksumOf(configuredName, encoded)}\n`
     replaceSecretFile(join(this.#dir, fileName), text, this.#dir)
   }
@@ -97,7 +97,7 @@ export class Keyring {
     this.#state = { rotations: state.rotations, previous: state.previous, confirmed: [...confirmed] }
     const keys = this.#keys.map(({ key }) => key)
     const isComplete = confirmed.size === this.#members.size
-    this.linkKeys.splice(0, Infinity, ...keys.slice(0, isComplete ? 1 : limits.fleetKeys))
+    this.linkKeys.splice(0, Infinity, ...keys.slice(0, isComplete ? 1 : limits.joinTokens))
   }
 }
 

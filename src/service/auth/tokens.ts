@@ -40,11 +40,11 @@ export const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
 export const metricsSpace = 'prometheus'
 
 /**
- * Derives the metrics token from the fleet key, so that Prometheus can scrape all nodes of a fleet with one token. The
+ * Derives the metrics token from the join token, so that Prometheus can scrape all nodes of a fleet with one token. The
  * token does not reveal the key.
  */
-export function metricsToken(fleetKey: Uint8Array): string {
-  return `skt1_${createHmac('sha256', fleetKey).update('skein metrics token').digest('base64url')}`
+export function metricsToken(joinToken: Uint8Array): string {
+  return `skt1_${createHmac('sha256', joinToken).update('skein metrics token').digest('base64url')}`
 }
 
 const metricsReader: Caller = {
@@ -56,26 +56,26 @@ const metricsReader: Caller = {
 export class TokenStore {
   readonly #path: string
   readonly #now: () => number
-  readonly #fleetKey: () => Uint8Array | undefined
+  readonly #joinToken: () => Uint8Array | undefined
   readonly #provisioned: Pick<TokenStore, 'find'> | undefined
   #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
   #stamp = ''
   #lastCheckMs = -Infinity
 
   /**
-   * `path` is the token file in the data directory, which need not exist yet. `fleetKey` returns the key from which
+   * `path` is the token file in the data directory, which need not exist yet. `joinToken` returns the key from which
    * the metrics token is derived. `provisioned` are the tokens of the `tokenFile` setting.
    */
   constructor(
     path: string,
     now: () => number = Date.now,
-    fleetKey: () => Uint8Array | undefined = () => undefined,
+    joinToken: () => Uint8Array | undefined = () => undefined,
     provisioned?: Pick<TokenStore, 'find'>,
   ) {
     this.#provisioned = provisioned
     this.#path = path
     this.#now = now
-    this.#fleetKey = fleetKey
+    this.#joinToken = joinToken
     this.#refresh(true)
   }
 
@@ -145,8 +145,8 @@ export class TokenStore {
     // As a further precaution, the final comparison takes constant time.
     const name = hash.toString('hex')
     if (!this.#byHash.has(name)) {
-      const fleetKey = this.#fleetKey()
-      if (fleetKey !== undefined && timingSafeEqual(hash, hashOf(metricsToken(fleetKey)))) return metricsReader
+      const joinToken = this.#joinToken()
+      if (joinToken !== undefined && timingSafeEqual(hash, hashOf(metricsToken(joinToken)))) return metricsReader
       // Reload the file for an unknown token, because another process may have just created the token.
       this.#refresh(true)
     }

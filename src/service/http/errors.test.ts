@@ -16,7 +16,7 @@ import { openMemoryStore } from '../../store/memory-store.ts'
 import { clash, type NodeOpener } from '../../../test/support/node/conflicts/clash.test-kit.ts'
 import { defineSpace } from '../../open/define-space.ts'
 import { openComposed } from '../../open/features.ts'
-import { newFleetKey } from '../../node/security/fleet-key.ts'
+import { newJoinToken } from '../../node/security/join-token.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { codesOf } from './open-api.ts'
 import { statusOf } from '../problem-details.ts'
@@ -452,15 +452,15 @@ async function postToSocket(socketPath: string, path: string, body: object): Pro
 }
 
 test('a key rotation has its own error codes', async () => {
-  const rotate = '/v1/fleet-key/rotate'
+  const rotate = '/v1/join-token/rotate'
   await using keyless = await serveNode(await memory())
   check(await keyless.request('POST', rotate), 'misconfigured')
-  const fleetKey = newFleetKey()
+  const joinToken = newJoinToken()
   await using folder = await temporaryDir()
   const socketPath = folder.path('node.sock')
-  const node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', fleetKey })
+  const node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', joinToken })
   await using _server = await serveNode(node, { socketPath })
-  check(await postToSocket(socketPath, rotate, { key: fleetKey }), 'invalid_argument')
+  check(await postToSocket(socketPath, rotate, { key: joinToken }), 'invalid_argument')
 })
 
 test('a partial replica has its own error codes', async () => {

@@ -204,9 +204,9 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   'PUT /v1/roster/{node}': { path: '/v1/roster/00000000000000bb' },
   'DELETE /v1/peers/{node}': { path: '/v1/peers/00000000000000bb' },
   'POST /v1/jwt/revocations': { path: '/v1/jwt/revocations', init: { body: { id: 'a' } } },
-  'GET /v1/fleet-key': { path: '/v1/fleet-key' },
-  'POST /v1/fleet-key/rotate': { path: '/v1/fleet-key/rotate', init: { body: {} } },
-  'POST /v1/fleet-key/export': { path: '/v1/fleet-key/export' },
+  'GET /v1/join-token': { path: '/v1/join-token' },
+  'POST /v1/join-token/rotate': { path: '/v1/join-token/rotate', init: { body: {} } },
+  'POST /v1/join-token/export': { path: '/v1/join-token/export' },
   'POST /v1/evictions': { path: '/v1/evictions', init: { body: { nodes: ['00000000000000bb'] } } },
   'POST /v1/leave': { path: '/v1/leave' },
   'POST /v1/arbiter/check': { path: '/v1/arbiter/check' },
@@ -277,8 +277,8 @@ test('every route in the OpenAPI document responds according to its schema', asy
   for (const [name, route] of described) {
     // This route would close the node. The tests of the command line call it.
     if (name === 'POST /v1/leave') continue
-    // These routes need a fleet key. The tests of the command line call them too.
-    if (/fleet-key|evictions/.test(name)) continue
+    // These routes need a join token. The tests of the command line call them too.
+    if (/join-token|evictions/.test(name)) continue
     const [method = ''] = name.split(' ')
     const { path, init: given = {} } = filled(examples[name] as (typeof examples)[string])
     const init = { ...given, headers }

@@ -16,7 +16,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { parse } from 'yaml'
-import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeStripe, type FakeSubscription } from '../../../packages/agents/fakes/index.ts'
 import { agentsDaemon, skein, skeinAgents, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
@@ -124,7 +124,7 @@ for (const [node, { listen }] of hosts.entries()) {
   proxies.forward(node, portOf(listen))
 }
 
-const fleetKey = newFleetKey()
+const joinToken = newJoinToken()
 
 async function start(host: Host): Promise<void> {
   const [own = '', other = ''] = host === a ? advertised : advertised.toReversed()
@@ -133,7 +133,7 @@ async function start(host: Host): Promise<void> {
     PAY_BACK_KEY: 'sk_test_1',
     WEBHOOK: secret,
     RESEND_KEY: 're_1',
-    SKEIN_FLEET_KEY: fleetKey,
+    SKEIN_JOIN_TOKEN: joinToken,
   }
   const words = ['--dir', 'data', '--listen', host.listen, '--advertise', own, '--join', other]
   host.node = await agentsDaemon(words, { cwd: host.cwd, environment })

@@ -17,7 +17,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
 import type { Fault } from '../../../packages/agents/fakes/fake-server.ts'
-import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeModels, fakeStripe, fakeTelegram } from '../../../packages/agents/fakes/index.ts'
 import type { TaskView } from '../../../src/tasks/task-view.ts'
@@ -49,7 +49,7 @@ const main = fileURLToPath(new URL('../../../packages/agents/main.ts', import.me
 const dir = mkdtempSync(join(tmpdir(), 'skein-agents-'))
 const secrets = join(dir, 'secrets')
 mkdirSync(secrets)
-const nodeEnvironment = { ...process.env, SKEIN_FLEET_KEY: newFleetKey() }
+const nodeEnvironment = { ...process.env, SKEIN_JOIN_TOKEN: newJoinToken() }
 
 const ids = Array.from({ length: agentCount }, (_, at) => `a-${at}`)
 const tokenOf = (id: string): string => `${1 + ids.indexOf(id)}:secret`

@@ -363,7 +363,7 @@ describe('[A3] bad input', () => {
     ['both', 'invalid_argument', { dir: 'x', memory: true }],
     ['an unknown one', 'invalid_argument', { memory: true, durabillity: 'disk' }],
     ['a join address that is not a string', 'invalid_argument', { memory: true, join: [7] }],
-    ['a malformed fleet key', 'invalid_argument', { memory: true, fleetKey: 'secret' }],
+    ['a malformed join token', 'invalid_argument', { memory: true, joinToken: 'secret' }],
     ['a dir that is not a string', 'invalid_argument', { dir: 7 }],
     ['an empty dir', 'invalid_argument', { dir: '' }],
     ['an invalid durability', 'invalid_argument', { memory: true, durability: 'tape' }],

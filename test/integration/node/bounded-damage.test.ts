@@ -6,7 +6,7 @@ import { getHealthReport } from '../../../packages/health/health-report.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { maxTime, ticksPerMs } from '../../../src/crdt/hybrid-clock.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
-import { newFleetKey, openNode, type NodePlugin, type SkeinNode } from '../../../src/index.ts'
+import { newJoinToken, openNode, type NodePlugin, type SkeinNode } from '../../../src/index.ts'
 import { Purges } from '../../../src/node/fleet/purges.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
 import { Sessions } from '../../../src/service/dedup/sessions.ts'
@@ -94,10 +94,10 @@ test('a node opens although it learns of the deletion of a space while it is sti
 })
 
 test('repeated tampering on a link changes no data, and is a health problem', async () => {
-  const fleetKey = newFleetKey()
+  const joinToken = newJoinToken()
   await using a = await openNode({
     memory: true,
-    fleetKey,
+    joinToken,
     name: 'a',
     listen: 'ws://127.0.0.1:0',
     advertise: 'ws://127.0.0.1:9',
@@ -120,7 +120,7 @@ test('repeated tampering on a link changes no data, and is a health problem', as
   onTestFinished(() => void proxy.close())
   await once(proxy, 'listening')
   const join = `ws://127.0.0.1:${(proxy.address() as AddressInfo).port}`
-  await using b = await openNode({ memory: true, fleetKey, name: 'b', join, joinTimeoutMs: 60_000 })
+  await using b = await openNode({ memory: true, joinToken, name: 'b', join, joinTimeoutMs: 60_000 })
   const service = new Service(a, await Sessions.open(a))
   const problems = async (): Promise<string[]> =>
     (await getHealthReport(service, trustedCaller('local'))).problems.map(({ summary }) => summary)

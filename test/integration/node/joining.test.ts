@@ -9,7 +9,7 @@ import { afterEach, describe, expect, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode, type OpenOptions } from '../../../src/open/open.ts'
-import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { requesterOf, serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
@@ -63,19 +63,19 @@ describe('[S12] a node that has never joined', () => {
 
   test('is rejected with a stale key, says so everywhere, and overwrites nothing', async () => {
     await using folder = await temporaryDir()
-    const staleKey = newFleetKey()
-    await using host = await openNode({ dir: folder.path('host'), listen, fleetKey: staleKey })
+    const staleKey = newJoinToken()
+    await using host = await openNode({ dir: folder.path('host'), listen, joinToken: staleKey })
     await host.space('orders').record('o-1').set({ status: 'paid' }).durable
     await host.keys.rotate()
     const join = host.status().addresses
-    const reason = expect.stringContaining('fleet key') as string
-    await expect(openNode({ memory: true, join, fleetKey: staleKey, joinTimeoutMs: 1_000 })).rejects.toMatchObject({
+    const reason = expect.stringContaining('join token') as string
+    await expect(openNode({ memory: true, join, joinToken: staleKey, joinTimeoutMs: 1_000 })).rejects.toMatchObject({
       code: 'replication_timeout',
       message: reason,
     })
 
     writeFileSync(folder.path('stale.key'), staleKey, { mode: 0o600 })
-    const flags = ['--dir', folder.path('new'), '--join', join.join(), '--fleet-key-file', folder.path('stale.key')]
+    const flags = ['--dir', folder.path('new'), '--join', join.join(), '--join-token-file', folder.path('stale.key')]
     await (await daemon(flags)).stop()
     await using restarted = await daemon(flags)
     const request = requesterOf(restarted.ready.http)
@@ -92,7 +92,7 @@ describe('[S12] a node that has never joined', () => {
       const { code, out } = await skein([command], { environment: { SKEIN_NODE: restarted.ready.http } })
       expect({ code, out }).toEqual({
         code: 1,
-        out: expect.stringMatching(/has not joined its fleet: .*fleet key/) as string,
+        out: expect.stringMatching(/has not joined its fleet: .*join token/) as string,
       })
     }
   })
@@ -198,14 +198,14 @@ describe('[S13] a new fleet', () => {
     const records = [1, 2, 3].map((host) => ({ address: `127.0.0.${host}`, family: 4 }))
     vi.spyOn(dns, 'lookup').mockResolvedValue(records as never)
     syncBuiltinESMExports()
-    const fleetKey = newFleetKey()
-    const pod = (host: number, key: string = fleetKey): Promise<SkeinNode> =>
-      start({ listen: `ws://127.0.0.${host}:${port}`, join: `dns:peers:${port}`, fleetKey: key })
+    const joinToken = newJoinToken()
+    const pod = (host: number, key: string = joinToken): Promise<SkeinNode> =>
+      start({ listen: `ws://127.0.0.${host}:${port}`, join: `dns:peers:${port}`, joinToken: key })
     await using first = await pod(1)
     await using second = await pod(2)
     {
       // As in a scale-up with a stale key: the new pods reach themselves and each other, but not the old one.
-      await using _old = await pod(3, newFleetKey())
+      await using _old = await pod(3, newJoinToken())
       await expect.poll(() => first.status().joining).toMatch(/^1 of the 3 nodes at dns:peers:\d+ have not answered/)
       await sleep(waitMs)
       expect([first, second].map(read)).toEqual(['catching_up', 'catching_up'])

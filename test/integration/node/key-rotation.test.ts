@@ -3,8 +3,8 @@ import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync }
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
-import { backup, newFleetKey, openNode, type KeyStatus, type OpenOptions, type SkeinNode } from '../../../src/index.ts'
-import { parseFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { backup, newJoinToken, openNode, type KeyStatus, type OpenOptions, type SkeinNode } from '../../../src/index.ts'
+import { parseJoinToken } from '../../../src/node/security/join-token.ts'
 import { openIdentity } from '../../../src/node/security/identity.ts'
 import { Keyring } from '../../../src/node/security/keyring.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
@@ -84,15 +84,15 @@ test('[K16] the old key admits neither a new identity, nor a link held in reserv
   const [a, b, , evicted] = fleet.nodes
   // While this member is offline, the handshake still accepts the old key.
   await fleet.stop(2)
-  await using reserve = await dialAsRawPeer(addressOf(a), fleet.fleetKey)
+  await using reserve = await dialAsRawPeer(addressOf(a), fleet.joinToken)
   const evicting = a.peers.evict(evicted.id, wait)
   reserve.hello()
   expect(names((await evicting).pending)).toEqual(['node-2'])
 
   const identityOf = (index: number) => openIdentity(folder.path(`node-${index}`), undefined)
-  await using fresh = await dialAsRawPeer(addressOf(b), fleet.fleetKey)
-  await using same = await dialAsRawPeer(addressOf(b), fleet.fleetKey, await identityOf(3))
-  await using oldDiskImage = await dialAsRawPeer(addressOf(a), fleet.fleetKey, await identityOf(1))
+  await using fresh = await dialAsRawPeer(addressOf(b), fleet.joinToken)
+  await using same = await dialAsRawPeer(addressOf(b), fleet.joinToken, await identityOf(3))
+  await using oldDiskImage = await dialAsRawPeer(addressOf(a), fleet.joinToken, await identityOf(1))
   for (const peer of [fresh, same, oldDiskImage]) peer.hello()
   for (const peer of [reserve, fresh, same, oldDiskImage]) {
     await until(() => expect(peer.received.length).toBeGreaterThan(1))
@@ -101,13 +101,13 @@ test('[K16] the old key admits neither a new identity, nor a link held in reserv
 })
 
 test('a second identity that takes the key and then claims to have left is still reported', async () => {
-  const fleetKey = newFleetKey()
-  await using node = await open({ memory: true, fleetKey })
-  await using sybil = await dialAsRawPeer(addressOf(node), fleetKey)
+  const joinToken = newJoinToken()
+  await using node = await open({ memory: true, joinToken })
+  await using sybil = await dialAsRawPeer(addressOf(node), joinToken)
   sybil.hello()
   await until(() => expect(isLinked(node, sybil.node)).toBe(true))
   await node.keys.rotate({ timeoutMs: 0 })
-  await until(() => expect(sybil.received).toContain('fleet-keys'))
+  await until(() => expect(sybil.received).toContain('join-tokens'))
   await sybil[Symbol.asyncDispose]()
   await until(() => expect(isLinked(node, sybil.node)).toBe(false))
   // Any member can announce a retirement.
@@ -131,7 +131,7 @@ test('[K17] an offline member gets the key when it returns, and stale configurat
   await confirmedByAll(fleet.nodes)
   expect(fleet.nodes[2].keys.status()).toMatchObject({ generation: 2, isConfiguredKeyStale: true })
   await fleet.converged()
-  await expect(dialAsRawPeer(addressOf(fleet.nodes[0]), fleet.fleetKey)).rejects.toMatchObject({
+  await expect(dialAsRawPeer(addressOf(fleet.nodes[0]), fleet.joinToken)).rejects.toMatchObject({
     code: 'peer_rejected',
   })
 })
@@ -165,46 +165,46 @@ test('[K18] evictions on both sides of a partition both hold after it heals', as
 
 test('[K19] the new key is stored only in a private file, and not in the store, a backup or an event', async () => {
   await using folder = await temporaryDir()
-  const [fleetKey, key] = [newFleetKey(), newFleetKey()]
+  const [joinToken, key] = [newJoinToken(), newJoinToken()]
   const events: unknown[] = []
-  await using a = await open({ dir: folder.path('a'), fleetKey })
+  await using a = await open({ dir: folder.path('a'), joinToken })
   const observer = { event: (event: unknown) => events.push(event) }
-  await using b = await open({ dir: folder.path('b'), fleetKey, join: addressOf(a), joinTimeoutMs: 60_000, observer })
+  await using b = await open({ dir: folder.path('b'), joinToken, join: addressOf(a), joinTimeoutMs: 60_000, observer })
   await a.keys.rotate({ key, ...wait })
   expect(b.keys.export()).toBe(key)
   await backup(b, folder.path('backup'))
-  const raw = Buffer.from(parseFleetKey(key))
+  const raw = Buffer.from(parseJoinToken(key))
   const files = readdirSync(folder.dir, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
   for (const { parentPath, name } of files) {
     const bytes = readFileSync(join(parentPath, name))
     expect([name, bytes.includes(raw), bytes.includes(key)]).toEqual([name, false, false])
   }
-  expect(statSync(folder.path('b/fleet-keys')).mode & 0o077).toBe(0)
-  expect(JSON.stringify(events)).not.toContain(JSON.stringify(parseFleetKey(key)))
+  expect(statSync(folder.path('b/join-tokens')).mode & 0o077).toBe(0)
+  expect(JSON.stringify(events)).not.toContain(JSON.stringify(parseJoinToken(key)))
 
   // A node must not fall back to the old key, which an evicted node has.
-  const path = folder.path('b/fleet-keys')
+  const path = folder.path('b/join-tokens')
   await b.close()
   writeFileSync(path, readFileSync(path, 'utf8').replace(/\n.{20}/, `\n${'A'.repeat(20)}`))
-  await expect(open({ dir: folder.path('b'), fleetKey })).rejects.toMatchObject({ code: 'invalid_argument' })
+  await expect(open({ dir: folder.path('b'), joinToken })).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
 test('a running diskless node follows a rotation, and the exported key admits new and evicted nodes', async () => {
   await using folder = await temporaryDir()
-  const fleetKey = newFleetKey()
-  await using a = await open({ dir: folder.path('a'), fleetKey })
+  const joinToken = newJoinToken()
+  await using a = await open({ dir: folder.path('a'), joinToken })
   const joining = { join: addressOf(a), joinTimeoutMs: 60_000 }
-  await using job = await open({ memory: true, fleetKey, ...joining })
-  await using b = await open({ dir: folder.path('b'), fleetKey, ...joining })
+  await using job = await open({ memory: true, joinToken, ...joining })
+  await using b = await open({ dir: folder.path('b'), joinToken, ...joining })
   await a.keys.rotate(wait)
   await a.peers.evict(b.id, wait)
   await confirmedByAll([a, job])
   await b.space('s').register('k').set('while evicted').durable
   await b.close()
 
-  await using staleJob = await open({ memory: true, fleetKey, join: addressOf(a), joinTimeoutMs: 0 })
-  expect(await rejectionOf(staleJob)).toContain('different fleet key')
-  await using readmitted = await open({ dir: folder.path('b'), fleetKey: a.keys.export(), ...joining })
+  await using staleJob = await open({ memory: true, joinToken, join: addressOf(a), joinTimeoutMs: 0 })
+  expect(await rejectionOf(staleJob)).toContain('different join token')
+  await using readmitted = await open({ dir: folder.path('b'), joinToken: a.keys.export(), ...joining })
   await until(() => expect(a.space('s').register('k').get().value).toBe('while evicted'))
   await until(() => expect(a.peers.roster).toEqual([b.id]))
   await job.keys.rotate(wait)
@@ -215,41 +215,41 @@ test('a node whose disk rejects the key starts no rotation, and confirms none', 
   await using folder = await temporaryDir()
   await using fleet = await cluster(2, { transport: 'ws', node: { durability }, dir: folder.dir })
   const [a, b] = fleet.nodes
-  mkdirSync(folder.path('node-1/fleet-keys/obstacle'), { recursive: true })
+  mkdirSync(folder.path('node-1/join-tokens/obstacle'), { recursive: true })
   await expect(b.keys.rotate()).rejects.toMatchObject({ code: 'file_failed' })
   expect(b.keys.status().generation).toBe(0)
   await a.keys.rotate({ timeoutMs: 0 })
   await until(() => expect(b.keys.status().generation).toBe(1))
   expect(names(b.keys.status().pending)).toEqual(['node-1'])
   await fleet.kill(1)
-  rmSync(folder.path('node-1/fleet-keys'), { recursive: true })
+  rmSync(folder.path('node-1/join-tokens'), { recursive: true })
   await fleet.restart(1)
   await confirmedByAll(fleet.nodes)
 })
 
 test('a stored key outlives a configuration that is older than all the keys that the node remembers', async () => {
   await using folder = await temporaryDir()
-  const fleetKey = newFleetKey()
-  await using node = await open({ dir: folder.dir, fleetKey })
+  const joinToken = newJoinToken()
+  await using node = await open({ dir: folder.dir, joinToken })
   for (let round = 0; round < 15; round++) await node.keys.rotate()
-  const keyring = new Keyring(parseFleetKey(fleetKey))
+  const keyring = new Keyring(parseJoinToken(joinToken))
   await keyring.load(folder.dir)
-  expect(keyring.linkKeys).toEqual([parseFleetKey(node.keys.export())])
+  expect(keyring.linkKeys).toEqual([parseJoinToken(node.keys.export())])
 })
 
 test('a rejected eviction changes nothing, and an evicted peer loses its link without getting the new key', async () => {
-  const fleetKey = newFleetKey()
-  await using node = await open({ memory: true, fleetKey, name: 'here' })
-  await using peer = await dialAsRawPeer(addressOf(node), fleetKey)
+  const joinToken = newJoinToken()
+  await using node = await open({ memory: true, joinToken, name: 'here' })
+  await using peer = await dialAsRawPeer(addressOf(node), joinToken)
   peer.hello()
   await until(() => expect(isLinked(node, peer.node)).toBe(true))
   await expect(node.peers.evict('here')).rejects.toMatchObject({ code: 'invalid_argument' })
   await expect(node.peers.evict('00000000000000bb')).rejects.toMatchObject({ code: 'not_found' })
-  await expect(node.peers.evict(peer.node, { key: fleetKey })).rejects.toMatchObject({ code: 'invalid_argument' })
+  await expect(node.peers.evict(peer.node, { key: joinToken })).rejects.toMatchObject({ code: 'invalid_argument' })
   expect(node.keys.status().generation).toBe(0)
   await node.peers.evict(peer.node)
   await until(() => expect(peer.isClosed).toBe(true))
-  expect(peer.received).not.toContain('fleet-keys')
+  expect(peer.received).not.toContain('join-tokens')
 
   await using keyless = await open({ memory: true })
   await expect(keyless.keys.rotate()).rejects.toMatchObject({ code: 'misconfigured' })

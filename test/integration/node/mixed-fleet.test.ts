@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode, type OpenOptions } from '../../../src/open/open.ts'
-import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { newJoinToken } from '../../../src/node/security/join-token.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
@@ -56,19 +56,19 @@ test.for(['dns:127.0.0.1', '127.0.0.1'])('[FL9] a node that speaks libp2p can jo
   expect(other.peers.list().map(({ node }) => node)).toEqual([one.id])
 })
 
-test('[FL9] over libp2p, a node with another fleet key is rejected', async () => {
-  const fleetKey = newFleetKey()
+test('[FL9] over libp2p, a node with another join token is rejected', async () => {
+  const joinToken = newJoinToken()
   const rejections: string[] = []
   const one = await open({
     listen: '/ip4/127.0.0.1/tcp/0',
-    fleetKey,
+    joinToken,
     observer: { transportEvent: (event) => rejections.push(event.kind === 'rejected' ? event.reason : event.code) },
   })
   const join = one.status().addresses
-  const member = await open({ transport: 'libp2p', join, fleetKey })
+  const member = await open({ transport: 'libp2p', join, joinToken })
   await until(() => linked(member) === 1)
   expect(member.peers.list().map(({ node }) => node)).toEqual([one.id])
-  await open({ transport: 'libp2p', join, fleetKey: newFleetKey(), joinTimeoutMs: 0 })
+  await open({ transport: 'libp2p', join, joinToken: newJoinToken(), joinTimeoutMs: 0 })
   await until(() => rejections.includes('proof'))
   expect(linked(one)).toBe(1)
 })

@@ -169,7 +169,7 @@ print(prefer_own_socket('${url}'))`
   expect(listener.out()).toBe('listening\n')
 })
 
-test('[K30] without a fleet key, nodes of different users do not link in either direction', async () => {
+test('[K30] without a join token, nodes of different users do not link in either direction', async () => {
   await using host = await sharedHost()
   const { ann, ben } = host
   const imports = `
@@ -190,7 +190,7 @@ test('[K30] without a fleet key, nodes of different users do not link in either 
   const annListens = await ann.start(listener('ws://127.0.0.1:7400'))
   await ben.start(dialler('ws://127.0.0.1:7400'))
   await expect.poll(annListens.out, { timeout: 30_000 }).not.toBe('listening\n')
-  expect(annListens.out()).toMatch(/^listening\n.*different users need a fleet key\n$/)
+  expect(annListens.out()).toMatch(/^listening\n.*different users need a join token\n$/)
 
   await ben.start(listener('ws://[::1]:7500'))
   expect((await ann.start(dialler('ws://[::1]:7500'))).out()).toBe('peer_rejected\n')

@@ -8,14 +8,14 @@ const containment = ['test/integration/node/bounded-damage.test.ts']
 export const keyFaults: readonly Fault[] = [
   {
     name: 'keys: an eviction leaves the links of the evicted node open',
-    file: 'src/node/fleet/fleet-keys.ts',
+    file: 'src/node/fleet/join-tokens.ts',
     find: "driver.feed({ kind: 'reject', peer, reason })",
     replace: 'void [driver, reason]',
     tests: rotation,
   },
   {
     name: 'keys: the old key admits a member that has confirmed',
-    file: 'src/node/fleet/fleet-keys.ts',
+    file: 'src/node/fleet/join-tokens.ts',
     find: '!keyring.state.confirmed.includes(node) && ',
     replace: '',
     tests: rotation,

@@ -41,7 +41,7 @@ export async function stockNode(options: Libp2pOptions = {}): Promise<Libp2p> {
   return node
 }
 
-/** A libp2p peer without a fleet key that sends these bytes on a Skein stream. */
+/** A libp2p peer without a join token that sends these bytes on a Skein stream. */
 export async function sendOnStream(address: string, bytes: Uint8Array): Promise<{ done(): Promise<void> }> {
   const peer = await createLibp2p({ transports: [tcp()], connectionEncrypters: [noise()], streamMuxers: [yamux()] })
   const stream = await peer.dialProtocol(multiaddr(address), '/skein/1')

@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { libp2pPlugin } from '../../../packages/libp2p/libp2p.ts'
-import { newFleetKey, openNode } from '../../../src/index.ts'
+import { newJoinToken, openNode } from '../../../src/index.ts'
 
 const pairCount = Number(process.argv[2])
 /** Only ends a run that would otherwise hang. */
@@ -15,7 +15,7 @@ const pairs = await Promise.all(
     const options = {
       memory: true,
       fleet: `pair-${pair}`,
-      fleetKey: newFleetKey(),
+      joinToken: newJoinToken(),
       listen: '/ip4/0.0.0.0/tcp/0',
       plugins: [libp2pPlugin],
       libp2p: { discover: true },

@@ -1,6 +1,6 @@
 /** A peer that completes the handshake and then sends only the frames that a test chooses. */
 import { ephemeralIdentity } from '../../../src/node/security/identity.ts'
-import { parseFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { parseJoinToken } from '../../../src/node/security/join-token.ts'
 import { fleetIdOf } from '../../../src/open/open.ts'
 import type { Connection } from '../../../src/transport/transport-interface.ts'
 import { openWsTransport } from '../../../src/transport/ws.ts'
@@ -18,10 +18,10 @@ export interface RawPeer extends AsyncDisposable {
 
 export async function dialAsRawPeer(
   address: string,
-  fleetKey: string,
+  joinToken: string,
   identity: ReturnType<typeof ephemeralIdentity> = ephemeralIdentity(),
 ): Promise<RawPeer> {
-  const transport = openWsTransport({ security: { fleetKeys: [parseFleetKey(fleetKey)], identity } })
+  const transport = openWsTransport({ security: { joinTokens: [parseJoinToken(joinToken)], identity } })
   const opened = Promise.withResolvers<Connection>()
   const received: Frame['kind'][] = []
   let isClosed = false

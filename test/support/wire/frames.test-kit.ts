@@ -20,7 +20,7 @@ import { fc } from '../fast-check.ts'
 const bytes = (length: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: length, maxLength: length })
 const anyBytes = (maxLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ maxLength })
 const hex = (length: number): fc.Arbitrary<string> => bytes(length).map((some) => toHex(some))
-const fleetKey = fc.uint8Array({ minLength: 32, maxLength: 32 })
+const joinToken = fc.uint8Array({ minLength: 32, maxLength: 32 })
 const node = hex(8) as fc.Arbitrary<NodeId>
 const space = hex(8) as fc.Arbitrary<SpaceId>
 /** Some origins occur often, so that frames refer to them more than once. */
@@ -139,11 +139,11 @@ export const framesOfKind: Kinds = {
     members: fc.array(fc.record({ node, version: count, isRetired: fc.boolean(), name: text(10) }), { maxLength: 3 }),
     uniqueName: text(10),
   }),
-  'fleet-keys': fc.record({
-    kind: fc.constant('fleet-keys'),
+  'join-tokens': fc.record({
+    kind: fc.constant('join-tokens'),
     rotations: fc.array(
       fc.record({
-        key: fleetKey,
+        key: joinToken,
         generation: fc.nat(),
         node,
         agent: text(10),
@@ -152,7 +152,7 @@ export const framesOfKind: Kinds = {
       }),
       { maxLength: 2 },
     ),
-    previous: fc.array(fc.record({ key: fleetKey, generation: fc.nat() }), { maxLength: 2 }),
+    previous: fc.array(fc.record({ key: joinToken, generation: fc.nat() }), { maxLength: 2 }),
     confirmed: fc.array(node, { maxLength: 3 }),
   }),
   ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: updates }),

@@ -56,7 +56,7 @@ securityContext:
 {{/* The variables and the volume with which any node, including a sidecar, joins the fleet and checks tokens. */}}
 {{- define "skein.memberEnv" -}}
 - { name: SKEIN_JOIN, value: 'dns:{{ include "skein.peersHost" . }}:7400' }
-- { name: SKEIN_FLEET_KEY_FILE, value: /etc/skein/secrets/fleet.key }
+- { name: SKEIN_JOIN_TOKEN_FILE, value: /etc/skein/secrets/join.token }
 - { name: SKEIN_TOKEN_FILE, value: /etc/skein/secrets/tokens }
 # Kubernetes 1.35 and later copy this label from the machine to the pod. Without it, the node has no zone.
 - name: SKEIN_ZONE
@@ -69,7 +69,7 @@ securityContext:
     secretName: {{ include "skein.secretName" . }}
     defaultMode: 0440
     items:
-      - { key: fleet.key, path: fleet.key }
+      - { key: join.token, path: join.token }
       - { key: tokens, path: tokens }
 {{- end }}
 
@@ -79,12 +79,12 @@ securityContext:
 {{- end }}
 
 {{/*
-A new fleet key, as from `skein key new`: 32 random bytes, then the first 4 bytes of the SHA-256 of the prefix and those
+A new join token, as from `skein join-token new`: 32 random bytes, then the first 4 bytes of the SHA-256 of the prefix and those
 bytes. Helm cannot decode hexadecimal, so the checksum is percent-encoded and decoded as the path of a URL.
 */}}
-{{- define "skein.newFleetKey" -}}
+{{- define "skein.newJoinToken" -}}
 {{- $secret := randBytes 32 | b64dec -}}
-{{- $hex := print "skf1_" $secret | sha256sum | trunc 8 -}}
+{{- $hex := print "skj1_" $secret | sha256sum | trunc 8 -}}
 {{- $checksum := (regexReplaceAll ".." $hex "%${0}" | print "/x" | urlParse).path | trimPrefix "/x" -}}
-skf1_{{ include "skein.base64url" (print $secret $checksum) }}
+skj1_{{ include "skein.base64url" (print $secret $checksum) }}
 {{- end }}

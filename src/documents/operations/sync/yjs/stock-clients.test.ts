@@ -214,7 +214,7 @@ test('a node that has never reached its fleet does not sync an empty document', 
   await fleet.nodes[0].space('docs').text('notes').insert(0, 'template').durable
   const join = fleet.addresses
   await fleet.stop(0)
-  await using it = await serveNode(await openNode({ memory: true, join, fleetKey: fleet.fleetKey, joinTimeoutMs: 0 }))
+  await using it = await serveNode(await openNode({ memory: true, join, joinToken: fleet.joinToken, joinTimeoutMs: 0 }))
   using ada = connectEditor('yjs', it.server.url)
   await until(() => expect(ada.endings).toContain('1013 catching_up'))
   await fleet.restart(0)

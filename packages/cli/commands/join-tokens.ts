@@ -1,9 +1,9 @@
-/** Commands that create and rotate the fleet key, and evict members. */
+/** Commands that create and rotate the join token, and evict members. */
 import { open, readFile } from 'node:fs/promises'
 import type { KeyStatus } from '@skein/core'
 import { oneLine, SkeinError } from '@skein/core/base'
 import { parseKeyFile } from '../config.ts'
-import { fleetKeyName, newFleetKey, parseFleetKey } from '@skein/core/keys'
+import { joinTokenName, newJoinToken, parseJoinToken } from '@skein/core/keys'
 import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
 import { lastCopyOption } from './fleet-status.ts'
 import { longRequestTimeoutMs } from '../http-client.ts'
@@ -15,25 +15,25 @@ const keyFile = { name: 'FILE' } as const
 const rotateOptions = {
   'key-file': {
     placeholder: 'FILE',
-    help: 'Use the key in this file, from `skein key new`.',
+    help: 'Use the key in this file, from `skein join-token new`.',
   },
   timeout: { placeholder: 'TIME', help: 'How long to wait for the live members to confirm (10s).' },
 } as const
 
 export const keyCommands: readonly Command[] = [
   {
-    name: 'key new',
-    summary: 'create a fleet key',
+    name: 'join-token new',
+    summary: 'create a join token',
     description:
-      'Copy the file to every host, and start each node with --fleet-key-file. An existing file is never overwritten.',
+      'Copy the file to every host, and start each node with --join-token-file. An existing file is never overwritten.',
     args: [keyFile],
-    examples: ['skein key new fleet.key'],
+    examples: ['skein join-token new join.token'],
     local: true,
     async run({ args }) {
       const [file = ''] = args
-      const key = newFleetKey()
+      const key = newJoinToken()
       await writeNew(file, `${key}\n`)
-      const name = fleetKeyName(parseFleetKey(key))
+      const name = joinTokenName(parseJoinToken(key))
       return {
         data: { file, key: name },
         text: `key ${name} is in ${file}; copy it to every node, and keep it secret`,
@@ -41,12 +41,12 @@ export const keyCommands: readonly Command[] = [
     },
   },
   {
-    name: 'key rotate',
-    summary: 'replace the fleet key on all nodes, without a restart',
+    name: 'join-token rotate',
+    summary: 'replace the join token on all nodes, without a restart',
     description:
-      'Run it once, on any node. The new key travels over the links between members, and each stores it in its data directory. A member that is offline gets it when it returns. New and diskless nodes need it in their configuration: see `skein key export`. Exits with 1 while a member has not confirmed.',
+      'Run it once, on any node. The new key travels over the links between members, and each stores it in its data directory. A member that is offline gets it when it returns. New and diskless nodes need it in their configuration: see `skein join-token export`. Exits with 1 while a member has not confirmed.',
     options: rotateOptions,
-    examples: ['skein key rotate', 'skein key rotate --key-file new.key'],
+    examples: ['skein join-token rotate', 'skein join-token rotate --key-file new.key'],
     async run(call) {
       const args = await rotateArguments(call)
       call.screen.progress('distributing the key …')
@@ -68,40 +68,40 @@ export const keyCommands: readonly Command[] = [
     },
   },
   {
-    name: 'key status',
+    name: 'join-token status',
     summary: 'show which members have confirmed the last key rotation',
-    examples: ['skein key status'],
+    examples: ['skein join-token status'],
     run: async (call) => formatKeyStatus(await call.client().call('keyStatus')),
   },
   {
-    name: 'key export',
-    summary: 'write the current fleet key to a file, for new nodes',
+    name: 'join-token export',
+    summary: 'write the current join token to a file, for new nodes',
     description:
       "Run it on the host of a member, because the key passes only through the node's socket. With `-` as FILE, the key is printed. An existing file is never overwritten.",
     args: [keyFile],
-    examples: ['skein key export current.key'],
+    examples: ['skein join-token export current.key'],
     async run(call) {
       const [file = ''] = call.args
       const { key } = await call.client().call('exportKey')
       if (file === '-') return { data: { key }, text: key }
       await writeNew(file, `${key}\n`)
-      const name = fleetKeyName(parseFleetKey(key))
+      const name = joinTokenName(parseJoinToken(key))
       return { data: { file, key: name }, text: `key ${name} is in ${file}; keep it secret` }
     },
   },
   {
-    name: 'key metrics',
+    name: 'join-token metrics',
     summary: 'print a token with which Prometheus can scrape every node of a fleet',
     description:
-      'The token is derived from the fleet key in the file. It does not reveal the key, and cannot read entries. A key rotation invalidates it: print it again from the file that `skein key export` writes.',
+      'The token is derived from the join token in the file. It does not reveal the key, and cannot read entries. A key rotation invalidates it: print it again from the file that `skein join-token export` writes.',
     args: [keyFile],
-    examples: ['skein key metrics fleet.key > metrics.token'],
+    examples: ['skein join-token metrics join.token > metrics.token'],
     local: true,
     async run({ args }) {
       const [file = ''] = args
       const key = await readKey(file)
       const { metricsToken } = await import('@skein/core/auth')
-      const token = metricsToken(parseFleetKey(key))
+      const token = metricsToken(parseJoinToken(key))
       return { data: { token }, text: token }
     },
   },
@@ -127,10 +127,10 @@ function formatKeyStatus(status: KeyStatus): CommandResult {
     generation === 0 ? 'This node knows of no rotation.' : `${confirmed.length} of ${total} members have confirmed it.`
   const notes = [
     pending.length > 0 &&
-      `A pending member gets the key by itself when it reaches a confirmed one, and accepts the old key until then. Follow it with \`${programName} key status\`, or evict it if it must not return.`,
+      `A pending member gets the key by itself when it reaches a confirmed one, and accepts the old key until then. Follow it with \`${programName} join-token status\`, or evict it if it must not return.`,
     departed.length > 0 && 'A departed node may have the key, or still get it. Evict it if you do not know it.',
     isConfiguredKeyStale &&
-      `This node was started with an earlier key. Members with a data directory restart without a change. For any other node, new, diskless or not listed here, configure the key that \`${programName} key export FILE\` writes. Renew the token of \`${programName} key metrics\` too.`,
+      `This node was started with an earlier key. Members with a data directory restart without a change. For any other node, new, diskless or not listed here, configure the key that \`${programName} join-token export FILE\` writes. Renew the token of \`${programName} join-token metrics\` too.`,
   ].filter((note) => note !== false)
   const lines = [
     ...list('confirmed', confirmed),
@@ -140,7 +140,7 @@ function formatKeyStatus(status: KeyStatus): CommandResult {
   ]
   return {
     data: status,
-    text: [`The fleet key is ${key}. ${summary}`, ...lines].join('\n'),
+    text: [`The join token is ${key}. ${summary}`, ...lines].join('\n'),
     ...(notes.length > 0 && { note: notes.join('\n') }),
     ok: pending.length === 0,
   }
@@ -151,7 +151,7 @@ async function readKey(file: string): Promise<string> {
     throw new SkeinError('file_failed', `${file} cannot be read`, {}, error)
   })
   const key = parseKeyFile(text)
-  if (key === undefined) throw new UsageError(`${file} has no key; \`${programName} key new\` creates one`)
+  if (key === undefined) throw new UsageError(`${file} has no key; \`${programName} join-token new\` creates one`)
   return key
 }
 

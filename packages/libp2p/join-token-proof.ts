@@ -1,5 +1,5 @@
 /**
- * Runs the handshake of handshake.ts on a libp2p stream. Each end proves that it has a fleet key and owns its Skein
+ * Runs the handshake of handshake.ts on a libp2p stream. Each end proves that it has a join token and owns its Skein
  * identity, which need not be the key of its peer id. Each message has a one-byte length prefix.
  *
  * libp2p encrypts the traffic, so the traffic keys of the handshake are not used. The proof must therefore be bound to
@@ -10,8 +10,8 @@ import type { MessageStream, PeerId, StreamMessageEvent } from '@libp2p/interfac
 import { freshKeyPair, Handshake, type HandshakeOutput, type Identity } from '@skein/core/transport'
 
 export interface Credentials {
-  /** The accepted fleet keys. A rotation replaces the content of the array. */
-  readonly fleetKeys: readonly Uint8Array[]
+  /** The accepted join tokens. A rotation replaces the content of the array. */
+  readonly joinTokens: readonly Uint8Array[]
   readonly identity: Identity
 }
 
@@ -20,7 +20,7 @@ export interface Proof {
   /** The peer's Skein identity. */
   readonly publicKey: Uint8Array
   /** Undefined if the fleet has no key. */
-  readonly fleetKey: Uint8Array | undefined
+  readonly joinToken: Uint8Array | undefined
 }
 
 /** The peer's part of the handshake is invalid. */
@@ -29,7 +29,7 @@ export class InvalidProofError extends Error {}
 /** The peer has closed the stream without a reason, which is how it rejects a proof. */
 export class PeerClosedError extends Error {
   constructor() {
-    super('the peer closed the connection during setup (does it use a different fleet key?)')
+    super('the peer closed the connection during setup (does it use a different join token?)')
   }
 }
 
@@ -44,14 +44,14 @@ export function peerBinding(dialler: PeerId, listener: PeerId): Uint8Array {
 /** Runs the handshake. The end that opened the stream is the dialler. Bytes that follow it stay in the stream. */
 export async function exchangeProofs(
   stream: MessageStream,
-  { fleetKeys: currentKeys, identity }: Credentials,
+  { joinTokens: currentKeys, identity }: Credentials,
   binding: Uint8Array,
   signal?: AbortSignal,
 ): Promise<Proof> {
   // Copy the keys, because a rotation may replace them during the handshake.
-  const fleetKeys = [...currentKeys]
+  const joinTokens = [...currentKeys]
   const role = stream.direction === 'outbound' ? 'dialler' : 'listener'
-  const handshake = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
+  const handshake = new Handshake({ role, joinTokens, identity, fresh: freshKeyPair, binding })
   const execute = (outputs: readonly HandshakeOutput[]): Proof | undefined => {
     for (const output of outputs) {
       switch (output.kind) {
@@ -61,7 +61,7 @@ export async function exchangeProofs(
         case 'rejected':
           throw new InvalidProofError(output.message)
         case 'accepted':
-          return { publicKey: output.publicKey, fleetKey: fleetKeys[output.fleetKey] }
+          return { publicKey: output.publicKey, joinToken: joinTokens[output.joinToken] }
       }
     }
     return undefined

@@ -1,5 +1,5 @@
 /**
- * Rotates the fleet key and evicts members. This file connects the rules of security/key-rotation.ts to the node's
+ * Rotates the join token and evicts members. This file connects the rules of security/key-rotation.ts to the node's
  * links, its disk and its audit log.
  */
 import { randomBytes } from 'node:crypto'
@@ -15,7 +15,7 @@ import type { NodeId, Rotation } from '../../wire/frame-types.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { Peer } from '../machine/links.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
-import { fleetKeyName, fleetKeyText, parseFleetKey } from '../security/fleet-key.ts'
+import { joinTokenName, joinTokenText, parseJoinToken } from '../security/join-token.ts'
 import {
   currentGeneration,
   currentKey,
@@ -38,7 +38,7 @@ import { wireLimits } from '../../base/wire-limits.ts'
 const namedNodes = listOf(object({ node: string, name: string }))
 
 export const keyStatus = object({
-  key: { ...string, description: 'The fingerprint of the fleet key. It does not reveal the key.' },
+  key: { ...string, description: 'The fingerprint of the join token. It does not reveal the key.' },
   generation: { ...integer, description: 'The number of rotations that this node knows of.' },
   confirmed: { ...namedNodes, description: 'The members that have stored the key of the last rotation.' },
   pending: {
@@ -58,7 +58,7 @@ export const keyStatus = object({
 export interface KeyStatus extends ValueOf<typeof keyStatus> {}
 
 export interface RotateOptions {
-  /** The new key, from `newFleetKey`. By default the node creates one. */
+  /** The new key, from `newJoinToken`. By default the node creates one. */
   readonly key?: string
   /** The agent that the audit log names. */
   readonly agent?: string
@@ -68,12 +68,12 @@ export interface RotateOptions {
   readonly signal?: AbortSignal
 }
 
-export interface FleetKeysConfig {
-  /** Undefined if the node's links do not use a fleet key. */
+export interface JoinTokensConfig {
+  /** Undefined if the node's links do not use a join token. */
   readonly keyring?: Keyring | undefined
 }
 
-interface FleetKeysHost extends Pick<
+interface JoinTokensHost extends Pick<
   NodeCore,
   'id' | 'settings' | 'replica' | 'machine' | 'isOpen' | 'now' | 'checkReadable' | 'requestCommit'
 > {
@@ -89,20 +89,20 @@ const gatherMs = 100
 const retrySaveMs = 5_000
 
 const replacedReason =
-  'the fleet key has been replaced. To readmit the node, configure the key that `skein key export` writes on a member'
+  'the join token has been replaced. To readmit the node, configure the key that `skein join-token export` writes on a member'
 
-export class FleetKeys {
-  readonly #node: FleetKeysHost
-  readonly #config: FleetKeysConfig
+export class JoinTokens {
+  readonly #node: JoinTokensHost
+  readonly #config: JoinTokensConfig
   #flushTimer: NodeJS.Timeout | undefined
 
   /** @internal */
-  constructor(node: FleetKeysHost, config: FleetKeysConfig) {
+  constructor(node: JoinTokensHost, config: JoinTokensConfig) {
     this.#node = node
     this.#config = config
   }
 
-  /** Reports which members have confirmed the last rotation. Throws `misconfigured` without a fleet key. */
+  /** Reports which members have confirmed the last rotation. Throws `misconfigured` without a join token. */
   status(): KeyStatus {
     const { current, configured, members, state } = this.#keyring
     const { peers, machine } = this.#node
@@ -113,7 +113,7 @@ export class FleetKeys {
     const pending = this.#pending
     const reported = new Set([...confirmed, ...pending])
     return {
-      key: fleetKeyName(current),
+      key: joinTokenName(current),
       generation: state === undefined ? 0 : currentGeneration(state),
       confirmed: named(confirmed),
       pending: named(pending),
@@ -123,13 +123,13 @@ export class FleetKeys {
     }
   }
 
-  /** Returns the current key, which is the value of `fleetKey` for a new node. */
+  /** Returns the current key, which is the value of `joinToken` for a new node. */
   export(): string {
-    return fleetKeyText(this.#keyring.current)
+    return joinTokenText(this.#keyring.current)
   }
 
   /**
-   * Replaces the fleet key on all members, without closing their links. Resolves once the live members have confirmed,
+   * Replaces the join token on all members, without closing their links. Resolves once the live members have confirmed,
    * or the timeout has passed. A member that is offline gets the key when it returns.
    */
   async rotate(options: RotateOptions = {}): Promise<KeyStatus> {
@@ -173,7 +173,7 @@ export class FleetKeys {
     return this.status()
   }
 
-  /** @internal The current fleet key, if there is one. */
+  /** @internal The current join token, if there is one. */
   get current(): Uint8Array | undefined {
     return this.#config.keyring?.current
   }
@@ -185,7 +185,7 @@ export class FleetKeys {
   get #keyring(): Keyring {
     this.#node.checkReadable()
     const { keyring } = this.#config
-    if (keyring === undefined) throw new SkeinError('misconfigured', 'the links of this node use no fleet key')
+    if (keyring === undefined) throw new SkeinError('misconfigured', 'the links of this node use no join token')
     return keyring
   }
 
@@ -201,9 +201,9 @@ export class FleetKeys {
   }
 
   #newKey(text: string | undefined): Uint8Array {
-    const key = text === undefined ? Uint8Array.from(randomBytes(secretBytes)) : parseFleetKey(text)
+    const key = text === undefined ? Uint8Array.from(randomBytes(secretBytes)) : parseJoinToken(text)
     if (this.#keyring.hasUsed(key)) {
-      throw new SkeinError('invalid_argument', `the fleet has used key ${fleetKeyName(key)} before: create a new one`)
+      throw new SkeinError('invalid_argument', `the fleet has used key ${joinTokenName(key)} before: create a new one`)
     }
     return key
   }
@@ -236,18 +236,18 @@ export class FleetKeys {
     this.#sendTo(peer)
   }
 
-  /** @internal Handles the frame `fleet-keys`. */
+  /** @internal Handles the frame `join-tokens`. */
   receive(peer: Peer, theirs: RotationState): void {
     const { keyring } = this.#config
-    if (keyring === undefined || peer.fleetKey === undefined || theirs.rotations.length === 0) return
+    if (keyring === undefined || peer.joinToken === undefined || theirs.rotations.length === 0) return
     // An earlier frame of the same packet may have evicted the peer.
-    if (!keyring.isEntitled(peer.node, peer.fleetKey)) return
+    if (!keyring.isEntitled(peer.node, peer.joinToken)) return
     const ours = keyring.state
     let merged = mergeStates(ours, theirs)
     // By sending a key, the peer has proven that it has it. Its link can therefore outlast the next rotation.
     const hasNewKey = theirs.rotations.some((rotation) => hasRotation(merged, rotation))
-    if (hasSameRotations(merged, theirs)) peer.fleetKey = currentKey(merged)
-    else if (hasNewKey && !equalBytes(peer.fleetKey, currentKey(merged))) peer.fleetKey = newestKey(theirs)
+    if (hasSameRotations(merged, theirs)) peer.joinToken = currentKey(merged)
+    else if (hasNewKey && !equalBytes(peer.joinToken, currentKey(merged))) peer.joinToken = newestKey(theirs)
     if (ours !== undefined && hasSameRotations(merged, ours)) {
       keyring.adopt(merged)
       if (keyring.state?.confirmed.length !== ours.confirmed.length) this.#flushAfter(gatherMs)
@@ -268,7 +268,7 @@ export class FleetKeys {
     const { state: before, current: keyBefore } = keyring
     keyring.adopt(state)
     for (const peer of Array.from(machine.links.peers)) {
-      if (peer.fleetKey === undefined || keyring.isEntitled(peer.node, peer.fleetKey)) continue
+      if (peer.joinToken === undefined || keyring.isEntitled(peer.node, peer.joinToken)) continue
       const reason = `${peer.node} is not admitted: ${replacedReason}`
       driver.feed({ kind: 'reject', peer, reason })
     }
@@ -285,7 +285,7 @@ export class FleetKeys {
     const { replica, driver } = this.#node
     const fact = { space: '', agent }
     const nowMs = this.#node.now()
-    replica.audit.append({ ...fact, what: 'key-rotated', id: fleetKeyName(key), details: { node } }, nowMs)
+    replica.audit.append({ ...fact, what: 'key-rotated', id: joinTokenName(key), details: { node } }, nowMs)
     for (const member of evicted) {
       replica.audit.append({ ...fact, what: 'evicted', id: member, details: { node } }, nowMs)
       driver.feed({ kind: 'evict', node: member })
@@ -316,15 +316,15 @@ export class FleetKeys {
     this.#flushTimer ??= setTimeout(() => this.#flush(), delayMs).unref()
   }
 
-  /** The only place where keys leave this node. A link without a handshake has no `fleetKey`. */
+  /** The only place where keys leave this node. A link without a handshake has no `joinToken`. */
   #sendTo(peer: Peer): void {
-    const { node, fleetKey } = peer
+    const { node, joinToken } = peer
     const { keyring } = this.#config
     const state = keyring?.state
-    if (state === undefined || fleetKey === undefined) return
-    if (keyring?.isEntitled(node, fleetKey) !== true) return
+    if (state === undefined || joinToken === undefined) return
+    if (keyring?.isEntitled(node, joinToken) !== true) return
     const { driver } = this.#node
-    driver.feed({ kind: 'send-to-peers', peers: [peer], frame: { ...state, kind: 'fleet-keys' } })
+    driver.feed({ kind: 'send-to-peers', peers: [peer], frame: { ...state, kind: 'join-tokens' } })
   }
 
   /** @internal */

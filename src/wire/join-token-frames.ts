@@ -1,4 +1,4 @@
-/** The frame that distributes a new fleet key. It contains secrets, and is sent only on authenticated links. */
+/** The frame that distributes a new join token. It contains secrets, and is sent only on authenticated links. */
 import { limits } from '../base/limits.ts'
 import { bool, frameOf, listPart, nodeId, readBytes, recordPart, textPart, uint, writeBytes } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
@@ -29,10 +29,10 @@ const rotation = recordPart<Rotation>({
   evicted: listPart(nodeId, wireLimits.retiredMembers, 'evicted members'),
 })
 
-export const fleetKeyFrames: FrameCodecs<'fleet-keys'> = {
-  'fleet-keys': frameOf('fleet-keys', 0x0d, {
+export const joinTokenFrames: FrameCodecs<'join-tokens'> = {
+  'join-tokens': frameOf('join-tokens', 0x0d, {
     rotations: listPart(rotation, wireLimits.concurrentRotations, 'rotations'),
-    previous: listPart(recordPart<PreviousKey>({ key, generation }), limits.fleetKeys, 'previous keys'),
+    previous: listPart(recordPart<PreviousKey>({ key, generation }), limits.joinTokens, 'previous keys'),
     confirmed: listPart(nodeId, wireLimits.frameMembers, 'confirmations'),
   }),
 }

@@ -1,25 +1,25 @@
 import { expect, test } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
-import { fleetKeyName, newFleetKey, parseFleetKey } from './fleet-key.ts'
+import { joinTokenName, newJoinToken, parseJoinToken } from './join-token.ts'
 
-test('a new fleet key is random, and parses to 32 bytes', () => {
-  const [one, two] = [newFleetKey(), newFleetKey()]
-  expect(one).toMatch(/^skf1_[\w-]{48}$/)
-  expect(parseFleetKey(one).length).toBe(32)
-  expect(parseFleetKey(` ${one}\n`)).toEqual(parseFleetKey(one))
-  expect(parseFleetKey(one)).not.toEqual(parseFleetKey(two))
-  expect(fleetKeyName(parseFleetKey(one))).toMatch(/^[\da-f]{8}$/)
+test('a new join token is random, and parses to 32 bytes', () => {
+  const [one, two] = [newJoinToken(), newJoinToken()]
+  expect(one).toMatch(/^skj1_[\w-]{48}$/)
+  expect(parseJoinToken(one).length).toBe(32)
+  expect(parseJoinToken(` ${one}\n`)).toEqual(parseJoinToken(one))
+  expect(parseJoinToken(one)).not.toEqual(parseJoinToken(two))
+  expect(joinTokenName(parseJoinToken(one))).toMatch(/^[\da-f]{8}$/)
 })
 
-test('a corrupt fleet key is rejected, and the error does not contain it', () => {
-  const key = newFleetKey()
+test('a corrupt join token is rejected, and the error does not contain it', () => {
+  const key = newJoinToken()
   const changed = Array.from({ length: key.length }, (_, at) => {
     const other = key[at] === 'A' ? 'B' : 'A'
     return key.slice(0, at) + other + key.slice(at + 1)
   })
   for (const bad of [
     '',
-    'skf1_',
+    'skj1_',
     key.slice(0, -1),
     `${key}A`,
     key.slice(5),
@@ -29,7 +29,7 @@ test('a corrupt fleet key is rejected, and the error does not contain it', () =>
   ]) {
     let error: unknown
     try {
-      parseFleetKey(bad)
+      parseJoinToken(bad)
     } catch (thrown) {
       error = thrown
     }

@@ -1,7 +1,7 @@
 /** Key rotation and eviction. */
 import { SkeinError } from '../../base/errors.ts'
 import { listOf, object, string } from '../../base/schema.ts'
-import { keyStatus, type RotateOptions } from '../../node/fleet/fleet-keys.ts'
+import { keyStatus, type RotateOptions } from '../../node/fleet/join-tokens.ts'
 import type { Caller } from '../auth/authorize.ts'
 import { force, timeoutMs } from '../common-parameters.ts'
 import { operation } from '../operation.ts'
@@ -14,11 +14,11 @@ const rotateParameters = {
 
 const rotateCodes = ['invalid_argument', 'misconfigured'] as const
 
-export const fleetKeyOperations = [
+export const joinTokenOperations = [
   operation({
     name: 'keyStatus',
-    http: 'GET /v1/fleet-key',
-    summary: 'Returns the fingerprint of the fleet key, and the members that have confirmed the last rotation.',
+    http: 'GET /v1/join-token',
+    summary: 'Returns the fingerprint of the join token, and the members that have confirmed the last rotation.',
     permission: 'admin',
     parameters: object({}),
     response: keyStatus,
@@ -27,9 +27,9 @@ export const fleetKeyOperations = [
   }),
   operation({
     name: 'rotateKey',
-    http: 'POST /v1/fleet-key/rotate',
+    http: 'POST /v1/join-token/rotate',
     body: ['key'],
-    summary: 'Replaces the fleet key on all members, and waits for the live ones to confirm.',
+    summary: 'Replaces the join token on all members, and waits for the live ones to confirm.',
     permission: 'admin',
     parameters: object(rotateParameters),
     response: keyStatus,
@@ -38,7 +38,7 @@ export const fleetKeyOperations = [
   }),
   operation({
     name: 'exportKey',
-    http: 'POST /v1/fleet-key/export',
+    http: 'POST /v1/join-token/export',
     summary: "Returns the key that a new node needs. Only on the node's socket.",
     permission: 'admin',
     parameters: object({}),
@@ -53,7 +53,7 @@ export const fleetKeyOperations = [
     name: 'evict',
     http: 'POST /v1/evictions',
     body: ['nodes', 'key'],
-    summary: 'Replaces the fleet key on all members but these, closes their links, and retires them.',
+    summary: 'Replaces the join token on all members but these, closes their links, and retires them.',
     permission: 'admin',
     parameters: object({
       nodes: { ...listOf(string), maxItems: wireLimits.retiredMembers, description: 'Node ids or names.' },
@@ -72,9 +72,9 @@ function rotateOptions(caller: Caller, args: Pick<RotateOptions, 'key' | 'timeou
   return { ...args, ...(caller.agent !== undefined && { agent: caller.agent }) }
 }
 
-/** Keeps fleet keys off HTTP ports, which may be unencrypted, and away from tokens, which could then join as nodes. */
+/** Keeps join tokens off HTTP ports, which may be unencrypted, and away from tokens, which could then join as nodes. */
 function requireSocket({ id }: Caller): void {
   if (id === 'socket') return
-  const message = "a fleet key passes only through the node's socket: run the command on its host, without a token"
+  const message = "a join token passes only through the node's socket: run the command on its host, without a token"
   throw new SkeinError('forbidden', message)
 }
