@@ -4,26 +4,14 @@
  * responds then supplies the addresses of the others.
  */
 import { randomInt } from 'node:crypto'
-import { lookup as lookUp } from 'node:dns'
 import { lookup } from 'node:dns/promises'
-import { isIPv6, type LookupFunction } from 'node:net'
+import { isIPv6 } from 'node:net'
 import { SkeinError } from '../base/errors.ts'
 import { multiaddressText } from './multiaddress.ts'
 import { dnsPrefix, isDnsAddress, type Transport } from './transport-interface.ts'
 
 /** The protocol used to dial the resolved addresses. */
-type Scheme = 'ws' | 'wss' | 'libp2p'
-
-/**
- * Resolves a name and rotates the result to start at a random address. The system resolver lists this host's own
- * address first, so a node would otherwise dial itself.
- */
-export const lookupAtRandom: LookupFunction = (name, options, done) => {
-  lookUp(name, options, (error, addresses, family) => {
-    const at = Array.isArray(addresses) && addresses.length > 1 ? randomInt(addresses.length) : 0
-    done(error, Array.isArray(addresses) ? [...addresses.slice(at), ...addresses.slice(0, at)] : addresses, family)
-  })
-}
+type Scheme = 'ws' | 'libp2p'
 
 /** Adds support for `dns:` addresses to a transport. */
 export function withDnsAddresses(transport: Transport, scheme: Scheme): Transport {
@@ -77,8 +65,6 @@ async function resolveDnsAddress(address: string, scheme: Scheme): Promise<strin
       address,
     })
   }
-  // A certificate is issued for the name, so dial the name instead of an IP address.
-  if (scheme === 'wss') return `wss://${name}:${port}`
   const records = await lookup(name, { all: true }).catch((error: unknown) => {
     throw new SkeinError('peer_unreachable', `the name ${name} cannot be resolved`, { address }, error)
   })

@@ -26,18 +26,13 @@ export interface Libp2pTransportOptions extends SocketOptions {
   readonly advertise?: readonly string[]
   /** The node's identity key. Without `node`, the libp2p peer id is derived from it. */
   readonly identity: Identity
-  /**
-   * The join tokens. A peer is accepted if it proves that it knows any of them. Without a key, only loopback addresses
-   * are allowed, as with the WebSocket transport. The content of the array may be replaced at any time.
-   */
-  readonly joinTokens?: readonly Uint8Array[]
   /** Relays connections to other members through this node. */
   readonly relay?: boolean
   /** Looks for other members: among the peers that `node` finds, or without it by mDNS on the local network. */
   readonly discover?: {
     /** The service name for mDNS. */
     readonly name: string
-    /** Called with a node that has proven the join token, and again from time to time while it is not alive. */
+    /** Called with a node that has been admitted, and again from time to time while it is not alive. */
     found(node: string, address: string): void
     /** Whether the node is a live member. */
     isAlive(node: string): boolean

@@ -3,12 +3,11 @@ import { assert } from '../base/assert.ts'
 import { SkeinError, type ErrorCode } from '../base/errors.ts'
 import { Keepalive, type LinkTotals } from './keepalive.ts'
 import type { SocketLimits } from './socket-transport.ts'
-import type { Connection, ConnectionHandlers, TransportEvent } from './transport-interface.ts'
+import { nodeIdOf, type Connection, type ConnectionHandlers, type TransportEvent } from './transport-interface.ts'
 
 export interface SocketParts {
   readonly remote: string
-  readonly node: string | undefined
-  readonly joinToken?: Uint8Array | undefined
+  readonly publicKey: Uint8Array | undefined
   readonly limits: SocketLimits
   readonly onEvent: (event: TransportEvent) => void
   /** Called when the socket has closed. */
@@ -16,17 +15,15 @@ export interface SocketParts {
 }
 
 export abstract class SocketConnection<Parts extends SocketParts> implements Connection {
-  readonly node: string | undefined
-  readonly joinToken: Uint8Array | undefined
+  readonly publicKey: Uint8Array | undefined
   protected readonly parts: Parts
   protected readonly keepalive: Keepalive
   protected handlers: ConnectionHandlers | undefined
   protected state: 'open' | 'closing' | 'closed' = 'open'
-  /** When the sending key was established or last renewed. */
-  protected keyedMs: number = performance.now()
+  readonly #openedMs = performance.now()
   /**
    * The messages that wait for room in the socket, from `#backlogAt` on. They wait here so that urgent messages can
-   * overtake them. Encryption numbers the messages, so it happens only when they are written.
+   * overtake them.
    */
   #backlog: Uint8Array[] = []
   #backlogAt = 0
@@ -34,8 +31,7 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
 
   constructor(parts: Parts) {
     this.parts = parts
-    this.node = parts.node
-    this.joinToken = parts.joinToken
+    this.publicKey = parts.publicKey
     this.keepalive = new Keepalive(parts.limits, performance.now())
   }
 
@@ -106,7 +102,7 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   /** Runs the periodic keepalive check. */
   check(nowMs: number, lateMs: number): void {
     if (this.state !== 'open') return
-    if (this.joinToken !== undefined && nowMs - this.keyedMs >= this.parts.limits.maxKeyAgeMs) return this.#expire()
+    if (this.publicKey !== undefined && nowMs - this.#openedMs >= this.parts.limits.maxKeyAgeMs) return this.#expire()
     const output = this.keepalive.check(this.totals, nowMs, lateMs)
     if (output.kind === 'lost') this.fail('peer_lost', output.message)
     else if (output.kind === 'ping') this.ping()
@@ -121,7 +117,8 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
 
   protected fail(code: ErrorCode, message: string, cause?: unknown, details: object = {}): void {
     if (this.state !== 'open') return
-    const { remote, node, onEvent } = this.parts
+    const { remote, publicKey, onEvent } = this.parts
+    const node = publicKey && nodeIdOf(publicKey)
     this.end(new SkeinError(code, `the link to ${remote} was closed: ${message}`, { remote, node, ...details }, cause))
     onEvent({ kind: 'fault', remote, node, code, message })
     this.abort(message, cause)

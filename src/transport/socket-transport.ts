@@ -2,22 +2,24 @@
  * The base class of the WebSocket and libp2p transports: their limits, the loopback-only rule without a join token, and
  * shutdown.
  */
-import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { IncomingConnections, type IncomingLimits } from './incoming-limits.ts'
 import { LiveConnections, type LiveConnectionOptions } from './connection-set.ts'
 import type { KeepaliveSettings } from './keepalive.ts'
 import type { SocketConnection, SocketParts } from './socket-connection.ts'
-import type { Connection, Opened, ConnectionRejectionReason, TransportEvent } from './transport-interface.ts'
+import type {
+  Connection,
+  LinkAdmission,
+  Opened,
+  ConnectionRejectionReason,
+  TransportEvent,
+} from './transport-interface.ts'
 
 export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, KeepaliveSettings {
   readonly messageBytes: number
   readonly waitingBytes: number
-  /** A connection renews its sending key after this time, or after this many bytes. */
-  readonly keyUpdateMs: number
-  readonly keyUpdateBytes: number
-  /** A connection that has not renewed its sending key for this long is closed. The next one has new keys. */
+  /** An encrypted connection is closed at this age, so that the next one has new traffic keys. */
   readonly maxKeyAgeMs: number
 }
 
@@ -35,13 +37,12 @@ const defaultLimits: SocketLimits = {
   silentMs: 15_000,
   stalledMs: 120_000,
   closeMs: 2_000,
-  // The interval is WireGuard's. The bytes are far below the limit of AES-GCM, which is about 360 GB (RFC 8446, 5.5).
-  keyUpdateMs: 120_000,
-  keyUpdateBytes: 2 ** 30,
   maxKeyAgeMs: 86_400_000,
 }
 
 export interface SocketOptions {
+  /** Without it, only loopback addresses are allowed, and peers prove no key. */
+  readonly admission?: LinkAdmission | undefined
   /** Overrides limits.ts, for tests. */
   readonly limits?: Partial<SocketLimits>
   readonly onEvent?: (event: TransportEvent) => void
@@ -53,14 +54,12 @@ export abstract class SocketTransport {
   protected readonly limits: SocketLimits
   protected readonly incoming: IncomingConnections
   protected readonly connections: LiveConnections<SocketConnection<SocketParts>>
-  protected readonly hasJoinToken: boolean
+  protected readonly admission: LinkAdmission | undefined
   readonly #tell: (event: TransportEvent) => void
   #closed: Promise<void> | undefined
 
-  constructor({ limits: bounds, onEvent }: SocketOptions, joinTokens: readonly Uint8Array[] = []) {
-    for (const { length } of joinTokens) assert(length === 32, 'a join token has 32 bytes')
-    assert(joinTokens.length <= limits.joinTokens, 'the number of join tokens is within the limit')
-    this.hasJoinToken = joinTokens.length > 0
+  constructor({ admission, limits: bounds, onEvent }: SocketOptions) {
+    this.admission = admission
     this.limits = { ...defaultLimits, ...bounds }
     this.connections = new LiveConnections(this.limits)
     this.incoming = new IncomingConnections(this.limits, (...rejection) => this.reportRejection('in', ...rejection))
@@ -76,7 +75,7 @@ export abstract class SocketTransport {
   }
 
   protected checkAllowed(address: string, isLocal: boolean, example: string): void {
-    if (this.hasJoinToken || isLocal) return
+    if (this.admission !== undefined || isLocal) return
     throw new SkeinError(
       'misconfigured',
       `${address} is not on this host. Without a join token, only loopback addresses like ${example} are allowed: give every node the same \`joinToken\``,
@@ -94,7 +93,7 @@ export abstract class SocketTransport {
   }
 
   protected begin(
-    open: (common: Omit<SocketParts, 'remote' | 'node'>) => SocketConnection<SocketParts>,
+    open: (common: Omit<SocketParts, 'remote' | 'publicKey'>) => SocketConnection<SocketParts>,
     opened: Opened,
   ): Connection {
     const ended = (): void => this.connections.delete(connection)

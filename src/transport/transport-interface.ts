@@ -14,8 +14,8 @@
  * The driver is responsible for interpreting messages, for keeping one connection per pair of nodes, for reconnecting,
  * and for telling a peer why it is rejected.
  */
-import { createHash } from 'node:crypto'
-import { toHex } from '../base/encoding/bytes.ts'
+import { createHash, createPublicKey, verify } from 'node:crypto'
+import { fromHex, toHex } from '../base/encoding/bytes.ts'
 import type { SkeinError } from '../base/errors.ts'
 
 export interface Connection {
@@ -31,13 +31,8 @@ export interface Connection {
   readonly waitingBytes: number
   /** Ends the connection. Earlier messages are still sent if possible, for a limited time. No handler is called afterwards. */
   close(): void
-  /**
-   * The peer's node id, as proven by the handshake. Undefined if there is no join token, because there is no handshake
-   * then.
-   */
-  readonly node: string | undefined
-  /** The join token that the peer proved in the handshake. It is set only if the connection is encrypted. */
-  readonly joinToken?: Uint8Array | undefined
+  /** The key that the peer has proven to own. Undefined without a join token, where peers prove nothing. */
+  readonly publicKey?: Uint8Array | undefined
 }
 
 /** Handlers are never called during `send` or `close`, nor after `closed`. */
@@ -103,7 +98,7 @@ export type ConnectionRejectionReason =
   | 'slow'
   /** The client's request was not a valid request for a Skein link, or came from a web page. */
   | 'request'
-  /** The peer does not know the join token, or its proof is invalid. */
+  /** The peer is not a member, or has not proven its key. */
   | 'proof'
   /** The peer disconnected too early. */
   | 'gone'
@@ -113,6 +108,35 @@ export interface Identity {
   readonly publicKey: Uint8Array
   /** Returns the ed25519 signature, 64 bytes. */
   sign(bytes: Uint8Array): Uint8Array
+  /** Returns the private key, for the TLS library. */
+  privateKeyPem(): string
+}
+
+/** The DER header before the 32 bytes of an ed25519 public key (RFC 8410). */
+export const publicKeyHeader: Uint8Array = fromHex('302a300506032b6570032100')
+
+export function isSignedBy(publicKey: Uint8Array, bytes: Uint8Array, signature: Uint8Array): boolean {
+  try {
+    const key = createPublicKey({ key: Buffer.concat([publicKeyHeader, publicKey]), format: 'der', type: 'spki' })
+    return verify(null, bytes, key, signature)
+  } catch {
+    return false
+  }
+}
+
+/**
+ * Yields each message for the peer, and is resumed with the peer's next one. Returns the reason why there must be no
+ * link, or undefined if both ends admit each other. It is synchronous, so that the link's first message cannot overtake
+ * it.
+ */
+export type AdmissionExchange = Generator<Uint8Array, string | undefined, Uint8Array>
+
+/** Decides who may link. A transport asks it once its secure channel has authenticated the peer's key. */
+export interface LinkAdmission {
+  /** The key that this node proves. */
+  readonly identity: Identity
+  exchange(peerKey: Uint8Array): AdmissionExchange
+  isMember(peerKey: Uint8Array): boolean
 }
 
 /** A node's id: the first 16 hexadecimal digits of the SHA-256 of its public key. */

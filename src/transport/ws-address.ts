@@ -1,17 +1,17 @@
-/** Addresses of WebSocket links, `ws://host:port` and `wss://host:port`. */
+/** Addresses of WebSocket links: `ws://host:port` for a node, and `wss://host/path` for an HTTPS proxy in front of one. */
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 
 export interface WsAddress {
   readonly text: string
-  readonly secure: boolean
+  readonly isProxied: boolean
   /** A name or an IP address, without brackets. */
   readonly host: string
   readonly port: number
 }
 
 /** Used if the address has no port. */
-const defaultPort = 7400
+const defaultPorts = { node: 7400, proxy: 443 }
 
 export function parseWsAddress(text: string): WsAddress {
   const fail = (reason: string): never => {
@@ -36,9 +36,10 @@ export function parseWsAddress(text: string): WsAddress {
   const host = url.hostname.startsWith('[') ? url.hostname.slice(1, -1) : url.hostname
   // URL drops the default port of a scheme, so read the port from the text.
   const written = /^wss?:\/\/(?:\[[^\]]*\]|[^/:]*):(\d+)/i.exec(text)?.[1]
-  return { text, secure: url.protocol === 'wss:', host, port: written === undefined ? defaultPort : Number(written) }
+  const isProxied = url.protocol === 'wss:'
+  return { text, isProxied, host, port: Number(written ?? defaultPorts[isProxied ? 'proxy' : 'node']) }
 }
 
-export function wsAddressText(secure: boolean, host: string, port: number): string {
-  return `${secure ? 'wss' : 'ws'}://${host.includes(':') ? `[${host}]` : host}:${port}`
+export function wsAddressText(host: string, port: number): string {
+  return `ws://${host.includes(':') ? `[${host}]` : host}:${port}`
 }

@@ -5,7 +5,6 @@
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
 import { webSocketFrame, minUncopiedLength } from '../base/encoding/websocket-frame.ts'
-import type { Seals } from './crypto.ts'
 import type { LinkTotals } from './keepalive.ts'
 import { SocketConnection, type SocketParts } from './socket-connection.ts'
 import type { ConnectionHandlers } from './transport-interface.ts'
@@ -13,7 +12,6 @@ import type { ConnectionHandlers } from './transport-interface.ts'
 interface WsParts extends SocketParts {
   readonly web: WebSocket
   readonly socket: Socket
-  readonly seals: Seals | undefined
   /** RFC 6455: the side that dialled masks its frames. */
   readonly isMasked: boolean
 }
@@ -23,21 +21,14 @@ const normalCloseCodes: ReadonlySet<number> = new Set([1000, 1001, 1005])
 
 export class WsConnection extends SocketConnection<WsParts> {
   #isCorked = false
-  /** The bytes that were encrypted with the current sending key. */
-  #sealedBytes = 0
 
   start(handlers: ConnectionHandlers): void {
-    const { web, socket, seals, limits } = this.parts
+    const { web, socket } = this.parts
     this.handlers = handlers
-    web.on('message', (data: Buffer, isBinary: boolean) => {
+    web.on('message', (bytes: Buffer, isBinary: boolean) => {
       this.keepalive.received()
       if (this.state !== 'open') return
       if (!isBinary) return this.fail('peer_protocol', 'the peer sent a text message')
-      const bytes = seals === undefined ? data : seals.open(data)
-      if (bytes === 'key-update') return
-      if (bytes === undefined) return this.fail('peer_protocol', 'a message from the peer failed authentication')
-      if (bytes.length > limits.messageBytes)
-        return this.fail('peer_protocol', `the peer sent a message of ${bytes.length} bytes`)
       // Pass a plain Uint8Array, because receivers call `slice` to copy bytes, and `Buffer.slice` returns a view
       // instead.
       handlers.message(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length))
@@ -61,24 +52,9 @@ export class WsConnection extends SocketConnection<WsParts> {
     return this.parts.socket.writableLength
   }
 
-  override check(nowMs: number, lateMs: number): void {
-    if (this.state === 'open' && nowMs - this.keyedMs >= this.parts.limits.keyUpdateMs) this.#updateKey()
-    super.check(nowMs, lateMs)
-  }
-
-  #updateKey(): void {
-    const { seals } = this.parts
-    if (seals === undefined) return
-    this.#write(seals.updateKey())
-    this.keyedMs = performance.now()
-    this.#sealedBytes = 0
-  }
-
   protected write(bytes: Uint8Array): void {
-    const { socket, seals, limits } = this.parts
-    if (this.#sealedBytes >= limits.keyUpdateBytes) this.#updateKey()
-    this.#sealedBytes += bytes.length
-    this.#write(seals === undefined ? bytes : seals.seal(bytes))
+    const { socket } = this.parts
+    this.#write(bytes)
     if (this.#isCorked) return
     this.#isCorked = true
     socket.cork()

@@ -2,27 +2,29 @@
  * The WebSocket transport (RFC 6455), built on the `ws` package: binary messages, no delay for small ones, and one
  * connection per pair of nodes. WebSocket compression is off, because wire/compression.ts compresses packets.
  *
- * Without a join token, only loopback addresses and peers of the same user are allowed. Connections that have not
- * completed the handshake are counted separately, are limited in number, duration and bytes, and get no explanation when they are rejected. Web
+ * With a join token, the WebSocket runs inside mutual TLS (node-tls.ts), and begins with the admission exchange. That
+ * TLS connection arrives directly, or through a tunnel (ws-tunnel.ts). Without a token, only loopback addresses and peers
+ * of the same user are allowed.
+ *
+ * Connections that have not been admitted are counted separately, and are limited in number, duration and bytes. Web
  * pages are always rejected: browsers send an Origin header, and nodes do not.
  */
-import { isLoopback } from '../base/loopback.ts'
-import type { IncomingMessage, Server } from 'node:http'
-import { connect, isIP, type Socket } from 'node:net'
+import type { IncomingMessage, Server as HttpServer } from 'node:http'
+import { connect, createServer, isIP, type Server, type Socket } from 'node:net'
 import { hostname } from 'node:os'
 import type { Duplex } from 'node:stream'
-import { connect as connectSecurely, type SecureContextOptions, type TLSSocket } from 'node:tls'
+import { connect as connectTls, createServer as createTlsServer, type TLSSocket } from 'node:tls'
 import { WebSocket, WebSocketServer } from 'ws'
 import { SkeinError, type ErrorCode } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { parseWsAddress, wsAddressText, type WsAddress } from './ws-address.ts'
-import { lookupAtRandom } from './dns.ts'
-import { sealBytes } from './crypto.ts'
+import { isLoopback } from '../base/loopback.ts'
+import { nodeTlsOptions, provenKeyOf, type NodeTlsOptions } from './node-tls.ts'
 import { isPeerOwnUser } from './socket-owner.ts'
 import { SocketTransport, type SocketOptions } from './socket-transport.ts'
-import type { Identity, Opened, ConnectionRejectionReason, Transport } from './transport-interface.ts'
+import type { AdmissionExchange, ConnectionRejectionReason, Opened, Transport } from './transport-interface.ts'
+import { parseWsAddress, wsAddressText, type WsAddress } from './ws-address.ts'
 import { WsConnection } from './ws-connection.ts'
-import { proveOverWs, type Established } from './ws-handshake.ts'
+import { tunnelOptions, tunnelProtocol, tunnelThrough } from './ws-tunnel.ts'
 
 export interface WsTransportOptions extends SocketOptions {
   /**
@@ -35,43 +37,14 @@ export interface WsTransportOptions extends SocketOptions {
    * replaces 0.0.0.0 and [::].
    */
   readonly advertise?: readonly string[]
-  /**
-   * With a join token, non-loopback addresses are allowed, and every connection begins with the authentication
-   * handshake.
-   */
-  readonly security?: WsSecurity
-  readonly tls?: WsTls
 }
 
-interface WsSecurity {
-  /**
-   * The join tokens, 32 bytes each. A peer is accepted if it proves that it knows any of them. If both ends share
-   * several keys, they use the first of those in the listener's list. The content of the array may be replaced
-   * at any time; new connections use the new keys.
-   */
-  readonly joinTokens: readonly Uint8Array[]
-  readonly identity: Identity
-}
+/** The WebSocket subprotocol, by which a node tells a peer from any other WebSocket server. */
+const linkProtocol = 'skein.1'
+/** The first byte of a TLS connection. */
+const tlsHandshakeRecord = 0x16
 
-/**
- * PEM-encoded values. Listening on `wss:` requires `cert` and `key`. They may be replaced at any time; new connections
- * use the new values.
- */
-export interface WsTls {
-  readonly cert?: string | undefined
-  readonly key?: string | undefined
-  /** The trusted certificate authorities. Defaults to those of the system. */
-  readonly ca?: string | undefined
-  /** Mutual TLS: peers that dial must have a trusted certificate, and this node presents `cert` when it dials. */
-  readonly clientCertificates?: boolean
-}
-
-/**
- * The WebSocket subprotocol names: `open` for nodes without a join token, and `proven` for nodes with one. Both ends
- * must use the same name, so a node does not mistake another WebSocket server for a peer. A mismatch also reveals at
- * once that only one side has a join token.
- */
-const subprotocols = { open: 'skein.1', proven: 'skein.1.proven' } as const
+type OnUpgrade = (request: IncomingMessage, head: Buffer) => void
 
 export function openWsTransport(options: WsTransportOptions = {}): Transport {
   return new WsTransport(options)
@@ -80,25 +53,23 @@ export function openWsTransport(options: WsTransportOptions = {}): Transport {
 class WsTransport extends SocketTransport implements Transport {
   readonly name = 'ws'
   readonly #options: WsTransportOptions
-  readonly #security: WsSecurity | undefined
-  readonly #subprotocol: string
+  readonly #tls: NodeTlsOptions | undefined
   readonly #servers = new Set<Server>()
   readonly #cancelDials = new Set<() => void>()
   readonly #upgrader: WebSocketServer
+  readonly #tunnelUpgrader = new WebSocketServer({ noServer: true, clientTracking: false, ...tunnelOptions })
 
   constructor(options: WsTransportOptions) {
-    const { security } = options
-    super(options, security?.joinTokens)
+    super(options)
     this.#options = options
-    if (this.hasJoinToken) this.#security = security
-    this.#subprotocol = this.hasJoinToken ? subprotocols.proven : subprotocols.open
+    this.#tls = options.admission && nodeTlsOptions(options.admission.identity)
     this.#upgrader = new WebSocketServer({ noServer: true, clientTracking: false, ...this.#webOptions })
   }
 
   get #webOptions() {
     return {
       perMessageDeflate: false,
-      maxPayload: this.limits.messageBytes + sealBytes,
+      maxPayload: this.limits.messageBytes,
       maxFragments: limits.linkMessageParts,
       closeTimeout: this.limits.closeMs,
       skipUTF8Validation: true,
@@ -133,31 +104,14 @@ class WsTransport extends SocketTransport implements Transport {
   }
 
   #bind(address: WsAddress, accept: Opened): Promise<string> {
-    const server = this.#server(address)
+    if (address.isProxied) {
+      const message = `cannot listen on ${address.text}: a wss: address is that of a proxy. Listen on ws:, and advertise the proxy`
+      throw new SkeinError('invalid_argument', message, { address: address.text })
+    }
+    const server = this.#tls === undefined ? this.#plainServer(accept) : this.#secureServer(accept)
     server.maxConnections = this.limits.inboundLinks + this.limits.unauthenticated
-    server.on('connection', (socket: Socket) => this.incoming.add(socket))
-    server.on('request', ({ socket }: IncomingMessage) =>
-      this.incoming.reject(socket, 'request', 'the client sent a plain HTTP request'),
-    )
-    server.on('clientError', (error: NodeJS.ErrnoException, socket: Duplex) => {
-      const isPlain = error.code === 'ERR_SSL_HTTP_REQUEST'
-      this.incoming.reject(
-        socket as Socket,
-        'request',
-        isPlain ? 'the peer dialled ws, but this node uses wss' : error.message,
-      )
-    })
-    server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
-      // If the client's certificate was invalid, the socket is already closed and its address is unknown. So report
-      // that rejection directly, without an address.
-      const authError = socket.authorizationError as unknown
-      if (typeof authError !== 'string') this.incoming.reject(socket, 'request', `TLS: ${error.message}`)
-      else this.reportRejection('in', '', 'proof', `TLS: a client has an invalid certificate: ${authError}`)
-    })
+    server.prependListener('connection', (socket: Socket) => this.incoming.add(socket))
     server.on('drop', () => this.reportRejection('in', '', 'full', 'the socket limit is reached'))
-    server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) =>
-      this.#upgrade(request, socket as Socket, head, accept),
-    )
     return new Promise((resolve, reject) => {
       server.once('error', (error) => reject(listenError(address, error)))
       server.listen({ host: address.host, port: address.port }, () => {
@@ -167,78 +121,87 @@ class WsTransport extends SocketTransport implements Transport {
         // A node that listens on all interfaces must advertise one address that peers can dial. By default, that is its
         // host name.
         const isAny = address.host === '0.0.0.0' || address.host === '::'
-        resolve(wsAddressText(address.secure, isAny ? hostname() : address.host, port))
+        resolve(wsAddressText(isAny ? hostname() : address.host, port))
       })
     })
   }
 
-  #server({ text, secure }: WsAddress): Server {
-    const { tls = {} } = this.#options
-    const { cert, key, clientCertificates = false } = tls
-    const maxHeaderSize = limits.unauthenticatedBytes
+  #plainServer(accept: Opened): Server {
+    return this.#httpServer(linkProtocol, (request, head) => this.#acceptLink(request, head, request.socket, accept))
+  }
+
+  /** Serves TLS, and plain HTTP from a proxy that opens a tunnel. The first byte tells them apart. */
+  #secureServer(accept: Opened): Server {
+    const tls = this.#tlsServer(accept)
+    const http = this.#httpServer(tunnelProtocol, (request, head) => this.#acceptTunnel(request, head, accept))
+    return createServer({ noDelay: true }, (socket) => {
+      socket.on('error', () => undefined)
+      socket.once('readable', () => {
+        const bytes = socket.read() as Buffer | null
+        if (bytes === null) return void socket.destroy()
+        socket.unshift(bytes)
+        const server = bytes[0] === tlsHandshakeRecord ? tls : http
+        server.emit('connection', socket)
+      })
+    })
+  }
+
+  /** Returns a server that does not listen. `tunnel` is the socket under its only connection, if that is a tunnel. */
+  #tlsServer(accept: Opened, tunnel?: Socket): Server {
+    const onUpgrade: OnUpgrade = (request, head) => this.#acceptLink(request, head, tunnel ?? request.socket, accept)
+    const http = this.#httpServer(linkProtocol, onUpgrade, tunnel)
+    return createTlsServer({ ...this.#tls, requestCert: true }, (socket) => http.emit('connection', socket)).on(
+      'tlsClientError',
+      (error, socket) => this.incoming.reject(tunnel ?? socket, 'request', `TLS: ${messageOf(error)}`),
+    )
+  }
+
+  /** Returns a server that rejects everything but a node's request for a WebSocket with this subprotocol. */
+  #httpServer(protocol: string, onUpgrade: OnUpgrade, tunnel?: Socket): HttpServer {
+    const reject = (socket: Socket, message: string): void => this.incoming.reject(tunnel ?? socket, 'request', message)
     // Load node:http on demand. A static import would also evaluate Node's WebSocket client, which takes 14 MB and 30
     // ms.
-    if (!secure) return process.getBuiltinModule('node:http').createServer({ maxHeaderSize })
-    if (cert === undefined || key === undefined) {
-      throw new SkeinError('invalid_argument', `listening on ${text} requires tls: { cert, key }`, { address: text })
-    }
-    try {
-      let current = secureContextOf(tls)
-      const server = process.getBuiltinModule('node:https').createServer({
-        ...current,
-        maxHeaderSize,
-        handshakeTimeout: this.limits.handshakeMs,
-        requestCert: clientCertificates,
-        rejectUnauthorized: clientCertificates,
-      })
-      server.prependListener('connection', () => {
-        if (tls.cert === current.cert && tls.ca === current.ca) return
-        current = secureContextOf(tls)
-        server.setSecureContext(current)
-      })
-      return server
-    } catch (error) {
-      throw new SkeinError('invalid_argument', `tls: ${messageOf(error as Error)}`, { address: text }, error)
-    }
-  }
-
-  #connect({ secure, host, port }: WsAddress): Socket {
-    if (!secure) return connect({ host, port, noDelay: true })
-    return connectSecurely({
-      host,
-      port,
-      servername: isIP(host) === 0 ? host : '',
-      lookup: lookupAtRandom,
-      ALPNProtocols: ['http/1.1'],
-      ...secureContextOf(this.#options.tls),
+    const server = process.getBuiltinModule('node:http').createServer({ maxHeaderSize: limits.unauthenticatedBytes })
+    server.on('request', ({ socket }) => reject(socket, 'the client sent a plain HTTP request'))
+    server.on('clientError', (error: Error & { rawPacket?: Buffer }, socket) => {
+      const isTls = this.#tls === undefined && error.rawPacket?.[0] === tlsHandshakeRecord
+      reject(socket as Socket, isTls ? 'the peer has a join token, but this node has none' : messageOf(error))
+    })
+    return server.on('upgrade', (request, _socket, head) => {
+      const { origin, 'sec-websocket-protocol': offered } = request.headers
+      if (origin !== undefined) reject(request.socket, 'the client is a web page')
+      else if (offered === protocol) onUpgrade(request, head)
+      else if (offered === linkProtocol) reject(request.socket, 'the peer has no join token, but this node has one')
+      else reject(request.socket, `the peer requested protocol ${JSON.stringify(offered)} instead of ${protocol}`)
     })
   }
 
-  #upgrade(request: IncomingMessage, socket: Socket, head: Buffer, accept: Opened): void {
-    const { origin, 'sec-websocket-protocol': offered } = request.headers
-    if (origin !== undefined) return this.incoming.reject(socket, 'request', 'the client is a web page')
-    if (offered !== this.#subprotocol) {
-      return this.incoming.reject(
-        socket,
-        'request',
-        offered === subprotocols.open
-          ? 'the peer has no join token, but this node has one'
-          : offered === subprotocols.proven
-            ? 'the peer has a join token, but this node has none'
-            : `the peer requested protocol ${JSON.stringify(offered)} instead of ${this.#subprotocol}`,
-      )
-    }
-    this.#upgrader.handleUpgrade(request, socket, head, (web) => {
-      const remote = remoteOf(socket)
-      // Until the peer has authenticated, any error closes the connection without an explanation.
-      const onError = (error: Error): void => this.incoming.reject(socket, 'request', error.message)
-      web.on('error', onError)
-      const established = (result: Established): void => {
-        web.off('error', onError)
-        if (this.isClosed || !this.incoming.admit(socket)) return web.terminate()
-        this.#start(web, socket, 'listener', remote, result, accept)
+  #acceptTunnel(request: IncomingMessage, head: Buffer, accept: Opened): void {
+    const { socket } = request
+    this.#tunnelUpgrader.handleUpgrade(request, socket, head, (web) => {
+      const limitBytes = (): void => {
+        if (socket.bytesRead <= 2 * limits.admissionBytes) return
+        socket.off('data', limitBytes)
+        this.incoming.reject(socket, 'request', tooManyBytes)
       }
-      this.#establish(web, socket, 'listener', established, (reason) => this.incoming.reject(socket, 'proof', reason))
+      socket.on('data', limitBytes)
+      this.#tlsServer(accept, socket).emit('connection', tunnelThrough(web))
+    })
+  }
+
+  /** `tcp` is the socket that the limits on incoming connections count. */
+  #acceptLink(request: IncomingMessage, head: Buffer, tcp: Socket, accept: Opened): void {
+    const { socket } = request
+    this.#upgrader.handleUpgrade(request, socket, head, (web) => {
+      const remote = remoteOf(tcp)
+      const onError = (error: Error): void => this.incoming.reject(tcp, 'request', error.message)
+      web.on('error', onError)
+      const admitted = (publicKey: Uint8Array | undefined): void => {
+        web.off('error', onError)
+        if (this.isClosed || !this.incoming.admit(tcp)) return web.terminate()
+        this.begin((parts) => new WsConnection({ ...parts, publicKey, web, socket, remote, isMasked: false }), accept)
+      }
+      this.#admit(web, socket, admitted, (reason) => this.incoming.reject(tcp, 'proof', reason))
     })
   }
 
@@ -258,22 +221,14 @@ class WsTransport extends SocketTransport implements Transport {
     reject: (error: SkeinError) => void,
   ): void {
     const { text } = address
-    let socket: Socket
-    try {
-      socket = this.#connect(address)
-    } catch (error) {
-      return reject(new SkeinError('invalid_argument', `tls: ${messageOf(error as Error)}`, { address: text }, error))
-    }
-    let reached: 'none' | 'socket' | 'peer' = 'none'
-    socket.once('connect', () => (reached = address.secure ? 'socket' : 'peer'))
-    socket.once('secureConnect', () => (reached = 'peer'))
-    const web = new WebSocket(text, this.#subprotocol, {
+    const { socket, hasAnswered } = this.#connect(address)
+    const web = new WebSocket(wsAddressText(address.host, address.port), linkProtocol, {
       ...this.#webOptions,
       followRedirects: false,
       createConnection: () => socket,
       // Use an all-zero WebSocket mask, which saves a pass over every message. Masks exist only to stop a web page from
       // crafting bytes that a proxy mistakes for an HTTP request. That cannot happen here, because no web page chooses
-      // these bytes, and with a join token they are encrypted.
+      // these bytes, and beyond loopback they are encrypted.
       generateMask: (mask) => mask.fill(0),
     })
     const failed = (code: ErrorCode, reason: ConnectionRejectionReason, message: string, cause?: unknown): void => {
@@ -300,67 +255,65 @@ class WsTransport extends SocketTransport implements Transport {
     }
     signal.addEventListener('abort', abort)
     this.#cancelDials.add(stop)
-    web.on('error', (error: NodeJS.ErrnoException) => {
-      if (reached === 'none') failed('peer_unreachable', 'gone', messageOf(error), error)
-      else if (reached === 'socket' && error.code !== 'ECONNRESET')
-        failed('peer_rejected', 'proof', messageOf(error), error)
-      else {
-        const key = `does it have ${this.#security === undefined ? 'a' : 'no'} join token?`
-        const others = address.secure ? key : `does it speak wss or libp2p, or ${key}`
-        const isHttp = error.message.endsWith(' 404')
-        const hint = isHttp
-          ? 'is it the HTTP address of a node? `skein status` on that node shows its peer address'
-          : others
-        failed('peer_rejected', 'gone', `the peer rejected the connection: ${messageOf(error)} (${hint})`, error)
-      }
+    web.on('error', (error) => {
+      if (!hasAnswered()) return failed('peer_unreachable', 'gone', messageOf(error), error)
+      const hint = error.message.endsWith(' 404')
+        ? 'is it the HTTP address of a node? `skein status` on that node shows its peer address'
+        : this.#tls === undefined
+          ? 'does it speak libp2p, or does it have a join token?'
+          : 'does it have no join token, or is this not its peer address?'
+      failed('peer_rejected', 'gone', `the peer rejected the connection: ${messageOf(error)} (${hint})`, error)
     })
-    web.on('close', () =>
-      failed(
-        'peer_rejected',
-        'gone',
-        'the peer closed the connection during setup (does it use a different join token?)',
-      ),
-    )
+    web.on('close', () => failed('peer_rejected', 'gone', 'the peer closed the connection during setup'))
     web.on('open', () => {
-      const established = (result: Established): void => {
+      const admitted = (publicKey: Uint8Array | undefined): void => {
         if (!settle()) return
         web.removeAllListeners('error')
         web.removeAllListeners('close')
-        this.#start(web, socket, 'dialler', text, result, opened)
+        this.begin(
+          (parts) => new WsConnection({ ...parts, publicKey, web, socket, remote: text, isMasked: true }),
+          opened,
+        )
         resolve()
       }
-      this.#establish(web, socket, 'dialler', established, (reason) => failed('peer_rejected', 'proof', reason))
+      this.#admit(web, socket, admitted, (reason) => failed('peer_rejected', 'proof', reason))
     })
   }
 
-  /** Authenticates the peer: by the handshake if there is a join token, and otherwise by the owner of its socket. */
-  #establish(
-    web: WebSocket,
-    socket: Socket,
-    role: 'dialler' | 'listener',
-    established: (result: Established) => void,
-    onRejected: (reason: string) => void,
-  ): void {
-    if (this.#security !== undefined) proveOverWs(web, socket, role, this.#security, established, onRejected)
-    else if (isPeerOwnUser(socket)) established({ node: undefined, seals: undefined })
-    else onRejected('the peer is not a process of this user: nodes of different users need a join token')
+  /** Returns the socket for a link, and a function that reports whether it has reached something at the address. */
+  #connect({ text, isProxied, host, port }: WsAddress): { readonly socket: Socket; hasAnswered: () => boolean } {
+    let hasAnswered = false
+    const onAnswer = (): void => void (hasAnswered = true)
+    let stream: Duplex
+    if (isProxied) {
+      const web = new WebSocket(text, tunnelProtocol, { ...tunnelOptions, followRedirects: false })
+      stream = tunnelThrough(web.once('open', onAnswer))
+    } else stream = connect({ host, port, noDelay: true }).once('connect', onAnswer)
+    const socket = this.#tls === undefined ? (stream as Socket) : connectTls({ ...this.#tls, socket: stream })
+    return { socket, hasAnswered: () => hasAnswered }
   }
 
-  #start(
+  /** Admits the peer by its key if there is a join token, and otherwise by the owner of its socket. */
+  #admit(
     web: WebSocket,
     socket: Socket,
-    role: 'dialler' | 'listener',
-    remote: string,
-    established: Established,
-    opened: Opened,
+    admitted: (publicKey: Uint8Array | undefined) => void,
+    refused: (reason: string) => void,
   ): void {
-    const isMasked = role === 'dialler'
-    this.begin((common) => new WsConnection({ ...common, ...established, web, socket, remote, isMasked }), opened)
+    if (this.admission === undefined) {
+      if (isPeerOwnUser(socket)) return admitted(undefined)
+      return refused('the peer is not a process of this user: nodes of different users need a join token')
+    }
+    const key = provenKeyOf(socket as TLSSocket)
+    if (key === undefined) return refused('the peer has no certificate with an Ed25519 key')
+    runExchange(web, socket, this.admission.exchange(key), (reason) =>
+      reason === undefined ? admitted(key) : refused(reason),
+    )
   }
 
   #parse(text: string): WsAddress {
     const address = parseWsAddress(text)
-    this.checkAllowed(address.text, isLoopback(address.host), '127.0.0.1')
+    this.checkAllowed(address.text, isLoopback(address.host) && !address.isProxied, 'ws://127.0.0.1')
     return address
   }
 
@@ -373,12 +326,33 @@ class WsTransport extends SocketTransport implements Transport {
   }
 }
 
-function secureContextOf({ cert, key, ca }: WsTls = {}): SecureContextOptions {
-  return {
-    minVersion: 'TLSv1.3',
-    ...(ca !== undefined && { ca }),
-    ...(cert !== undefined && key !== undefined && { cert, key }),
+const tooManyBytes = 'the peer sent too many bytes before it was admitted'
+
+/** Calls `done` with the result of the exchange, unless the WebSocket closes first. */
+function runExchange(
+  web: WebSocket,
+  socket: Socket,
+  exchange: AdmissionExchange,
+  done: (refusal: string | undefined) => void,
+): void {
+  const readBefore = socket.bytesRead
+  let isOver = false
+  const finish = (refusal: string | undefined): void => {
+    isOver = true
+    web.off('message', onMessage)
+    socket.off('data', limitBytes)
+    done(refusal)
   }
+  const advance = (step: ReturnType<AdmissionExchange['next']>): void =>
+    step.done === true ? finish(step.value) : web.send(step.value)
+  const onMessage = (bytes: Buffer): void => advance(exchange.next(bytes))
+  // Without this limit, the `ws` library would buffer up to the maximum size of a message.
+  const limitBytes = (): void => {
+    if (!isOver && socket.bytesRead - readBefore > limits.admissionBytes) finish(tooManyBytes)
+  }
+  web.on('message', onMessage)
+  socket.on('data', limitBytes)
+  advance(exchange.next())
 }
 
 function remoteOf({ remoteAddress = '', remotePort = 0 }: Socket): string {
@@ -389,7 +363,8 @@ function messageOf(error: Error): string {
   // If a host name resolves to several IP addresses, a failed connect throws an AggregateError without a message. Use
   // the message of its first inner error.
   const inner = error instanceof AggregateError ? (error.errors as readonly Error[])[0] : undefined
-  return (inner ?? error).message
+  // The message of an OpenSSL error names source files. Its `reason` does not.
+  return (error as { reason?: string }).reason ?? (inner ?? error).message
 }
 
 function listenError({ text }: WsAddress, error: NodeJS.ErrnoException): SkeinError {
