@@ -157,7 +157,7 @@ export type { Peers, PeerStatus, RemoveOptions } from './node/fleet/peer-status.
 export type { MemberState } from './wire/frame-types.ts'
 export type { Comparison } from './anti-entropy/outputs-and-limits.ts'
 export type { Connection, ConnectionHandlers, Transport, TransportEvent } from './transport/transport-interface.ts'
-export type { KeyStatus, RotateOptions } from './node/fleet/join-tokens.ts'
+export type { JoinTokenStatus, RotateOptions } from './node/fleet/join-tokens.ts'
 export { newJoinToken } from './node/security/join-token.ts'
 
 // Tasks, claims, and JSON Lines export

@@ -41,8 +41,10 @@ export const wireLimits = {
   rejectReasonBytes: 1024,
   /** Bytes of Merkle tree leaf hashes in one frame: 8 for each of 65,536 leaves. */
   leafSumBytes: 524_288,
-  /** Concurrent key rotations that are merged. With more, a node replaces them with one of its own. */
-  concurrentRotations: 4,
+  /** Rotations of the join token that a node keeps, including concurrent ones. */
+  rotations: 128,
+  /** Keys of members in one frame: a full packet at 140 bytes each, beside the rotations. */
+  memberKeys: 5_000,
   /** Presence updates in one frame. */
   framePresences: 1024,
 } as const

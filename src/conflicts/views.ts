@@ -58,7 +58,7 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
       const relay = typeof reportedBy === 'string' && reportedBy !== node ? `, as node ${reportedBy} reported` : ''
       return `deleted the space ${about}${origin}${relay}`
     }
-    case 'key-rotated':
+    case 'token-rotated':
       return `replaced the join token with ${about} on node ${valueText(fields['node'])}`
     case 'evicted':
       return `evicted ${about} on node ${valueText(fields['node'])}`

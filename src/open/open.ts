@@ -25,7 +25,8 @@ import type { NetworkConfig } from '../node/config.ts'
 import { matchesSpacePattern } from '../node/fleet/space-patterns.ts'
 import type { ArbiterSource } from '../tasks/driver/arbiter/verified-arbiter.ts'
 import { parseJoinToken } from '../node/security/join-token.ts'
-import { Keyring } from '../node/security/keyring.ts'
+import { Admission } from '../node/security/admission.ts'
+import { hasJoinedBefore } from '../node/fleet/first-catch-up.ts'
 import { ephemeralIdentity, openIdentity } from '../node/security/identity.ts'
 import { checkName } from '../crdt/handles/write-settings.ts'
 import { libp2pInstallCommand } from './libp2p-install-command.ts'
@@ -41,7 +42,6 @@ import type { Libp2pNode, Libp2pTransportOptions } from '../transport/libp2p-opt
 import { isMultiaddress, multiaddressText, parseMultiaddress } from '../transport/multiaddress.ts'
 import { isDnsAddress, type Identity, type Transport, type TransportEvent } from '../transport/transport-interface.ts'
 import type { Arbiter } from '../tasks/driver/arbiter/arbiter-interface.ts'
-import type { WsTls } from '../transport/ws.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 
 export interface OpenOptions {
@@ -101,12 +101,10 @@ export interface OpenOptions {
   /** @internal The name of the fleet. Tests use it to make a peer reject a node. */
   readonly fleet?: string
   /**
-   * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. After
-   * `node.keys.rotate()`, the key in `dir` takes precedence over the one that it replaced.
+   * The secret with which a node joins its fleet, from `newJoinToken`. Without one, a node connects only to nodes on this
+   * host. A node that has joined stays a member when the token is replaced, if it has a `dir`.
    */
   readonly joinToken?: string | undefined
-  /** Certificates for `wss:` addresses, as PEM. */
-  readonly tls?: WsTls
   /**
    * The protocol to use if no address determines it. Addresses that start with a slash always use libp2p, and others
    * `ws`.
@@ -195,7 +193,6 @@ export const openOptionsSchema = object({
   'joinTimeoutMs?': amount,
   'fleet?': string,
   'joinToken?': string,
-  'tls?': anything,
   'transport?': oneOf(['ws', 'libp2p']),
   'libp2p?': object({ 'node?': anything, 'relay?': boolean, 'discover?': boolean }),
   'name?': string,
@@ -272,8 +269,8 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   if (memory && durability !== 'memory')
     throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
   const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024, ...options.log }
-  const keyring = options.joinToken === undefined ? undefined : new Keyring(parseJoinToken(options.joinToken))
-  const networking = networkingOf(options, keyring)
+  const joinToken = options.joinToken === undefined ? undefined : parseJoinToken(options.joinToken)
+  const networking = networkingOf(options)
   const { arbiterSessionMs: sessionMs } = options
   const arbiter = await arbiterOf(options)
   const plugins = checkPlugins(options.plugins ?? [])
@@ -285,7 +282,8 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     // Opening the store has locked the directory and confirmed that it holds a Skein store, so it is now safe to create
     // an identity key there.
     const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, readNodeId(store))
-    if (dir !== undefined) await keyring?.load(dir)
+    const admission = joinToken && new Admission(joinToken, identity, dir)
+    await admission?.load(hasJoinedBefore(store))
     const isDetached = isRestored(store) && listOf('join', options.join).length === 0
     const discovery: DiscoveryHooks = {
       // The transports start before the node does, so a discovery may have to wait for it.
@@ -301,6 +299,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       isolateObserver(typeof options.observer === 'function' ? options.observer(id) : options.observer)
     const network = await networking?.({
       identity,
+      admission,
       discovery: isDetached ? undefined : discovery,
       onEvent: observer?.transportEvent?.bind(observer),
     })
@@ -436,21 +435,13 @@ type DiscoveryHooks = Omit<NonNullable<Libp2pTransportOptions['discover']>, 'nam
 /**
  * Returns a function that opens the network once the node's identity is known. Undefined for a node without a network.
  */
-function networkingOf(
-  options: OpenOptions,
-  keyring: Keyring | undefined,
-): ((owner: TransportOwner) => Promise<NetworkConfig>) | undefined {
-  const joinTokens = keyring?.linkKeys ?? []
+function networkingOf(options: OpenOptions): ((owner: TransportOwner) => Promise<NetworkConfig>) | undefined {
   // Custom transports define their own address syntax.
   const join = listOf('join', options.join).map((at) =>
-    options.transports === undefined && isPlain(at)
-      ? plainAddress(at, options.transport, options.tls !== undefined)
-      : at,
+    options.transports === undefined && isPlain(at) ? plainAddress(at, options.transport) : at,
   )
   const addresses = (name: 'listen' | 'advertise', fallback?: string): readonly string[] =>
-    listOf(name, options[name] ?? fallback).map((at) =>
-      isPlain(at) ? plainAddress(at, options.transport, options.tls?.cert !== undefined) : at,
-    )
+    listOf(name, options[name] ?? fallback).map((at) => (isPlain(at) ? plainAddress(at, options.transport) : at))
   const advertise = addresses('advertise')
   const { fleet = 'default', zone = '', spaces = 'all', transports, transport = 'ws' } = options
   const isMounted = options.libp2p?.node !== undefined
@@ -463,9 +454,8 @@ function networkingOf(
   }
   const dialsWs = join.some((address) => kindOf(address, transport) === 'ws')
   // If `listen` is not set and there is no join token, listen on a loopback address by default. Two nodes that only dial
-  // could never connect to each other, and a fleet without a key is confined to one host anyway. This default does not
-  // apply if TLS is configured, because the node may not want to accept plaintext connections.
-  const isLocal = joinTokens.length === 0 && options.tls === undefined && dialsWs
+  // could never connect to each other, and a fleet without a token is confined to one host anyway.
+  const isLocal = options.joinToken === undefined && dialsWs
   const listen = addresses('listen', isLocal ? 'ws://127.0.0.1:0' : undefined)
   for (const [name, text] of Object.entries({ fleet, zone })) {
     if (!text.isWellFormed()) throw invalid(`${name} must not contain a lone surrogate`)
@@ -488,13 +478,13 @@ function networkingOf(
     countNodesAt: async (address: string) => (await import('../transport/dns.ts')).countNodesAt(address),
     isDiskless: options.dir === undefined,
     hasUniqueName: options.uniqueName === true,
-    // Custom transports do not use the node's keys.
-    keyring: transports === undefined ? keyring : undefined,
   }
   return async (owner) => ({
     ...base,
     join,
-    transports: transports ?? (await openTransports({ listen, join, advertise, joinTokens, ...owner }, options)),
+    // Custom transports do not use the node's keys.
+    admission: transports === undefined ? owner.admission : undefined,
+    transports: transports ?? (await openTransports({ listen, join, advertise, ...owner }, options)),
   })
 }
 
@@ -526,16 +516,17 @@ function isPlain(address: string): boolean {
   return /^(?:\[[^\]]+\]|[^/:[\]]+):\d{1,5}$/.test(address)
 }
 
-function plainAddress(address: string, transport: TransportKind | undefined, usesTls: boolean): string {
+function plainAddress(address: string, transport: TransportKind | undefined): string {
   const at = address.lastIndexOf(':')
   const host = address.slice(0, at).replace(/^\[|\]$/g, '')
   if (transport === 'libp2p') return multiaddressText(host, Number(address.slice(at + 1)))
-  return `${usesTls ? 'wss' : 'ws'}://${address}`
+  return `ws://${address}`
 }
 
 /** What a transport needs of the node that it serves. */
 interface TransportOwner {
   readonly identity: Identity
+  readonly admission: Admission | undefined
   /** Undefined if the node must not look for members. */
   readonly discovery: DiscoveryHooks | undefined
   readonly onEvent: ((event: TransportEvent) => void) | undefined
@@ -545,7 +536,6 @@ interface TransportSetup extends TransportOwner {
   readonly listen: readonly string[]
   readonly join: readonly string[]
   readonly advertise: readonly string[]
-  readonly joinTokens: readonly Uint8Array[]
 }
 
 type TransportKind = NonNullable<OpenOptions['transport']>
@@ -578,31 +568,26 @@ async function openTransports(
     }
     const base =
       kind === 'ws'
-        ? await openWs({ ...more, join, ...addresses }, options)
+        ? await openWs({ ...more, join, ...addresses })
         : await openLibp2p({ ...more, join, ...addresses }, options)
-    const scheme = kind === 'ws' && options.tls !== undefined ? 'wss' : kind
     const wrapped = plugins.reduce((inner, plugin) => plugin.wrapTransport?.(inner) ?? inner, base)
-    opened.push(kind === defaultKind ? withDnsAddresses(wrapped, scheme) : wrapped)
+    opened.push(kind === defaultKind ? withDnsAddresses(wrapped, kind) : wrapped)
   }
   return opened
 }
 
-async function openWs(
-  { listen, advertise, joinTokens, identity, onEvent }: TransportSetup,
-  { tls }: OpenOptions,
-): Promise<Transport> {
+async function openWs({ listen, advertise, admission, onEvent }: TransportSetup): Promise<Transport> {
   const { openWsTransport } = await import('../transport/ws.ts')
   return openWsTransport({
     listen,
     ...(advertise.length > 0 && { advertise }),
-    ...(joinTokens.length > 0 && { security: { joinTokens, identity } }),
-    ...(tls && { tls }),
+    admission,
     ...(onEvent && { onEvent }),
   })
 }
 
 async function openLibp2p(
-  { listen, join, advertise, joinTokens, identity, discovery, onEvent }: TransportSetup,
+  { listen, join, advertise, admission, identity, discovery, onEvent }: TransportSetup,
   { plugins = [], libp2p = {}, fleet = 'default' }: OpenOptions,
 ): Promise<Transport> {
   const plugin = plugins.find((candidate) => candidate.openLibp2p !== undefined)
@@ -618,7 +603,7 @@ async function openLibp2p(
     listen,
     join: join.filter(isMultiaddress),
     ...(advertise.length > 0 && { advertise }),
-    joinTokens,
+    admission,
     identity,
     relay,
     ...(discover && discovery && { discover: { name: `_skein-${fleetIdOf(fleet)}._udp.local`, ...discovery } }),

@@ -8,7 +8,7 @@
  * | lock/ | an empty LevelDB, opened only for its lock; see level.ts |
  * | db/ | the database |
  * | redo | the redo log: what was committed since the database's last batch; see redo-log.ts |
- * | identity.key, join-tokens, tokens.json, operator.token | the node's keys and access tokens, not owned by the store; see docs/internals/storage.md |
+ * | identity.key, member-keys, tokens.json, operator.token | the node's keys and access tokens, not owned by the store; see docs/internals/storage.md |
  * | agents/ | the agent processes on this host, not owned by the store |
  * | probe, format.new, identity.key.new | left by a crash; removed |
  */
@@ -36,7 +36,7 @@ export const names = {
   probe: 'probe',
   identity: 'identity.key',
   identityNew: 'identity.key.new',
-  joinTokens: 'join-tokens',
+  memberKeys: 'member-keys',
   tokens: 'tokens.json',
   operatorToken: 'operator.token',
   /** The subdirectory for the agent processes on this host. Processes that were started without a node also use it. */
@@ -48,10 +48,10 @@ export const names = {
 const ownNames: ReadonlySet<string> = new Set(Object.values(names))
 /**
  * The files that hold access tokens. They may exist before the node's first start. When a corrupt data directory is
- * quarantined, they are copied to the new directory, so that clients keep their access. The rotated join tokens are
- * copied too, because the configured key may be stale.
+ * quarantined, they are copied to the new directory, so that clients keep their access. The keys of the members are
+ * copied too, so that the node does not trust a join token that has been replaced.
  */
-const accessFiles: readonly string[] = [names.joinTokens, names.tokens, names.operatorToken]
+const accessFiles: readonly string[] = [names.memberKeys, names.tokens, names.operatorToken]
 /**
  * The file names that may exist in a directory that is not yet a Skein store, that is, has no `format` file. Some of
  * these files are left by a crash while the store is being created.

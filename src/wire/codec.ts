@@ -15,7 +15,7 @@ import { bounded, type FrameCodec, type FrameCodecs } from './frame-fields.ts'
 import type { Frame } from './frame-types.ts'
 import { memberFrames, protocolVersion } from './hello-and-membership-frames.ts'
 import { channelFrames } from './channels.ts'
-import { joinTokenFrames } from './join-token-frames.ts'
+import { memberKeyFrames } from './member-key-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 import { writerNameFrames } from './writer-name-frames.ts'
@@ -43,7 +43,7 @@ export { protocolVersion }
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
-  ...joinTokenFrames,
+  ...memberKeyFrames,
   ...deltaFrames,
   ...syncFrames,
   ...presenceFrames,

@@ -138,37 +138,43 @@ export interface Retired {
   readonly uniqueName: string
 }
 
-/** The state of join token rotation. See node/security/key-rotation.ts. */
-export interface JoinTokensFrame {
-  readonly kind: 'join-tokens'
-  /** The rotations that no other has superseded. There are several only if they were concurrent. */
+/** An Ed25519 public key, as 64 hexadecimal digits. It identifies a node or a join token. */
+export type PublicKey = string
+
+/** Who belongs to the fleet. See node/security/member-keys.ts. It contains no secret. */
+export interface MemberKeysFrame {
+  readonly kind: 'member-keys'
+  /** The sender's current join tokens. There are several only after concurrent rotations. */
+  readonly tokens: readonly PublicKey[]
   readonly rotations: readonly Rotation[]
-  /** The keys that the rotations have superseded, the newest first. */
-  readonly previous: readonly PreviousKey[]
-  /** The members that have stored exactly these rotations. */
-  readonly confirmed: readonly NodeId[]
+  readonly members: readonly MemberKey[]
 }
 
-export interface PreviousKey {
-  readonly key: Uint8Array
-  /** 0 for a key from the configuration. Each rotation adds 1. */
-  readonly generation: number
+/** The signature of a join token over the key of a node. */
+export interface Voucher {
+  readonly token: PublicKey
+  readonly key: PublicKey
+  readonly signature: Uint8Array
 }
 
-export interface Rotation extends PreviousKey {
-  /** The initiator. */
-  readonly node: NodeId
-  readonly agent: string
-  /** The only nodes that may receive the key. */
-  readonly members: readonly RotationMember[]
-  readonly evicted: readonly NodeId[]
-}
-
-export interface RotationMember {
-  readonly node: NodeId
-  /** To receive the new key, the member must prove a key of at least this generation. */
-  readonly minGeneration: number
+export interface MemberKey extends Voucher {
   readonly isDiskless: boolean
+  /** Whether the member has stored the rotation that introduced `token`. */
+  readonly isConfirmed: boolean
+}
+
+/** The replacement of the join token. */
+export interface Rotation {
+  readonly token: PublicKey
+  /** One more than that of the newest rotation that the author knew. */
+  readonly generation: number
+  readonly replaces: readonly PublicKey[]
+  readonly evicted: readonly NodeId[]
+  readonly agent: string
+  /** Shows that the author was a member. */
+  readonly author: Voucher
+  /** The author's signature over the other fields. */
+  readonly signature: Uint8Array
 }
 
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
@@ -579,7 +585,7 @@ export type Frame =
   | Nack
   | Members
   | Retired
-  | JoinTokensFrame
+  | MemberKeysFrame
   | Deltas
   | IHave
   | Pull

@@ -474,7 +474,7 @@ export class Host implements NetworkHost {
       case 'event':
         context.event(this, output.event)
         return output.event.kind === 'conflict-work' ? this.#conflictWork(run, output.event.event) : undefined
-      case 'join-tokens':
+      case 'member-keys':
         // Simulated links are not encrypted, so there is no key to rotate.
         return
       case 'fault':

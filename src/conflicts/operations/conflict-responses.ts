@@ -9,7 +9,7 @@ const auditFields = {
   what: {
     ...string,
     description:
-      'The kind of event. For conflicts: `opened` and `ended` (without a decision; neither is logged at severity `low`), `closed` (a decision), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`. For budgets: `reclaimed`. For the fleet: `space-deleted`, `key-rotated`, `evicted`.',
+      'The kind of event. For conflicts: `opened` and `ended` (without a decision; neither is logged at severity `low`), `closed` (a decision), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`. For budgets: `reclaimed`. For the fleet: `space-deleted`, `token-rotated`, `evicted`.',
   },
   space: string,
   id: { ...string, description: 'The id of the conflict or task, or the kind and id of the resource.' },

@@ -4,8 +4,13 @@ import { SkeinError } from '../../base/errors.ts'
 import type { Row } from '../../base/row-interfaces.ts'
 import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
-import type { Connection, ConnectionHandlers, Transport } from '../../transport/transport-interface.ts'
-import type { JoinTokensFrame, NodeId } from '../../wire/frame-types.ts'
+import {
+  nodeIdOf,
+  type Connection,
+  type ConnectionHandlers,
+  type Transport,
+} from '../../transport/transport-interface.ts'
+import type { MemberKeysFrame, NodeId } from '../../wire/frame-types.ts'
 import { Inbox } from './inbox.ts'
 import { isProbePacket, type LinkId, type LinkOutput, type Peer } from '../machine/links.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -45,7 +50,7 @@ export interface DriverObserver {
 
 interface DriverHost extends Pick<NodeCore, 'machine' | 'store' | 'now'> {
   readonly observer: DriverObserver
-  readonly keys: { linked(peer: Peer): void; receive(peer: Peer, frame: JoinTokensFrame): void }
+  readonly keys: { linked(peer: Peer): void; receive(peer: Peer, frame: MemberKeysFrame): void }
   /** Returns 16 random hexadecimal digits. */
   randomId(): string
   /** Starts a commit if none is in progress. */
@@ -205,7 +210,7 @@ export class Driver {
         const epoch = this.#node.randomId()
         return queueMicrotask(() => this.feed({ kind: 'epoch', epoch }))
       }
-      case 'join-tokens':
+      case 'member-keys':
         return this.#node.keys.receive(output.peer, output.frame)
       case 'event':
         if (output.event.kind === 'peer' && output.event.state === 'up') this.#linked(output.event.node)
@@ -234,8 +239,9 @@ export class Driver {
 
   #opened(link: LinkId, connection: Connection, outgoing: boolean): ConnectionHandlers {
     this.#connections.set(link, connection)
-    const { node, joinToken } = connection
-    this.feed({ kind: 'opened', link, outgoing, node: node as NodeId | undefined, joinToken })
+    const { publicKey } = connection
+    const node = publicKey && (nodeIdOf(publicKey) as NodeId)
+    this.feed({ kind: 'opened', link, outgoing, node, publicKey })
     const isOpen = (): boolean => this.#connections.get(link) === connection
     let hasHandledHello = false
     const handle = (bytes: Uint8Array): void => {
@@ -288,7 +294,7 @@ export class Driver {
             : new SkeinError('peer_unreachable', `connecting to ${address} failed`, { address }, error)
         this.lastConnectError = failure
         this.#linkFailed(address, failure)
-        this.feed({ kind: 'closed', link, reason: failure.message })
+        this.feed({ kind: 'closed', link, reason: failure.message, isRefused: failure.code === 'peer_rejected' })
       })
       .finally(() => {
         if (this.#dialling.get(link) === dialling) this.#dialling.delete(link)

@@ -1,65 +1,54 @@
 /**
- * Rotates the join token and evicts members. This file connects the rules of security/key-rotation.ts to the node's
- * links, its disk and its audit log.
+ * Rotates the join token and evicts members. This file connects security/admission.ts to the node's links and its audit
+ * log.
  */
-import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { checkOptions } from '../../base/check-options.ts'
-import { equalBytes } from '../../base/encoding/bytes.ts'
+import { toHex } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
+import { integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { isActive } from '../../gossip/member-table.ts'
-import type { NodeId, Rotation } from '../../wire/frame-types.ts'
+import type { MemberKey, MemberKeysFrame, NodeId, PublicKey, Rotation } from '../../wire/frame-types.ts'
 import type { Driver } from '../driver/driver.ts'
-import type { Peer } from '../machine/links.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
-import { joinTokenName, joinTokenText, parseJoinToken } from '../security/join-token.ts'
-import {
-  currentGeneration,
-  currentKey,
-  evictedBy,
-  firstRotation,
-  hasRotation,
-  hasSameRotations,
-  membersOf,
-  mergeStates,
-  needsFreshKey,
-  nextRotation,
-  type RotationState,
-  type RotationRequest,
-} from '../security/key-rotation.ts'
-import type { Keyring } from '../security/keyring.ts'
-import { secretBytes } from '../security/secret-encoding.ts'
+import type { Peer } from '../machine/links.ts'
+import type { Admission } from '../security/admission.ts'
+import { isMetricsToken, joinTokenName, newJoinToken, parseJoinToken } from '../security/join-token.ts'
+import { nodeOfKey } from '../security/member-keys.ts'
 import type { Peers } from './peer-status.ts'
-import { wireLimits } from '../../base/wire-limits.ts'
 
 const namedNodes = listOf(object({ node: string, name: string }))
 
-export const keyStatus = object({
-  key: { ...string, description: 'The fingerprint of the join token. It does not reveal the key.' },
+export const joinTokenStatus = object({
+  tokens: {
+    ...listOf(string),
+    description:
+      'The fingerprint of the join token. After concurrent rotations, there is one for each, and all are valid.',
+  },
   generation: { ...integer, description: 'The number of rotations that this node knows of.' },
-  confirmed: { ...namedNodes, description: 'The members that have stored the key of the last rotation.' },
+  confirmed: { ...namedNodes, description: 'The members that have stored the last rotation.' },
   pending: {
     ...namedNodes,
-    description: 'The members that have not. Each gets the key when it reaches a member that has confirmed.',
+    description: 'The members that have not. Each learns of it when it reaches a member that has.',
   },
   departed: {
     ...namedNodes,
-    description: 'The nodes that left or disappeared without confirming. They may have the key, or still get it.',
+    description: 'The members that have closed or were retired within the last minute. Their keys are still valid.',
   },
   evicted: { ...namedNodes, description: 'The nodes that the last rotation evicted.' },
-  isConfiguredKeyStale: {
-    ...boolean,
-    description: 'The node was started with an earlier key, with which no new node can join.',
-  },
+  configured: oneOf(
+    ['current', 'replaced', 'foreign'],
+    'The token that the node was started with. A `foreign` one has never been the token of this fleet, and has no effect.',
+  ),
 })
-export interface KeyStatus extends ValueOf<typeof keyStatus> {}
+export interface JoinTokenStatus extends ValueOf<typeof joinTokenStatus> {}
 
 export interface RotateOptions {
-  /** The new key, from `newJoinToken`. By default the node creates one. */
-  readonly key?: string
+  /** The new token, from `newJoinToken`. By default the node creates one, which `export` returns. */
+  readonly token?: string
   /** The agent that the audit log names. */
   readonly agent?: string
   /** How long to wait for the live members to confirm. The default is 10 s. The rotation continues afterwards. */
@@ -69,8 +58,8 @@ export interface RotateOptions {
 }
 
 export interface JoinTokensConfig {
-  /** Undefined if the node's links do not use a join token. */
-  readonly keyring?: Keyring | undefined
+  /** Undefined if the node has no join token. */
+  readonly admission?: Admission | undefined
 }
 
 interface JoinTokensHost extends Pick<
@@ -78,61 +67,87 @@ interface JoinTokensHost extends Pick<
   'id' | 'settings' | 'replica' | 'machine' | 'isOpen' | 'now' | 'checkReadable' | 'requestCommit'
 > {
   readonly driver: Pick<Driver, 'feed'>
-  readonly peers: Pick<Peers, 'members' | 'names' | 'nameOf' | 'identify'>
+  readonly peers: Pick<Peers, 'names' | 'nameOf' | 'identify'>
+  /** Called when this node learns of its own eviction. */
+  evicted(): void
 }
 
 const defaultTimeoutMs = 10_000
 const pollIntervalMs = 20
-/** Confirmations that arrive within this time are stored and forwarded together. Untuned. */
+/** The keys and confirmations that arrive within this time are stored and forwarded together. Untuned. */
 const gatherMs = 100
-/** How often a node tries again to store a key that its disk has rejected. Untuned. */
+/** How often a node tries again to store a state that its disk has rejected. Untuned. */
 const retrySaveMs = 5_000
-
-const replacedReason =
-  'the join token has been replaced. To readmit the node, configure the key that `skein join-token export` writes on a member'
+/** The key of a departed member is kept for this long, because a key may arrive before the news of its member. */
+const departedKeyMs = 60_000
 
 export class JoinTokens {
+  /** @internal Why this node is not a member, if it is not. */
+  exclusion: Admission['exclusion']
   readonly #node: JoinTokensHost
   readonly #config: JoinTokensConfig
+  /** Since when each key has belonged to a departed member. */
+  #departedMs = new Map<PublicKey, number>()
+  #unsent: MemberKey[] = []
+  #isUnsaved = false
   #flushTimer: NodeJS.Timeout | undefined
 
   /** @internal */
   constructor(node: JoinTokensHost, config: JoinTokensConfig) {
     this.#node = node
     this.#config = config
+    this.exclusion = config.admission?.exclusion
+  }
+
+  /** @internal */
+  start(): void {
+    const { admission } = this.#config
+    if (admission === undefined) return
+    admission.onChange = () => this.#changed(admission)
+    this.#changed(admission)
   }
 
   /** Reports which members have confirmed the last rotation. Throws `misconfigured` without a join token. */
-  status(): KeyStatus {
-    const { current, configured, members, state } = this.#keyring
+  status(): JoinTokenStatus {
+    const { keys, configuredState } = this.#admission
     const { peers, machine } = this.#node
     const names = new Map([...machine.retired.all.map(({ node, name }) => [node, name] as const), ...peers.names()])
-    const named = (nodes: readonly NodeId[]): KeyStatus['confirmed'] =>
-      nodes.toSorted().map((node) => ({ node, name: peers.nameOf(node, names) || node }))
-    const confirmed = state?.confirmed ?? []
+    const named = (nodes: readonly NodeId[]): JoinTokenStatus['confirmed'] =>
+      [...new Set(nodes)].sort().map((node) => ({ node, name: peers.nameOf(node, names) || node }))
     const pending = this.#pending
-    const reported = new Set([...confirmed, ...pending])
+    const members = this.#present.map(({ key }) => nodeOfKey(key))
+    const { tokens, rotations, generation } = keys
     return {
-      key: joinTokenName(current),
-      generation: state === undefined ? 0 : currentGeneration(state),
-      confirmed: named(confirmed),
+      tokens: tokens.map(joinTokenName).sort(),
+      generation,
+      confirmed: named(members.filter((node) => !pending.includes(node))),
       pending: named(pending),
-      departed: named([...members.keys()].filter((node) => !reported.has(node))),
-      evicted: named(state === undefined ? [] : evictedBy(state)),
-      isConfiguredKeyStale: !equalBytes(configured, current),
+      departed: named(keys.members.filter((member) => this.#hasDeparted(member)).map(({ key }) => nodeOfKey(key))),
+      evicted: named(rotations.flatMap(({ token, evicted }) => (tokens.includes(token) ? evicted : []))),
+      configured: configuredState,
     }
   }
 
-  /** Returns the current key, which is the value of `joinToken` for a new node. */
+  /**
+   * Returns the current token, which a new node needs. A node has it only if it was started with it, or has made the last
+   * rotation. Otherwise throws `not_found`.
+   */
   export(): string {
-    return joinTokenText(this.#keyring.current)
+    const { currentToken, keys } = this.#admission
+    if (currentToken !== undefined) return currentToken.text
+    const authors = keys.rotations.filter(({ token }) => keys.tokens.includes(token)).map(({ author }) => author.key)
+    const names = authors.map((key) => this.#node.peers.nameOf(nodeOfKey(key))).join(' or ')
+    throw new SkeinError(
+      'not_found',
+      `only node ${names} has the current join token: export it there, or rotate it here`,
+    )
   }
 
   /**
-   * Replaces the join token on all members, without closing their links. Resolves once the live members have confirmed,
-   * or the timeout has passed. A member that is offline gets the key when it returns.
+   * Replaces the join token, without closing a link between members. Resolves once the live members have confirmed, or
+   * the timeout has passed. A member that is offline learns of it when it returns.
    */
-  async rotate(options: RotateOptions = {}): Promise<KeyStatus> {
+  async rotate(options: RotateOptions = {}): Promise<JoinTokenStatus> {
     return this.evict([], options)
   }
 
@@ -141,26 +156,38 @@ export class JoinTokens {
     members: readonly string[],
     options: RotateOptions,
     check?: (nodes: readonly NodeId[]) => void,
-  ): Promise<KeyStatus> {
+  ): Promise<JoinTokenStatus> {
     const {
-      key,
+      token: text = newJoinToken(),
       agent = this.#node.settings.agent,
       timeoutMs = defaultTimeoutMs,
       signal,
-    } = checkOptions(options, ['key', 'agent', 'timeoutMs', 'signal'])
+    } = checkOptions(options, ['token', 'agent', 'timeoutMs', 'signal'])
     checkName(agent, 'agent name', limits.agentBytes)
     if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
     signal?.throwIfAborted()
-    const keyring = this.#keyring
-    const listed = [...keyring.members.keys()]
+    const admission = this.#admission
+    const { keys, configured, configuredState } = admission
+    if (this.exclusion !== undefined) throw new SkeinError('forbidden', this.exclusion.reason)
+    const listed = keys.members.map(({ key }) => nodeOfKey(key))
     const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
     check?.(evicted)
-    const request = { key: this.#newKey(key), node: this.#self, agent, evicted, members: this.#recipients(evicted) }
-    const { state, configured } = keyring
-    const next = state === undefined ? firstRotation(configured, request) : nextRotation(state, request)
-    // Fail before anything has changed if the disk rejects the key.
-    keyring.save(next)
-    this.#switchTo(next)
+    if (keys.isFull || evicted.length > wireLimits.retiredMembers) {
+      const message = `a rotation covers at most ${wireLimits.memberKeys} members and ${wireLimits.retiredMembers} evictions`
+      throw new SkeinError('too_large', message)
+    }
+    const token = parseJoinToken(text)
+    if (keys.knows(token.publicKey) || (token.publicKey === configured.publicKey && configuredState !== 'foreign')) {
+      const message = `the fleet has already used the token ${joinTokenName(token.publicKey)}: create a new one`
+      throw new SkeinError('invalid_argument', message)
+    }
+    const kept = new Map(this.#present.map((member) => [member.key, member]))
+    admission.rotate({
+      token,
+      agent,
+      evicted,
+      kept: [...kept.values()].filter(({ key }) => !evicted.includes(nodeOfKey(key))),
+    })
     const isLive = (node: NodeId): boolean => {
       const member = this.#node.machine.membership.member(node)
       return member !== undefined && isActive(member)
@@ -173,167 +200,145 @@ export class JoinTokens {
     return this.status()
   }
 
-  /** @internal The current join token, if there is one. */
-  get current(): Uint8Array | undefined {
-    return this.#config.keyring?.current
+  /** @internal Whether the node was started with a token that its fleet has never had. */
+  get isConfiguredForeign(): boolean {
+    return this.#config.admission?.configuredState === 'foreign'
   }
 
-  get #self(): NodeId {
-    return this.#node.id as NodeId
+  /** @internal */
+  isMetricsToken(text: string): boolean {
+    return isMetricsToken(text, this.#config.admission?.keys.tokens ?? [])
   }
 
-  get #keyring(): Keyring {
+  get #admission(): Admission {
     this.#node.checkReadable()
-    const { keyring } = this.#config
-    if (keyring === undefined) throw new SkeinError('misconfigured', 'the links of this node use no join token')
-    return keyring
+    const { admission } = this.#config
+    if (admission === undefined) throw new SkeinError('misconfigured', 'this node has no join token')
+    return admission
   }
 
-  /** The members that have not confirmed, without retired ones and without diskless ones that have gone. */
+  /** The keys of the members that have not departed. */
+  get #present(): MemberKey[] {
+    return this.#config.admission?.keys.members.filter((member) => !this.#hasDeparted(member)) ?? []
+  }
+
+  /** A host departs by being retired, and a diskless member by closing or being dropped. */
+  #hasDeparted({ key, isDiskless }: MemberKey): boolean {
+    const { links, retired, membership } = this.#node.machine
+    const node = nodeOfKey(key)
+    if (node === this.#node.id || links.peer(node) !== undefined) return false
+    return retired.has(node) || (isDiskless && (membership.member(node)?.state ?? 'left') === 'left')
+  }
+
   get #pending(): NodeId[] {
-    const { members, state } = this.#keyring
-    const { retired, membership } = this.#node.machine
-    const confirmed = new Set(state?.confirmed)
-    return [...members.values()]
-      .filter(({ node, isDiskless }) => !isDiskless || membership.member(node) !== undefined)
-      .map(({ node }) => node)
-      .filter((node) => !confirmed.has(node) && !retired.has(node))
+    return this.#present.filter(({ isConfirmed }) => !isConfirmed).map(({ key }) => nodeOfKey(key))
   }
 
-  #newKey(text: string | undefined): Uint8Array {
-    const key = text === undefined ? Uint8Array.from(randomBytes(secretBytes)) : parseJoinToken(text)
-    if (this.#keyring.hasUsed(key)) {
-      throw new SkeinError('invalid_argument', `the fleet has used key ${joinTokenName(key)} before: create a new one`)
-    }
-    return key
-  }
-
-  /** Lists the members that get the new key. */
-  #recipients(evicted: readonly NodeId[]): RotationRequest['members'] {
-    const { machine, peers } = this.#node
-    const known = peers
-      .members()
-      .filter(({ node, linked }) => linked || !machine.retired.has(node as NodeId))
-      .map(({ node }) => node as NodeId)
-    const nodes = [...new Set([this.#self, ...known, ...this.#pending])].filter((node) => !evicted.includes(node))
-    if (nodes.length > wireLimits.frameMembers || evicted.length > wireLimits.retiredMembers) {
-      const message = `a rotation covers at most ${wireLimits.frameMembers} members and ${wireLimits.retiredMembers} evictions`
-      throw new SkeinError('too_large', message)
-    }
-    return nodes.map((node) => ({ node, isDiskless: machine.isDiskless(node) }))
-  }
-
-  /** @internal Returns the reason to reject a new link on which the peer has proven `key`, if there is one. */
-  rejectionOf(node: NodeId, key: Uint8Array): string | undefined {
-    const { keyring } = this.#config
-    if (keyring?.state === undefined || equalBytes(key, keyring.current)) return undefined
-    const isWaiting = !keyring.state.confirmed.includes(node) && !this.#node.machine.retired.has(node)
-    return isWaiting && keyring.isEntitled(node, key) ? undefined : `${node} is not admitted: ${replacedReason}`
+  /** @internal Returns the reason to reject a peer with this key, if there is one. */
+  refusalOf(key: Uint8Array): string | undefined {
+    return this.#config.admission?.refusalOf(toHex(key))
   }
 
   /** @internal Called when a link has come up. */
   linked(peer: Peer): void {
-    this.#sendTo(peer)
+    const { admission } = this.#config
+    if (admission !== undefined) this.#send([peer], { ...admission.keys.frame, members: this.#present })
   }
 
-  /** @internal Handles the frame `join-tokens`. */
-  receive(peer: Peer, theirs: RotationState): void {
-    const { keyring } = this.#config
-    if (keyring === undefined || peer.joinToken === undefined || theirs.rotations.length === 0) return
+  /** @internal Handles the frame `member-keys`. */
+  receive(peer: Peer, frame: MemberKeysFrame): void {
+    const { admission } = this.#config
     // An earlier frame of the same packet may have evicted the peer.
-    if (!keyring.isEntitled(peer.node, peer.joinToken)) return
-    const ours = keyring.state
-    let merged = mergeStates(ours, theirs)
-    // By sending a key, the peer has proven that it has it. Its link can therefore outlast the next rotation.
-    const hasNewKey = theirs.rotations.some((rotation) => hasRotation(merged, rotation))
-    if (hasSameRotations(merged, theirs)) peer.joinToken = currentKey(merged)
-    else if (hasNewKey && !equalBytes(peer.joinToken, currentKey(merged))) peer.joinToken = newestKey(theirs)
-    if (ours !== undefined && hasSameRotations(merged, ours)) {
-      keyring.adopt(merged)
-      if (keyring.state?.confirmed.length !== ours.confirmed.length) this.#flushAfter(gatherMs)
-      return
-    }
-    if (needsFreshKey(merged, this.#self)) {
-      const key = Uint8Array.from(randomBytes(secretBytes))
-      const members = [...membersOf(merged).values()]
-      merged = nextRotation(merged, { key, node: this.#self, agent: 'skein', evicted: evictedBy(merged), members })
-    }
-    this.#switchTo(merged)
+    if (admission === undefined || peer.publicKey === undefined || !admission.isMember(peer.publicKey)) return
+    admission.receive(toHex(peer.publicKey), frame)
+    this.#closeIfRefused(admission, peer, frame.tokens)
   }
 
-  /** Switches to a state that has new rotations. */
-  #switchTo(state: RotationState): void {
-    const keyring = this.#config.keyring as Keyring
-    const { machine, driver } = this.#node
-    const { state: before, current: keyBefore } = keyring
-    keyring.adopt(state)
-    for (const peer of Array.from(machine.links.peers)) {
-      if (peer.joinToken === undefined || keyring.isEntitled(peer.node, peer.joinToken)) continue
-      const reason = `${peer.node} is not admitted: ${replacedReason}`
-      driver.feed({ kind: 'reject', peer, reason })
-    }
-    // Peers must get the key before the retirements. They would otherwise forward those to the evicted node, which
-    // would override them.
-    this.#flush()
-    // A node that was configured with the current key has joined after the rotation.
-    if (equalBytes(keyBefore, keyring.current) || machine.replica.broken !== undefined) return
-    for (const rotation of state.rotations) if (!before || !hasRotation(before, rotation)) this.#record(rotation)
+  #changed(admission: Admission): void {
+    const { rotations, members, isAdopted } = admission.takeNews()
+    const { exclusion } = admission
+    const isNewlyEvicted = exclusion?.isEvicted === true && this.exclusion?.isEvicted !== true
+    this.exclusion = exclusion
+    this.#unsent.push(...members)
+    this.#isUnsaved ||=
+      rotations.length > 0 || members.some(({ isDiskless, isConfirmed }) => !isDiskless || !isConfirmed)
+    if (rotations.length > 0 || isAdopted === true) this.#rotated(admission, rotations)
+    else if (members.length > 0) this.#flushAfter(gatherMs)
+    if (isNewlyEvicted) this.#node.evicted()
+  }
+
+  #rotated(admission: Admission, rotations: readonly Rotation[]): void {
+    const { machine } = this.#node
+    this.#save(admission)
+    // An evicted peer gets the rotation too, so that it stops. It must not get the retirements, which it would override.
+    const peers = [...machine.links.peers]
+    this.#send(peers, admission.keys.frame)
+    this.#unsent = []
+    for (const peer of peers) this.#closeIfRefused(admission, peer)
+    if (machine.replica.broken === undefined) for (const rotation of rotations) this.#record(rotation)
+  }
+
+  #closeIfRefused(admission: Admission, peer: Peer, theirTokens?: readonly PublicKey[]): void {
+    const reason = peer.publicKey && admission.refusalOf(toHex(peer.publicKey), theirTokens)
+    if (reason !== undefined) this.#node.driver.feed({ kind: 'reject', peer, reason })
   }
 
   /** Writes a rotation to the audit log, and retires the nodes that it evicts. */
-  #record({ key, node, agent, evicted }: Rotation): void {
+  #record({ token, author, agent, evicted }: Rotation): void {
     const { replica, driver } = this.#node
-    const fact = { space: '', agent }
+    const fact = { space: '', agent, details: { node: nodeOfKey(author.key) } }
     const nowMs = this.#node.now()
-    replica.audit.append({ ...fact, what: 'key-rotated', id: joinTokenName(key), details: { node } }, nowMs)
+    replica.audit.append({ ...fact, what: 'token-rotated', id: joinTokenName(token) }, nowMs)
     for (const member of evicted) {
-      replica.audit.append({ ...fact, what: 'evicted', id: member, details: { node } }, nowMs)
+      replica.audit.append({ ...fact, what: 'evicted', id: member }, nowMs)
       driver.feed({ kind: 'evict', node: member })
     }
     this.#node.requestCommit('disk')
-  }
-
-  /**
-   * Stores the state and sends it to all peers. This node confirms only what it has stored. If its disk rejects the
-   * state, it uses the key nevertheless, and after a restart gets it again like any member that has not confirmed.
-   */
-  #flush(): void {
-    this.close()
-    const keyring = this.#config.keyring as Keyring
-    const state = keyring.state as RotationState
-    try {
-      const confirmed = [...new Set([this.#self, ...state.confirmed])].slice(0, wireLimits.frameMembers)
-      keyring.save({ ...state, confirmed })
-      keyring.adopt({ ...state, confirmed })
-    } catch (error) {
-      if (!(error instanceof SkeinError)) throw error
-      this.#flushAfter(retrySaveMs)
-    }
-    for (const peer of Array.from(this.#node.machine.links.peers)) this.#sendTo(peer)
   }
 
   #flushAfter(delayMs: number): void {
     this.#flushTimer ??= setTimeout(() => this.#flush(), delayMs).unref()
   }
 
-  /** The only place where keys leave this node. A link without a handshake has no `joinToken`. */
-  #sendTo(peer: Peer): void {
-    const { node, joinToken } = peer
-    const { keyring } = this.#config
-    const state = keyring?.state
-    if (state === undefined || joinToken === undefined) return
-    if (keyring?.isEntitled(node, joinToken) !== true) return
-    const { driver } = this.#node
-    driver.feed({ kind: 'send-to-peers', peers: [peer], frame: { ...state, kind: 'join-tokens' } })
+  /** Stores the state, and forwards the keys and confirmations that are new. */
+  #flush(): void {
+    const admission = this.#config.admission as Admission
+    this.#flushTimer = undefined
+    this.#forgetDeparted(admission)
+    if (this.#isUnsaved) this.#save(admission)
+    const members = this.#unsent.splice(0).slice(-wireLimits.memberKeys)
+    const frame = { kind: 'member-keys', tokens: admission.keys.tokens, rotations: [], members } as const
+    if (members.length > 0) this.#send([...this.#node.machine.links.peers], frame)
+  }
+
+  /** A node whose disk rejects a rotation obeys it nevertheless, but does not confirm it. */
+  #save(admission: Admission): void {
+    try {
+      admission.save()
+      this.#isUnsaved = false
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.#flushAfter(retrySaveMs)
+    }
+  }
+
+  #forgetDeparted({ keys }: Admission): void {
+    const nowMs = performance.now()
+    const departed = keys.members.filter((member) => this.#hasDeparted(member))
+    this.#departedMs = new Map(departed.map(({ key }) => [key, this.#departedMs.get(key) ?? nowMs]))
+    for (const [key, sinceMs] of this.#departedMs) if (nowMs - sinceMs > departedKeyMs) keys.forget(key)
+  }
+
+  #send(peers: readonly Peer[], frame: MemberKeysFrame): void {
+    this.#node.driver.feed({ kind: 'send-to-peers', peers, frame })
   }
 
   /** @internal */
   close(): void {
+    const { admission } = this.#config
+    if (admission === undefined) return
+    admission.onChange = () => undefined
+    if (this.#isUnsaved) this.#save(admission)
     clearTimeout(this.#flushTimer)
-    this.#flushTimer = undefined
   }
-}
-
-function newestKey({ rotations }: RotationState): Uint8Array {
-  return rotations.reduce((newest, rotation) => (rotation.generation > newest.generation ? rotation : newest)).key
 }

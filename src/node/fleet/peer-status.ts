@@ -15,7 +15,7 @@ import type { NodeId } from '../../wire/frame-types.ts'
 import type { Journal } from './journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
-import type { JoinTokens, KeyStatus, RotateOptions } from './join-tokens.ts'
+import type { JoinTokens, JoinTokenStatus, RotateOptions } from './join-tokens.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 import type { SpaceHolders } from './space-holders.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -302,7 +302,7 @@ export class Peers {
    * return. `member` is a node id, or a name, which stands for all members of that name that are not connected. Resolves
    * with their ids. Forgetting a member twice is not an error.
    *
-   * If the member is still running and has the join token, it rejoins within seconds, and loses nothing. For that reason
+   * If the member is still running, it rejoins within seconds, and loses nothing. For that reason
    * this method throws for a member that is connected. It throws `last_copy` if the member
    * holds a space that no other live host holds, unless `force` is set.
    */
@@ -340,11 +340,14 @@ export class Peers {
   }
 
   /**
-   * Locks members out of the fleet: rotates the join token without them, closes their links on every node, and retires
-   * them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
-   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.keys().rotate`.
+   * Locks members out of the fleet: removes their keys, replaces the join token, closes their links on every node, and
+   * retires them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
+   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.joinToken.rotate`.
    */
-  async evict(member: string | readonly string[], options: RotateOptions & RemoveOptions = {}): Promise<KeyStatus> {
+  async evict(
+    member: string | readonly string[],
+    options: RotateOptions & RemoveOptions = {},
+  ): Promise<JoinTokenStatus> {
     const members = [member].flat()
     if (members.length === 0 || members.some((name) => typeof name !== 'string' || name === '')) {
       throw new SkeinError('invalid_argument', 'a member must be a node id or a name')

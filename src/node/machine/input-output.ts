@@ -10,7 +10,7 @@ import type { Blocker } from '../../replica/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
 import type {
   ChannelFrame,
-  JoinTokensFrame,
+  MemberKeysFrame,
   Generation,
   MemberState,
   Joining,
@@ -59,8 +59,8 @@ export interface MachineConfig extends Omit<ReplicaConfig, 'changed' | 'beforeWr
   readonly compress?: boolean
   /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
-  /** Returns the reason to reject a new link on which the peer has proven this join token, if there is one. */
-  checkJoinToken?(node: NodeId, key: Uint8Array): string | undefined
+  /** Returns the reason to reject a new link to the node with this key, if there is one. */
+  checkMember?(key: Uint8Array): string | undefined
   readonly announcements?: AnnouncementObserver | undefined
 }
 
@@ -97,11 +97,11 @@ export type Input =
       readonly outgoing: boolean
       /** The node at the other end, if the transport has proven its identity. */
       readonly node?: NodeId | undefined
-      /** The join token that it has proven. */
-      readonly joinToken?: Uint8Array | undefined
+      /** Its key. */
+      readonly publicKey?: Uint8Array | undefined
     }
-  /** The link has ended, or could not be dialled. `reason` describes the failure. */
-  | { readonly kind: 'closed'; readonly link: LinkId; readonly reason?: string }
+  /** The link has ended, or could not be dialled. `reason` describes the failure. `isRefused`: a node answered. */
+  | { readonly kind: 'closed'; readonly link: LinkId; readonly reason?: string; readonly isRefused?: boolean }
   | { readonly kind: 'message'; readonly link: LinkId; readonly bytes: Uint8Array }
   /** The link's send buffer is empty. */
   | { readonly kind: 'drained'; readonly link: LinkId }
@@ -156,7 +156,7 @@ export type Input =
   /** Send a frame to a member on a best-effort basis, and dial the member if necessary. */
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: ChannelFrame | StoredRequest }
   /** Send a frame on the links of these peers that are still open. A later link to the same node does not get it. */
-  | { readonly kind: 'send-to-peers'; readonly peers: Iterable<Peer>; readonly frame: JoinTokensFrame | Joining }
+  | { readonly kind: 'send-to-peers'; readonly peers: Iterable<Peer>; readonly frame: MemberKeysFrame | Joining }
   /** Close the link to a peer that a key rotation has left out. */
   | { readonly kind: 'reject'; readonly peer: Peer; readonly reason: string }
   /** Retire an evicted member, and mark it as left, so that nothing waits for the failure detector. */
@@ -191,8 +191,8 @@ export type Output =
   | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'expiry' }
   | { readonly kind: 'more'; readonly scan: number }
   | { readonly kind: 'end-scan'; readonly scan: number }
-  /** A peer sent its join tokens. This is not an event, because events are passed to logs and plugins. */
-  | { readonly kind: 'join-tokens'; readonly peer: Peer; readonly frame: JoinTokensFrame }
+  /** A peer sent keys of members. The machine leaves them to the driver, which can verify signatures. */
+  | { readonly kind: 'member-keys'; readonly peer: Peer; readonly frame: MemberKeysFrame }
   | { readonly kind: 'event'; readonly event: MachineEvent }
 
 /** Each protocol adds the types of its events here, by declaration merging. */

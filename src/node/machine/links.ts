@@ -55,11 +55,8 @@ export interface Peer {
    * transit time.
    */
   readonly skewMs: number
-  /**
-   * The newest join token that the peer has proven on this link, in the handshake or by sending it. Undefined if the link
-   * had no handshake.
-   */
-  joinToken: Uint8Array | undefined
+  /** The key that the transport has authenticated. Undefined without a join token. */
+  readonly publicKey: Uint8Array | undefined
   /** Whether the peer keeps its data only in memory. */
   readonly isDiskless: boolean
   /** Whether the peer itself has announced, on this link, that it is leaving the fleet. */
@@ -87,7 +84,7 @@ export interface Peer {
 
 interface LinksConfig extends Pick<
   MachineConfig,
-  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'isDetached' | 'checkJoinToken'
+  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'isDetached' | 'checkMember'
 > {
   readonly node: NodeId
   epoch(): string
@@ -105,7 +102,7 @@ interface OpenLink {
   readonly outgoing: boolean
   readonly sinceMs: number
   readonly proven: NodeId | undefined
-  readonly joinToken: Uint8Array | undefined
+  readonly publicKey: Uint8Array | undefined
 }
 
 /** A join address that currently leads to no member. */
@@ -131,6 +128,8 @@ interface Target {
   /** When the link to the address was lost, or dialling first failed. Undefined while the link is up. */
   downMs: number | undefined
   lastError: string | undefined
+  /** Whether a node answered at the last attempt, and one end refused the other. */
+  isRefused: boolean
   waiting: Frame[]
 }
 
@@ -229,6 +228,11 @@ export class Links {
       }))
   }
 
+  /** Whether some join address leads to a node with which there can be no link. */
+  get isRefusedBySeed(): boolean {
+    return [...this.#targets.values()].some(({ join, isRefused }) => join && isRefused)
+  }
+
   get wakeAt(): number {
     return Math.min(this.#sweepAt, this.#searchAt, this.#nextDial)
   }
@@ -318,10 +322,10 @@ export class Links {
 
   /**
    * Registers a newly opened link. `proven` is the id of the node at the other end, if the transport has authenticated
-   * it, and `joinToken` is the key that it proved.
+   * it, and `publicKey` is its key.
    */
-  opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId, joinToken?: Uint8Array): void {
-    this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven, joinToken })
+  opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId, publicKey?: Uint8Array): void {
+    this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven, publicKey })
     // A detached node sends no hello, so that the peer never counts it as a member.
     if (!this.#searches.has(link) && this.#config.isDetached !== true) this.#sendHello(link, nowMs)
   }
@@ -337,7 +341,7 @@ export class Links {
   }
 
   /** Handles a link that has closed or could not be dialled. */
-  closed(link: LinkId, nowMs: number, reason?: string): void {
+  closed(link: LinkId, nowMs: number, reason?: string, isRefused?: boolean): void {
     this.#opened.delete(link)
     this.#searches.delete(link)
     for (const target of this.#targets.values()) {
@@ -347,6 +351,7 @@ export class Links {
       target.waiting = []
       target.downMs ??= nowMs
       target.lastError = reason ?? target.lastError
+      target.isRefused = isRefused ?? target.isRefused
       const waitMs = Math.min(Math.max(minRedialMs, redialFraction * (nowMs - target.downMs)), maxRedialMs)
       target.atMs = nowMs + waitMs / 2 + this.#config.random.below(waitMs)
       if (target.node !== undefined && !this.#peers.has(target.node)) {
@@ -396,7 +401,7 @@ export class Links {
     const skewMs = hello.nowMs - this.#config.wall(nowMs)
     const remote = hello.node
     const other = this.#peers.get(hello.node)
-    const keyRejection = opened.joinToken && this.#config.checkJoinToken?.(hello.node, opened.joinToken)
+    const keyRejection = opened.publicKey && this.#config.checkMember?.(opened.publicKey)
     // The reason is sent to the peer and logged on both sides, so it names both nodes by id.
     const rejection: readonly [code: string, reason: string] | undefined =
       hello.fleet !== fleet
@@ -435,7 +440,7 @@ export class Links {
       address,
       outgoing,
       skewMs,
-      joinToken: opened.joinToken,
+      publicKey: opened.publicKey,
       isDiskless: hello.isDiskless,
       isLeaving: false,
       joiningSeeds: undefined,
@@ -456,6 +461,7 @@ export class Links {
       target.node = hello.node
       target.downMs = undefined
       target.lastError = undefined
+      target.isRefused = false
       if (target.waiting.length > 0) this.#send(link, target.waiting)
       target.waiting = []
     }
@@ -496,7 +502,7 @@ export class Links {
       code,
       message,
     })
-    if (dialled !== undefined) dialled.lastError = message
+    if (dialled !== undefined) Object.assign(dialled, { lastError: message, isRefused: hello !== undefined })
     this.drop(link, nowMs)
   }
 
@@ -515,6 +521,7 @@ export class Links {
       if (target.link !== link) continue
       target.downMs = nowMs - maxRedialMs / redialFraction
       target.lastError = reason
+      target.isRefused = true
     }
     this.drop(link, nowMs)
   }
@@ -629,6 +636,7 @@ export class Links {
         atMs: 0,
         downMs: undefined,
         lastError: undefined,
+        isRefused: false,
         waiting: [],
       }
       this.#targets.set(address, target)

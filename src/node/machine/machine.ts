@@ -199,9 +199,9 @@ export class Machine {
     const links = this.#links
     switch (input.kind) {
       case 'opened':
-        return links.opened(input.link, input.outgoing, nowMs, input.node, input.joinToken)
+        return links.opened(input.link, input.outgoing, nowMs, input.node, input.publicKey)
       case 'closed':
-        return links.closed(input.link, nowMs, input.reason)
+        return links.closed(input.link, nowMs, input.reason, input.isRefused)
       case 'message':
         return this.#message(input.link, input.bytes, nowMs)
       case 'stored':
@@ -441,8 +441,8 @@ export class Machine {
       case 'joining':
         peer.joiningSeeds = frame.hasJoined ? undefined : frame.seeds
         return
-      case 'join-tokens':
-        return this.#emit({ kind: 'join-tokens', peer, frame })
+      case 'member-keys':
+        return this.#emit({ kind: 'member-keys', peer, frame })
       case 'spaces':
       case 'space-changes':
         return this.#peerListed(peer, frame, nowMs)
@@ -579,7 +579,14 @@ export class Machine {
 
   get links(): Pick<
     Links,
-    'count' | 'hasPeerAnnouncement' | 'nodesAt' | 'isDiallingSeeds' | 'peer' | 'peers' | 'unreachableSeeds'
+    | 'count'
+    | 'hasPeerAnnouncement'
+    | 'nodesAt'
+    | 'isDiallingSeeds'
+    | 'isRefusedBySeed'
+    | 'peer'
+    | 'peers'
+    | 'unreachableSeeds'
   > {
     return this.#links
   }

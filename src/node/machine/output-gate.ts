@@ -74,7 +74,7 @@ export function isGated(frame: Frame): boolean {
   switch (frame.kind) {
     case 'hello':
     case 'reject':
-    case 'join-tokens':
+    case 'member-keys':
     case 'spaces':
     case 'tombstones':
     case 'members':

@@ -24,7 +24,7 @@ interface WriterNamesConfig {
   readonly node: NodeId
   readonly isDiskless: boolean
   readonly replica: Replica
-  readonly links: Pick<Links, 'gate' | 'peers' | 'sendUngated' | 'isDiallingSeeds'>
+  readonly links: Pick<Links, 'gate' | 'peers' | 'sendUngated' | 'isDiallingSeeds' | 'isRefusedBySeed'>
   readonly rules: Partial<LendingRules>
   /** See `Protocol.hasStakeIn`. */
   hasStakeIn(origin: OriginId): boolean

@@ -3,12 +3,12 @@
  * node's user. The node's id is a hash of the public key. A node without a data directory gets a new identity at each
  * start.
  */
-import { createPrivateKey, createPublicKey, randomBytes, sign } from 'node:crypto'
+import { randomBytes } from 'node:crypto'
 import { open, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { fromHex } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { nodeIdOf, type Identity } from '../../transport/transport-interface.ts'
+import { keyPairOf } from './key-pair.ts'
 import { replaceSecretFile } from './secret-file.ts'
 import { parseSecretText, secretBytes, secretText } from './secret-encoding.ts'
 
@@ -20,14 +20,11 @@ interface NodeIdentity extends Identity {
 const fileName = 'identity.key'
 /** Stands for "Skein identity, format 1". */
 const prefix = 'ski1_'
-/** The DER header before the 32 bytes of an ed25519 private key (RFC 8410). */
-const derHeader = fromHex('302e020100300506032b657004220420')
 
 /** Derives the identity from the 32 bytes of its private key. */
 export function identityOf(secret: Uint8Array): NodeIdentity {
-  const key = createPrivateKey({ key: Buffer.concat([derHeader, secret]), format: 'der', type: 'pkcs8' })
-  const publicKey = new Uint8Array(createPublicKey(key).export({ format: 'der', type: 'spki' }).subarray(-32))
-  return { publicKey, node: nodeIdOf(publicKey), sign: (bytes) => sign(null, bytes, key) }
+  const keyPair = keyPairOf(secret)
+  return { ...keyPair, node: nodeIdOf(keyPair.publicKey) }
 }
 
 export function ephemeralIdentity(): NodeIdentity {

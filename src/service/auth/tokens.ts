@@ -3,7 +3,7 @@
  * The file stores its SHA-256, since random bytes need no slow hash. The file is replaced atomically by a rename. Other
  * processes, such as the command line, may change it, so it is checked for changes at most once a second.
  */
-import { createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
+import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
 import { readFileSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
@@ -39,14 +39,6 @@ export const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
  */
 export const metricsSpace = 'prometheus'
 
-/**
- * Derives the metrics token from the join token, so that Prometheus can scrape all nodes of a fleet with one token. The
- * token does not reveal the key.
- */
-export function metricsToken(joinToken: Uint8Array): string {
-  return `skt1_${createHmac('sha256', joinToken).update('skein metrics token').digest('base64url')}`
-}
-
 const metricsReader: Caller = {
   id: 'token:metrics',
   agent: 'prometheus',
@@ -56,26 +48,26 @@ const metricsReader: Caller = {
 export class TokenStore {
   readonly #path: string
   readonly #now: () => number
-  readonly #joinToken: () => Uint8Array | undefined
+  readonly #isMetricsToken: (token: string) => boolean
   readonly #provisioned: Pick<TokenStore, 'find'> | undefined
   #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
   #stamp = ''
   #lastCheckMs = -Infinity
 
   /**
-   * `path` is the token file in the data directory, which need not exist yet. `joinToken` returns the key from which
-   * the metrics token is derived. `provisioned` are the tokens of the `tokenFile` setting.
+   * `path` is the token file in the data directory, which need not exist yet. `isMetricsToken` recognizes the
+   * token of `skein join-token metrics`. `provisioned` are the tokens of the `tokenFile` setting.
    */
   constructor(
     path: string,
     now: () => number = Date.now,
-    joinToken: () => Uint8Array | undefined = () => undefined,
+    isMetricsToken: (token: string) => boolean = () => false,
     provisioned?: Pick<TokenStore, 'find'>,
   ) {
     this.#provisioned = provisioned
     this.#path = path
     this.#now = now
-    this.#joinToken = joinToken
+    this.#isMetricsToken = isMetricsToken
     this.#refresh(true)
   }
 
@@ -136,7 +128,7 @@ export class TokenStore {
 
   /** The caller that owns this token, if it is valid. */
   find(token: string): Caller | undefined {
-    if (!tokenPattern.test(token)) return undefined
+    if (!tokenPattern.test(token)) return this.#isMetricsToken(token) ? metricsReader : undefined
     const provisioned = this.#provisioned?.find(token)
     if (provisioned !== undefined) return provisioned
     this.#refresh()
@@ -144,12 +136,8 @@ export class TokenStore {
     // The map is searched by the token's hash, so the timing of the lookup reveals nothing useful about valid tokens.
     // As a further precaution, the final comparison takes constant time.
     const name = hash.toString('hex')
-    if (!this.#byHash.has(name)) {
-      const joinToken = this.#joinToken()
-      if (joinToken !== undefined && timingSafeEqual(hash, hashOf(metricsToken(joinToken)))) return metricsReader
-      // Reload the file for an unknown token, because another process may have just created the token.
-      this.#refresh(true)
-    }
+    // Reload the file for an unknown token, because another process may have just created the token.
+    if (!this.#byHash.has(name)) this.#refresh(true)
     const record = this.#byHash.get(name)
     if (record === undefined || !timingSafeEqual(hash, Buffer.from(record.stored.hash, 'hex'))) return undefined
     const { expiresMs } = record.stored

@@ -1,0 +1,260 @@
+/**
+ * The one rule by which every transport admits a peer whose key it has authenticated, and this node's copy of the keys
+ * of the members. The copy is in a file of its own in the data directory, not in the store, which backups copy.
+ *
+ * Both ends send three messages, each after the previous one of the peer:
+ * 1. its current tokens, and its own vouchers;
+ * 2. its rotations and the keys of the hosts, unless the peer is a stranger;
+ * 3. its verdict: why it refuses the peer, or nothing.
+ *
+ * So a member that was offline learns of evictions before a link carries data, and an evicted node learns of its own.
+ */
+import { createHash } from 'node:crypto'
+import { readFile, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { toHex, utf8 } from '../../base/encoding/bytes.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { oneLine } from '../../base/text/format.ts'
+import type { AdmissionExchange, Identity, LinkAdmission } from '../../transport/transport-interface.ts'
+import { decodePacket, encodePacket } from '../../wire/codec.ts'
+import type { MemberKey, MemberKeysFrame, PublicKey } from '../../wire/frame-types.ts'
+import { parseJoinToken, type JoinToken } from './join-token.ts'
+import { isValidVoucher, MemberKeys, nodeOfKey, vouch, type RotationRequest, type Statements } from './member-keys.ts'
+import { replaceSecretFile } from './secret-file.ts'
+
+const fileName = 'member-keys'
+/** The keys in the second message, which must fit into `limits.admissionBytes`. The rest follows on the link. */
+const maxOfferedKeys = 400
+const maxVerdictLength = 400
+
+const howToRejoin =
+  'start it with the current token, which `skein join-token export` writes on the node that replaced it'
+
+interface News extends Statements {
+  /** Whether the node has replaced its state with that of a peer. */
+  readonly isAdopted?: boolean
+}
+
+export class Admission implements LinkAdmission {
+  readonly identity: Identity
+  /** The token in the node's configuration. */
+  readonly configured: JoinToken
+  /** Called after each change. It may take the changes with `takeNews`. */
+  onChange: () => void = () => undefined
+  readonly #self: PublicKey
+  readonly #dir: string | undefined
+  readonly #ownVoucher: MemberKey
+  #keys: MemberKeys
+  /** The token of the last rotation that this node made. */
+  #created: JoinToken | undefined
+  /** Whether the configured token has been a token of this fleet. That outlasts the rotation which replaced it. */
+  #wasConfiguredKnown = false
+  #news: News[] = []
+
+  /** A node without `dir` keeps its state in memory. */
+  constructor(configured: JoinToken, identity: Identity, dir?: string) {
+    this.identity = identity
+    this.configured = configured
+    this.#self = toHex(identity.publicKey)
+    this.#dir = dir
+    const isDiskless = dir === undefined
+    this.#ownVoucher = { ...vouch(configured, this.#self), isDiskless, isConfirmed: true }
+    this.#keys = new MemberKeys({ tokens: [configured.publicKey], rotations: [], members: [this.#ownVoucher] })
+  }
+
+  get keys(): MemberKeys {
+    return this.#keys
+  }
+
+  /** A current token, if this node has one. */
+  get currentToken(): JoinToken | undefined {
+    const { tokens } = this.#keys
+    return [this.#created, this.configured].find((token) => token !== undefined && tokens.includes(token.publicKey))
+  }
+
+  /** `foreign`: the fleet has never had the token, for example because the rotation to it is still to come. */
+  get configuredState(): 'current' | 'replaced' | 'foreign' {
+    const token = this.configured.publicKey
+    if (this.#keys.tokens.includes(token)) return 'current'
+    return this.#wasConfiguredKnown || this.#keys.knows(token) ? 'replaced' : 'foreign'
+  }
+
+  /** Why this node is not a member, if it is not. */
+  get exclusion(): { readonly isEvicted: boolean; readonly reason: string } | undefined {
+    if (this.#keys.isMember(this.#self)) return undefined
+    return { isEvicted: this.#keys.evictionOf(this.#self) !== undefined, reason: this.#describeOutsider(this.#self) }
+  }
+
+  isMember(key: Uint8Array): boolean {
+    return this.#keys.isMember(toHex(key))
+  }
+
+  /** Returns the reason why this node must have no link with a peer that trusts `theirTokens`, if there is one. */
+  refusalOf(peer: PublicKey, theirTokens: readonly PublicKey[] = []): string | undefined {
+    const keys = this.#keys
+    const [node, self] = [nodeOfKey(peer), nodeOfKey(this.#self)]
+    const unknown = theirTokens.filter((token) => !keys.knows(token))
+    if (!keys.isMember(this.#self)) return this.#describeOutsider(this.#self)
+    if (keys.isMember(peer)) {
+      return unknown.length === 0 ? undefined : `${node} trusts a join token that ${self} does not: ${howToRejoin}`
+    }
+    const isStranger = unknown.length > 0 && keys.evictionOf(peer) === undefined
+    return isStranger ? `${node} and ${self} have different join tokens` : this.#describeOutsider(peer)
+  }
+
+  #describeOutsider(key: PublicKey): string {
+    const node = nodeOfKey(key)
+    const eviction = this.#keys.evictionOf(key)
+    if (eviction === undefined) return `the join token of ${node} has been replaced: ${howToRejoin}`
+    return `${node} was evicted from its fleet by ${eviction.agent} on node ${nodeOfKey(eviction.author.key)}`
+  }
+
+  *exchange(peerKey: Uint8Array): AdmissionExchange {
+    const peer = toHex(peerKey)
+    const own = this.#keys.vouchersOf(this.#self).filter(({ token }) => token !== this.configured.publicKey)
+    const introduction = parseFrame(yield this.#encode({ rotations: [], members: [this.#ownVoucher, ...own] }))
+    if (introduction === undefined) return 'the peer sent an invalid introduction'
+    const theirVouchers = introduction.members.filter(({ key }) => key === peer)
+    const known = theirVouchers.find(({ token }) => this.#keys.knows(token))
+    const isStranger = !this.#keys.isMember(peer) && (known === undefined || !isValidVoucher(known))
+    const offer = parseFrame(yield this.#encode(isStranger ? { rotations: [], members: [] } : this.#offerFor(peer)))
+    if (offer === undefined) return 'the peer sent invalid keys'
+    // Until the peer is admitted, only what is signed counts.
+    const others = offer.members.map((member) => ({ ...member, isConfirmed: false, isDiskless: false }))
+    this.receive(peer, { ...offer, members: [...theirVouchers, ...others] })
+    const refusal = this.refusalOf(peer, introduction.tokens)
+    const verdict = yield utf8(refusal ?? '')
+    if (refusal !== undefined || verdict.length === 0) return refusal ?? this.refusalOf(peer)
+    return oneLine(new TextDecoder().decode(verdict.subarray(0, maxVerdictLength)))
+  }
+
+  #offerFor(peer: PublicKey): Statements {
+    const keys = this.#keys
+    const hosts = keys.members.filter(({ key, isDiskless }) => !isDiskless && key !== peer)
+    return { rotations: keys.rotations, members: [...keys.vouchersOf(peer), ...hosts].slice(0, maxOfferedKeys) }
+  }
+
+  #encode(statements: Statements): Uint8Array {
+    return encodePacket([{ ...statements, kind: 'member-keys', tokens: this.#keys.tokens }])
+  }
+
+  /** Merges what a peer has sent. */
+  receive(peer: PublicKey, frame: MemberKeysFrame): void {
+    const state = this.configuredState
+    const lacksHistory = (): boolean => !this.#keys.rotations.some(({ token }) => token === this.configured.publicKey)
+    this.#wasConfiguredKnown ||= state !== 'foreign'
+    let news: News = this.#keys.merge(frame)
+    // A node cannot verify the rotations that led to its configured token if it was not there at the time. It takes them
+    // from a peer for which that token vouches.
+    if (state !== 'replaced' && lacksHistory() && this.#explainsConfigured(peer, frame)) {
+      this.#keys = new MemberKeys({ ...frame, members: [] })
+      news = { ...this.#keys.merge(frame), isAdopted: true }
+    }
+    const own = this.#keys.merge({ rotations: [], members: [this.#ownVoucher] })
+    this.#changed({ ...news, members: [...news.members, ...own.members] })
+  }
+
+  #explainsConfigured(peer: PublicKey, { tokens, rotations, members }: MemberKeysFrame): boolean {
+    const { publicKey } = this.configured
+    if (!tokens.includes(publicKey) || !rotations.some(({ token }) => token === publicKey)) return false
+    const voucher = members.find(({ key, token }) => key === peer && token === publicKey)
+    return voucher !== undefined && isValidVoucher(voucher)
+  }
+
+  /** Replaces the join token. Throws `file_failed`, and changes nothing, if the rotation cannot be stored. */
+  rotate(request: Omit<RotationRequest, 'author'>): void {
+    this.#wasConfiguredKnown ||= this.configuredState !== 'foreign'
+    const keys = new MemberKeys(this.#keys.frame)
+    const news = keys.merge(keys.rotation({ ...request, author: this.identity }))
+    if (news.rotations.length === 0) throw new SkeinError('too_large', 'there have been too many concurrent rotations')
+    this.#write(keys, request.token)
+    this.#keys = keys
+    this.#created = request.token
+    this.#changed(news)
+  }
+
+  #changed(news: News): void {
+    if (news.rotations.length === 0 && news.members.length === 0) return
+    this.#news.push(news)
+    this.onChange()
+  }
+
+  /** Returns what this node has learned since the last call. */
+  takeNews(): News {
+    const news = this.#news.splice(0)
+    return {
+      rotations: news.flatMap(({ rotations }) => rotations),
+      members: news.flatMap(({ members }) => members),
+      isAdopted: news.some(({ isAdopted }) => isAdopted),
+    }
+  }
+
+  /** Stores the state, and then confirms it. Throws `file_failed`. */
+  save(): void {
+    this.#write(this.#keys, this.#created)
+    const members = this.#keys.vouchersOf(this.#self).map((member) => ({ ...member, isConfirmed: true }))
+    this.#changed(this.#keys.merge({ rotations: [], members }))
+  }
+
+  /** Diskless members are not stored. Each shows its voucher again when it links. */
+  #write(keys: MemberKeys, created: JoinToken | undefined): void {
+    if (this.#dir === undefined) return
+    const members = keys.members
+      .filter(({ isDiskless }) => !isDiskless)
+      .map((member) => (member.key === this.#self ? { ...member, isConfirmed: true } : member))
+    const state: StoredState = {
+      frame: Buffer.from(encodePacket([{ ...keys.frame, members }])).toString('base64'),
+      formerToken: this.configuredState !== 'foreign' ? this.configured.publicKey : undefined,
+      createdToken: created !== undefined && keys.tokens.includes(created.publicKey) ? created.text : undefined,
+    }
+    const text = JSON.stringify(state)
+    replaceSecretFile(join(this.#dir, fileName), `${text}\n${checksumOf(text)}\n`, this.#dir)
+  }
+
+  /**
+   * Reads the stored state. A node that has joined a fleet stays a member, whichever token it is configured with now. One
+   * that has not follows a corrected token.
+   */
+  async load(hasJoined: boolean): Promise<void> {
+    if (this.#dir === undefined) return
+    const path = join(this.#dir, fileName)
+    // A crash may have left a partial file. No other process can be writing it, because this one holds the directory's
+    // lock.
+    await rm(`${path}.new`, { force: true })
+    const content = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
+      if (error.code === 'ENOENT') return undefined
+      throw new SkeinError('file_failed', `${path} cannot be read`, {}, error)
+    })
+    if (content === undefined) return
+    const [text = '', checksum] = content.split('\n')
+    const state = checksum === checksumOf(text) ? (JSON.parse(text) as StoredState) : undefined
+    const frame = state && parseFrame(Buffer.from(state.frame, 'base64'))
+    if (state === undefined || frame === undefined) {
+      throw new SkeinError('store_corrupt', `${path} is corrupt: delete it, and ${howToRejoin}`, { file: path })
+    }
+    const keys = new MemberKeys(frame)
+    const wasKnown = state.formerToken === this.configured.publicKey
+    if (!hasJoined && !wasKnown && !keys.knows(this.configured.publicKey)) return
+    keys.merge({ rotations: [], members: [this.#ownVoucher] })
+    this.#keys = keys
+    this.#created = state.createdToken === undefined ? undefined : parseJoinToken(state.createdToken)
+    this.#wasConfiguredKnown = wasKnown
+  }
+}
+
+interface StoredState {
+  /** A `member-keys` frame, in base64. */
+  readonly frame: string
+  /** The configured token, if it is or was a token of this fleet. */
+  readonly formerToken: PublicKey | undefined
+  readonly createdToken: string | undefined
+}
+
+function parseFrame(packet: Uint8Array): MemberKeysFrame | undefined {
+  const [frame] = decodePacket(packet).frames
+  return frame?.kind === 'member-keys' ? frame : undefined
+}
+
+function checksumOf(text: string): string {
+  return createHash('sha256').update(text).digest('hex')
+}
