@@ -1,15 +1,15 @@
 /**
  * Limits and closes the connections of the default host. Any libp2p peer can connect to it, so an incoming connection
- * is bounded in number, time, bytes and streams until one of its streams has proven the join token.
+ * is bounded in number, time, bytes and streams until one of its streams has been admitted.
  */
 import type { Connection, MultiaddrConnection, Stream } from '@libp2p/interface'
+import { limits } from '@skein/core/base'
 import { IncomingConnections, type ConnectionRejectionReason, type SocketLimits } from '@skein/core/transport'
-import type { Proof } from './join-token-proof.ts'
 import { provenProtocol, type OwnedConnections } from './host.ts'
 import { beforeData, IncomingLibp2pSocket } from './incoming-socket.ts'
 
-/** What an unauthenticated connection may send. Noise and the proof take about 1 KiB, and an identify push up to 8. */
-const maxUnauthenticatedBytes = 32_768
+/** What an unauthenticated connection may send. Besides the admission, Noise takes 1 KiB, and an identify push up to 8. */
+const maxUnauthenticatedBytes = limits.admissionBytes + 16_384
 /** A member opens this many streams before its proof only if it dials many nodes at once through this relay. */
 const maxUnauthenticatedStreams = 32
 
@@ -28,8 +28,8 @@ interface ConnectionState {
   /** Set once libp2p has upgraded the connection. */
   upgraded?: Connection
   isAdmitted?: true
-  /** The join token of the latest proof. */
-  joinToken?: Uint8Array | undefined
+  /** The key of the node that was last admitted on the connection. */
+  peerKey?: Uint8Array | undefined
   idleTimer?: NodeJS.Timeout
 }
 
@@ -86,20 +86,20 @@ export class ConnectionGuard implements OwnedConnections {
     if (state !== undefined) state.upgraded = connection
   }
 
-  joinTokenOf(connection: Connection): Uint8Array | undefined {
-    return this.#states.get(connection.timeline)?.joinToken
+  peerKeyOf(connection: Connection): Uint8Array | undefined {
+    return this.#states.get(connection.timeline)?.peerKey
   }
 
   #isAdmitted(connection: Connection): boolean {
     return this.#states.get(connection.timeline)?.isAdmitted === true
   }
 
-  admit(connection: Connection, proof?: Proof): boolean {
+  admit(connection: Connection, peerKey?: Uint8Array): boolean {
     const state = this.#states.get(connection.timeline)
     if (state === undefined) return false
     if (!state.isAdmitted && state.socket !== undefined && !this.#incoming.admit(state.socket)) return false
     state.isAdmitted = true
-    state.joinToken = proof?.joinToken
+    state.peerKey = peerKey
     return true
   }
 

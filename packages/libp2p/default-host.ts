@@ -36,22 +36,22 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { limits as fleetLimits, SkeinError } from '@skein/core/base'
 import { multiaddressText, parseMultiaddress, type Multiaddress } from '@skein/core/multiaddress'
-import type { ConnectionRejectionReason, Identity, SocketLimits } from '@skein/core/transport'
+import type { ConnectionRejectionReason, Identity, LinkAdmission, SocketLimits } from '@skein/core/transport'
 import { ConnectionGuard } from './connection-guard.ts'
-import type { Credentials } from './join-token-proof.ts'
 import type { Libp2pHost, OnCandidate } from './host.ts'
 import { remoteHost } from './incoming-socket.ts'
 import { guardMuxer } from './yamux-guard.ts'
 
 interface DefaultHostConfig {
-  readonly credentials: Credentials
+  readonly identity: Identity
+  readonly admission: LinkAdmission | undefined
   readonly limits: SocketLimits
   readonly listen: readonly Multiaddress[]
   /** Whether this node relays connections for other members. */
   readonly isRelay: boolean
   /** The service name for mDNS. */
   readonly serviceName: string | undefined
-  /** Asks the peer of a connection to prove the join token, and admits the connection if it does. Never rejects. */
+  /** Asks the peer of a connection for the admission exchange, and admits the connection if that succeeds. Never rejects. */
   readonly challenge: (connection: Connection) => Promise<void>
   readonly onRejected: (remote: string, reason: ConnectionRejectionReason, message: string) => void
 }
@@ -92,12 +92,12 @@ export class DefaultHost implements Libp2pHost {
   }
 
   private constructor(config: DefaultHostConfig) {
-    const { credentials, limits, onRejected } = config
+    const { admission, limits, onRejected } = config
     this.#config = config
     this.connections = new ConnectionGuard({
       limits,
       onRejected,
-      hasJoinToken: credentials.joinTokens.length > 0,
+      hasJoinToken: admission !== undefined,
       hasReservation: (connection) => this.#mayCarryReservation(connection),
     })
   }
@@ -120,14 +120,14 @@ export class DefaultHost implements Libp2pHost {
   }
 
   #createLibp2p(): Promise<Libp2p<Services>> {
-    const { credentials, limits, listen, isRelay } = this.#config
+    const { identity, limits, listen, isRelay } = this.#config
     const { inboundLinks } = fleetLimits
     // Add a margin, so that the handshake timeout in incoming-limits.ts fires before libp2p's own timeout.
     const timeoutMs = limits.handshakeMs + 1000
     // A link needs one stream. The others are for the relay and identify protocols.
     const maxStreams = isRelay || listen.some(({ isRelayed }) => isRelayed) ? inboundLinks : 8
     return createLibp2p<Services>({
-      privateKey: privateKeyOf(credentials.identity),
+      privateKey: privateKeyOf(identity),
       nodeInfo: { name: 'skein', version: '1', userAgent: 'skein' },
       addresses: { listen: [] },
       transports: [
@@ -212,20 +212,20 @@ export class DefaultHost implements Libp2pHost {
     return this.libp2p.services.relay?.reservations.has(connection.remotePeer) === true
   }
 
-  /** Whether the peer has proven a join token that is still accepted. If it has not, it is asked to. */
+  /** Whether the peer has been admitted, and is still a member. If not, it is asked for the admission exchange. */
   async #isMember(connection: Connection): Promise<boolean> {
-    const { joinTokens } = this.#config.credentials
-    if (joinTokens.length === 0) return this.connections.admit(connection)
-    const hasCurrentKey = (): boolean => {
-      const proven = this.connections.joinTokenOf(connection)
-      return proven !== undefined && joinTokens.some((key) => Buffer.compare(key, proven) === 0)
+    const { admission } = this.#config
+    if (admission === undefined) return this.connections.admit(connection)
+    const isAdmitted = (): boolean => {
+      const key = this.connections.peerKeyOf(connection)
+      return key !== undefined && admission.isMember(key)
     }
-    if (hasCurrentKey()) return true
+    if (isAdmitted()) return true
     const challenge = this.#challenges.get(connection) ?? this.#config.challenge(connection)
     this.#challenges.set(connection, challenge)
     await challenge
     this.#challenges.delete(connection)
-    return hasCurrentKey()
+    return isAdmitted()
   }
 
   async listen(): Promise<readonly string[]> {
@@ -289,7 +289,7 @@ export class DefaultHost implements Libp2pHost {
     this.#mdns.addEventListener('peer', ({ detail: { id, multiaddrs } }) => {
       const addresses = multiaddrs
         .map(String)
-        // Anyone can announce a relay, and the connection to a relay stays open without a proof of the join token.
+        // Anyone can announce a relay, and the connection to a relay stays open without an admission.
         .filter((address) => !address.includes('/p2p-circuit'))
         // With the peer id, a loopback address of another host cannot lead to the wrong node.
         .map((address) => `${address}/p2p/${id.toString()}`)

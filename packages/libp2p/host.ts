@@ -3,11 +3,10 @@
  * one that Skein creates (default-host.ts).
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
-import type { Proof } from './join-token-proof.ts'
 
-/** A stream that starts with the proof of the join token. */
+/** A stream that starts with the admission. */
 export const provenProtocol = '/skein/2'
-/** A stream of a fleet without a key. */
+/** A stream of a fleet without a join token. */
 export const plainProtocol = '/skein/1'
 
 /** Called with the id of a peer that may be a member, and the addresses at which to try it. */
@@ -28,7 +27,7 @@ export interface Libp2pHost {
 
 export interface OwnedConnections {
   /** Records that a stream was authenticated. Returns false, and closes the connection, if there are too many. */
-  admit(connection: Connection, proof: Proof): boolean
+  admit(connection: Connection, peerKey: Uint8Array): boolean
   /** Reports that a stream has ended or could not be opened. Closes the connection unless it has another use. */
   release(connection: Connection, stream?: Stream): void
 }

@@ -2,9 +2,9 @@
  * Transport over libp2p. Each link is one stream, on the application's libp2p node or on one that Skein creates
  * (host.ts). Only this package loads libp2p, and it is loaded only when the configuration selects libp2p.
  *
- * libp2p authenticates the peer ids and encrypts the traffic. The stream then starts with the proof of the join token,
- * bound to both peer ids, and unauthenticated streams are limited exactly as connections are with ws. Without a fleet
- * key, only loopback addresses are allowed.
+ * libp2p authenticates the peer ids and encrypts the traffic. The stream then starts with the admission
+ * (stream-admission.ts), and unauthenticated streams are limited exactly as connections are with ws. Without a join
+ * token, only loopback addresses are allowed.
  */
 import type { Connection, Libp2p, Stream } from '@libp2p/interface'
 import type { ConnectionHandlers, Connection as Link, NodePlugin, Transport } from '@skein/core'
@@ -20,17 +20,10 @@ import {
 } from '@skein/core/transport'
 import { Libp2pConnection } from './connection.ts'
 import { Discovery, type ProbeResult } from './discovery.ts'
-import {
-  exchangeProofs,
-  InvalidProofError,
-  peerBinding,
-  PeerClosedError,
-  type Credentials,
-  type Proof,
-} from './join-token-proof.ts'
 import { plainProtocol, provenProtocol, type Libp2pHost } from './host.ts'
 import { IncomingLibp2pSocket } from './incoming-socket.ts'
 import { checkMultiaddress, MountedHost } from './mounted-host.ts'
+import { admitPeer, PeerClosedError, RefusalError } from './stream-admission.ts'
 
 export type { Libp2pTransportOptions }
 
@@ -64,17 +57,14 @@ class DialFailure extends Error {
 class Libp2pTransport extends SocketTransport implements Transport {
   readonly name = 'libp2p'
   readonly #options: Libp2pTransportOptions
-  readonly #credentials: Credentials
   readonly #closing = new AbortController()
   #host: Promise<Libp2pHost> | undefined
   #discovery: Discovery | undefined
   #accept: Opened | undefined
 
   constructor(options: Libp2pTransportOptions) {
-    const { joinTokens = [], identity } = options
-    super(options, joinTokens)
+    super(options)
     this.#options = options
-    this.#credentials = { joinTokens, identity }
   }
 
   supports(address: string): boolean {
@@ -83,10 +73,10 @@ class Libp2pTransport extends SocketTransport implements Transport {
 
   async listen(accept: Opened): Promise<void> {
     const { node, listen = [], join = [], advertise, discover } = this.#options
-    if (node !== undefined && !this.hasJoinToken) {
+    if (node !== undefined && this.admission === undefined) {
       throw new SkeinError('misconfigured', 'libp2p.node requires a join token, because any peer can dial that node')
     }
-    if (discover !== undefined && !this.hasJoinToken) {
+    if (discover !== undefined && this.admission === undefined) {
       throw new SkeinError('misconfigured', 'discovering nodes on the local network requires a join token')
     }
     for (const address of node === undefined ? listen : [...join, ...(advertise ?? [])]) this.#check(address)
@@ -117,17 +107,18 @@ class Libp2pTransport extends SocketTransport implements Transport {
   async #mount(): Promise<Libp2pHost> {
     const { node } = this.#options
     const host = node === undefined ? await this.#openDefaultHost() : new MountedHost(node as Libp2p)
-    const protocol = this.hasJoinToken ? provenProtocol : plainProtocol
+    const protocol = this.admission !== undefined ? provenProtocol : plainProtocol
     await host.libp2p.handle(protocol, (stream, connection) => this.#handle(host, connection, stream), streamOptions)
     return host
   }
 
   async #openDefaultHost(): Promise<Libp2pHost> {
-    const { listen = [], relay = false, discover } = this.#options
+    const { listen = [], relay = false, discover, identity, admission } = this.#options
     // Loaded lazily: an application with its own node does not need these libp2p modules.
     const { DefaultHost } = await import('./default-host.ts')
     return DefaultHost.open({
-      credentials: this.#credentials,
+      identity,
+      admission,
       limits: this.limits,
       listen: listen.map(parseMultiaddress),
       isRelay: relay,
@@ -147,34 +138,36 @@ class Libp2pTransport extends SocketTransport implements Transport {
     const socket = new IncomingLibp2pSocket(stream, connection.remoteAddr)
     if (this.isClosed) return socket.destroy()
     this.incoming.add(socket)
-    let proof: Proof
+    let publicKey: Uint8Array
     try {
-      proof = await this.#authenticate(host, connection, stream)
+      publicKey = await this.#authenticate(host, connection, stream)
     } catch (error) {
       return this.incoming.reject(socket, 'proof', (error as Error).message)
     }
     if (socket.destroyed || !this.incoming.admit(socket)) return
-    if (this.isClosed || host.connections?.admit(connection, proof) === false) return socket.destroy()
-    const link = this.#begin(connection, stream, proof, connection.remoteAddr.toString(), this.#accept)
-    // A node that only dials still proves the join token to its relay.
+    if (this.isClosed || host.connections?.admit(connection, publicKey) === false) return socket.destroy()
+    const link = this.#begin(connection, stream, publicKey, connection.remoteAddr.toString(), this.#accept)
+    // A node that only dials is still admitted by its relay.
     if (this.#accept === undefined) link.close()
   }
 
-  async #authenticate(host: Libp2pHost, connection: Connection, stream: Stream, signal?: AbortSignal): Promise<Proof> {
+  async #authenticate(
+    host: Libp2pHost,
+    connection: Connection,
+    stream: Stream,
+    signal?: AbortSignal,
+  ): Promise<Uint8Array> {
     const { remotePeer, encryption } = connection
-    // The binding relies on authenticated peer ids, and the link on encryption.
+    // The proof of the key relies on authenticated peer ids, and the link on encryption.
     if (encryption === undefined || encryption.startsWith('/plaintext/')) {
-      throw new InvalidProofError('the libp2p connection must be encrypted, for example with Noise or TLS')
+      throw new RefusalError('the libp2p connection must be encrypted, for example with Noise or TLS')
     }
-    if (this.hasJoinToken) {
-      const self = host.libp2p.peerId
-      const binding = stream.direction === 'outbound' ? peerBinding(self, remotePeer) : peerBinding(remotePeer, self)
-      return exchangeProofs(stream, this.#credentials, binding, signal)
-    }
+    if (this.admission !== undefined)
+      return admitPeer(stream, this.admission, { self: host.libp2p.peerId, peer: remotePeer }, signal)
     if (stream.protocol === provenProtocol)
       throw new DialFailure('peer_rejected', 'proof', 'the peer requires a join token')
-    if (remotePeer.publicKey?.type !== 'Ed25519') throw new InvalidProofError('the peer id must be an Ed25519 key')
-    return { publicKey: remotePeer.publicKey.raw, joinToken: undefined }
+    if (remotePeer.publicKey?.type !== 'Ed25519') throw new RefusalError('the peer id must be an Ed25519 key')
+    return remotePeer.publicKey.raw
   }
 
   async dial(address: string, opened: Opened, signal: AbortSignal): Promise<void> {
@@ -189,18 +182,18 @@ class Libp2pTransport extends SocketTransport implements Transport {
     }
   }
 
-  /** Finds out whether a discovered address leads to a node that has the join token. */
+  /** Finds out whether a discovered address leads to a member. */
   async #probe(address: string): Promise<ProbeResult> {
     try {
       this.#check(address)
       const link = await this.#openLink(address, () => ignoreEvents, this.#closing.signal)
       link.close()
-      return { kind: 'member', node: link.node as string }
+      return { kind: 'member', node: nodeIdOf(link.publicKey as Uint8Array) }
     } catch (error) {
       if (!(error instanceof DialFailure)) return { kind: 'failed' }
       if (isUnsupported(error.cause)) return { kind: 'foreign' }
       // Unreachable candidates are normal, but a node with another join token may be a mistake.
-      if (error.cause instanceof PeerClosedError) this.reportRejection('out', address, error.reason, error.message)
+      if (error.cause instanceof RefusalError) this.reportRejection('out', address, error.reason, error.message)
       return { kind: 'failed' }
     }
   }
@@ -221,15 +214,16 @@ class Libp2pTransport extends SocketTransport implements Transport {
       const connection = typeof target === 'string' ? await host.connect(target, dialling.signal) : target
       cleanUp = () => host.connections?.release(connection)
       // A node without a join token offers both protocols, so that it can tell why a peer with a key would reject it.
-      const protocols = this.hasJoinToken ? [provenProtocol] : [provenProtocol, plainProtocol]
+      const protocols = this.admission !== undefined ? [provenProtocol] : [provenProtocol, plainProtocol]
       const stream = await connection.newStream(protocols, { ...streamOptions, signal: dialling.signal })
       if (!releaseOnClose(host, connection, stream)) throw new PeerClosedError()
       cleanUp = (error) => stream.abort(error)
-      const proof = await this.#authenticate(host, connection, stream, dialling.signal)
+      const publicKey = await this.#authenticate(host, connection, stream, dialling.signal)
       cancellation.throwIfAborted()
-      if (stream.status !== 'open' || host.connections?.admit(connection, proof) === false) throw new PeerClosedError()
+      if (stream.status !== 'open' || host.connections?.admit(connection, publicKey) === false)
+        throw new PeerClosedError()
       const remote = typeof target === 'string' ? target : connection.remoteAddr.toString()
-      return this.#begin(connection, stream, proof, remote, opened)
+      return this.#begin(connection, stream, publicKey, remote, opened)
     } catch (error) {
       cleanUp?.(error as Error)
       throw this.#dialFailure(error as Error, signal, timeout)
@@ -248,7 +242,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (error instanceof PeerClosedError) return failure('peer_rejected', 'gone')
     if (isUnsupported(error))
       return failure('peer_rejected', 'gone', 'the peer does not run Skein, or has no join token')
-    if (error instanceof InvalidProofError || error.name === 'EncryptionFailedError') {
+    if (error instanceof RefusalError || error.name === 'EncryptionFailedError') {
       return failure('peer_rejected', 'proof')
     }
     return failure('peer_unreachable', 'gone')
@@ -257,11 +251,11 @@ class Libp2pTransport extends SocketTransport implements Transport {
   #begin(
     connection: Connection,
     stream: Stream,
-    proof: Proof,
+    publicKey: Uint8Array,
     remote: string,
     opened: Opened = () => ignoreEvents,
   ): Link {
-    const parts = { connection, stream, remote, node: nodeIdOf(proof.publicKey), joinToken: proof.joinToken }
+    const parts = { connection, stream, remote, publicKey }
     return this.begin((common) => new Libp2pConnection({ ...common, ...parts }), opened)
   }
 
