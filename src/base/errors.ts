@@ -31,6 +31,11 @@ const everyApplication = {
     action:
       'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. Pass `local` to accept the incomplete local state.',
   },
+  evicted: {
+    meaning: 'This node has been evicted from its fleet, and has stopped serving. The message says by whom.',
+    action:
+      'Use another node; clients with several do so automatically. To readmit this one, start it with the current join token. `local` reads its stale state.',
+  },
   replica_behind: {
     meaning:
       "This node has not yet applied the writes that the token names or, after a failover, the client's own writes.",
@@ -326,7 +331,7 @@ const hosts = {
 const links = {
   peer_rejected: {
     meaning:
-      'The handshake failed: the peer has a different join token or an invalid certificate, is at its connection limit, or is not a Skein node.',
+      'The link was refused: one of the two nodes is not a member, or the peer is at its connection limit, or is not a Skein node.',
     retry: true,
     action:
       'Check which process listens on that address, and compare the join tokens. A peer that rejects a connection logs the reason.',

@@ -8,6 +8,14 @@ export const unreachableSeeds = {
   description: 'Join addresses that currently lead to no peer, with the reason why the last attempt failed.',
 }
 
+export const membership = object({
+  state: oneOf(
+    ['waiting', 'refused', 'catching-up', 'member', 'evicted'],
+    'Only a `member` is ready. `waiting`: no seed has answered. `refused`: the fleet does not admit the node. `catching-up`: it is fetching the data for the first time. `evicted`: it has stopped serving.',
+  ),
+  'reason?': { ...string, description: 'Why the node is not a member.' },
+})
+
 export const nodeStatus = {
   node: string,
   version: { ...string, description: 'The Skein version that the node runs.' },
@@ -24,7 +32,7 @@ export const nodeStatus = {
   },
   join: listOf(string),
   unreachableSeeds,
-  'joining?': { ...string, description: 'Why the node has not joined its fleet yet. Until it has, it is not ready.' },
+  membership,
   'lastMember?': { ...boolean, description: 'All other members have left or were forgotten.' },
   opening: { type: 'object', additionalProperties: true } as Schema<OpeningReport>,
   'lastScrub?': object({ atMs: integer, damages: integer }, 'The most recent scrub of the store.'),

@@ -4,12 +4,12 @@
  * of service.
  */
 import { countText, durationText } from '../base/text/format.ts'
-import type { JoinObstacle } from '../node/fleet/first-catch-up.ts'
+import type { NodeStatus } from '../node/status.ts'
 import type { Service } from './service.ts'
 import type { Caller } from './auth/authorize.ts'
 
 export interface NodeProblem {
-  readonly kind: 'data_loss' | 'disk' | 'clock' | 'node'
+  readonly kind: 'data_loss' | 'disk' | 'clock' | 'node' | 'maintenance'
   readonly summary: string
   /** The cause, or the effect on others. */
   readonly detail: string
@@ -21,10 +21,9 @@ export interface NodeProblem {
 
 export function localNodeProblems(service: Service): readonly NodeProblem[] {
   const { node, fleet } = service
-  const { state, lastScrub } = node.status()
+  const { state, lastScrub, membership } = node.status()
   const name = service.nameOf(node.id)
   const { offsetMs: offMs } = node.replica.wall
-  const { obstacle } = node.firstCatchUp
   const corruptCount = lastScrub?.damages ?? 0
   const corruption: NodeProblem = {
     kind: 'data_loss',
@@ -44,19 +43,38 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
     ...(corruptCount === 0 ? [] : [corruption]),
     ...(state === 'open' ? [] : [diskProblem(name, state)]),
     ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
-    ...(obstacle === undefined ? (fleet.isResuming ? [resuming] : []) : [joiningProblem(name, obstacle)]),
+    ...(membership.state !== 'member' ? [membershipProblem(name, membership)] : fleet.isResuming ? [resuming] : []),
+    ...(node.joinToken.isConfiguredForeign ? [foreignTokenProblem(name)] : []),
   ]
 }
 
-function joiningProblem(name: string, { reason, isFetching }: JoinObstacle): NodeProblem {
+const membershipRemedies = {
+  waiting: 'Start its seeds, or correct its --join. A new fleet starts once all its seeds are running.',
+  refused: 'Correct its join token or its --join, and restart it.',
+  'catching-up': 'Wait.',
+  evicted: 'Stop it. To readmit it instead, start it with the current join token.',
+  member: '',
+}
+
+function membershipProblem(name: string, { state, reason }: NodeStatus['membership']): NodeProblem {
+  const isEvicted = state === 'evicted'
   return {
     kind: 'node',
-    summary: `${name} has not joined its fleet: ${reason}`,
-    detail: 'It is not ready, and requests fail with catching_up.',
-    remedy: isFetching
-      ? 'Wait.'
-      : 'Start its seeds, or correct its --join and its join token. A new fleet starts once all its seeds are running.',
-    selfHealing: isFetching,
+    summary: `${name} ${isEvicted ? 'has stopped serving' : 'has not joined its fleet'}: ${reason}`,
+    detail: isEvicted ? 'Its requests fail with evicted.' : 'It is not ready, and requests may fail with catching_up.',
+    remedy: membershipRemedies[state],
+    selfHealing: state === 'catching-up',
+  }
+}
+
+function foreignTokenProblem(name: string): NodeProblem {
+  return {
+    kind: 'maintenance',
+    summary: `${name} was started with a join token that its fleet does not use`,
+    detail: 'The node is still a member, and the previous token still admits new nodes.',
+    remedy:
+      "Make it the fleet's token with `skein join-token rotate --token-file FILE`. To move the node to another fleet, stop it and delete `member-keys` in its data directory.",
+    selfHealing: false,
   }
 }
 

@@ -46,6 +46,7 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   dependency_failed: 503,
   replica_behind: 503,
   catching_up: 503,
+  evicted: 503,
   busy: 503,
   closed: 503,
   replication_timeout: 503,

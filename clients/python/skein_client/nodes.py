@@ -125,7 +125,7 @@ class Nodes:
     def _connect(self, call: _Call) -> tuple[Node, Connection]:
         """Returns a connection for the call's next attempt, or raises the call's error."""
         while (found := self._choose(call)) is None:
-            if call.rejections and all(rejection.code == "not_held" for rejection in call.rejections.values()):
+            if call.rejections and all(error.code in ("not_held", "evicted") for error in call.rejections.values()):
                 raise call.error()
             call.back_off()
             call.rejections.clear()
@@ -190,10 +190,10 @@ class Nodes:
         code = failure.code if isinstance(failure, SkeinError) else None
         if isinstance(failure, SkeinError) and code not in TRANSIENT_CODES:
             # These rejections precede the lookup of a resent write, so they say nothing about its first attempt.
-            if call.sent_to is not None and code in ("unauthenticated", "not_held"):
+            if call.sent_to is not None and code in ("unauthenticated", "not_held", "evicted"):
                 call.reasons[node.url] = str(failure)
                 raise call.error() from failure
-            if code != "not_held":
+            if code not in ("not_held", "evicted"):
                 raise failure
         call.failed(node, failure)
         # A closing node may have applied a write before it failed to store it.
@@ -202,9 +202,9 @@ class Nodes:
             if not call.request.is_retryable:
                 raise call.error() from failure
         is_silent = isinstance(failure, NoResponse) and failure.is_silent
-        if is_silent or code in ("catching_up", "closed"):
+        if is_silent or code in ("catching_up", "closed", "evicted"):
             self._leave(call, node)
-        if isinstance(failure, SkeinError) and code in ("catching_up", "closed", "not_held"):
+        if isinstance(failure, SkeinError) and code in ("catching_up", "closed", "evicted", "not_held"):
             call.rejections[node] = failure
         else:
             call.back_off()

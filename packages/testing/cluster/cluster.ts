@@ -216,7 +216,7 @@ export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisp
     const isLinkedToAll = async (index: number): Promise<boolean> => {
       const { handle } = this.#member(index)
       const status = await handle.status()
-      if (status.joining !== undefined) return false
+      if (status.membership.state !== 'member') return false
       const peers = 'peers' in status ? status.peers : (handle as SkeinNode).peers.list()
       return peers.filter(({ linked, state }) => linked && state === 'alive').length >= this.#members.length - 1
     }

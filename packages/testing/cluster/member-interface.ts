@@ -13,7 +13,6 @@ export const reservedOptions = [
   'transport',
   'transports',
   'joinToken',
-  'tls',
   'synced',
 ] as const
 

@@ -14,6 +14,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
+import type { RowReader } from '../../base/row-interfaces.ts'
 import { countText } from '../../base/text/format.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -42,10 +43,9 @@ const searchIntervalMs = 500
 const maxSearchDials = 4
 
 /** Why a node has not joined its fleet yet. */
-export interface JoinObstacle {
+interface JoinObstacle {
+  readonly state: 'waiting' | 'refused' | 'catching-up'
   readonly reason: string
-  /** Whether the node has found its fleet, and only needs time. */
-  readonly isFetching: boolean
 }
 
 /** The part of a node's network configuration that joining depends on. */
@@ -96,7 +96,7 @@ export class FirstCatchUp {
   /** Restores the state of the previous run. Call it after the replica has loaded, and before any link opens. */
   load(): void {
     const { store, replica, hasSeeds, peers } = this.#node
-    const row = asFields(tryParseJson(new TextDecoder().decode(store.get(firstCatchUpKey))))
+    const row = readState(store)
     const ids = new Set(asList(row['incomplete']))
     for (const space of replica.spaces) if (ids.has(space.id)) this.#incomplete.add(space)
     const joinedWith = Array.isArray(row['joinedWith']) ? asList(row['joinedWith']).map(String) : undefined
@@ -134,9 +134,11 @@ export class FirstCatchUp {
   /** Says why this node has not joined. Undefined once it has. */
   get obstacle(): JoinObstacle | undefined {
     if (this.hasJoined) return undefined
-    if (!this.#seesFleet) return { reason: this.#describeSeeds(), isFetching: false }
+    if (!this.#seesFleet) {
+      return { state: this.#node.machine.links.isRefusedBySeed ? 'refused' : 'waiting', reason: this.#describeSeeds() }
+    }
     const spaces = this.#isDiscovering ? 'the list of spaces' : countText(this.#unfetched().length, 'space')
-    return { reason: `it is still fetching ${spaces}`, isFetching: true }
+    return { state: 'catching-up', reason: `it is still fetching ${spaces}` }
   }
 
   /** What the peers must be told while this node has never joined. */
@@ -413,6 +415,15 @@ export class FirstCatchUp {
       waitedMs = performance.now() - startMs
     }
   }
+}
+
+function readState(rows: RowReader): ReturnType<typeof asFields> {
+  return asFields(tryParseJson(new TextDecoder().decode(rows.get(firstCatchUpKey))))
+}
+
+/** Reports whether the node of this store has ever been part of a fleet. */
+export function hasJoinedBefore(rows: RowReader): boolean {
+  return Array.isArray(readState(rows)['joinedWith'])
 }
 
 function inBackground(work: Promise<void>): void {

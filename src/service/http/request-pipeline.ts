@@ -76,7 +76,10 @@ export function createApp(
    */
   const callerOf = (request: IncomingMessage, requests: number): Caller =>
     admitted(request, admission.callerOf(request, owners.get(request.socket), requests), requests)
-  const admitted = ({ socket }: IncomingMessage, identified: Caller, requests: number): Caller => {
+  const admitted = ({ socket, headers }: IncomingMessage, identified: Caller, requests: number): Caller => {
+    // An evicted node ends its streams. It still answers single requests on its socket, so that it can be examined.
+    if (requests === 0 || headers.upgrade !== undefined || owners.get(socket) !== adminSocketCaller)
+      service.node.checkNotEvicted()
     const caller = bindCaller(service.node, identified)
     if (requests > 0) onRequest?.(caller, requests)
     if (requests > 0 && owners.get(socket) !== adminSocketCaller) connections.assign(socket, caller)

@@ -2,6 +2,7 @@
 import { SkeinError } from '../../../base/errors.ts'
 import { requirePermission } from '../../auth/authorize.ts'
 import { metricsSpace } from '../../auth/tokens.ts'
+import { membership } from '../../../node/status.ts'
 import { localNodeProblems } from '../../health.ts'
 import { httpRoute, type Route } from '../route.ts'
 import { count, listOf, number, object, string, boolean, integer } from '../../../base/schema.ts'
@@ -46,6 +47,7 @@ export const probeRoutes: readonly Route[] = [
         description: 'The id of the node, by which a client notices that an address leads to another.',
       },
       state: string,
+      membership,
       gaps: integer,
       lagMs: number,
       queueBytes: integer,
@@ -53,7 +55,7 @@ export const probeRoutes: readonly Route[] = [
       failed: {
         ...listOf(string),
         description:
-          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the node has not joined its fleet, or is catching up after a restart) and `clock` (the clock is wrong).',
+          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the node is not a member, or is catching up after a restart) and `clock` (the clock is wrong).',
       },
       message: { ...string, description: "A human-readable description of this node's problems." },
     }),
@@ -77,6 +79,7 @@ export const probeRoutes: readonly Route[] = [
         ready: failed.length === 0,
         node: node.id,
         state,
+        membership: node.membership,
         gaps,
         lagMs,
         queueBytes: measurements.queue,
