@@ -48,7 +48,7 @@ tests:
       - { series: 'skein_drift_target_ratio{job="skein", instance="a", kind="machine"}', values: '0.99x600' }
       # Renewed when thirty days are left.
       - {
-          series: 'skein_certificate_expiry_timestamp_seconds{job="skein", instance="a", port="http"}',
+          series: 'skein_certificate_expiry_timestamp_seconds{job="skein", instance="a"}',
           values: '2592000x300 7776000x299',
         }
       - { series: 'skein_last_backup_timestamp_seconds{job="skein", instance="a"}', values: '0x600' }

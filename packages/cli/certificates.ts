@@ -4,15 +4,10 @@ import { createSecureContext } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import { readTextFile } from './read-files.ts'
 
-/**
- * A TLS certificate, its private key and the trusted authorities. The fields hold either file paths or the files'
- * contents (PEM).
- */
+/** A TLS certificate and its private key. The fields hold either file paths or the files' contents (PEM). */
 export interface Certificates {
   readonly cert: string | undefined
   readonly key: string | undefined
-  /** The trusted certificate authorities. */
-  readonly ca?: string | undefined
 }
 
 /**
@@ -23,10 +18,7 @@ const pollIntervalMs = 2_000
 
 /** Reads and validates the files. Throws if their contents are unusable. */
 export function readCertificates(files: Certificates): Certificates {
-  const [cert, key, ca] = [files.cert, files.key, files.ca].map((path) =>
-    path === undefined ? path : readTextFile(path),
-  )
-  if (ca !== undefined) parseOrThrow(files.ca, () => new X509Certificate(ca))
+  const [cert, key] = [files.cert, files.key].map((path) => (path === undefined ? path : readTextFile(path)))
   if (cert !== undefined && key !== undefined) {
     const privateKey = parseOrThrow(files.key, () => createPrivateKey(key))
     if (!parseOrThrow(files.cert, () => new X509Certificate(cert)).checkPrivateKey(privateKey)) {
@@ -34,7 +26,7 @@ export function readCertificates(files: Certificates): Certificates {
     }
     parseOrThrow(files.cert, () => createSecureContext({ cert, key }))
   }
-  return { cert, key, ca }
+  return { cert, key }
 }
 
 /** Returns the certificate's expiry time, in milliseconds since the Unix epoch. */
@@ -48,7 +40,7 @@ export function validityWarning(path: string | undefined, { cert }: Certificates
   const { validFromDate: from, validToDate: to } = new X509Certificate(cert)
   const now = new Date()
   if (from <= now && now <= to) return undefined
-  return `${path} is valid only from ${from.toISOString()} to ${to.toISOString()}, so peers and clients currently reject it`
+  return `${path} is valid only from ${from.toISOString()} to ${to.toISOString()}, so clients currently reject it`
 }
 
 /**
@@ -73,7 +65,7 @@ export function watchCertificates(
       if (!isDeepStrictEqual(loaded, last)) {
         last = loaded
         Object.assign(current, loaded)
-        report(`${files.cert ?? files.ca} was renewed and reloaded`, false)
+        report(`${files.cert} was renewed and reloaded`, false)
       }
       warnOnce(validityWarning(files.cert, loaded))
     } catch (error) {

@@ -109,8 +109,10 @@ export const joinText: ValueReader<string> = stringReader('ADDRESS', 'an address
   if (isMultiaddress(input)) return parseMultiaddress(input).text
   const [, scheme, dns, rest = ''] = /^(?:(\w+):\/\/|(dns:))?(.*?)\/?$/.exec(input) ?? []
   if (scheme !== undefined && !schemes.includes(scheme)) {
-    throw new TypeError(`unsupported scheme ${scheme}://: use ws://HOST:PORT, wss://HOST:PORT or dns:NAME:PORT`)
+    throw new TypeError(`unsupported scheme ${scheme}://: use ws://HOST:PORT, wss://PROXY/PATH or dns:NAME:PORT`)
   }
+  // The URL of a proxy may have a path, and needs no port.
+  if (scheme === 'wss' && URL.canParse(input)) return input
   const address = parseEndpoint(rest)
   if (address.host === '' || address.port === 0) throw new TypeError(`${input} must have a host and a port to dial`)
   return `${scheme === undefined ? (dns ?? '') : `${scheme}://`}${endpointText(address)}`

@@ -123,27 +123,16 @@ export const settings = {
   },
   advertise: {
     reader: advertiseText,
-    help: 'The address that peers dial, if it differs from `listen`: `host:7400`, or `wss://host:7400` with TLS.',
+    help: 'The address that peers dial, if it differs from `listen`: `host:7400`, or the `wss://` URL of an HTTPS proxy in front of it.',
   },
   joinToken: {
     reader: keyText,
     secret: true,
-    help: 'The key that all nodes of a fleet share. It has no flag: use `joinTokenFile` or the environment.',
+    help: 'The secret with which a node joins its fleet. It has no flag: use `joinTokenFile` or the environment.',
   },
   joinTokenFile: {
     reader: plainText('FILE'),
     help: 'A file with the join token. `skein join-token new` creates the file.',
-  },
-  tlsCert: { reader: plainText('FILE'), help: 'Certificate chain (PEM) for links between nodes.' },
-  tlsKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
-  tlsCa: {
-    reader: plainText('FILE'),
-    help: 'CA certificates (PEM) for verifying peers, if the system does not trust their issuer.',
-  },
-  tlsMutual: {
-    reader: choice(['off', 'on']),
-    fallback: 'off',
-    help: 'Mutual TLS: connecting peers must present a certificate signed by a CA in `tlsCa`. Give every node a certificate before you turn this on.',
   },
   name: {
     reader: plainText('NAME'),
@@ -419,7 +408,7 @@ function keysFromFile(
   try {
     const { text, isPrivate } = readKeyFile(joinTokenFile)
     const joinToken = parseKeyFile(text)
-    if (joinToken === undefined) return fail(`${joinTokenFile} contains no key; \`skein join-token new\` creates one`)
+    if (joinToken === undefined) return fail(`${joinTokenFile} contains no token; \`skein join-token new\` creates one`)
     if (!isPrivate) {
       const message = `other users can read ${joinTokenFile}: chmod 600 it`
       warnings.push({ setting: 'joinTokenFile', source, message })
@@ -473,19 +462,10 @@ function checkCombinations(
     const message = `${http.host} is reachable from other hosts, and tokens travel in the clear: set a certificate with --http-cert and --http-key, or use a TLS-terminating proxy`
     warnings.push(problemAt('http', message))
   }
-  for (const [cert, key] of [
-    ['tlsCert', 'tlsKey'],
-    ['httpCert', 'httpKey'],
-  ] as const) {
-    if ((config[cert] === undefined) === (config[key] === undefined)) continue
-    const [present, missing] = config[cert] === undefined ? [key, cert] : [cert, key]
+  if ((config.httpCert === undefined) !== (config.httpKey === undefined)) {
+    const [present, missing] =
+      config.httpCert === undefined ? (['httpKey', 'httpCert'] as const) : (['httpCert', 'httpKey'] as const)
     errors.push(problemAt(present, `also requires --${flagOf(missing) ?? ''}`))
-  }
-  if (config.tlsMutual === 'on' && config.tlsCert === undefined) {
-    errors.push(problemAt('tlsMutual', 'mutual TLS requires --tls-cert and --tls-key'))
-  } else if (config.tlsMutual === 'on' && config.tlsCa === undefined) {
-    const message = 'a certificate from any CA that the system trusts is enough to reach the join token check'
-    warnings.push(problemAt('tlsMutual', `${message}: set --tls-ca`))
   }
   const boundEndpoints = new Map<string, SettingName>()
   for (const [name, endpoint] of Object.entries({ listen, http }) as [SettingName, ListenAddress | undefined][]) {

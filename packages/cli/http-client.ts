@@ -45,13 +45,13 @@ const readOperations: ReadonlySet<string> = new Set<CallName>([
   'conflicts',
   'count',
   'drift',
-  'exportKey',
+  'exportJoinToken',
   'find',
   'get',
   'health',
   'history',
   'indexes',
-  'keyStatus',
+  'joinTokenStatus',
   'list',
   'listPresence',
   'listTasks',
@@ -327,7 +327,7 @@ type ResponseReader<Result> = (response: IncomingMessage, node: NodeAddress) => 
 function mayMoveOn(error: unknown, { isWrite }: Request): error is Failure {
   if (error instanceof UnreachableError) return error.code !== 'outcome_unknown'
   if (!(error instanceof CommandRejectedError)) return false
-  return error.code === 'catching_up' || error.code === 'not_held' || (error.code === 'closed' && !isWrite)
+  return ['catching_up', 'not_held', 'evicted'].includes(error.code) || (error.code === 'closed' && !isWrite)
 }
 
 async function readJson(response: IncomingMessage, node: NodeAddress): Promise<unknown> {

@@ -465,7 +465,6 @@ function deadlineProblems(service: Service): readonly HealthProblem[] {
   const { id } = service.node
   const name = service.nameOf(id)
   const texts = {
-    peers: [`The peer certificate of ${name} expires soon`, 'Peers will reject it.', 'Renew the certificate.'],
     http: [`The HTTP certificate of ${name} expires soon`, 'Clients will reject it.', 'Renew the certificate.'],
     backup: [
       'The backup is overdue',

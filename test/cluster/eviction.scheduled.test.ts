@@ -79,7 +79,7 @@ test('[K17] a rotation survives kill -9 of its initiator and of a member', { tim
   await Promise.all([fleet.restart(0), fleet.restart(1)])
   for (const client of fleet.nodes.slice(0, 3)) {
     await until(async () => {
-      const { confirmed, pending } = await client.call('keyStatus', {})
+      const { confirmed, pending } = await client.call('joinTokenStatus', {})
       expect([confirmed.length, pending]).toEqual([3, []])
     })
   }

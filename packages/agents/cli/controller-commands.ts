@@ -129,13 +129,13 @@ async function requireClosedFleet(client: Client): Promise<void> {
   const { listening, join: seeds, peers } = await client.call('status', {})
   if (listening.length + seeds.length === 0 && peers.every(({ state }) => state === 'left')) return
   try {
-    await client.call('keyStatus', {})
+    await client.call('joinTokenStatus', {})
   } catch (error) {
     if (!(error instanceof CommandRejectedError) || error.code !== 'misconfigured') throw error
     throw new CommandRejectedError(
       error.code,
       'the node accepts peers without a join token, so an agent that can run commands could join as a member',
-      'Create a key with `skein join-token new` and start the node with --join-token-file. Or start it with `--listen none`, and remove its peers with `skein peers forget`.',
+      'Create one with `skein join-token new` and start the node with --join-token-file. Or start it with `--listen none`, and remove its peers with `skein peers forget`.',
     )
   }
 }

@@ -39,7 +39,7 @@ async function resolveWithController(call: Call): Promise<ResolvedSettings> {
   const peerSetting = peerSettings.find((name) => sources[name] !== 'default' && [config[name] ?? []].flat().length > 0)
   if (isKeyless && peerSetting !== undefined) {
     const risk = 'without a join token, an agent that can run commands can join as a member'
-    const remedy = 'Create a key with `skein join-token new` and pass it as --join-token-file, or remove this setting'
+    const remedy = 'Create one with `skein join-token new` and pass it as --join-token-file, or remove this setting'
     const problems = isSandboxed ? errors : warnings
     problems.push({ setting: peerSetting, source: sources[peerSetting], message: `${risk}. ${remedy}` })
   }
@@ -52,8 +52,8 @@ async function resolveWithController(call: Call): Promise<ResolvedSettings> {
 }
 
 /** The node's keys and tokens outside its data directory. */
-function keyFilesOf({ joinTokenFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys }: ConfigValues): string[] {
-  return [joinTokenFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
+function keyFilesOf({ joinTokenFile, httpKey, arbiterKeyFile, tokenFile, jwtKeys }: ConfigValues): string[] {
+  return [joinTokenFile, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
 }
 
 async function runNode(call: Call): Promise<CommandResult | undefined> {

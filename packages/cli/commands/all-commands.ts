@@ -16,7 +16,7 @@ import { driftCommands } from './drift.ts'
 import { entryCommands } from './entries.ts'
 import { backupCommands } from './backup.ts'
 import { fleetCommands } from './fleet-status.ts'
-import { keyCommands } from './join-tokens.ts'
+import { joinTokenCommands } from './join-tokens.ts'
 import { exportImportCommands } from './export-import.ts'
 import { mcpCommand } from '../daemon/mcp-command.ts'
 import { memoryCommands } from './memory.ts'
@@ -57,7 +57,7 @@ export const commands: readonly Command[] = [
   rulesCommand,
   ...backupCommands,
   ...exportImportCommands,
-  ...keyCommands,
+  ...joinTokenCommands,
   ...tokenCommands,
   ...signedTokenCommands,
   ...demoCommands,

@@ -449,7 +449,7 @@ export async function sampleSyncStatus(
   fetchStatus: () => Promise<NodeView>,
 ): Promise<{ status: NodeView; isFlowing: boolean }> {
   const first = await fetchStatus()
-  if (first.fleet.gaps === 0 && first.fleet.resuming !== true && first.joining === undefined)
+  if (first.fleet.gaps === 0 && first.fleet.resuming !== true && first.membership.state === 'member')
     return { status: first, isFlowing: false }
   await new Promise((resolve) => setTimeout(resolve, recheckDelayMs))
   const status = await fetchStatus()
@@ -461,9 +461,10 @@ export function describeSyncStatus(
   status: NodeView,
   isFlowing: boolean = false,
 ): { readonly line: string; readonly tone: Tone } {
-  const { state, peers: all, fleet } = status
+  const { state, membership, peers: all, fleet } = status
   if (state !== 'open') return { line: `the node rejects writes: ${state}`, tone: 'bad' }
-  if (status.joining !== undefined) return { line: `no: not joined yet: ${oneLine(status.joining)}`, tone: 'bad' }
+  if (membership.state !== 'member')
+    return { line: `no, ${membership.state}: ${oneLine(membership.reason ?? '')}`, tone: 'bad' }
   if (fleet.gaps > 0 && !isFlowing) {
     const since = fleet.lagMs === 0 ? '' : `, the oldest for ${durationText(fleet.lagMs)}`
     const description = `missing ${countText(fleet.gaps, 'change')} from peers${since}`

@@ -48,8 +48,8 @@ export const runCommand: Command = {
   args: [{ name: 'COMMAND', repeatable: true }],
   options: settingOptions,
   examples: [
-    'skein run --join wss://host-a:7400 -- python job.py',
-    'skein run --join wss://host-a:7400 -- sh -c \'skein set builds "$BUILD" state=green\'',
+    'skein run --join host-a:7400 -- python job.py',
+    'skein run --join host-a:7400 -- sh -c \'skein set builds "$BUILD" state=green\'',
   ],
   local: true,
   run: async (call) => (await import('./run-with-node.ts')).run(call),

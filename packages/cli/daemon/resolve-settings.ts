@@ -1,7 +1,6 @@
 /** Resolves and validates a node's settings from flags, the environment and files. */
 import { flagOf, resolveConfig, settingNames } from '../config.ts'
-import type { ConfigValues, ConfigProblem, ResolvedConfig, SettingName } from '../config.ts'
-import type { Certificates } from '../certificates.ts'
+import type { ConfigProblem, ResolvedConfig } from '../config.ts'
 import type { Call } from '../command.ts'
 import { hasSecretPermissions, readTextFile } from '../read-files.ts'
 import { dirOf } from '@skein/client/discovery'
@@ -31,9 +30,10 @@ export async function resolveSettings(call: Call, sectionName?: string): Promise
   const { config, sources, errors, warnings } = resolved
   const extraErrors: ConfigProblem[] = []
   const extraWarnings: ConfigProblem[] = []
-  for (const [setting, files] of certificateFiles(config)) {
+  if (config.httpCert !== undefined) {
+    const files = { cert: config.httpCert, key: config.httpKey }
     const { readCertificates, validityWarning } = await import('../certificates.ts')
-    const problem = (message: string): ConfigProblem => ({ setting, source: sources[setting], message })
+    const problem = (message: string): ConfigProblem => ({ setting: 'httpCert', source: sources.httpCert, message })
     try {
       const warning = validityWarning(files.cert, readCertificates(files))
       if (warning !== undefined) extraWarnings.push(problem(warning))
@@ -72,18 +72,6 @@ export async function resolveSettings(call: Call, sectionName?: string): Promise
     errors: [...errors, ...extraErrors],
     warnings: [...warnings, ...extraWarnings],
   }
-}
-
-/**
- * Returns the configured sets of certificate files. Each set is paired with the name of the setting under which its
- * problems are reported.
- */
-function certificateFiles({ tlsCert, tlsKey, tlsCa, httpCert, httpKey }: ConfigValues): [SettingName, Certificates][] {
-  const all: [SettingName, Certificates][] = [
-    [tlsCert === undefined ? 'tlsCa' : 'tlsCert', { cert: tlsCert, key: tlsKey, ca: tlsCa }],
-    ['httpCert', { cert: httpCert, key: httpKey }],
-  ]
-  return all.filter(([, { cert, ca }]) => (cert ?? ca) !== undefined)
 }
 
 export function formatConfigProblem({ source, message }: ConfigProblem): string {

@@ -36,7 +36,6 @@ import { openMetrics, type Metrics } from '../telemetry/metrics.ts'
 import type { MemoryOptions } from '@skein/memory/plugin'
 import { defaultPlugins } from './plugins.ts'
 import { stopNode, waitForPendingStart } from '@skein/client/background-node'
-import type { WsTls } from '@skein/core/transport'
 import { expiryMs, watchCertificates, type Certificates } from '../certificates.ts'
 import { UnreachableError, UsageError, type CommandResult, type Call } from '../command.ts'
 import { toDialableUrl } from '@skein/client/discovery'
@@ -137,7 +136,10 @@ export async function up(
   const url = server?.port === 0 ? undefined : server?.url
   register(config.dir, url, log)
   const facts = { dir: config.dir, http: url, listen, advertise, readyMs }
-  log.node.info(facts, node.status().joining === undefined ? 'ready' : 'started, but has not joined its fleet yet')
+  log.node.info(
+    facts,
+    node.status().membership.state === 'member' ? 'ready' : 'started, but has not joined its fleet yet',
+  )
   screen.line(
     call.json
       ? JSON.stringify({ node: node.id, ...facts, socket: server?.socketPath })
@@ -180,7 +182,6 @@ export async function start(
   const { dir, retentionMs, retentionBytes, auditMs, tasksMs, listen, advertise } = config
   const metrics = openMetrics({ process: true })
   const tracer = hasOpenTelemetry() ? await import('../telemetry/trace.ts') : undefined
-  const tls = tlsOf(config, log)
   const node = await openNode({
     ...(overrides.memory !== true && { dir }),
     onCorruption,
@@ -194,12 +195,10 @@ export async function start(
     transport: config.transport,
     libp2p: { relay: config.libp2pRelay === 'on', discover: config.libp2pDiscover === 'on' },
     advertise: advertise ?? [],
-    // A plain seed never implies TLS, because a fleet moves to TLS one node at a time.
-    join: config.join.map((seed) => (config.transport === 'ws' && !/^dns:|\//.test(seed) ? `ws://${seed}` : seed)),
+    join: config.join,
     // A daemon keeps trying to join, and meanwhile tells probes and clients why it has not.
     joinTimeoutMs: 0,
     joinToken: config.joinToken,
-    ...(tls !== undefined && { tls }),
     ...(config.name !== undefined && { name: config.name }),
     uniqueName: config.uniqueName === 'on',
     zone: config.zone,
@@ -221,22 +220,21 @@ export async function start(
   try {
     const { opening } = node.status()
     for (const line of openingLines(opening)) log.store.warn(line)
+    if (node.joinToken.isConfiguredForeign) {
+      const advice = `\`${programName} health\` says what to do`
+      log.config.warn(`the fleet of this node does not use the configured join token, so it has no effect: ${advice}`)
+    }
     registerNodeGauges(metrics, node)
     metrics.gauge('store_bytes', async () => [[{}, await directoryBytes(dir)]])
     metrics.gauge('last_backup_timestamp_seconds', () => [[{}, lastBackupMs(dir) / 1000]])
     const { httpCert, httpKey } = config
     const httpTls = httpCert === undefined ? undefined : certificates({ cert: httpCert, key: httpKey }, log)
-    const expiries = (): Deadlines =>
-      Object.fromEntries(
-        Object.entries({ peers: tls?.cert, http: httpTls?.cert }).flatMap(([port, cert]) =>
-          cert === undefined ? [] : [[port, expiryMs(cert)]],
-        ),
-      )
+    const expiries = (): Deadlines => (httpTls?.cert === undefined ? {} : { http: expiryMs(httpTls.cert) })
     metrics.gauge('certificate_expiry_timestamp_seconds', () =>
-      Object.entries(expiries()).map(([port, ms]) => [{ port }, ms / 1000] as const),
+      Object.values(expiries()).map((ms) => [{}, ms / 1000] as const),
     )
     /**
-     * Returns when the certificates expire and when the next backup is due. A node that has never been backed up has no
+     * Returns when the certificate expires and when the next backup is due. A node that has never been backed up has no
      * backup deadline.
      */
     const deadlines = (): Deadlines => {
@@ -298,11 +296,6 @@ function shortName(endpoint: ExternalEndpoint): string {
   return 'url' in endpoint ? new URL(endpoint.url).host : (endpoint.command[0] ?? '')
 }
 
-function tlsOf({ tlsCert: cert, tlsKey: key, tlsCa: ca, tlsMutual }: ConfigValues, log: Loggers): WsTls | undefined {
-  if (cert === undefined && ca === undefined) return undefined
-  return Object.assign(certificates({ cert, key, ca }, log), { clientCertificates: tlsMutual === 'on' })
-}
-
 function certificates(files: Certificates, log: Loggers): Certificates {
   return watchCertificates(files, (message, isProblem) => log.config[isProblem ? 'warn' : 'info'](message))
 }
@@ -357,7 +350,7 @@ function openTokens({ dir, http, httpAuth, tokenFile }: ConfigValues, node: Skei
   const warn = ({ message }: SkeinError): void => log.http.warn(`${message}; the previous tokens remain valid`)
   const provisioned = tokenFile === undefined ? undefined : new ProvisionedTokens(tokenFile, warn)
   // The metrics token follows the current key, because an evicted node can derive the token of an earlier one.
-  const tokens = new TokenStore(tokensPath(dir), Date.now, () => node.keys.current, provisioned)
+  const tokens = new TokenStore(tokensPath(dir), Date.now, (token) => node.joinToken.isMetricsToken(token), provisioned)
   const file = operatorTokenPath(dir)
   try {
     tokens.endSessions()
@@ -492,13 +485,14 @@ function readyText(
   readyMs: number,
 ): string {
   const { dir } = config
-  const { spaces, joining } = node.status()
+  const { spaces, membership } = node.status()
+  const isMember = membership.state === 'member'
   const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
   const [first] = advertise
   return [
-    joining === undefined
+    isMember
       ? `node ${node.id} is ready after ${readyMs} ms`
-      : `node ${node.id} has started, and is not ready until it has joined its fleet: ${joining}`,
+      : `node ${node.id} has started, and is not ready (${membership.state}): ${membership.reason}`,
     `  data   ${dir}: ${countText(spaces.length, 'space')}, ${countText(entries, 'entry', 'entries')}`,
     `  http   ${http === undefined ? 'none' : http.url}`,
     ...(http === undefined || http.port === 0 ? [] : accessLines(http, config)),
@@ -509,7 +503,7 @@ function readyText(
       : [
           '',
           'Next, in another terminal:',
-          joining === undefined
+          isMember
             ? `  ${programName} set tasks t-1 status=todo${nodeFlag(http, dir)}  # a first write`
             : `  ${programName} status${nodeFlag(http, dir)}  # whether it has joined`,
           ...(http.port === 0 ? [] : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),

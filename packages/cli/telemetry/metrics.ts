@@ -134,10 +134,7 @@ export const metricTable = {
     'Dropped data that is fetched again later: `deltas` whose dependencies never arrived, the queue of a slow `peer`, or the queue of a slow `watcher`.',
   ),
   last_backup_timestamp_seconds: gauge([], 'Unix time of the last backup of this node, or 0 if there was none.'),
-  certificate_expiry_timestamp_seconds: gauge(
-    ['port'],
-    'Unix time at which the certificate for `peers` or for `http` expires.',
-  ),
+  certificate_expiry_timestamp_seconds: gauge([], 'Unix time at which the HTTPS certificate expires.'),
   clock_skew_seconds: gauge(
     ['peer'],
     'Clock of a connected peer minus the local clock, measured during the handshake. Includes network delay.',
