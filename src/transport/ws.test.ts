@@ -1,24 +1,34 @@
+import { execFile } from 'node:child_process'
 import { createServer as createHttpServer, get } from 'node:http'
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { getCACertificates, setDefaultCACertificates } from 'node:tls'
+import { promisify } from 'node:util'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { WebSocketServer } from 'ws'
+import { Admission } from '../node/security/admission.ts'
 import { ephemeralIdentity } from '../node/security/identity.ts'
+import { newJoinToken, parseJoinToken } from '../node/security/join-token.ts'
+import { limits as allLimits } from '../base/limits.ts'
 import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
 import { End, codeOf, dial, transportSuite, until } from '../../test/support/transport/transport.suite.ts'
 import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/support/transport/transport.suite.ts'
 import type { Transport, TransportEvent } from './transport-interface.ts'
-import { garbage, openFreezableProxy, openTlsRelay, rawClient } from '../../test/support/transport/ws.test-kit.ts'
-import { primitives } from './crypto.ts'
+import { garbage, openFreezableProxy, openTlsProxy, rawClient } from '../../test/support/transport/ws.test-kit.ts'
+import { redirected } from './dns.ts'
+import { nodeTlsOptions } from './node-tls.ts'
 import { openWsTransport, type WsTransportOptions } from './ws.ts'
 
-const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
+const [ourToken, otherToken] = [parseJoinToken(newJoinToken()), parseJoinToken(newJoinToken())]
 const never = new AbortController().signal
 const root = authority('a test authority')
-const tls = { ...certificateOf(root, 'a node'), ca: root.cert }
+const proxyCertificate = certificateOf(root, 'a proxy')
+setDefaultCACertificates([...getCACertificates(), root.cert])
+/** A valid certificate of a node that has no voucher. */
+const strangerTls = nodeTlsOptions(ephemeralIdentity())
 
 /** Transports for the suite. */
-function prepare(scheme: 'ws' | 'wss', more: () => WsTransportOptions): () => Promise<TransportsUnderTest> {
+function prepare(more: () => WsTransportOptions): () => Promise<TransportsUnderTest> {
   return async () => {
     const ways: { close(): Promise<void> }[] = []
     const open = async ({
@@ -30,7 +40,7 @@ function prepare(scheme: 'ws' | 'wss', more: () => WsTransportOptions): () => Pr
       onEvent,
     }: TransportUnderTestOptions): Promise<Transport> =>
       openWsTransport({
-        listen: at === 'none' ? [] : [at ?? `${scheme}://127.0.0.1:0`],
+        listen: at === 'none' ? [] : [at ?? 'ws://127.0.0.1:0'],
         limits: {
           ...(checksOften && { checkEveryMs: 30, silentMs: 250 }),
           closeMs: 10_000,
@@ -44,7 +54,7 @@ function prepare(scheme: 'ws' | 'wss', more: () => WsTransportOptions): () => Pr
       })
     return {
       open,
-      unusedAddress: `${scheme}://127.0.0.1:9`,
+      unusedAddress: 'ws://127.0.0.1:9',
       freezable: async (address) => {
         const way = await openFreezableProxy(address)
         ways.push(way)
@@ -58,12 +68,12 @@ function prepare(scheme: 'ws' | 'wss', more: () => WsTransportOptions): () => Pr
   }
 }
 
-const secured = (...fills: readonly number[]): WsTransportOptions => ({
-  security: { joinTokens: fills.map(key), identity: ephemeralIdentity() },
+const secured = (token = ourToken, identity = ephemeralIdentity()): WsTransportOptions => ({
+  admission: new Admission(token, identity),
 })
 
 transportSuite('ws', async () => ({
-  ...(await prepare('ws', () => ({}))()),
+  ...(await prepare(() => ({}))()),
   garbage: garbage.map(([title, bytes]) => ({
     title,
     send: async (address) => {
@@ -73,14 +83,25 @@ transportSuite('ws', async () => ({
     },
   })),
 }))
-transportSuite(
-  'ws with a join token',
-  prepare('ws', () => secured(1)),
-)
-transportSuite(
-  'wss with a join token',
-  prepare('wss', () => ({ ...secured(1), tls })),
-)
+transportSuite('ws with a join token', prepare(secured))
+transportSuite('ws through an HTTPS proxy', async () => {
+  const direct = await prepare(secured)()
+  const proxies = new Map<string, Awaited<ReturnType<typeof openTlsProxy>>>()
+  const throughProxy = async (address: string): Promise<string> => {
+    if (!address.startsWith('ws://127.0.0.1:') || address === direct.unusedAddress) return address
+    const proxy = await openTlsProxy(address, proxyCertificate)
+    proxies.set(proxy.address, proxy)
+    return proxy.address
+  }
+  return {
+    ...direct,
+    open: async (options) => redirected(await direct.open(options), throughProxy),
+    async cleanUp() {
+      for (const proxy of proxies.values()) await proxy.close()
+      await direct.cleanUp?.()
+    },
+  }
+})
 
 describe('ws', () => {
   const cleanUps: (() => Promise<void>)[] = []
@@ -93,11 +114,11 @@ describe('ws', () => {
     return transport
   }
   /** A listening transport, its connections and its events. */
-  const listening = async (options: WsTransportOptions, scheme = 'ws') => {
+  const listening = async (options: WsTransportOptions) => {
     const events: TransportEvent[] = []
     const ends: End[] = []
     const onEvent = (event: TransportEvent): unknown => events.push(event)
-    const transport = open({ listen: [`${scheme}://127.0.0.1:0`], onEvent, ...options })
+    const transport = open({ listen: ['ws://127.0.0.1:0'], onEvent, ...options })
     await transport.listen((connection) => {
       const end = new End(connection)
       ends.push(end)
@@ -114,22 +135,22 @@ describe('ws', () => {
       'ws://0.0.0.0:0',
       'ws://[::]:0',
       'ws://192.0.2.1:7400',
-      'wss://example.org:7400',
+      'wss://127.0.0.1:7400',
       'ws://127.0.0.1.example.org',
     ]) {
-      const transport = open({ listen: [address], security: { joinTokens: [], identity: ephemeralIdentity() } })
+      const transport = open({ listen: [address] })
       expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('misconfigured')
       expect(await dialCode(transport, address)).toBe('misconfigured')
     }
     const { address } = await listening({ listen: ['ws://localhost:0'] })
-    expect((await dial(open({}), address)).connection.node).toBeUndefined()
+    expect((await dial(open({}), address)).connection.publicKey).toBeUndefined()
   })
 
   test('if only one of two nodes has a join token, both report this', async () => {
-    const [bare, keyed] = [{}, secured(1)]
+    const [bare, keyed] = [{}, secured()]
     for (const [here, there, received, message] of [
       [bare, keyed, 'or does it have a join token?', 'the peer has no join token, but this node has one'],
-      [keyed, bare, 'or does it have no join token?', 'the peer has a join token, but this node has none'],
+      [keyed, bare, 'does it have no join token', 'the peer has a join token, but this node has none'],
     ] as const) {
       const server = await listening(there)
       await expect(dial(open(here), server.address)).rejects.toThrow(received)
@@ -137,130 +158,116 @@ describe('ws', () => {
     }
   })
 
-  test('[K7] with a join token, any address can be bound, and both ends know the node id of the other', async () => {
+  test('[K7] with a join token, any address can be bound, and each end knows the key of the other', async () => {
     const [one, two] = [ephemeralIdentity(), ephemeralIdentity()]
-    const server = await listening({ listen: ['ws://0.0.0.0:0'], security: { joinTokens: [key(1)], identity: one } })
-    const client = open({ security: { joinTokens: [key(1)], identity: two } })
+    const server = await listening({ listen: ['ws://0.0.0.0:0'], ...secured(ourToken, one) })
+    const client = open(secured(ourToken, two))
     expect(new URL(server.address).hostname).toBe(hostname().toLowerCase())
     const mine = await dial(client, `ws://127.0.0.1:${new URL(server.address).port}`)
     await until(() => server.ends.length === 1)
-    expect(mine.connection.node).toBe(one.node)
-    expect(server.ends[0]?.connection.node).toBe(two.node)
+    expect(mine.connection.publicKey).toEqual(one.publicKey)
+    expect(server.ends[0]?.connection.publicKey).toEqual(two.publicKey)
   })
 
-  test('[K22] a link renews its traffic keys, by volume and by time, and loses no message', async () => {
-    const derive = vi.spyOn(primitives, 'derive')
-    cleanUps.push(async () => derive.mockRestore())
-    for (const limits of [{ keyUpdateBytes: 100 }, { keyUpdateMs: 1, checkEveryMs: 5 }]) {
-      const server = await listening(secured(1))
-      const ends: End[] = []
-      await open({ ...secured(1), limits }).dial(server.address, (opened) => (ends[0] = new End(opened)), never)
-      const { connection } = ends[0] as End
-      const sent = Array.from({ length: 8 }, (_, at) => new Uint8Array(at % 2 === 0 ? 0 : 100).fill(at))
-      const sendAll = async (total: number): Promise<void> => {
-        for (const message of sent) connection.send(message)
-        await vi.waitFor(() => expect(server.ends[0]?.received).toHaveLength(total), 60_000)
-      }
-      await vi.waitFor(() => expect(server.ends).toHaveLength(1), 60_000)
-      derive.mockClear()
-      await sendAll(8)
-      await sendAll(16)
-      await vi.waitFor(() => expect(derive.mock.calls.length).toBeGreaterThanOrEqual(6), 60_000)
-      await sendAll(24)
-      expect(server.ends[0]?.received).toEqual([...sent, ...sent, ...sent])
-      connection.close()
+  test('[K7] `openssl s_client` finds TLS 1.3, and no earlier version', async () => {
+    const identity = ephemeralIdentity()
+    const { address } = await listening(secured(ourToken, identity))
+    const connect = async (...flags: readonly string[]): Promise<string> => {
+      const running = promisify(execFile)('openssl', [
+        's_client',
+        '-brief',
+        '-connect',
+        new URL(address).host,
+        ...flags,
+      ])
+      running.child.stdin?.end()
+      return (await running.catch((error: unknown) => error as { stderr: string })).stderr
     }
+    expect(await connect()).toMatch(new RegExp(`Protocol version: TLSv1.3.*CN ?= ?${identity.node}`, 's'))
+    expect(await connect('-tls1_2')).toContain('alert protocol version')
   })
 
-  test('[K22] key updates stay in step while an urgent message overtakes the backlog', async () => {
-    const server = await listening(secured(1))
-    const ends: End[] = []
-    const transport = open({ ...secured(1), limits: { keyUpdateBytes: 100 } })
-    await transport.dial(server.address, (opened) => (ends[0] = new End(opened)), never)
-    const { connection } = ends[0] as End
-    for (const fill of [1, 2, 3, 4]) connection.send(new Uint8Array(200_000).fill(fill))
-    connection.send(Uint8Array.of(9), true)
-    await vi.waitFor(() => expect(server.ends[0]?.received).toHaveLength(5), 60_000)
-    expect(server.ends[0]?.received.map((message) => message[0])).toEqual([1, 9, 2, 3, 4])
-  })
-
-  test('[K22] a link that cannot renew its traffic keys is closed normally at their maximum age', async () => {
-    const server = await listening({ ...secured(1), tls, limits: { maxKeyAgeMs: 1, checkEveryMs: 5 } }, 'wss')
+  test('[K22] a link is closed normally at the maximum age of its traffic keys', async () => {
+    const server = await listening({ ...secured(), limits: { maxKeyAgeMs: 1, checkEveryMs: 5 } })
     const closed = Promise.withResolvers<unknown>()
     const handlers = { message: () => undefined, drained: () => undefined, closed: closed.resolve }
-    await open({ ...secured(1), tls }).dial(server.address, () => handlers, never)
+    await open(secured()).dial(server.address, () => handlers, never)
     expect(await closed.promise).toBeUndefined()
     expect(server.events).toEqual([])
   })
 
-  test('[K9] nodes can always connect while the join token is being replaced', async () => {
-    // First the old key, then both in any order, then the new one. Two nodes may be one step apart.
-    const steps = [[1], [2, 1], [1, 2], [2]]
-    const meets = async (mine: readonly number[], theirs: readonly number[]): Promise<boolean> => {
-      const { address } = await listening(secured(...theirs))
-      const code = await codeOf(open(secured(...mine)).dial(address, (connection) => new End(connection), never))
-      return code === 'none'
-    }
-    for (const [at, mine] of steps.entries()) {
-      for (const [other, theirs] of steps.entries()) {
-        expect(await meets(mine, theirs), `${at} ${other}`).toBe(mine.some((end) => theirs.includes(end)))
-      }
-    }
-  })
-
-  test('[K8] a node of another fleet learns only that it was rejected, while the log has the reason', async () => {
-    const server = await listening(secured(1))
-    expect(await dialCode(open(secured(2)), server.address)).toBe('peer_rejected')
-    expect(await dialCode(open({}), server.address)).toBe('peer_rejected')
-    expect(server.reasons()).toEqual(['proof', 'request'])
-    await expect(dial(open(secured(2)), server.address)).rejects.toThrow('(does it use a different join token?)')
+  test('[K8] a wrong token gets no link in either direction, and both ends report why', async () => {
+    const server = await listening(secured())
+    await expect(dial(open(secured(otherToken)), server.address)).rejects.toMatchObject({
+      code: 'peer_rejected',
+      message: expect.stringContaining('have different join tokens') as string,
+    })
+    await until(() => server.events.length === 1)
+    expect(server.events).toMatchObject([{ reason: 'proof', message: expect.stringContaining('different') as string }])
     expect(server.ends).toEqual([])
-    // A node with a key does not connect to one without.
-    const careless = await listening({})
-    expect(await dialCode(open(secured(1)), careless.address)).toBe('peer_rejected')
-    expect(careless.ends).toEqual([])
   })
 
-  test('[K8] an unauthenticated client receives no data after the upgrade, whatever it sends', async () => {
-    const server = await listening(secured(1))
-    const proven = { 'Sec-WebSocket-Protocol': 'skein.1.proven' }
+  test('[K7] a joiner does not trust a host that admits everybody', async () => {
+    const { admission } = secured(otherToken) as { admission: Admission }
+    vi.spyOn(admission, 'refusalOf').mockReturnValue(undefined)
+    const impostor = await listening({ admission })
+    expect(await dialCode(open(secured()), impostor.address)).toBe('peer_rejected')
+  })
+
+  test('[K8] a client without a certificate gets no message', async () => {
+    const server = await listening(secured())
+    const socket = await rawClient(server.address, {}, { rejectUnauthorized: false })
+    const received: Buffer[] = []
+    socket.on('data', (bytes: Buffer) => received.push(bytes))
+    if (!socket.closed) await new Promise((resolve) => socket.once('close', resolve))
+    expect(server.events).toMatchObject([{ message: 'the peer has no certificate with an Ed25519 key' }])
+    expect([received, server.ends]).toEqual([[], []])
+  })
+
+  test('[K8] a stranger is disconnected, whatever it sends', async () => {
+    const server = await listening(secured())
     const binary = (bytes: Uint8Array): Buffer =>
       Buffer.concat([Buffer.from([0x82, 0x80 | bytes.length, 0, 0, 0, 0]), bytes])
     const payloads: Buffer[] = [
       ...garbage.map(([, bytes]) => Buffer.from(bytes)),
+      binary(new Uint8Array(0)),
       binary(new Uint8Array(50)),
-      binary(Uint8Array.of(1, 1, ...new Uint8Array(48).fill(7))),
-      binary(Uint8Array.of(1, 200, ...new Uint8Array(48))),
       // An incomplete large message. The server does not wait for the rest.
-      Buffer.concat([Buffer.from([0x82, 0xff, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 0, 0, 0]), new Uint8Array(8000)]),
+      Buffer.concat([
+        Buffer.from([0x82, 0xff, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 0, 0, 0]),
+        new Uint8Array(allLimits.admissionBytes),
+      ]),
     ]
-    for (const payload of payloads) {
-      const before = server.events.length
-      const socket = await rawClient(server.address, proven)
-      let answer = Buffer.alloc(0)
-      socket.on('data', (bytes: Buffer) => (answer = Buffer.concat([answer, bytes])))
+    for (const [at, payload] of payloads.entries()) {
+      const socket = await rawClient(server.address, {}, strangerTls)
       const closed = new Promise((resolve) => socket.once('close', resolve))
       socket.write(payload)
       await closed
-      // Only invalid WebSocket data gets a response: a close frame, as RFC 6455 requires.
-      expect(answer.toString('hex')).toMatch(payloads.indexOf(payload) < garbage.length ? /^(8802....)?$/ : /^$/)
-      expect(server.events.length).toBe(before + 1)
+      expect(server.events).toHaveLength(at + 1)
     }
     expect(server.reasons()).not.toContain('slow')
     expect(server.ends).toEqual([])
   })
 
+  test('[K11] a tunnel that carries no link is limited in bytes', async () => {
+    const server = await listening(secured())
+    const socket = await rawClient(server.address, { 'Sec-WebSocket-Protocol': 'skein.tunnel' })
+    const closed = new Promise((resolve) => socket.once('close', resolve))
+    const pong = Buffer.concat([Buffer.from([0x8a, 0x80 | 125, 0, 0, 0, 0]), new Uint8Array(125)])
+    socket.write(Buffer.concat(Array.from({ length: 4_000 }, () => pong)))
+    await closed
+    expect(server.events).toMatchObject([{ message: 'the peer sent too many bytes before it was admitted' }])
+  })
+
   test('[K11] a peer that authenticates too late or sends nothing is disconnected', async () => {
-    const server = await listening({ ...secured(1), limits: { handshakeMs: 50 } })
+    const server = await listening({ ...secured(), limits: { handshakeMs: 50 } })
     // On a busy machine, 50 ms may be over before the upgrade.
-    const socket = await rawClient(server.address, { 'Sec-WebSocket-Protocol': 'skein.1.proven' }).catch(
-      () => undefined,
-    )
+    const socket = await rawClient(server.address, {}, strangerTls).catch(() => undefined)
     if (socket !== undefined) await new Promise((resolve) => socket.once('close', resolve))
     const silent = await openFreezableProxy(server.address)
     cleanUps.push(() => silent.close())
     silent.freeze()
-    const client = open({ ...secured(1), limits: { handshakeMs: 50 } })
+    const client = open({ ...secured(), limits: { handshakeMs: 50 } })
     expect(await dialCode(client, silent.address)).toBe('peer_unreachable')
     await until(() => server.events.length === 2)
     expect(server.reasons()).toEqual(['slow', 'slow'])
@@ -268,17 +275,19 @@ describe('ws', () => {
 
   test('[K11] unauthenticated connections are limited, in total and per address, and do not count against authenticated peers', async () => {
     const limits = { unauthenticated: 10, unauthenticatedPerAddress: 3, inboundLinks: 2, inboundLinksPerAddress: 2 }
-    const server = await listening({ ...secured(1), limits })
-    const proven = { 'Sec-WebSocket-Protocol': 'skein.1.proven' }
-    const unauthenticated = [await rawClient(server.address, proven), await rawClient(server.address, proven)]
-    const client = open(secured(1))
+    const server = await listening({ ...secured(), limits })
+    const unauthenticated = [
+      await rawClient(server.address, {}, strangerTls),
+      await rawClient(server.address, {}, strangerTls),
+    ]
+    const client = open(secured())
     const [one, two] = [await dial(client, server.address), await dial(client, server.address)]
     const third = await codeOf(client.dial(server.address, (connection) => new End(connection), never))
     await until(() => server.events.length === 1)
     // The listener identifies the peer last, so the dialler may already have seen the connection open.
     expect(['none', 'peer_rejected']).toContain(third)
-    unauthenticated.push(await rawClient(server.address, proven))
-    await expect(rawClient(server.address, proven)).rejects.toThrow()
+    unauthenticated.push(await rawClient(server.address, {}, strangerTls))
+    await expect(rawClient(server.address, {}, strangerTls)).rejects.toThrow()
     expect(server.reasons()).toEqual(['full', 'full'])
     for (const socket of unauthenticated) socket.destroy()
     one.connection.send(Uint8Array.of(1))
@@ -314,7 +323,7 @@ describe('ws', () => {
   })
 
   test('[K10] a man in the middle can neither read nor change messages', async () => {
-    const server = await listening(secured(1))
+    const server = await listening(secured())
     for (const change of ['flip', 'repeat', 'drop'] as const) {
       const seen: Buffer[] = []
       let isOpen = false
@@ -329,7 +338,7 @@ describe('ws', () => {
       })
       cleanUps.push(() => way.close())
       const count = server.ends.length
-      const mine = await dial(open(secured(1)), way.address)
+      const mine = await dial(open(secured()), way.address)
       mine.connection.send(new Uint8Array(100))
       await until(() => server.ends[count]?.received.length === 1)
       isOpen = true
@@ -345,67 +354,71 @@ describe('ws', () => {
     }
   })
 
-  test('wss: an untrusted certificate is rejected, and mutual TLS requires one from the dialler', async () => {
-    const server = await listening({ ...secured(1), tls: { ...tls, clientCertificates: true } }, 'wss')
-    const foreign = authority('another authority')
-    const mine = await dial(open({ ...secured(1), tls }), server.address)
-    mine.connection.send(Uint8Array.of(1))
+  test('[K10] an HTTPS proxy can neither read nor change messages', async () => {
+    const server = await listening(secured())
+    const seen: Buffer[] = []
+    let isTampering = false
+    const pass = (bytes: Buffer): Buffer => {
+      seen.push(bytes)
+      return isTampering && bytes.length > 40 ? Buffer.from(bytes).fill(7, bytes.length - 4) : bytes
+    }
+    const proxy = await openTlsProxy(server.address, proxyCertificate, { pass })
+    cleanUps.push(() => proxy.close())
+    const { connection } = await dial(open(secured()), `${proxy.address}/any/path`)
+    const secret = Buffer.from('a secret '.repeat(10))
+    connection.send(secret)
     await until(() => server.ends[0]?.received.length === 1)
-    expect(await dialCode(open({ ...secured(1), tls: { ca: foreign.cert } }), server.address)).toBe('peer_rejected')
-    expect(await dialCode(open(secured(1)), server.address)).toBe('peer_rejected')
-    expect(await dialCode(open({ ...secured(1), tls: { ca: root.cert } }), server.address)).toBe('peer_rejected')
-    const untrusted = { ...certificateOf(foreign, 'a stranger'), ca: root.cert }
-    expect(await dialCode(open({ ...secured(1), tls: untrusted }), server.address)).toBe('peer_rejected')
-    expect(await dialCode(open({ ...secured(2), tls }), server.address)).toBe('peer_rejected')
-    expect(server.ends.length).toBe(1)
-    await until(() => server.events.length === 6)
-    expect(server.events).toContainEqual(
-      expect.objectContaining({ reason: 'proof', message: expect.stringContaining('UNABLE_TO_VERIFY') as string }),
-    )
-    expect(server.reasons()).toContain('proof')
+    isTampering = true
+    connection.send(secret)
+    expect(await server.ends[0]?.ended()).toBe('peer_protocol')
+    expect(server.ends[0]?.received).toHaveLength(1)
+    // The mask of a WebSocket frame is no encryption, so look for the period of the text as well as for the text.
+    const periodic = (bytes: Buffer): boolean =>
+      bytes.length > 90 && bytes.subarray(20, 40).equals(bytes.subarray(56, 76))
+    expect(seen.filter(periodic)).toEqual([])
   })
 
-  test('if ws dials wss, both sides report this', async () => {
-    const server = await listening({ ...secured(1), tls }, 'wss')
-    const dialled = dial(open({ ...secured(1), tls }), server.address.replace('wss', 'ws'))
-    await expect(dialled).rejects.toThrow('(does it speak wss or libp2p, or does it have no join token?)')
-    await until(() => server.events.length === 1)
-    expect(server.events).toMatchObject([{ reason: 'request', message: 'the peer dialled ws, but this node uses wss' }])
+  test('a proxy must have a trusted certificate', async () => {
+    const server = await listening(secured())
+    const proxy = await openTlsProxy(server.address, certificateOf(authority('another authority'), 'a proxy'))
+    cleanUps.push(() => proxy.close())
+    await expect(dial(open(secured()), proxy.address)).rejects.toThrow(/cannot dial wss:.*certificate/)
   })
 
-  test('[K11] wss: closed connections no longer count', async () => {
+  test('[K11] closed connections no longer count, with or without a tunnel', async () => {
     const limits = { inboundLinks: 1, inboundLinksPerAddress: 1, unauthenticated: 1, unauthenticatedPerAddress: 1 }
-    const server = await listening({ ...secured(1), tls, limits }, 'wss')
-    const client = open({ ...secured(1), tls })
-    for (let round = 0; round < 5; round++) {
-      const mine = await dial(client, server.address)
+    const server = await listening({ ...secured(), limits })
+    const proxy = await openTlsProxy(server.address, proxyCertificate)
+    cleanUps.push(() => proxy.close())
+    const client = open(secured())
+    for (let round = 0; round < 6; round++) {
+      const { address } = round % 2 === 0 ? server : proxy
+      const mine = await vi.waitFor(() => dial(client, address), 60_000)
       mine.connection.send(Uint8Array.of(1))
       await until(() => server.ends[round]?.received.length === 1)
-      expect(await dialCode(open({ ...secured(2), tls }), server.address)).toBe('peer_rejected')
+      expect(await dialCode(open(secured(otherToken)), address)).toBe('peer_rejected')
       mine.connection.close()
       await until(() => server.ends[round]?.end !== undefined)
       await sleep(20)
     }
-    expect(server.reasons()).toEqual(Array.from({ length: 5 }, () => 'proof'))
   })
 
-  test('wss: the proof is bound to the TLS connection and cannot be relayed from another', async () => {
-    const server = await listening({ ...secured(1), tls }, 'wss')
-    const relay = await openTlsRelay(server.address, tls)
+  test('[K7] a man in the middle cannot relay the proof of the join token', async () => {
+    const server = await listening(secured())
+    const relay = await openTlsProxy(server.address, { ...strangerTls, requestCert: true }, { upstream: strangerTls })
     cleanUps.push(() => relay.close())
-    expect(await dialCode(open({ ...secured(1), tls }), relay.address)).toBe('peer_rejected')
-    expect(server.reasons()).toEqual(['proof'])
+    expect(await dialCode(open(secured()), relay.address)).toBe('peer_rejected')
+    await until(() => server.events.length === 1)
+    expect([server.reasons(), server.ends]).toEqual([['proof'], []])
   })
 
-  test('listening on wss with a missing or invalid certificate fails with a reason', async () => {
-    for (const options of [secured(1), { ...secured(1), tls: { cert: 'x', key: 'y' } }]) {
-      const transport = open({ listen: ['wss://127.0.0.1:0'], ...options })
-      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('invalid_argument')
-    }
+  test('a node cannot listen on the address of a proxy', async () => {
+    const transport = open({ listen: ['wss://127.0.0.1:0'], ...secured() })
+    await expect(transport.listen((connection) => new End(connection))).rejects.toThrow('Listen on ws:')
   })
 
   test('an address of another host is unavailable', async () => {
-    const transport = open({ listen: ['ws://192.0.2.1:0'], ...secured(1) })
+    const transport = open({ listen: ['ws://192.0.2.1:0'], ...secured() })
     expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('listen_failed')
   })
 

@@ -185,6 +185,7 @@ class WsTransport extends SocketTransport implements Transport {
         this.incoming.reject(socket, 'request', tooManyBytes)
       }
       socket.on('data', limitBytes)
+      web.on('error', ({ message }) => this.incoming.reject(socket, 'request', message))
       this.#tlsServer(accept, socket).emit('connection', tunnelThrough(web))
     })
   }

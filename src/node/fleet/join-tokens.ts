@@ -242,7 +242,10 @@ export class JoinTokens {
   /** @internal Called when a link has come up. */
   linked(peer: Peer): void {
     const { admission } = this.#config
-    if (admission !== undefined) this.#send([peer], { ...admission.keys.frame, members: this.#present })
+    if (admission === undefined) return
+    this.#send([peer], { ...admission.keys.frame, members: this.#present })
+    // Forward a new key at once, so that a rotation on another node does not leave it out.
+    if (this.#unsent.length > 0) this.#flush()
   }
 
   /** @internal Handles the frame `member-keys`. */
@@ -303,6 +306,7 @@ export class JoinTokens {
   /** Stores the state, and forwards the keys and confirmations that are new. */
   #flush(): void {
     const admission = this.#config.admission as Admission
+    clearTimeout(this.#flushTimer)
     this.#flushTimer = undefined
     this.#forgetDeparted(admission)
     if (this.#isUnsaved) this.#save(admission)

@@ -1,4 +1,5 @@
-/** A peer that completes the handshake and then sends only the frames that a test chooses. */
+/** A peer that is admitted, and then sends only the frames that a test chooses. */
+import { Admission } from '../../../src/node/security/admission.ts'
 import { ephemeralIdentity } from '../../../src/node/security/identity.ts'
 import { parseJoinToken } from '../../../src/node/security/join-token.ts'
 import { fleetIdOf } from '../../../src/open/open.ts'
@@ -21,7 +22,7 @@ export async function dialAsRawPeer(
   joinToken: string,
   identity: ReturnType<typeof ephemeralIdentity> = ephemeralIdentity(),
 ): Promise<RawPeer> {
-  const transport = openWsTransport({ security: { joinTokens: [parseJoinToken(joinToken)], identity } })
+  const transport = openWsTransport({ admission: new Admission(parseJoinToken(joinToken), identity) })
   const opened = Promise.withResolvers<Connection>()
   const received: Frame['kind'][] = []
   let isClosed = false

@@ -1,9 +1,14 @@
-/** Shared parts of the WebSocket tests: a proxy that can freeze, and a client that can send any bytes. */
+/** Shared parts of the WebSocket tests: proxies that freeze or terminate TLS, and a client that can send any bytes. */
 import { randomBytes } from 'node:crypto'
 import { connect, createServer, type Socket } from 'node:net'
-import { connect as connectTls, createServer as createTlsServer } from 'node:tls'
+import { Transform } from 'node:stream'
+import {
+  connect as connectTls,
+  createServer as createTlsServer,
+  type ConnectionOptions,
+  type TlsOptions,
+} from 'node:tls'
 import { parseWsAddress } from '../../../src/transport/ws-address.ts'
-import type { Certified } from './certificates.test-kit.ts'
 import type { FreezableProxy } from './transport.suite.ts'
 
 /** `pass` can change the data from the dialler to the listener. It returns pieces that are sent separately. */
@@ -11,7 +16,7 @@ export async function openFreezableProxy(
   address: string,
   pass: (bytes: Buffer) => readonly Buffer[] = (bytes) => [bytes],
 ): Promise<FreezableProxy & { close(): Promise<void> }> {
-  const { host, port, secure } = parseWsAddress(address)
+  const { host, port, isProxied } = parseWsAddress(address)
   const sockets = new Set<Socket>()
   let isFrozen = false
   const server = createServer((near) => {
@@ -38,7 +43,7 @@ export async function openFreezableProxy(
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   return {
-    address: `${secure ? 'wss' : 'ws'}://127.0.0.1:${(server.address() as { port: number }).port}`,
+    address: `${isProxied ? 'wss' : 'ws'}://127.0.0.1:${(server.address() as { port: number }).port}`,
     freeze: () => {
       isFrozen = true
       for (const socket of sockets) socket.pause()
@@ -50,16 +55,20 @@ export async function openFreezableProxy(
   }
 }
 
-/** A man in the middle with a valid certificate, which terminates TLS on both sides and forwards everything. */
-export async function openTlsRelay(
+/**
+ * Terminates TLS, and forwards the plain bytes, which `pass` may change. With `upstream`, it forwards them over a TLS
+ * connection of its own, as a man in the middle would. Otherwise it is an HTTPS proxy.
+ */
+export async function openTlsProxy(
   address: string,
-  tls: Certified & { readonly ca: string },
+  tls: TlsOptions,
+  { upstream, pass = (bytes) => bytes }: { upstream?: ConnectionOptions; pass?: (bytes: Buffer) => Buffer } = {},
 ): Promise<{ readonly address: string; close(): Promise<void> }> {
   const { host, port } = parseWsAddress(address)
   const sockets = new Set<Socket>()
   const server = createTlsServer(tls, (near) => {
-    const far = connectTls({ host, port, ca: tls.ca })
-    near.pipe(far)
+    const far = upstream === undefined ? connect({ host, port }) : connectTls({ ...upstream, host, port })
+    near.pipe(new Transform({ transform: (bytes: Buffer, _encoding, done) => done(null, pass(bytes)) })).pipe(far)
     far.pipe(near)
     for (const [socket, other] of [
       [near, far],
@@ -67,12 +76,12 @@ export async function openTlsRelay(
     ] as const) {
       sockets.add(socket)
       socket.on('error', () => undefined)
-      socket.on('close', () => other.destroy())
+      socket.on('close', (hadError) => hadError && other.destroy())
     }
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   return {
-    address: `wss://127.0.0.1:${(server.address() as { port: number }).port}`,
+    address: `${upstream === undefined ? 'wss' : 'ws'}://127.0.0.1:${(server.address() as { port: number }).port}`,
     close: async () => {
       for (const socket of sockets) socket.destroy()
       await new Promise((resolve) => server.close(resolve))
@@ -80,10 +89,14 @@ export async function openTlsRelay(
   }
 }
 
-/** A socket after a successful WebSocket upgrade. */
-export async function rawClient(address: string, headers: Readonly<Record<string, string>> = {}): Promise<Socket> {
+/** A socket after a successful WebSocket upgrade, inside TLS if `tls` is set. */
+export async function rawClient(
+  address: string,
+  headers: Readonly<Record<string, string>> = {},
+  tls?: ConnectionOptions,
+): Promise<Socket> {
   const { host, port } = parseWsAddress(address)
-  const socket = connect({ host, port })
+  const socket: Socket = tls === undefined ? connect({ host, port }) : connectTls({ ...tls, host, port })
   socket.on('error', () => undefined)
   const all = {
     Host: host,

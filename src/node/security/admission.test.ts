@@ -1,0 +1,243 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { toHex, utf8 } from '../../base/encoding/bytes.ts'
+import { limits } from '../../base/limits.ts'
+import { decodePacket } from '../../wire/codec.ts'
+import type { MemberKeysFrame } from '../../wire/frame-types.ts'
+import { Admission } from './admission.ts'
+import { ephemeralIdentity } from './identity.ts'
+import { newJoinToken, parseJoinToken, type JoinToken } from './join-token.ts'
+import { nodeOfKey, vouch } from './member-keys.ts'
+
+const createToken = (): JoinToken => parseJoinToken(newJoinToken())
+const keyOf = (node: Admission): string => toHex(node.identity.publicKey)
+const firstToken = createToken()
+
+/** Returns a host. These tests never make it store its state. */
+function createNode(token: JoinToken = firstToken): Admission {
+  return new Admission(token, ephemeralIdentity(), 'unused')
+}
+
+/** Runs the exchange. Returns each end's refusal, and the messages that `b` sent. */
+function exchange(a: Admission, b: Admission): { refusals: (string | undefined)[]; sent: Uint8Array[] } {
+  const [ours, theirs] = [a.exchange(b.identity.publicKey), b.exchange(a.identity.publicKey)]
+  const sent: Uint8Array[] = []
+  let [mine, other] = [ours.next(), theirs.next()]
+  while (mine.done !== true && other.done !== true) {
+    sent.push(other.value)
+    ;[mine, other] = [ours.next(other.value), theirs.next(mine.value)]
+  }
+  return { refusals: [mine.value, other.value] as (string | undefined)[], sent }
+}
+
+/** Links two nodes for a moment, as a node does, and reports whether the link could carry data. */
+function link(a: Admission, b: Admission): boolean {
+  if (exchange(a, b).refusals.some((refusal) => refusal !== undefined)) return false
+  const [ours, theirs] = [a.keys.frame, b.keys.frame]
+  a.receive(keyOf(b), theirs)
+  b.receive(keyOf(a), ours)
+  return (a.refusalOf(keyOf(b), theirs.tokens) ?? b.refusalOf(keyOf(a), ours.tokens)) === undefined
+}
+
+function linkAll(nodes: readonly Admission[]): boolean[] {
+  return nodes.flatMap((a, at) => nodes.slice(at + 1).map((b) => link(a, b)))
+}
+
+function createFleet(size: number): Admission[] {
+  const nodes = Array.from({ length: size }, () => createNode())
+  linkAll(nodes)
+  return nodes
+}
+
+/** Rotates without the disk. `extra` are further nodes that the author vouches for. */
+function rotate(author: Admission, evicted: readonly Admission[] = [], extra: readonly Admission[] = []): JoinToken {
+  const token = createToken()
+  const keys = new Set([...author.keys.members.map(({ key }) => key), ...extra.map(keyOf)])
+  const kept = [...keys].filter((key) => !evicted.map(keyOf).includes(key)).map((key) => ({ key, isDiskless: false }))
+  const request = { token, author: author.identity, agent: 'ann', kept, evicted: evicted.map(keyOf).map(nodeOfKey) }
+  author.keys.merge(author.keys.rotation(request))
+  return token
+}
+
+type Fleet3 = [Admission, Admission, Admission]
+type Fleet4 = [...Fleet3, Admission]
+
+test('[K8] a stranger learns neither members nor rotations, and changes nothing', () => {
+  const [a, , evicted] = createFleet(3) as Fleet3
+  rotate(a, [evicted])
+  const before = a.keys.frame
+  const stranger = createNode(createToken())
+  rotate(stranger, [a])
+  const { refusals, sent } = exchange(stranger, a)
+  expect(refusals[1]).toContain('have different join tokens')
+  const frames = sent.slice(0, 2).map((packet) => decodePacket(packet).frames[0] as MemberKeysFrame)
+  expect(frames.flatMap(({ rotations }) => rotations)).toEqual([])
+  expect(new Set(frames.flatMap(({ members }) => members.map(({ key }) => key)))).toEqual(new Set([keyOf(a)]))
+  expect(a.keys.frame).toEqual(before)
+})
+
+test('[K7] the voucher of a member does not admit another key, and a forged one admits none', () => {
+  const [a, b] = createFleet(2) as [Admission, Admission]
+  const thief = createNode(createToken())
+  const [voucher] = b.keys.vouchersOf(keyOf(b))
+  a.receive(keyOf(thief), { ...b.keys.frame, members: [{ ...voucher!, key: keyOf(thief) }] })
+  expect(a.keys.isMember(keyOf(thief))).toBe(false)
+})
+
+test('[K16] the old token admits neither the evicted node nor a new identity, and each learns why', () => {
+  const [a, , evicted] = createFleet(3) as Fleet3
+  const token = rotate(a, [evicted])
+  const newcomer = createNode()
+  expect([link(a, evicted), link(a, newcomer)]).toEqual([false, false])
+  expect(evicted.exclusion).toEqual({
+    isEvicted: true,
+    reason: expect.stringContaining('evicted from its fleet by ann'),
+  })
+  expect(newcomer.exclusion).toEqual({ isEvicted: false, reason: expect.stringContaining('has been replaced') })
+  rotate(a)
+  expect([link(a, evicted), link(a, newcomer), link(a, createNode(token))]).toEqual([false, false, false])
+})
+
+test('[K17] a member that was offline learns of an eviction before its first link, from any node that knows', () => {
+  for (const messenger of ['member', 'newcomer', 'evicted'] as const) {
+    const [a, offline, evicted] = createFleet(3) as Fleet3
+    const newcomer = createNode(rotate(a, [evicted]))
+    linkAll([a, newcomer, evicted])
+    const { refusals } = exchange(offline, { member: a, newcomer, evicted }[messenger])
+    expect(refusals[0] === undefined).toBe(messenger !== 'evicted')
+    expect([offline.keys.isMember(keyOf(evicted)), offline.exclusion]).toEqual([false, undefined])
+  }
+})
+
+test('[K17] a member follows a chain of rotations by authors that it never met, up to a limit', () => {
+  for (const count of [limits.missedRotations, limits.missedRotations + 1]) {
+    let [author, offline] = createFleet(2) as [Admission, Admission]
+    let token = rotate(author)
+    link(author, offline)
+    for (let round = 0; round < count; round++) {
+      const successor = createNode(token)
+      link(author, successor)
+      author = successor
+      token = rotate(author)
+    }
+    expect(link(author, offline)).toBe(count === limits.missedRotations)
+  }
+})
+
+test('[K16] a rotation that is no longer remembered cannot be replayed to revive its token', () => {
+  const [a] = createFleet(1) as [Admission]
+  const old = rotate(a)
+  const recorded = a.keys.frame
+  for (let round = 0; round <= limits.missedRotations + 1; round++) rotate(a)
+  a.receive(keyOf(createNode()), recorded)
+  expect([a.keys.tokens.length, link(a, createNode(old))]).toEqual([1, false])
+})
+
+test('[K18] concurrent evictions both hold, and both new tokens admit new nodes', () => {
+  const [a, x, b, y] = createFleet(4) as Fleet4
+  const tokens = [rotate(a, [y]), rotate(b, [x])]
+  expect([link(a, x), link(b, y), link(a, b)]).toEqual([true, true, true])
+  expect([a, b].flatMap((node) => [link(node, x), link(node, y)])).toEqual([false, false, false, false])
+  const newcomers = tokens.map((token) => createNode(token))
+  expect(newcomers.map((node) => link(a, node))).toEqual([true, true])
+  expect(linkAll([b, ...newcomers])).toEqual([true, true, true])
+})
+
+test('[K18] a token is void if its author was evicted at the same time', () => {
+  const [a, b, evicted] = createFleet(3) as Fleet3
+  rotate(a, [evicted])
+  const known = rotate(evicted)
+  expect(link(b, evicted)).toBe(true)
+  link(a, b)
+  expect(link(a, b)).toBe(true)
+  expect([a, b].map((node) => link(node, createNode(known)))).toEqual([false, false])
+})
+
+test('[K24] identities that an evicted node has shown to an offline member go when that member learns', () => {
+  const [a, offline, evicted] = createFleet(3) as Fleet3
+  rotate(a, [evicted])
+  const puppet = createNode()
+  expect([link(offline, puppet), link(offline, a)]).toEqual([true, true])
+  rotate(a)
+  expect([link(offline, a), link(offline, puppet), link(a, puppet)]).toEqual([true, false, false])
+})
+
+test('[K24] a member that an evicted node has deceived is refused, until it gets the current token', () => {
+  const [a, b, offline, evicted] = createFleet(4) as Fleet4
+  const token = rotate(a, [evicted])
+  link(a, b)
+  const puppet = createNode()
+  link(puppet, offline)
+  rotate(puppet, [b])
+  expect(link(puppet, offline)).toBe(true)
+  const before = a.keys.frame
+  expect(exchange(a, offline).refusals[0]).toContain('trusts a join token that')
+  expect([link(a, offline), link(a, puppet), link(b, offline), link(a, b)]).toEqual([false, false, false, true])
+  expect([a.keys.rotations, b.exclusion]).toEqual([before.rotations, undefined])
+
+  const restarted = new Admission(token, offline.identity)
+  restarted.keys.merge(offline.keys.frame)
+  expect([link(a, restarted), link(restarted, puppet)]).toEqual([true, false])
+})
+
+test('[K24] a rotation with a changed field, or by an evicted author, is ignored', () => {
+  const [a, b, evicted] = createFleet(3) as Fleet3
+  rotate(a, [evicted])
+  const [genuine] = a.keys.rotations
+  const changes = [
+    { evicted: [nodeOfKey(keyOf(a))] },
+    { token: createToken().publicKey },
+    { agent: 'bob' },
+    { replaces: [] },
+  ]
+  for (const change of changes) {
+    expect(b.keys.merge({ rotations: [{ ...genuine!, ...change }], members: [] }).rotations).toEqual([])
+  }
+  link(a, b)
+  rotate(evicted, [a])
+  rotate(evicted)
+  expect(b.keys.merge(evicted.keys.frame).rotations).toEqual([])
+  // The old token cannot be given a history either.
+  const forged = { ...evicted.keys.rotations[0]!, token: firstToken.publicKey }
+  const members = [{ ...vouch(firstToken, keyOf(evicted)), isDiskless: false, isConfirmed: true }]
+  b.receive(keyOf(evicted), { kind: 'member-keys', tokens: [firstToken.publicKey], rotations: [forged], members })
+  expect([b.keys.tokens, b.keys.isMember(keyOf(evicted))]).toEqual([a.keys.tokens, false])
+})
+
+test('the verdict of a peer is shown on one line', () => {
+  const [a, b] = createFleet(2) as [Admission, Admission]
+  const [introduction, offer] = exchange(a, b).sent as [Uint8Array, Uint8Array]
+  const ours = a.exchange(b.identity.publicKey)
+  for (const message of [new Uint8Array(0), introduction, offer]) ours.next(message)
+  expect(ours.next(utf8(`no\n${'x'.repeat(10_000)}`)).value).toMatch(/^no.{1,500}$/)
+})
+
+test('[K17] [K18] after any rotations, evictions and meetings, exactly the nodes that nobody evicted link', () => {
+  const size = 6
+  const index = fc.nat(size - 1)
+  const step = fc.tuple(fc.constantFrom('meet', 'meet', 'rotate', 'evict'), index, index)
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 14 }), (steps) => {
+      const nodes = createFleet(size)
+      // Only the last two may be evicted.
+      const [keepers, evicted] = [nodes.slice(0, 4), new Set<Admission>()]
+      for (const [kind, first, second] of steps) {
+        const [a, b, target] = [nodes[first]!, nodes[second]!, nodes[4 + (second % 2)]!]
+        if (kind === 'meet' && a !== b) link(a, b)
+        else if (kind === 'rotate' && keepers.includes(a)) rotate(a)
+        else if (kind === 'evict' && keepers.includes(a)) {
+          rotate(a, [target])
+          evicted.add(target)
+        }
+      }
+      for (let round = 0; round < 3; round++) linkAll(nodes)
+      const members = nodes.filter((node) => !evicted.has(node))
+      expect(linkAll(members)).not.toContain(false)
+      for (const node of evicted) {
+        expect(members.map((member) => link(member, node))).not.toContain(true)
+        expect(node.exclusion?.isEvicted).toBe(true)
+      }
+    }),
+    { numRuns: Number(process.env['RUNS'] ?? 25) },
+  )
+})
