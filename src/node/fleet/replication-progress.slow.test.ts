@@ -4,6 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { BudgetState } from '../../crdt/types/budget.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
@@ -62,8 +63,9 @@ async function until(condition: () => boolean, withinMs = 60_000): Promise<void>
 
 /** Disconnects the node without handing over its escrow rights. */
 async function crash(node: SkeinNode): Promise<void> {
-  // A stopped driver no longer reports stored batches, so one that is in flight now would make the later close fail.
   await node.flush()
+  // A stopped driver no longer reports checkpoints, so the node must take no further one, not even when it is closed.
+  node.halt(new SkeinError('store_failed', 'the test has crashed the node'))
   await node.driver.stop()
 }
 
