@@ -1,4 +1,4 @@
-/** Eviction in a fleet of five processes under load. test/integration/node/key-rotation.test.ts has the cases for CI. */
+/** Eviction in a fleet of five processes under load. test/integration/node/eviction.test.ts has the cases for CI. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import type { SkeinClient } from '../../packages/client/index.ts'
@@ -21,13 +21,19 @@ function startWriting(client: SkeinClient, prefix: string): { stop(): Promise<st
       acknowledged.push(key)
     }
   })
+  const done = Promise.all(writers)
+  done.catch(() => undefined)
   return {
     async stop() {
       isStopped = true
-      await Promise.all(writers)
+      await done
       return acknowledged
     },
   }
+}
+
+async function readinessOf(url: string): Promise<unknown> {
+  return (await fetch(`${url}/readyz`)).json()
 }
 
 async function keysOn(client: SkeinClient): Promise<Set<string>> {
@@ -35,37 +41,51 @@ async function keysOn(client: SkeinClient): Promise<Set<string>> {
 }
 
 test.for(['ws', 'libp2p'] as const)(
-  '[K23] in a fleet of five under load, an eviction restarts no node and loses no write, over %s',
+  '[K23] in a fleet of five under load with one member offline, an eviction stops the node and loses no write, over %s',
   { timeout: 300_000 },
   async (transport, { annotate }) => {
     await using fleet = await cluster(5, { processes: true, transport })
     const evicted = fleet.nodes[4]
-    const others = fleet.nodes.slice(0, 4)
+    const others = fleet.nodes.slice(0, 3)
     const origins = async (): Promise<string[]> =>
       Promise.all(others.map(async (client) => (await client.call('status', {})).origin))
     const originsBefore = await origins()
-    const loads = fleet.nodes.map((client, index) => startWriting(client, `node-${index}`))
-    await sleep(3_000)
+    const offlineLoad = startWriting(fleet.nodes[3], 'offline')
+    const loads = others.map((client, index) => startWriting(client, `node-${index}`))
+    const evictedLoad = startWriting(evicted, 'evicted')
+    await sleep(2_000)
+    const acknowledged = await offlineLoad.stop()
+    await fleet.kill(3)
+    await sleep(1_000)
 
     const startedMs = performance.now()
-    const status = await fleet.nodes[0].call('evict', { nodes: ['node-4'], timeoutMs })
-    await annotate(`all members had closed their links after ${Math.round(performance.now() - startedMs)} ms`)
-    expect([status.confirmed.length, status.pending]).toEqual([4, []])
-    await evicted.space('load').register('late/evicted').set(1).durable
-    for (const [index, client] of others.entries()) await client.space('load').register(`late/${index}`).set(1).durable
-    // The evicted node keeps writing and dialling.
-    await sleep(6_000)
-    const acknowledged = (await Promise.all(loads.map((load) => load.stop()))).slice(0, 4).flat()
+    const evicting = fleet.nodes[0].call('evict', { nodes: ['node-4'], timeoutMs: 5_000 })
+    await until(async () =>
+      expect(await readinessOf(fleet.url(4))).toMatchObject({
+        ready: false,
+        peers: 0,
+        membership: { state: 'evicted' },
+      }),
+    )
+    await annotate(`the node was cut off and unready after ${Math.round(performance.now() - startedMs)} ms`)
+    const status = await evicting
+    expect([status.confirmed.length, status.pending]).toMatchObject([3, [{ name: 'node-3' }]])
+    await expect(evictedLoad.stop()).rejects.toThrow()
+    await expect(evicted.space('load').register('late/evicted').set(1)).rejects.toThrow('evicted')
+    // The evicted node keeps dialling, and may be the first to reach the member that returns.
+    await fleet.restart(3)
+    await sleep(3_000)
+    acknowledged.push(...(await Promise.all(loads.map((load) => load.stop()))).flat())
     await annotate(`${acknowledged.length} acknowledged writes`)
 
-    for (const client of others) {
+    for (const client of fleet.nodes.slice(0, 4)) {
       await client.call('synced', { wait: 'all', timeoutMs })
       const keys = await keysOn(client)
       expect(acknowledged.filter((key) => !keys.has(key))).toEqual([])
-      expect(keys.has('late/evicted')).toBe(false)
+      expect((await client.call('joinTokenStatus', {})).pending).toEqual([])
     }
+    expect(await readinessOf(fleet.url(4))).toMatchObject({ peers: 0 })
     await until(async () => expect(await fleet.nodes[1].call('verify', {})).toMatchObject({ equal: true }))
-    expect([...(await keysOn(evicted))].filter((key) => key.startsWith('late/'))).toEqual(['late/evicted'])
     expect(await origins()).toEqual(originsBefore)
   },
 )
@@ -83,8 +103,5 @@ test('[K17] a rotation survives kill -9 of its initiator and of a member', { tim
       expect([confirmed.length, pending]).toEqual([3, []])
     })
   }
-  await until(async () => {
-    const { peers } = await fleet.nodes[3].call('peers', {})
-    expect(peers.filter(({ linked }) => linked)).toEqual([])
-  })
+  await until(async () => expect(await readinessOf(fleet.url(3))).toMatchObject({ membership: { state: 'evicted' } }))
 })

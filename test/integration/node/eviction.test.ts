@@ -106,6 +106,14 @@ test('[K16] the old token admits neither a new identity, nor a link held in rese
   await expect(dialAsRawPeer(addressOf(b), fleet.joinToken, identity)).rejects.toThrow('was evicted')
 })
 
+test('[K7] a member cannot say hello as another node', async () => {
+  const joinToken = newJoinToken()
+  await using node = await open({ memory: true, joinToken })
+  await using impostor = await dialAsRawPeer(addressOf(node), joinToken)
+  impostor.hello('00000000000000bb')
+  await until(() => expect(impostor.received).toEqual(['hello', 'reject']))
+})
+
 test('a second identity that is kept and then claims to have left is still reported', async () => {
   const joinToken = newJoinToken()
   await using node = await open({ memory: true, joinToken })

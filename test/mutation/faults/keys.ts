@@ -1,37 +1,65 @@
-/** Faults in key rotation, and in the limits on what a member or a party on the path can do. */
+/** Faults in admission and eviction, and in the limits on what a member or a party on the path can do. */
 import type { Fault } from '../fault.ts'
 
-const rules = ['src/node/security/key-rotation.test.ts']
-const rotation = ['test/integration/node/key-rotation.test.ts']
+const rules = ['src/node/security/admission.test.ts']
+const rotation = ['test/integration/node/eviction.test.ts']
 const containment = ['test/integration/node/bounded-damage.test.ts']
 
 export const keyFaults: readonly Fault[] = [
   {
     name: 'keys: an eviction leaves the links of the evicted node open',
     file: 'src/node/fleet/join-tokens.ts',
-    find: "driver.feed({ kind: 'reject', peer, reason })",
-    replace: 'void [driver, reason]',
-    tests: rotation,
-  },
-  {
-    name: 'keys: the old key admits a member that has confirmed',
-    file: 'src/node/fleet/join-tokens.ts',
-    find: '!keyring.state.confirmed.includes(node) && ',
+    find: 'for (const peer of peers) this.#closeIfRefused(admission, peer)',
     replace: '',
     tests: rotation,
   },
   {
-    name: 'keys: a later rotation admits a node that an earlier one left out',
-    file: 'src/node/security/key-rotation.ts',
-    find: 'waiting?.minGeneration ?? generation',
-    replace: 'waiting?.minGeneration ?? 0',
+    name: 'keys: an evicted node keeps serving',
+    file: 'src/node/node.ts',
+    find: 'if (exclusion?.isEvicted === true) throw',
+    replace: 'if (exclusion === null) throw',
+    tests: rotation,
+  },
+  {
+    name: 'keys: a voucher is not verified',
+    file: 'src/node/security/member-keys.ts',
+    find: 'else if (!isValidVoucher(member)) break',
+    replace: 'else if (member === null) break',
     tests: rules,
   },
   {
-    name: 'keys: concurrent evictions keep the derived key',
-    file: 'src/node/security/key-rotation.ts',
-    find: 'return isExposed && ',
-    replace: 'return false && ',
+    name: 'keys: anybody may rotate the token',
+    file: 'src/node/security/member-keys.ts',
+    find: 'if (!isByMember || ',
+    replace: 'if (isByMember === null || ',
+    tests: rules,
+  },
+  {
+    name: 'keys: a forgotten rotation can be replayed',
+    file: 'src/node/security/member-keys.ts',
+    find: 'generation > newest - limits.missedRotations && ',
+    replace: '',
+    tests: rules,
+  },
+  {
+    name: 'keys: a concurrent rotation undoes an eviction',
+    file: 'src/node/security/member-keys.ts',
+    find: '(lineage.has(other.token) ? [] : other.evicted)',
+    replace: 'other.evicted.slice(0, 0)',
+    tests: rules,
+  },
+  {
+    name: 'keys: a deceived member stays linked',
+    file: 'src/node/security/admission.ts',
+    find: 'return unknown.length === 0 ? undefined',
+    replace: 'return unknown.length >= 0 ? undefined',
+    tests: rules,
+  },
+  {
+    name: 'keys: a stranger is told the members',
+    file: 'src/node/security/admission.ts',
+    find: 'this.#encode(isStranger ?',
+    replace: 'this.#encode(isStranger === null ?',
     tests: rules,
   },
   {
@@ -54,12 +82,5 @@ export const keyFaults: readonly Fault[] = [
     find: 'this.tampering.add(node, this.#node.now())',
     replace: 'void node',
     tests: containment,
-  },
-  {
-    name: 'keys: a key update keeps the key',
-    file: 'src/transport/crypto.ts',
-    find: "primitives.derive(key.export(), utf8('skein-link-1'), keyUpdateLabel)",
-    replace: 'key.export()',
-    tests: ['src/transport/handshake.test.ts'],
   },
 ]

@@ -14,7 +14,8 @@ export interface RawPeer extends AsyncDisposable {
   /** The kinds of the frames that have arrived. */
   readonly received: readonly Frame['kind'][]
   readonly isClosed: boolean
-  hello(): void
+  /** Introduces itself, by default under its true id. */
+  hello(node?: string): void
 }
 
 export async function dialAsRawPeer(
@@ -47,8 +48,8 @@ export async function dialAsRawPeer(
     get isClosed() {
       return isClosed
     },
-    hello() {
-      const ids = { fleet: fleetIdOf('default'), node, epoch: '00000000000000e1' }
+    hello(claimed = node) {
+      const ids = { fleet: fleetIdOf('default'), node: claimed as NodeId, epoch: '00000000000000e1' }
       const hello: Frame = {
         kind: 'hello',
         version: protocolVersion,
