@@ -212,12 +212,15 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
    */
   compact(): Promise<void>
 
-  /** Returns the approximate number of bytes that a range takes in the store's files. Recent writes may not count. */
+  /**
+   * Returns the approximate number of bytes that a range takes in the store's files. Recent writes may not count, and a
+   * row next to the range may.
+   */
   sizeOf(range: RowRange): Promise<number>
 
   /**
-   * Frees the disk space of a range whose rows have all been removed, unless a snapshot or a scan still reads them.
-   * Unlike `compact`, it does not rewrite the whole store. Reads and writes may continue.
+   * Frees the disk space of a range whose rows have all been removed. Like `compact`, it may throw `busy`, but it does
+   * not rewrite the whole store. Reads and writes may continue.
    */
   reclaim(range: RowRange): Promise<void>
 

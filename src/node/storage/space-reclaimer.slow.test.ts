@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { cpSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
 import { openNode, type SkeinNode } from '../../index.ts'
 import { backup, restore } from '../../open/backup.ts'
@@ -138,4 +138,22 @@ test('[S11] small spaces that are deleted one by one are freed together', async 
     await node.reclaimer.run()
   }
   await expectFreed(node, dir)
+})
+
+test('a small space is not worth a compaction, even if the store overestimates the spaces deleted before it', async () => {
+  await using node = await openNode({ dir: temporaryDir() })
+  // The store's estimate of a range includes the block before it, which holds the one large delta of this space.
+  const large = createHash('shake128', { outputLength: 4000 * 100 }).digest()
+  node.space('kept').transact((tx) => {
+    for (let at = 0; at < 100; at++)
+      tx.register(`k${at}`).set(new Uint8Array(large.subarray(4000 * at, 4000 * (at + 1))))
+  })
+  for (let job = 0; job < 10; job++) await fill(node, `job-${job}`, 1)
+  const deleteJob = (job: number) => node.deleteSpace(`job-${job}`).then(() => node.reclaimer.run())
+  await deleteJob(0)
+  await node.store.compact()
+  const reclaim = vi.spyOn(node.store, 'reclaim')
+  for (let job = 1; job < 10; job++) await deleteJob(job)
+  // Only a first compaction can show that the estimate is too high.
+  expect(reclaim).toHaveBeenCalledTimes(1)
 })

@@ -11,11 +11,11 @@ import { spaceRange, tablesOfSpace } from '../../replica/row-keys.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 
 /**
- * A key range is compacted only if it takes at least this much disk, because a compaction also rewrites the rows around
- * it. Smaller ranges are left to the store's own compactions. Untuned.
+ * A key range is compacted only if that may free at least this much disk, because a compaction also rewrites the rows
+ * around it. Smaller ranges are left to the store's own compactions. Untuned.
  */
 const minReclaimBytes = 262_144
-/** The delay before another attempt, after a full disk or if a snapshot kept the rows. It doubles up to the maximum. */
+/** The delay before another attempt, after a full disk or if a snapshot keeps the rows. It doubles up to the maximum. */
 const firstRetryMs = 5_000
 const maxRetryMs = 3_600_000
 
@@ -27,13 +27,28 @@ interface IdRange {
   readonly last: number
 }
 
+/** Adjacent spaces whose rows are removed. They are compacted together, since each may be too small to be worth it. */
+interface EmptyRange extends IdRange {
+  /**
+   * By table, the store's lowest estimate of the range since its last compaction. That much is an error of the
+   * estimate, which may include a large row next to the range, and no compaction frees it.
+   */
+  readonly floorBytes: Map<number, number>
+  /** The tables in which the range awaits a compaction. */
+  readonly dueTables: Set<number>
+}
+
 export class SpaceReclaimer {
   readonly #node: ReclaimerHost
   #running: Promise<void> = Promise.resolve()
-  /** The numeric ids that have been taken from the replica's `reclaimable` list. */
-  readonly #taken = new Set<number>()
-  /** The numeric ids of the spaces that may still take disk space. */
+  /** How many numeric ids have been taken from the replica's `reclaimable` list. */
+  #taken = 0
+  /** The numeric ids of the spaces that may still have rows. */
   readonly #pending = new Set<number>()
+  /** Each range is listed under its first and its last id. */
+  readonly #emptyRanges = new Map<number, EmptyRange>()
+  /** The ranges that have `dueTables`. */
+  readonly #due = new Set<EmptyRange>()
   #retry: NodeJS.Timeout | undefined
   #retryMs = firstRetryMs
 
@@ -52,23 +67,22 @@ export class SpaceReclaimer {
     clearTimeout(this.#retry)
   }
 
+  get #isDone(): boolean {
+    return this.#pending.size === 0 && this.#due.size === 0
+  }
+
   async #attempt(): Promise<void> {
     const { reclaimable } = this.#node.replica
-    for (const number of reclaimable.slice(this.#taken.size)) {
-      this.#taken.add(number)
-      this.#pending.add(number)
-    }
-    if (this.#pending.size === 0) return
-    const ranges = toRanges([...this.#pending])
+    for (const number of reclaimable.slice(this.#taken)) this.#pending.add(number)
+    this.#taken = reclaimable.length
+    if (this.#isDone) return
     try {
       // The tombstones and the last writes of these spaces must reach the store first.
       await this.#node.flush()
-      for (const ids of ranges) {
-        if (!(await this.#reclaim(ids))) continue
-        for (let number = ids.first; number <= ids.last; number++) this.#pending.delete(number)
-      }
+      for (const ids of toRanges([...this.#pending])) await this.#empty(ids)
+      for (const range of this.#due) await this.#compact(range)
     } catch (error) {
-      // The store is closed or full.
+      // The store is closed or full, or a snapshot still reads the rows.
       if (!(error instanceof SkeinError)) throw error
     }
     this.#planRetry()
@@ -76,7 +90,7 @@ export class SpaceReclaimer {
 
   #planRetry(): void {
     clearTimeout(this.#retry)
-    if (this.#pending.size === 0) this.#retryMs = firstRetryMs
+    if (this.#isDone) this.#retryMs = firstRetryMs
     else if (this.#node.isOpen()) {
       this.#retry = setTimeout(() => {
         this.#retryMs = Math.min(2 * this.#retryMs, maxRetryMs)
@@ -85,24 +99,45 @@ export class SpaceReclaimer {
     }
   }
 
-  /** Returns whether the spaces no longer take significant disk space. */
-  async #reclaim(ids: IdRange): Promise<boolean> {
-    const { store } = this.#node
-    // Compact the adjacent removed spaces too. Each of them may have been too small to be worth a compaction.
-    let { first, last } = ids
-    while (this.#taken.has(first - 1)) first--
-    while (this.#taken.has(last + 1)) last++
-    let isFreed = true
+  /** Removes the rows of the spaces, and notes the tables in which a compaction has become worthwhile. */
+  async #empty(ids: IdRange): Promise<void> {
+    const left = this.#emptyRanges.get(ids.first - 1)
+    const right = this.#emptyRanges.get(ids.last + 1)
+    const range: EmptyRange = {
+      first: left?.first ?? ids.first,
+      last: right?.last ?? ids.last,
+      floorBytes: new Map(),
+      dueTables: new Set([...(left?.dueTables ?? []), ...(right?.dueTables ?? [])]),
+    }
     for (const table of tablesOfSpace) {
-      if (!this.#node.isOpen()) return false
-      const range = rowsOf(table, { first, last })
+      if (!this.#node.isOpen()) return
       // The store's estimate omits recent writes, so the removed rows count too.
       const removedBytes = await this.#removeRows(rowsOf(table, ids))
-      if (Math.max(removedBytes, await store.sizeOf(range)) < minReclaimBytes) continue
-      await store.reclaim(range)
-      if ((await store.sizeOf(range)) >= minReclaimBytes) isFreed = false
+      const sizeBytes = await this.#node.store.sizeOf(rowsOf(table, range))
+      const floorBytes = Math.min(sizeBytes, left?.floorBytes.get(table) ?? 0)
+      if (floorBytes > 0) range.floorBytes.set(table, floorBytes)
+      if (Math.max(removedBytes, sizeBytes - floorBytes) >= minReclaimBytes) range.dueTables.add(table)
     }
-    return isFreed
+    for (const merged of [left, right]) {
+      if (merged === undefined) continue
+      this.#emptyRanges.delete(merged.first)
+      this.#emptyRanges.delete(merged.last)
+      this.#due.delete(merged)
+    }
+    this.#emptyRanges.set(range.first, range).set(range.last, range)
+    if (range.dueTables.size > 0) this.#due.add(range)
+    for (let number = ids.first; number <= ids.last; number++) this.#pending.delete(number)
+  }
+
+  async #compact(range: EmptyRange): Promise<void> {
+    const { store } = this.#node
+    for (const table of range.dueTables) {
+      if (!this.#node.isOpen()) return
+      await store.reclaim(rowsOf(table, range))
+      range.floorBytes.set(table, await store.sizeOf(rowsOf(table, range)))
+      range.dueTables.delete(table)
+    }
+    this.#due.delete(range)
   }
 
   /** Removes one page per commit, so that other writes never wait long. Returns the size of the rows. */
