@@ -226,6 +226,12 @@ test('a node that missed more deletions than are announced still learns of those
   expect(second.replica.spaces).toEqual([])
 })
 
+test('a node that has heard of very many deletions still starts a space after its deleted generation', () => {
+  const { replica } = new TestCluster().add()
+  for (let job = 0; job <= limits.spaces; job++) replica.beginAfter(`job ${job}`, 1)
+  expect(replica.open(`job ${limits.spaces}`).generation).toBe(2)
+})
+
 test("a new node's first writes migrate to its peers' generation if its own was deleted", () => {
   for (const isUsedAgain of [false, true]) {
     const cluster = new TestCluster()
