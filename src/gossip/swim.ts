@@ -706,8 +706,10 @@ export class Membership {
     if (this.#isLeaving) return
     // Pick one member from each state separately. If there were a single pick, thousands of members that have left
     // could crowd out the few dead members, which are more likely to come back. Dropped members count as having left.
+    // A diskless member that has left is a process that has ended, so it is not looked for.
+    const mayReturn = [...this.#members.all()].filter(({ isDiskless, state }) => !(isDiskless && state === 'left'))
     for (const state of ['dead', 'left']) {
-      const departed = [...this.#members.all()].filter((member) => (member.isDropped ? 'left' : member.state) === state)
+      const departed = mayReturn.filter((member) => (member.isDropped ? 'left' : member.state) === state)
       if (departed.length > 0) this.#ping(this.#random.pick(departed), this.#pings.nextSeq())
     }
   }

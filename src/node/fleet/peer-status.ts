@@ -98,7 +98,8 @@ interface PeerRecord {
 
 /** What a node knows of its fleet when it starts. */
 export interface KnownPeers {
-  readonly addresses: readonly string[]
+  /** By node id. */
+  readonly addresses: ReadonlyMap<string, string>
   readonly roster: readonly string[]
   readonly diskless: readonly string[]
   /** See `restoredKey`. */
@@ -158,12 +159,12 @@ export class Peers {
     return items.filter(isPeerRecord)
   }
 
-  static addresses(records: readonly PeerRecord[]): string[] {
-    return records
+  static addresses(records: readonly PeerRecord[]): Map<string, string> {
+    const tried = records
       .filter(({ address }) => address !== '')
       .sort((a, b) => Number(a.isDiskless === true) - Number(b.isDiskless === true) || b.lastMs - a.lastMs)
       .slice(0, triedAddresses)
-      .map(({ address }) => address)
+    return new Map(tried.map(({ node, address }) => [node, address]))
   }
 
   static roster(records: readonly PeerRecord[], own: string): string[] {

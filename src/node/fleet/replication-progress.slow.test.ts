@@ -605,7 +605,7 @@ test('[FL5] the new address of a member that has moved replaces the old one', as
   await open(network.transport({ address: 'memory:now' }), ['memory:a'], { node: before.id })
   await until(() => a.peers.list()[0]?.linked === true)
   await a.flush()
-  expect(Peers.addresses(Peers.read(store))).toEqual(['memory:now'])
+  expect([...Peers.addresses(Peers.read(store)).values()]).toEqual(['memory:now'])
 })
 
 test('[FL6] a member that left is shown as such, and can be removed from the roster', async () => {

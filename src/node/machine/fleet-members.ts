@@ -230,6 +230,7 @@ export class FleetMembers {
     if (isRetired) {
       frontier.roster = frontier.roster.filter((other) => other !== node)
       frontier.formerDiskless.delete(node)
+      this.#deps.links.forgetAddress(node)
       if (this.membership.member(node) === undefined) frontier.forget(node)
     }
     this.#deps.event({ kind: isRetired ? 'retired' : 'rejoined', node })
@@ -237,7 +238,7 @@ export class FleetMembers {
 
   #dropped(node: NodeId): void {
     const { frontier } = this.#deps.replica
-    frontier.formerDiskless.delete(node)
+    if (frontier.formerDiskless.delete(node)) this.#deps.links.forgetAddress(node)
     // Forget the member's version vector unless it is on the roster. Log pruning waits for absent roster members, so it
     // needs their last known vectors.
     if (!frontier.roster.includes(node)) frontier.forget(node)

@@ -29,6 +29,8 @@ export interface MachineConfig extends Omit<ReplicaConfig, 'changed' | 'beforeWr
   readonly address: string
   /** Addresses of nodes to join at the start. */
   readonly join: readonly string[]
+  /** Addresses of members from the previous run, by node id. Each counts as a join address until its member is gone. */
+  readonly knownAddresses?: ReadonlyMap<string, string>
   readonly zone: string
   /** The node's display name. */
   readonly name?: string

@@ -84,7 +84,7 @@ export interface Peer {
 
 interface LinksConfig extends Pick<
   MachineConfig,
-  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'isDetached' | 'checkMember'
+  'fleet' | 'address' | 'join' | 'knownAddresses' | 'random' | 'isDiskless' | 'isDetached' | 'checkMember'
 > {
   readonly node: NodeId
   epoch(): string
@@ -179,6 +179,7 @@ export class Links {
   readonly #byLink = new Map<LinkId, Peer>()
   readonly #peers = new Map<NodeId, Peer>()
   readonly #targets = new Map<string, Target>()
+  readonly #knownAddresses: Map<string, string>
   /**
    * Links that were dialled only to discover which node is behind a join address. On these links, this node waits for
    * the peer's hello before sending its own. The values are the addresses.
@@ -197,7 +198,12 @@ export class Links {
 
   constructor(config: LinksConfig) {
     this.#config = config
-    for (const address of config.join) if (address !== config.address) this.#target(address).join = true
+    this.#knownAddresses = new Map(config.knownAddresses)
+    for (const address of this.#joinAddresses) if (address !== config.address) this.#target(address).join = true
+  }
+
+  get #joinAddresses(): string[] {
+    return [...this.#config.join, ...this.#knownAddresses.values()]
   }
 
   /** Whether any linked peer has announced its spaces. */
@@ -276,6 +282,15 @@ export class Links {
   updateAddress(node: NodeId, address: string): void {
     for (const { neighbour } of this.#targets.values())
       if (neighbour === node) return this.maintain(node, address, true)
+  }
+
+  /** Stops dialling the address that a member had in the previous run. Call it when the member is gone for good. */
+  forgetAddress(node: NodeId): void {
+    const target = this.#targets.get(this.#knownAddresses.get(node) ?? '')
+    this.#knownAddresses.delete(node)
+    if (target === undefined) return
+    target.join = this.#joinAddresses.includes(target.address)
+    this.#forget(target)
   }
 
   /** Sends a frame over the node's link, or dials the node for it. The frame may be lost. */

@@ -11,6 +11,13 @@ import { wireLimits } from '../../base/wire-limits.ts'
 const idOf = (index: number): NodeId => (index + 1).toString(16).padStart(16, '0') as NodeId
 const membersOf = ({ membership }: Machine): NodeId[] => [...membership.members()].map(({ node }) => node)
 
+/** Lets time pass, and returns the addresses that are dialled meanwhile. */
+function dialledWithin(cluster: TestCluster, ms: number): string[] {
+  cluster.outputs.length = 0
+  cluster.advanceMs(ms)
+  return [...new Set(cluster.outputs.flatMap(({ output }) => (output.kind === 'dial' ? [output.address] : [])))].sort()
+}
+
 function forget(cluster: TestCluster, at: number, node: NodeId): void {
   cluster.machines[at]?.retired.retire(node, '', cluster.nowMs)
   cluster.feed(at, { kind: 'local' })
@@ -171,4 +178,36 @@ test('[FL18] a diskless member of the previous run is waited for until it has be
   expect(hasEnded()).toBe(false)
   cluster.advanceMs(10_000)
   expect(hasEnded()).toBe(true)
+})
+
+test('[FL18] a diskless member that has closed is not dialled again', () => {
+  const cluster = new TestCluster()
+  cluster.add()
+  cluster.add()
+  cluster.add({ isDiskless: true })
+  set(cluster, 2, 'k', 1)
+  cluster.advanceMs(2_000)
+  cluster.feed(2, { kind: 'leave' })
+  cluster.partition(2)
+  cluster.outputs.length = 0
+  cluster.advanceMs(60_000)
+  expect(cluster.outputs.filter(({ at, output }) => at !== 2 && output.kind === 'dial')).toEqual([])
+})
+
+test('an address from the previous run is dialled until its member is dropped or retired, unless it is still needed', () => {
+  const cluster = new TestCluster()
+  const knownAddresses = new Map([
+    [idOf(5), 'node-5'],
+    [idOf(6), 'node-6'],
+    [idOf(7), 'node-7'],
+    [idOf(8), 'node-8'],
+    [idOf(9), 'node-8'],
+  ])
+  cluster.resolveAddress = () => 1
+  cluster.partition(1)
+  cluster.add({ join: ['node-7'], knownAddresses, formerDiskless: [idOf(5), idOf(7), idOf(9)] })
+  expect(dialledWithin(cluster, 20_000)).toEqual(['node-5', 'node-6', 'node-7', 'node-8'])
+  forget(cluster, 0, idOf(6))
+  cluster.advanceMs(20_000)
+  expect(dialledWithin(cluster, 60_000)).toEqual(['node-7', 'node-8'])
 })
