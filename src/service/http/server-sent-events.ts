@@ -104,6 +104,8 @@ export class EventStreams {
         isIdle = false
         if (!out.write(formatEvent(event)) && !(await drained(out, stop, stalledMs))) return
       }
+      // An evicted node stops its watches. The client must lose the connection instead, so that it resumes them elsewhere.
+      if (this.#reason === 'over' && !passes(recheck)) out.destroy()
       if (!out.destroyed) out.end(formatEvent({ name: 'end', data: { kind: 'end', reason: this.#reason } }))
     } finally {
       clearInterval(heartbeat)
@@ -118,6 +120,15 @@ export class EventStreams {
     this.#reason = 'closing'
     for (const stop of this.#open) stop.abort()
     await Promise.all(this.#streams)
+  }
+}
+
+function passes(check: () => void): boolean {
+  try {
+    check()
+    return true
+  } catch {
+    return false
   }
 }
 

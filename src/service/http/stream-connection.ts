@@ -559,6 +559,14 @@ export class StreamConnection {
     stop.abort()
     this.#watches.delete(id)
     this.#credits.delete(id)
+    if (!this.#isEnded && !this.#isClosing) {
+      // An evicted node stops its watches. The client must lose the connection instead, so that it resumes them elsewhere.
+      try {
+        this.#admit(0)
+      } catch (error) {
+        return this.#disconnect(error)
+      }
+    }
     this.#send(
       failure !== undefined || reason instanceof SkeinError
         ? { watch: id, end: 'failed', problem: problemOf(reason) }
