@@ -271,8 +271,8 @@ export function toErrorReport(
   error: unknown,
 ): { code: string; message: string; hint: string; exit: 1 | 3 } | undefined {
   if (error instanceof SkeinError) {
-    // An error that affects the whole data directory gets exit code 3, like an unreachable node.
-    const exit = error.code.startsWith('store_') ? 3 : 1
+    // An error that affects the whole node or data directory gets exit code 3, like an unreachable node.
+    const exit = error.code.startsWith('store_') || error.code === 'evicted' ? 3 : 1
     return { code: error.code, message: error.message + osReasonOf(error), hint: error.hint, exit }
   }
   if (!(error instanceof Failure)) return undefined

@@ -208,7 +208,7 @@ export class Client {
 
   /**
    * Tries the nodes in turn, and repeats that for the response timeout while one is slow or in its first catch-up. Then
-   * `catching_up` is thrown as an `UnreachableError`, so that a script cannot mistake it for a missing entry.
+   * `catching_up` and `evicted` are thrown as an `UnreachableError`, so that a script cannot mistake them for a missing entry.
    */
   async #request<Result>(request: Request, read: ResponseReader<Result>): Promise<Result> {
     await (this.#ranking ??= this.#rank())
@@ -235,7 +235,7 @@ export class Client {
       if ((unready !== undefined || isSlow) && performance.now() < endMs) continue
       const cause = unready ?? errors.find((error) => error instanceof CommandRejectedError) ?? (errors[0] as Failure)
       const message = this.#nodes.length > 1 ? [...this.#failures.values()].join('\n') : cause.message
-      if (cause instanceof UnreachableError || cause === unready)
+      if (cause instanceof UnreachableError || cause === unready || cause.code === 'evicted')
         throw new UnreachableError(cause.code, message, cause.hint)
       throw new CommandRejectedError(cause.code, message, cause.hint, cause.details)
     }
