@@ -451,7 +451,7 @@ async function postToSocket(socketPath: string, path: string, body: object): Pro
   return { status: response.statusCode ?? 0, headers, body: (await json(response)) as TestResponse['body'] }
 }
 
-test('a key rotation has its own error codes', async () => {
+test('a rotation of the join token has its own error codes', async () => {
   const rotate = '/v1/join-token/rotate'
   await using keyless = await serveNode(await memory())
   check(await keyless.request('POST', rotate), 'misconfigured')
@@ -460,7 +460,18 @@ test('a key rotation has its own error codes', async () => {
   const socketPath = folder.path('node.sock')
   const node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', joinToken })
   await using _server = await serveNode(node, { socketPath })
-  check(await postToSocket(socketPath, rotate, { key: joinToken }), 'invalid_argument')
+  check(await postToSocket(socketPath, rotate, { token: joinToken }), 'invalid_argument')
+})
+
+test('an evicted node has its own error code', async () => {
+  const options = { memory: true, listen: 'ws://127.0.0.1:0', joinToken: newJoinToken(), observer: {} }
+  await using host = await openNodeWithPlugins(options)
+  await using it = await serveNode(await openNodeWithPlugins({ ...options, join: host.status().addresses }))
+  await host.peers.evict(it.node.id)
+  await expect.poll(() => it.node.status().membership.state).toBe('evicted')
+  check(await it.request('GET', '/v1/spaces'), 'evicted')
+  check(await it.request('POST', op('k'), set(1)), 'evicted')
+  expect(await it.request('GET', '/readyz')).toMatchObject({ status: 503, body: { membership: { state: 'evicted' } } })
 })
 
 test('a partial replica has its own error codes', async () => {

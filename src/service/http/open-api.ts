@@ -8,7 +8,14 @@ import { limits } from '../../base/limits.ts'
 import { object, type Schema } from '../../base/schema.ts'
 
 /** Errors that every route may return, besides its own. */
-const commonCodes: readonly ErrorCode[] = ['invalid_argument', 'unauthenticated', 'forbidden', 'rate_limited', 'closed']
+const commonCodes: readonly ErrorCode[] = [
+  'invalid_argument',
+  'unauthenticated',
+  'forbidden',
+  'rate_limited',
+  'closed',
+  'evicted',
+]
 
 const openCodes: readonly ErrorCode[] = ['invalid_argument', 'forbidden', 'too_large']
 const spaceCodes: readonly ErrorCode[] = ['not_held', 'catching_up']
