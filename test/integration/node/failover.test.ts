@@ -10,9 +10,10 @@ import { openNode } from '../../../src/open/open.ts'
 import { Replica } from '../../../src/replica/replica.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { freePort } from '../../cluster/ports.ts'
-import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
+import { daemon, skein, type Daemon } from '../../support/cli/cli.test-kit.ts'
 import { errorCode } from '../../support/client/client.test-kit.ts'
 import { startProxy } from '../../support/client/proxy.test-kit.ts'
+import { evictableFleet } from '../../support/node/eviction.test-kit.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { loadRegistry } from '../../../src/service/operations/all-operations.ts'
@@ -129,6 +130,54 @@ describe('with three daemons', () => {
     expect(await Promise.all(calls.map(errorCode))).toEqual(calls.map(() => 'peer_unreachable'))
     fleet.nodes[frozen]?.child.kill('SIGCONT')
     await expect.poll(() => client.state).toBe('connected')
+  })
+})
+
+describe('an evicted node', () => {
+  test('is left by a client with its watches and waiting calls, and a client without another node says why it fails', async () => {
+    await using fleet = await evictableFleet()
+    await using client = await connect({ node: fleet.urls, timeoutMs: 60_000 })
+    await using alone = await connect({ node: fleet.urls[0], timeoutMs: 60_000 })
+    const space = client.space('s')
+    await space.record('card/1').set({ status: 'todo' }).reached({ peers: 1, timeoutMs: 60_000 })
+    const [watch, lonely] = [space.watch(), alone.space('s').watch()]
+    const todo = space.watch({ prefix: 'card/', where: { status: 'todo' }, initial: true })
+    await Promise.all([watch.ready, lonely.ready])
+    expect([(await todo.next()).value, (await todo.next()).value]).toMatchObject([{ key: 'card/1' }, { kind: 'ready' }])
+    const waiting = space.tasks.next(['ship'], { waitMs: 50_000 })
+    await space.record('card/1').get()
+    expect(client.node).toBe(fleet.evicted.id)
+
+    await fleet.evictFirst()
+    await expect.poll(() => client.node).toBe(fleet.survivor.id)
+    await space.record('card/1').set({ status: 'done' })
+    expect((await todo.next()).value).toMatchObject({ kind: 'leave', key: 'card/1' })
+    expect((await watch.next()).value).toMatchObject({ kind: 'gap' })
+    expect((await watch.next()).value).toMatchObject({ kind: 'change', key: 'card/1' })
+    await space.tasks.add('ship/1', { input: null })
+    expect(await waiting).toMatchObject({ id: 'ship/1' })
+
+    const rejection = { code: 'evicted', message: expect.stringContaining('was evicted') as string }
+    await expect(lonely.next()).rejects.toMatchObject(rejection)
+    await expect(alone.space('s').counter('n').get()).rejects.toMatchObject(rejection)
+    await expect(alone.space('s').counter('n').incr()).rejects.toMatchObject(rejection)
+  })
+
+  test('is skipped by a command, and a command without another node says why it fails', async () => {
+    await using fleet = await evictableFleet()
+    await fleet.evictFirst()
+    const run = (words: readonly string[], nodes: readonly string[]) =>
+      skein(words, { environment: { SKEIN_NODE: nodes.join() } })
+    const commands = [
+      ['incr', 's', 'n'],
+      ['get', 's', 'n'],
+    ]
+    for (const words of commands) expect(await run(words, fleet.urls)).toMatchObject({ code: 0 })
+    for (const words of [...commands, ['watch', 's']]) {
+      const { code, err } = await run(words, [fleet.urls[0]])
+      expect([code, err]).toEqual([3, expect.stringContaining('was evicted')])
+    }
+    expect(fleet.survivor.space('s').counter('n').get().value).toBe(1)
   })
 })
 

@@ -6,6 +6,7 @@ import { createInterface } from 'node:readline'
 import { describe, expect, test, vi } from 'vitest'
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
+import { evictableFleet } from '../../support/node/eviction.test-kit.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 import { requesterOf, serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
@@ -121,6 +122,36 @@ changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial
     for (const node of [first, second]) node.child.kill('SIGCONT')
     expect((await requesterOf(second.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
     expect([1, 2]).toContain(await valueAt(second, 'n'))
+  })
+
+  test('leaves an evicted node with its watches, and without another node says that it was evicted', async () => {
+    await using fleet = await evictableFleet()
+    using run = python({ SKEIN_NODE: fleet.urls.join() })
+    await run(`
+writer, watcher = (connect().space("s") for _ in range(2))
+writer.set("job/1", {"a": 1})
+writer.write("n", incr, wait="peers:1")
+changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial=True)
+alone = connect("${fleet.urls[0]}").space("s")
+lonely = alone.watch("job/", initial=True)`)
+    expect(await run('[next(events)["kind"] for events in (changes, live, live, lonely, lonely)]')).toEqual([
+      'change',
+      'row',
+      'ready',
+      'row',
+      'ready',
+    ])
+
+    await fleet.evictFirst()
+    expect(await run('writer.set("job/2", {"a": 1})')).toMatchObject({ durable: true })
+    expect(fleet.survivor.space('s').has('job/2')).toBe(true)
+    expect(await run('next(changes)')).toMatchObject({ kind: 'gap' })
+    expect(await run('next(live)')).toMatchObject({ kind: 'enter', key: 'job/2' })
+    for (const call of ['alone.get("job/1")', 'alone.write("n", incr)', 'next(lonely)'])
+      expect(await run(call), call).toEqual({
+        code: 'evicted',
+        message: expect.stringContaining('was evicted') as string,
+      })
   })
 
   test('reads its own writes after a switch, or fails', async () => {
