@@ -4,7 +4,11 @@ import { identify } from '@libp2p/identify'
 import type { StreamMuxer } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { afterEach, describe, expect, test } from 'vitest'
+import { toHex } from '../../src/base/encoding/bytes.ts'
+import { Admission } from '../../src/node/security/admission.ts'
 import { ephemeralIdentity, identityOf } from '../../src/node/security/identity.ts'
+import { newJoinToken, parseJoinToken, type JoinToken } from '../../src/node/security/join-token.ts'
+import { nodeOfKey } from '../../src/node/security/member-keys.ts'
 import { openLibp2pTransport, type Libp2pTransportOptions } from './libp2p.ts'
 import {
   garbage,
@@ -19,16 +23,29 @@ import {
 import { parseMultiaddress } from '../../src/transport/multiaddress.ts'
 import { End, codeOf, dial, transportSuite, until } from '../../test/support/transport/transport.suite.ts'
 import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/support/transport/transport.suite.ts'
-import {
-  nodeIdOf,
-  type Identity,
-  type Transport,
-  type TransportEvent,
-} from '../../src/transport/transport-interface.ts'
+import type { Identity, Transport, TransportEvent } from '../../src/transport/transport-interface.ts'
 
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
+const [token, otherToken] = [parseJoinToken(newJoinToken()), parseJoinToken(newJoinToken())]
 
-function prepare(more: Partial<Libp2pTransportOptions> = {}): () => Promise<TransportsUnderTest> {
+/** The options of a node that was started with this token. */
+function secured(joinToken: JoinToken = token, identity: Identity = ephemeralIdentity()) {
+  return { identity, admission: new Admission(joinToken, identity) }
+}
+
+type Member = ReturnType<typeof secured>
+
+/** Replaces the token with `otherToken`. Only the author knows of that afterwards. */
+function rotate(author: Member, others: readonly Member[], evicted: readonly Member[] = []): void {
+  author.admission.rotate({
+    token: otherToken,
+    agent: 'operator',
+    kept: [author, ...others].map(({ identity }) => ({ key: toHex(identity.publicKey), isDiskless: false })),
+    evicted: evicted.map(({ identity }) => nodeOfKey(toHex(identity.publicKey))),
+  })
+}
+
+function prepare(more: () => Partial<Libp2pTransportOptions> = () => ({})): () => Promise<TransportsUnderTest> {
   return async () => {
     const ways: { close(): Promise<void> }[] = []
     const open = async ({
@@ -50,7 +67,7 @@ function prepare(more: Partial<Libp2pTransportOptions> = {}): () => Promise<Tran
           ...(waitingBytes === undefined ? {} : { waitingBytes }),
         },
         ...(onEvent === undefined ? {} : { onEvent }),
-        ...more,
+        ...more(),
       })
     return {
       open,
@@ -72,7 +89,7 @@ transportSuite('libp2p', async () => ({
   ...(await prepare()()),
   garbage: garbage.map(([title, bytes]) => ({ title, send: (address) => sendOnStream(address, bytes) })),
 }))
-transportSuite('libp2p with a join token', prepare({ joinTokens: [key(1)] }))
+transportSuite('libp2p with a join token', prepare(secured))
 
 describe('libp2p', () => {
   const never = new AbortController().signal
@@ -102,12 +119,12 @@ describe('libp2p', () => {
     const reasons = (): unknown[] => events.map((event) => (event.kind === 'rejected' ? event.reason : event.code))
     return { transport, events, ends, reasons, address: transport.addresses[0] as string }
   }
-  const secured = (...fills: readonly number[]): Partial<Libp2pTransportOptions> => ({ joinTokens: fills.map(key) })
   const dialCode = (transport: Transport, address: string): Promise<string> =>
     codeOf(transport.dial(address, () => expect.unreachable(), never))
-  /** Waits for the link from this node. A relay's check of the join token appears as a short link too. */
+  /** Waits for the link from this node. A relay's admission of it appears as a short link too. */
   const linkFrom = async (ends: readonly End[], { publicKey }: Identity): Promise<End> => {
-    const find = () => ends.find(({ connection }) => connection.node === nodeIdOf(publicKey))
+    const find = () =>
+      ends.find(({ connection }) => connection.publicKey && toHex(connection.publicKey) === toHex(publicKey))
     await until(() => find() !== undefined)
     return find() as End
   }
@@ -126,7 +143,7 @@ describe('libp2p', () => {
     new Promise((resolve) => (socket.destroyed ? resolve(undefined) : socket.once('close', resolve)))
 
   test('invalid addresses are rejected with a reason', async () => {
-    const client = open(secured(1))
+    const client = open(secured())
     for (const address of [
       '/',
       '/ip4/127.0.0.1',
@@ -166,26 +183,29 @@ describe('libp2p', () => {
     expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('misconfigured')
   })
 
-  test('[K7] both ends know the node id of the other, with and without a join token', async () => {
-    for (const security of [{}, secured(1)]) {
+  test('[K7] both ends know the key of the other, with and without a join token', async () => {
+    for (const optionsOf of [
+      (identity: Identity) => ({ identity }),
+      (identity: Identity) => secured(token, identity),
+    ]) {
       const [one, two] = [ephemeralIdentity(), ephemeralIdentity()]
-      const server = await listening({ ...security, identity: one })
-      const mine = await dial(open({ ...security, identity: two }), server.address)
+      const server = await listening(optionsOf(one))
+      const mine = await dial(open(optionsOf(two)), server.address)
       await until(() => server.ends.length === 1)
-      expect(mine.connection.node).toBe(one.node)
-      expect(server.ends[0]?.connection.node).toBe(two.node)
+      const keys = [mine, ...server.ends].map(({ connection }) => toHex(connection.publicKey as Uint8Array))
+      expect(keys).toEqual([toHex(one.publicKey), toHex(two.publicKey)])
     }
   })
 
   test('[K44] a node with a join token does not serve the stream that has no proof', async () => {
-    const server = await listening(secured(1))
+    const server = await listening(secured())
     const dialling = (await stockNode()).dialProtocol(multiaddr(server.address), '/skein/1')
     await expect(dialling).rejects.toMatchObject({ name: 'UnsupportedProtocolError' })
     expect(server.ends).toEqual([])
   })
 
   test('[K42] a stock peer can connect, but only for a bounded number of bytes and streams', async () => {
-    const server = await listening({ ...secured(1), relay: true, limits: { handshakeMs: 170_000 } })
+    const server = await listening({ ...secured(), relay: true, limits: { handshakeMs: 170_000 } })
     const connection = await (await stockNode()).dial(multiaddr(server.address))
     // Each attempt to negotiate an unknown protocol sends some bytes, and leaves no stream open.
     while (connection.status === 'open') await codeOf(connection.newStream(`/${'x'.repeat(900)}`))
@@ -202,8 +222,8 @@ describe('libp2p', () => {
   })
 
   test('[K43] a member relays only for members, and accepts circuits only from its own relay', async () => {
-    const relay = await listening({ ...secured(1), relay: true })
-    const behind = await listening({ ...secured(1), listen: [`${relay.address}/p2p-circuit`] })
+    const relay = await listening({ ...secured(), relay: true })
+    const behind = await listening({ ...secured(), listen: [`${relay.address}/p2p-circuit`] })
     await expect(stockNode({ addresses: { listen: [`${relay.address}/p2p-circuit`] } })).rejects.toThrow()
     const unauthenticated = await stockNode()
     await expect(unauthenticated.dial(multiaddr(behind.address))).rejects.toThrow()
@@ -211,15 +231,17 @@ describe('libp2p', () => {
     await until(() => relay.events.some(({ message }) => message.includes(RELAY_V2_STOP_CODEC)))
   })
 
-  test('[K43] a relay stops serving a peer whose join token it no longer accepts', async () => {
-    const joinTokens = [key(1), key(2)]
-    const relay = await listening({ joinTokens, relay: true })
-    const behind = await listening({ ...secured(2, 1), listen: [`${relay.address}/p2p-circuit`] })
-    const evicted = open(secured(1))
+  test('[K43] a relay stops serving a peer that it has evicted', async () => {
+    const [relaying, hidden, leaving] = [secured(), secured(), secured()]
+    const relay = await listening({ ...relaying, relay: true })
+    const behind = await listening({ ...hidden, listen: [`${relay.address}/p2p-circuit`] })
+    const evicted = open(leaving)
     await dial(evicted, behind.address)
-    joinTokens.shift()
+    rotate(relaying, [hidden], [leaving])
     expect(await dialCode(evicted, behind.address)).not.toBe('none')
-    await dial(open(secured(2)), behind.address)
+    // The node behind the relay has not heard of the eviction, and would have admitted the peer.
+    expect([hidden.admission.isMember(leaving.identity.publicKey), behind.events]).toEqual([true, []])
+    await dial(open(secured(otherToken)), behind.address)
   })
 
   test('[FL41] a node is reached through a stock relay', async () => {
@@ -227,15 +249,15 @@ describe('libp2p', () => {
       addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
       services: { identify: identify(), relay: circuitRelayServer() },
     })
-    const behind = await listening({ ...secured(1), listen: [`${String(relay.getMultiaddrs()[0])}/p2p-circuit`] })
-    const mine = await dial(open(secured(1)), behind.address)
+    const behind = await listening({ ...secured(), listen: [`${String(relay.getMultiaddrs()[0])}/p2p-circuit`] })
+    const mine = await dial(open(secured()), behind.address)
     mine.connection.send(Uint8Array.of(1))
     await until(() => behind.ends[0]?.received.length === 1)
     // By default, the relay ends a connection after 128 KiB.
     mine.connection.send(new Uint8Array(500_000))
     await mine.ended()
     expect(mine.end?.error?.message).toContain('its relay limits')
-    await dial(open(secured(1)), behind.address)
+    await dial(open(secured()), behind.address)
   })
 
   test("[FL41] failed dials to a node's own relay leave only the connection of its reservation", async () => {
@@ -244,37 +266,38 @@ describe('libp2p', () => {
       services: { identify: identify(), relay: circuitRelayServer() },
     })
     const relayAddress = String(relay.getMultiaddrs()[0])
-    const behind = await listening({ ...secured(1), listen: [`${relayAddress}/p2p-circuit`] })
+    const behind = await listening({ ...secured(), listen: [`${relayAddress}/p2p-circuit`] })
     for (let i = 0; i < 3; i++) expect(await dialCode(behind.transport, relayAddress)).toBe('peer_rejected')
     await until(() => relay.getConnections().length === 1)
-    await dial(open(secured(1)), behind.address)
+    await dial(open(secured()), behind.address)
   })
 
-  test('[K9] nodes can always connect while the join token is being replaced', async () => {
-    const steps = [[1], [2, 1], [1, 2], [2]]
-    for (const [at, theirs] of steps.entries()) {
-      const { address } = await listening(secured(...theirs))
-      for (const [other, mine] of steps.entries()) {
-        const code = await codeOf(open(secured(...mine)).dial(address, (connection) => new End(connection), never))
-        expect([at, other, code === 'none']).toEqual([at, other, mine.some((end) => theirs.includes(end))])
-      }
-    }
+  test('[K9] members can connect whichever of them has missed a rotation, but the old token admits no node', async () => {
+    const [author, listener, dialler] = [secured(), secured(), secured()]
+    rotate(author, [listener, dialler])
+    const { address } = await listening(listener)
+    await dial(open(author), address)
+    await dial(open(dialler), address)
+    for (const { admission } of [listener, dialler]) expect(admission.keys.tokens).toEqual([otherToken.publicKey])
+    await expect(dial(open(secured()), address)).rejects.toThrow('has been replaced')
+    await dial(open(secured(otherToken)), address)
   })
 
-  test('[K8] a node with another join token, or with none, learns only that it was rejected', async () => {
-    const server = await listening(secured(1))
-    expect(await dialCode(open(secured(2)), server.address)).toBe('peer_rejected')
+  test('[K8] a node with another join token, or with none, gets no link, and is told why', async () => {
+    const server = await listening(secured())
+    expect(await dialCode(open(secured(otherToken)), server.address)).toBe('peer_rejected')
+    await until(() => server.events.length > 0)
+    expect(server.reasons()).toEqual(['proof'])
+    await expect(dial(open(secured(otherToken)), server.address)).rejects.toThrow('have different join tokens')
     expect(await dialCode(open(), server.address)).toBe('peer_rejected')
-    expect(server.reasons()[0]).toBe('proof')
-    const dialled = open(secured(2)).dial(server.address, (connection) => new End(connection), never)
-    await expect(dialled).rejects.toThrow('(does it use a different join token?)')
+    await expect(dial(open(), server.address)).rejects.toThrow('requires a join token')
     const careless = await listening()
-    expect(await dialCode(open({ ...secured(1), limits: { handshakeMs: 500 } }), careless.address)).not.toBe('none')
+    expect(await dialCode(open({ ...secured(), limits: { handshakeMs: 500 } }), careless.address)).not.toBe('none')
     expect([...server.ends, ...careless.ends]).toEqual([])
   })
 
   test('[K8] a client that does not speak libp2p receives no data, whatever it sends', async () => {
-    const server = await listening({ ...secured(1), limits: { handshakeMs: 500 } })
+    const server = await listening({ ...secured(), limits: { handshakeMs: 500 } })
     const first = Uint8Array.of(1, 1, ...new Uint8Array(48).fill(7))
     for (const payload of [
       Buffer.from('GET / HTTP/1.1\r\n\r\n'),
@@ -307,15 +330,13 @@ describe('libp2p', () => {
   })
 
   test('[K11] a slow peer is disconnected, both before authenticating and afterwards if it opens no stream', async () => {
-    const server = await listening({ ...secured(1), limits: { handshakeMs: 100 } })
+    const server = await listening({ ...secured(), limits: { handshakeMs: 100 } })
     await gone(await rawSocket(server.address))
     expect(server.reasons()).toEqual(['slow'])
     const silent = await openFreezableMultiway(server.address)
     cleanUps.push(() => silent.close())
     silent.freeze()
-    expect(await dialCode(open({ ...secured(1), limits: { handshakeMs: 50 } }), silent.address)).toBe(
-      'peer_unreachable',
-    )
+    expect(await dialCode(open({ ...secured(), limits: { handshakeMs: 50 } }), silent.address)).toBe('peer_unreachable')
     const plain = await listening({ limits: { handshakeMs: 2_000 } })
     const idle = await openForeignPeer(plain.address)
     cleanUps.push(() => idle.done())
@@ -326,10 +347,10 @@ describe('libp2p', () => {
 
   test('[K11] unauthenticated connections are limited, and do not count against authenticated peers', async () => {
     const limits = { unauthenticated: 10, unauthenticatedPerAddress: 3, inboundLinks: 2, inboundLinksPerAddress: 2 }
-    const server = await listening({ ...secured(1), limits })
+    const server = await listening({ ...secured(), limits })
     await rawSocket(server.address)
     await rawSocket(server.address)
-    const client = open(secured(1))
+    const client = open(secured())
     const first = await dial(client, server.address)
     await dial(client, server.address)
     await codeOf(client.dial(server.address, (connection) => new End(connection), never))
@@ -342,7 +363,7 @@ describe('libp2p', () => {
   })
 
   test('[K10] a changed byte ends the link, and the data on the wire is unreadable', async () => {
-    const server = await listening(secured(1))
+    const server = await listening(secured())
     const seen: Buffer[] = []
     let isOpen = false
     const way = await openFreezableMultiway(server.address, (bytes) => {
@@ -353,7 +374,7 @@ describe('libp2p', () => {
       return [changed]
     })
     cleanUps.push(() => way.close())
-    const mine = await dial(open(secured(1)), way.address)
+    const mine = await dial(open(secured()), way.address)
     mine.connection.send(new Uint8Array(100))
     await until(() => server.ends[0]?.received.length === 1)
     isOpen = true
@@ -364,16 +385,15 @@ describe('libp2p', () => {
 
   test('a node that cannot be dialled is reached through a relay of the fleet, with both identities proven', async () => {
     const [relaying, hidden] = [identityOf(key(31)), identityOf(key(32))]
-    const relay = await listening({ ...secured(1), identity: relaying, relay: true })
+    const relay = await listening({ ...secured(token, relaying), relay: true })
     const behind = await listening({
-      ...secured(1),
-      identity: hidden,
+      ...secured(token, hidden),
       listen: [`${relay.address}/p2p-circuit`],
     })
     expect(behind.address).toBe(`${relay.address}/p2p-circuit/p2p/${peerIdOf(hidden)}`)
     const dialling = ephemeralIdentity()
-    const mine = await dial(open({ ...secured(1), identity: dialling }), behind.address)
-    expect(mine.connection.node).toBe(hidden.node)
+    const mine = await dial(open(secured(token, dialling)), behind.address)
+    expect(toHex(mine.connection.publicKey as Uint8Array)).toBe(toHex(hidden.publicKey))
     const theirs = await linkFrom(behind.ends, dialling)
     // More data than the limits of a public relay allow.
     theirs.onMessage = (bytes) => theirs.connection.send(bytes)
@@ -381,17 +401,17 @@ describe('libp2p', () => {
     await mine.until(() => mine.received.length === 10)
     mine.connection.close()
     expect(await theirs.ended()).toBe('none')
-    expect(await dialCode(open(secured(2)), behind.address)).not.toBe('none')
+    expect(await dialCode(open(secured(otherToken)), behind.address)).not.toBe('none')
     expect(relay.ends).toEqual([])
   })
 
   test('a node whose relay is offline still starts, and can be reached once the relay is online', async () => {
-    const at = { ...secured(1), identity: identityOf(key(43)), relay: true }
+    const at = { ...secured(token, identityOf(key(43))), relay: true }
     const relay = await listening(at)
     await relay.transport.close()
     const messages: string[] = []
     const behind = await listening({
-      ...secured(1),
+      ...secured(),
       listen: [`${relay.address}/p2p-circuit`],
       limits: { checkEveryMs: 50 },
       onEvent: (event) => void (event.kind === 'rejected' && event.direction === 'in' && messages.push(event.message)),
@@ -402,7 +422,7 @@ describe('libp2p', () => {
       expect.stringMatching(/^the relay did not grant this node a reservation: .*ECONNREFUSED/s),
     ])
     await listening({ ...at, listen: [relay.address] })
-    const client = open(secured(1))
+    const client = open(secured())
     while ((await codeOf(client.dial(behind.address, (connection) => new End(connection), never))) !== 'none') {
       await new Promise((resolve) => setTimeout(resolve, 50))
     }
@@ -410,17 +430,17 @@ describe('libp2p', () => {
 
   test('a node renews its reservation after its relay was offline', async () => {
     const relaying = identityOf(key(41))
-    const at = { ...secured(1), identity: relaying, relay: true }
+    const at = { ...secured(token, relaying), relay: true }
     const relay = await listening(at)
     const through = `${relay.address}/p2p-circuit`
-    const behind = await listening({ ...secured(1), listen: [through], limits: { checkEveryMs: 50 } })
+    const behind = await listening({ ...secured(), listen: [through], limits: { checkEveryMs: 50 } })
     const dialling = ephemeralIdentity()
-    await dial(open({ ...secured(1), identity: dialling }), behind.address)
+    await dial(open(secured(token, dialling)), behind.address)
     const first = await linkFrom(behind.ends, dialling)
     await relay.transport.close()
     await first.ended()
     const again = await listening({ ...at, listen: [relay.address] })
-    const client = open(secured(1))
+    const client = open(secured())
     while ((await codeOf(client.dial(behind.address, (connection) => new End(connection), never))) !== 'none') {
       await new Promise((resolve) => setTimeout(resolve, 50))
     }

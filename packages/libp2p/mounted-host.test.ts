@@ -7,14 +7,18 @@ import type { Libp2p, Stream } from '@libp2p/interface'
 import { webSockets } from '@libp2p/websockets'
 import type { Libp2pOptions } from 'libp2p'
 import { expect, onTestFinished, test } from 'vitest'
+import { limits } from '../../src/base/limits.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { openNode, type OpenOptions } from '../../src/open/open.ts'
-import { newJoinToken } from '../../src/node/security/join-token.ts'
+import { Admission } from '../../src/node/security/admission.ts'
+import { newJoinToken, parseJoinToken } from '../../src/node/security/join-token.ts'
 import { ephemeralIdentity } from '../../src/node/security/identity.ts'
 import type { TransportEvent } from '../../src/transport/transport-interface.ts'
+import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
 import { stockNode } from '../../test/support/libp2p/libp2p.test-kit.ts'
 import { codeOf, dial, End, until } from '../../test/support/transport/transport.suite.ts'
 import { libp2pPlugin, openLibp2pTransport, type Libp2pTransportOptions } from './libp2p.ts'
+import { admitPeer, keyStatement } from './stream-admission.ts'
 
 const joinToken = newJoinToken()
 const wait = { timeoutMs: 120_000 }
@@ -35,10 +39,11 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
 async function mountTransport(node: Libp2p, options: Partial<Libp2pTransportOptions> = {}) {
   const events: TransportEvent[] = []
   const ends: End[] = []
+  const identity = ephemeralIdentity()
   const transport = openLibp2pTransport({
     node,
-    identity: ephemeralIdentity(),
-    joinTokens: [new Uint8Array(32)],
+    identity,
+    admission: new Admission(parseJoinToken(joinToken), identity),
     onEvent: (event) => events.push(event),
     ...options,
     limits: { handshakeMs: 170_000, ...options.limits },
@@ -47,6 +52,12 @@ async function mountTransport(node: Libp2p, options: Partial<Libp2pTransportOpti
   await transport.listen((connection) => ends[ends.push(new End(connection)) - 1] as End)
   const reasons = (): unknown[] => events.map((event) => (event.kind === 'rejected' ? event.reason : event.code))
   return { transport, events, ends, reasons }
+}
+
+function withLength(message: Uint8Array): Uint8Array {
+  const length = Buffer.alloc(4)
+  length.writeUInt32BE(message.length)
+  return Buffer.concat([length, message])
 }
 
 /** Resolves with the number of bytes that arrived, once the stream has ended. */
@@ -135,16 +146,45 @@ test('[K41] a stock peer without the join token can dial a member, and gets no d
     observer: { transportEvent: (event) => event.kind === 'rejected' && reasons.push(event.reason) },
   })
   member.space('s').register('secret').set('x')
-  const connection = await (await overWebSocket()).dial(node.getMultiaddrs())
-  const guess = Uint8Array.of(50, 1, 1, ...new Uint8Array(48).fill(7))
-  const payloads = [guess, Uint8Array.of(0), Uint8Array.of(0, 0, 0, 1, 0), new Uint8Array(100_000).fill(255)]
+  const stranger = await overWebSocket()
+  const connection = await stranger.dial(node.getMultiaddrs())
+  const identity = ephemeralIdentity()
+  const proof = Buffer.concat([identity.publicKey, identity.sign(keyStatement(stranger.peerId, node.peerId))])
+  const payloads = [
+    withLength(new Uint8Array(proof.length).fill(7)),
+    withLength(new Uint8Array(0)),
+    withLength(proof.subarray(0, -1)),
+    withLength(Buffer.concat([identity.publicKey, identity.sign(keyStatement(node.peerId, stranger.peerId))])),
+    withLength(new Uint8Array(limits.admissionBytes + 1)).subarray(0, 100),
+    new Uint8Array(100_000).fill(255),
+  ]
   for (const payload of payloads) {
     const stream = await connection.newStream('/skein/2')
     stream.send(payload)
-    expect(await bytesUntilClosed(stream)).toBe(0)
+    // The member sends only the proof of its own key.
+    expect(await bytesUntilClosed(stream)).toBeLessThanOrEqual(withLength(proof).length)
   }
+
+  // The stranger has a key of its own, follows the exchange, and admits the member whatever it says.
+  const received: Uint8Array[] = []
+  const admission = {
+    identity,
+    isMember: () => true,
+    *exchange() {
+      const empty = encodePacket([{ kind: 'member-keys', tokens: [], rotations: [], members: [] }])
+      for (const message of [empty, empty, new Uint8Array(0)]) received.push(yield message)
+      return undefined
+    },
+  }
+  const stream = await connection.newStream('/skein/2')
+  await admitPeer(stream, admission, { self: stranger.peerId, peer: node.peerId })
+  expect(await bytesUntilClosed(stream)).toBe(0)
+  const [, offer, verdict] = received as [Uint8Array, Uint8Array, Uint8Array]
+  expect(decodePacket(offer).frames).toMatchObject([{ rotations: [], members: [] }])
+  expect(verdict.length).toBeGreaterThan(0)
+
   await expect(connection.newStream('/skein/1')).rejects.toMatchObject({ name: 'UnsupportedProtocolError' })
-  expect(reasons).toEqual(payloads.map(() => 'proof'))
+  expect(reasons).toEqual([...payloads.map(() => 'proof'), 'proof'])
   expect([connection.status, member.peers.list()]).toEqual(['open', []])
 })
 
@@ -167,7 +207,11 @@ test('[K40] a man in the middle cannot relay the proof', async () => {
   })
   expect(await codeOf(dial(dialler.transport, addressOf(middle)))).toBe('peer_rejected')
   expect(forwardedBytes).toBeGreaterThan(0)
+  await until(() => listener.events.length > 0)
   expect([listener.reasons(), listener.ends]).toEqual([['proof'], []])
+  expect([...dialler.events, ...listener.events].map(({ message }) => message)).toContain(
+    'the peer has not proven its key',
+  )
   await dial(dialler.transport, addressOf(second))
 })
 
@@ -221,9 +265,10 @@ test('[K23] an evicted mounted node gets no link, although its libp2p connection
   evicted.driver.lastConnectError = undefined
   await until(() => evicted.driver.lastConnectError?.code === 'peer_rejected')
   expect([isLinked(a, evicted), isLinked(b, evicted), evicted.replica.find('s')]).toEqual([false, false, undefined])
+  expect(evicted.status().membership.state).toBe('evicted')
   expect(hosts[0].getConnections(hosts[2].peerId)).not.toEqual([])
 
-  // The members prove the rotated key on their next link.
+  // The members show their new vouchers on their next link.
   await hosts[0].hangUp(hosts[1].peerId)
   await b
     .space('s')
