@@ -172,8 +172,8 @@ class Bench {
   #obey(node: Node, output: Output): void {
     this.#outputs++
     switch (output.kind) {
-      case 'join-tokens':
-        // These links are not encrypted, so there is no key to rotate.
+      case 'member-keys':
+        // The driver verifies these, not the machine.
         break
       case 'dial': {
         const other = this.nodes.find(({ name }) => name === output.address)

@@ -25,8 +25,8 @@ import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/cod
 import type { Frame } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { spaceIdOf } from '../../src/wire/short-ids.ts'
+import { admission } from './admission.ts'
 import { cellsTarget } from './cells.ts'
-import { handshake } from './handshake.ts'
 import { machine } from './machine.ts'
 import { hold, taken, type Target } from './target.ts'
 import { fc } from '../support/fast-check.ts'
@@ -314,6 +314,6 @@ export const targets: readonly Target[] = [
   spaceRow,
   levelLog,
   snappy,
-  handshake,
+  admission,
   machine,
 ]

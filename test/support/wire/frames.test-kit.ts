@@ -20,7 +20,8 @@ import { fc } from '../fast-check.ts'
 const bytes = (length: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: length, maxLength: length })
 const anyBytes = (maxLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ maxLength })
 const hex = (length: number): fc.Arbitrary<string> => bytes(length).map((some) => toHex(some))
-const joinToken = fc.uint8Array({ minLength: 32, maxLength: 32 })
+const publicKey = hex(32)
+const voucher = { token: publicKey, key: publicKey, signature: bytes(64) }
 const node = hex(8) as fc.Arbitrary<NodeId>
 const space = hex(8) as fc.Arbitrary<SpaceId>
 /** Some origins occur often, so that frames refer to them more than once. */
@@ -139,21 +140,22 @@ export const framesOfKind: Kinds = {
     members: fc.array(fc.record({ node, version: count, isRetired: fc.boolean(), name: text(10) }), { maxLength: 3 }),
     uniqueName: text(10),
   }),
-  'join-tokens': fc.record({
-    kind: fc.constant('join-tokens'),
+  'member-keys': fc.record({
+    kind: fc.constant('member-keys'),
+    tokens: fc.array(publicKey, { maxLength: 2 }),
     rotations: fc.array(
       fc.record({
-        key: joinToken,
+        token: publicKey,
         generation: fc.nat(),
-        node,
+        replaces: fc.array(publicKey, { maxLength: 2 }),
+        evicted: fc.array(node, { maxLength: 3 }),
         agent: text(10),
-        members: fc.array(fc.record({ node, minGeneration: fc.nat(), isDiskless: fc.boolean() }), { maxLength: 3 }),
-        evicted: fc.array(node, { maxLength: 2 }),
+        author: fc.record(voucher),
+        signature: bytes(64),
       }),
       { maxLength: 2 },
     ),
-    previous: fc.array(fc.record({ key: joinToken, generation: fc.nat() }), { maxLength: 2 }),
-    confirmed: fc.array(node, { maxLength: 3 }),
+    members: fc.array(fc.record({ ...voucher, isDiskless: fc.boolean(), isConfirmed: fc.boolean() }), { maxLength: 3 }),
   }),
   ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: updates }),
   ack: fc.record({ kind: fc.constant('ack'), seq: count, updates: updates }),
