@@ -12,13 +12,16 @@ import { originId, type Dot } from '../../src/crdt/version-vector.ts'
 import { State, encodeSnapshot } from '../support/crdt/state.test-model.ts'
 import { types, type TypeName } from '../../src/crdt/types/all-types.ts'
 import { fleetIdOf } from '../../src/open/open.ts'
+import { Admission } from '../../src/node/security/admission.ts'
 import { identityOf } from '../../src/node/security/identity.ts'
+import { joinTokenName, parseJoinToken } from '../../src/node/security/join-token.ts'
+import { vouch } from '../../src/node/security/member-keys.ts'
+import { secretText } from '../../src/node/security/secret-encoding.ts'
+import { exchangeBetween } from '../support/node/admission.test-kit.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../support/replica/rows.test-kit.ts'
 import type { Replica } from '../../src/replica/replica.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { digestSibling, leafOf } from '../../src/replica/merkle-tree.ts'
-import { Handshake, type HandshakeOutput } from '../../src/transport/handshake.ts'
-import { keyPairOf, sealsOf } from '../../src/transport/crypto.ts'
 import { encodeCompactDelta } from '../../src/wire/compact-delta.ts'
 import { decodePacket, encodePacket, protocolVersion } from '../../src/wire/codec.ts'
 import type { ChainHead, Frame, NodeId } from '../../src/wire/frame-types.ts'
@@ -237,21 +240,7 @@ function frames(): Frame[] {
       members: [{ node: '00000000000000bb' as NodeId, version: 1_800_000_000_000, isRetired: true, name: 'host-b' }],
       uniqueName: 'host-a',
     },
-    {
-      kind: 'join-tokens',
-      rotations: [
-        {
-          key: new Uint8Array(32).fill(0x22),
-          generation: 1,
-          node: nodeA,
-          agent: 'operator',
-          members: [{ node: nodeA, minGeneration: 0, isDiskless: false }],
-          evicted: [nodeB],
-        },
-      ],
-      previous: [{ key: new Uint8Array(32).fill(0x11), generation: 0 }],
-      confirmed: [nodeA],
-    },
+    rotatedHost().keys.frame,
     { kind: 'joining', hasJoined: false, seeds: [nodeA, nodeB] },
     { kind: 'space-changes', added: [], removed: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'ping', seq: 5, updates: [{ ...member, state: 'alive', by: nodeB }] },
@@ -373,50 +362,40 @@ function frames(): Frame[] {
   ]
 }
 
-/** Two nodes complete the handshake, without and with a TLS binding, and then exchange sealed messages. */
-function links(): unknown {
-  const filled = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
-  const joinTokens = { dialler: [filled(0x11), filled(0x22)], listener: [filled(0x33), filled(0x22), filled(0x11)] }
-  return [new Uint8Array(0), filled(0x99)].map((binding) => {
-    const parts = { dialler: [0x41, 0x51], listener: [0x42, 0x52] } as const
-    const made = (role: 'dialler' | 'listener') => {
-      const [secret, fresh] = parts[role]
-      const [identity, pair] = [identityOf(filled(secret)), keyPairOf(filled(fresh))]
-      const machine = new Handshake({
-        role,
-        joinTokens: joinTokens[role],
-        identity,
-        fresh: () => pair,
-        binding,
-      })
-      const { publicKey, node } = identity
-      return {
-        machine,
-        told: { joinTokens: joinTokens[role], secret: filled(secret), publicKey, node, fresh: pair },
-      }
-    }
-    const [dialler, listener] = [made('dialler'), made('listener')]
-    const said = (outputs: HandshakeOutput[]): Uint8Array => {
-      const [first] = outputs
-      if (first?.kind !== 'send') throw new Error('the handshake went wrong')
-      return first.bytes
-    }
-    const first = said([...listener.machine.start(), ...dialler.machine.start()])
-    const second = said(listener.machine.handle(first))
-    const third = said(dialler.machine.handle(second))
-    const [accepted] = listener.machine.handle(third)
-    if (accepted?.kind !== 'accepted') throw new Error('the handshake went wrong')
-    const seals = sealsOf(accepted.sendKey, accepted.receiveKey)
-    return {
-      binding,
-      dialler: dialler.told,
-      listener: listener.told,
-      messages: [first, second, third].map((message) => toHex(message)),
-      fromDialler: accepted.receiveKey,
-      fromListener: accepted.sendKey,
-      sealedFromListener: ['', 'skein'].map((text) => ({ text, sealed: seals.seal(ascii(text)) })),
-    }
-  })
+const filled = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
+const secrets = { firstToken: filled(0x11), nextToken: filled(0x22), host: filled(0x41), member: filled(0x42) }
+const tokenOf = (secret: Uint8Array) => parseJoinToken(secretText('skj1_', secret))
+
+/** A node that has replaced the first token, kept one other member, and evicted another. */
+function rotatedHost(): Admission {
+  const host = new Admission(tokenOf(secrets.firstToken), identityOf(secrets.host))
+  const kept = [secrets.host, secrets.member].map((secret) => ({
+    key: toHex(identityOf(secret).publicKey),
+    isDiskless: false,
+  }))
+  host.rotate({ token: tokenOf(secrets.nextToken), agent: 'operator', kept, evicted: [nodeA, nodeB] })
+  return host
+}
+
+/** Tokens, identities, their signatures, and the admission of a member that has missed a rotation. */
+function admission(): unknown {
+  const host = rotatedHost()
+  const member = new Admission(tokenOf(secrets.firstToken), identityOf(secrets.member))
+  const [fromHost, fromMember] = exchangeBetween(host, member)
+  if (fromHost.refusal !== undefined || fromMember.refusal !== undefined) throw new Error('the admission has failed')
+  return {
+    tokens: [secrets.firstToken, secrets.nextToken].map((secret) => {
+      const { text, publicKey } = tokenOf(secret)
+      return { secret, text, publicKey, fingerprint: joinTokenName(publicKey) }
+    }),
+    identities: [secrets.host, secrets.member].map((secret) => {
+      const { publicKey, node } = identityOf(secret)
+      return { secret, publicKey, node }
+    }),
+    voucher: vouch(tokenOf(secrets.firstToken), toHex(member.identity.publicKey)),
+    rotation: host.keys.rotations[0],
+    exchange: { fromHost: fromHost.sent, fromMember: fromMember.sent },
+  }
 }
 
 /** Packets that are rejected, each with its error code, and packets that are partly skipped. */
@@ -448,7 +427,7 @@ export function protocolVectors(): string {
     siblings: siblings(),
     space: space(),
     types: cellsOfTypes(),
-    links: links(),
+    admission: admission(),
     packets: frames().map((frame) => ({ packet: toHex(encodePacket([frame])), frames: [frame] })),
     skipping: skipping.map(([what, packet]) => ({ what, packet, ...decodePacket(fromPairs(packet)) })),
     refused: refused.map(([why, packet, code]) => {
