@@ -351,10 +351,10 @@ test('[PU1] a purged value is in no file of three nodes, nor of a fourth that wa
   expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key correct?')
 })
 
-test('a node is evicted and the key is rotated, and only the socket hands out the key', async () => {
-  await succeed(['join-token', 'new', 'old.key'])
-  expect((await run(['join-token', 'new', 'old.key'])).err).toMatch(/^invalid_argument: /)
-  const own = ['--join-token-file', join(dir, 'old.key'), '--durability', 'os']
+test('a node is evicted and the join token is rotated, and only the socket hands out the token', async () => {
+  await succeed(['join-token', 'new', 'old.token'])
+  expect((await run(['join-token', 'new', 'old.token'])).err).toMatch(/^invalid_argument: /)
+  const own = ['--join-token-file', join(dir, 'old.token'), '--durability', 'os']
   await using a = await daemon(['--dir', join(dir, 'r1'), '--name', 'host-a', ...own])
   await using b = await daemon([
     '--dir',
@@ -371,23 +371,23 @@ test('a node is evicted and the key is rotated, and only the socket hands out th
     const authorization = `Bearer ${(await succeed(['join-token', 'metrics', file])).trim()}`
     return (await fetch(`${a.ready.http}/metrics`, { headers: { authorization } })).status
   }
-  expect(await metricsStatus('old.key')).toBe(200)
+  expect(await metricsStatus('old.token')).toBe(200)
 
   const rotated = await run(['join-token', 'rotate', '--timeout', '60s'], atSocket)
   expect(rotated.code).toBe(0)
   expect(rotated.out).toContain('2 of 2 members have confirmed')
   expect(rotated.err).toContain('join-token export FILE')
-  await succeed(['join-token', 'new', 'next.key'])
-  const evicted = await run(['peers', 'evict', 'host-b', '--key-file', 'next.key'], atSocket)
+  await succeed(['join-token', 'new', 'next.token'])
+  const evicted = await run(['peers', 'evict', 'host-b', '--token-file', 'next.token'], atSocket)
   expect(evicted.out).toContain(`evicted    ${b.ready.node}  host-b`)
   expect(JSON.parse((await run(['join-token', 'status', '--json'], atSocket)).out)).toMatchObject({
     generation: 2,
     pending: [],
   })
   expect(await succeed(['log', '--audit'], atSocket)).toContain(`evicted ${b.ready.node} on node ${a.ready.node}`)
-  await succeed(['join-token', 'export', 'exported.key'], atSocket)
-  expect(await readFile(join(dir, 'exported.key'), 'utf8')).toBe(await readFile(join(dir, 'next.key'), 'utf8'))
-  expect((await stat(join(dir, 'exported.key'))).mode & 0o077).toBe(0)
+  await succeed(['join-token', 'export', 'exported.token'], atSocket)
+  expect(await readFile(join(dir, 'exported.token'), 'utf8')).toBe(await readFile(join(dir, 'next.token'), 'utf8'))
+  expect((await stat(join(dir, 'exported.token'))).mode & 0o077).toBe(0)
 
   const tokenWith = async (grant: string) => {
     const created = await json(['key', 'agent', 'new', 'ann', '--grant', grant, '--dir', join(dir, 'r1')])
@@ -395,10 +395,10 @@ test('a node is evicted and the key is rotated, and only the socket hands out th
   }
   const [admin, writer] = [await tokenWith('admin'), await tokenWith('read,write')]
   expect((await run(['join-token', 'export', '-'], admin)).err).toMatch(/^forbidden: .*socket/)
-  expect((await run(['join-token', 'rotate', '--key-file', 'old.key'], admin)).err).toContain('socket')
+  expect((await run(['join-token', 'rotate', '--token-file', 'old.token'], admin)).err).toContain('socket')
   expect((await run(['join-token', 'rotate'], writer)).err).toMatch(/^forbidden: /)
   expect((await run(['peers', 'evict', 'host-b'], writer)).err).toMatch(/^forbidden: /)
-  expect([await metricsStatus('old.key'), await metricsStatus('exported.key')]).toEqual([401, 200])
+  expect([await metricsStatus('old.token'), await metricsStatus('exported.token')]).toEqual([401, 200])
 })
 
 test('[M40] a conflict is raised manually or by the configured model, and shown with its verdict', async () => {

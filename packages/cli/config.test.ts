@@ -23,10 +23,6 @@ test('every setting is shown in a form that can be used as input', () => {
     jwtAudience: 'prod',
     join: ['ws://h:1', 'dns:skein.default.svc:7400', '/ip4/10.0.0.1/tcp/4001'],
     advertise: 'wss://me:7',
-    tlsCert: 'c',
-    tlsKey: 'k',
-    tlsCa: 'a',
-    tlsMutual: 'on',
     zone: 'z',
     spaces: ['tasks', 'memory-*'],
     durability: 'os',
@@ -212,9 +208,8 @@ const unsafe: readonly [title: string, settings: Record<string, string>, finding
   ['a public libp2p port without a key', { libp2pListen: '/ip4/0.0.0.0/tcp/1' }, /which requires a join token/],
   ['discovery without a key', { libp2pDiscover: 'on' }, /which requires a join token/],
   ['an invalid libp2p address', { libp2pListen: 'ws://127.0.0.1:1' }, /is not a multiaddress/],
-  ['a certificate without its key', { tlsCert: 'c' }, /also requires --tls-key/],
-  ['a key without its certificate', { tlsKey: 'k' }, /also requires --tls-cert/],
-  ['mutual TLS without a certificate', { tlsMutual: 'on' }, /requires --tls-cert and --tls-key/],
+  ['a certificate without its key', { httpCert: 'c' }, /also requires --http-key/],
+  ['a key without its certificate', { httpKey: 'k' }, /also requires --http-cert/],
   ['public HTTP without tokens', { http: ':7401', httpAuth: 'none' }, /requires tokens/],
   ['one port for peers and HTTP', { listen: '127.0.0.1:7401' }, /choose another port/],
 ]
@@ -263,7 +258,6 @@ const risky: readonly [title: string, settings: Record<string, string>, finding:
   ['public HTTP without TLS', { http: ':7401' }, /tokens travel in the clear/],
   ['a node that joins itself', { join: '127.0.0.1:7400' }, /is this node's own address/],
   ['a remote seed without a key', { join: '10.0.0.7:7400' }, /dials only loopback addresses/],
-  ['mutual TLS without a CA', { tlsMutual: 'on', tlsCert: 'c', tlsKey: 'k' }, /set --tls-ca/],
   ['memory durability', { durability: 'memory' }, /a crash may lose them/],
 ]
 
@@ -301,7 +295,7 @@ test('a key file contains one key', () => {
   const open = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: false }) })
   expect(open.warnings.map(({ message }) => message)).toEqual(['other users can read join.token: chmod 600 it'])
   const empty = resolveConfig({ flags, readKeyFile: () => ({ text: '\n', isPrivate: true }) })
-  expect(empty.errors[0]?.message).toMatch(/contains no key/)
+  expect(empty.errors[0]?.message).toMatch(/contains no token/)
   const twice = resolveConfig({
     flags,
     environment: { SKEIN_JOIN_TOKEN: key },

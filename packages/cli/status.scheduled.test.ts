@@ -20,7 +20,7 @@ test('a node that reaches none of the nodes to join is not synced; a node withou
   while (!said.out.includes(reason)) said = await ask(lost, 'status')
   const { code, out } = said
   expect(code).toBe(1)
-  expect(out).toMatch(/^synced {2}no: not joined yet: cannot dial ws:\/\/127\.0\.0\.1:9: /m)
+  expect(out).toMatch(/^synced {2}no, waiting: cannot dial ws:\/\/127\.0\.0\.1:9: /m)
   expect(out).toContain(`\njoin    ${reason}`)
   expect((await ask(lost, 'peers')).err).toContain(reason)
 })

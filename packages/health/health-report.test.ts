@@ -153,7 +153,7 @@ test('a failing rollout reports when it will be rolled back, and a stopped rollo
 })
 
 test('problems are ordered by severity, not by time', async () => {
-  const { node, report } = await openService({ peers: Date.now() + hourMs, backup: Date.now() - hourMs })
+  const { node, report } = await openService({ http: Date.now() + hourMs, backup: Date.now() - hourMs })
   node.journal.set(['drift', 'shop', 'machine'], [2, 'missing', Date.now() - 2 * hourMs])
   node.journal.set(['drift', 'shop', 'dns'], [2, 'missing', Date.now()])
   node.journal.set(['budget', 'shop', 'refunds'], -Date.now())

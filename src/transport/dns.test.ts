@@ -1,20 +1,19 @@
 /** Names that resolve to many nodes. */
-import type { LookupAddress } from 'node:dns'
+import type { LookupAllOptions } from 'node:dns'
+import type * as dns from 'node:dns/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
 import { withDnsAddresses } from './dns.ts'
 import type { Connection, ConnectionHandlers } from './transport-interface.ts'
 import { openWsTransport } from './ws.ts'
 
 const hosts = ['127.0.0.1', '127.0.0.2']
 
-vi.mock('node:dns', () => ({
-  lookup: (_name: string, _options: object, done: (error: null, found: readonly LookupAddress[]) => void) =>
-    done(
-      null,
-      hosts.map((address) => ({ address, family: 4 })),
-    ),
-}))
+vi.mock('node:dns/promises', async (original) => {
+  const { lookup } = await original<typeof dns>()
+  const records = async (name: string, options: LookupAllOptions) =>
+    name === 'peers' ? hosts.map((address) => ({ address, family: 4 })) : lookup(name, options)
+  return { lookup: records }
+})
 
 const nothing: ConnectionHandlers = { message: () => undefined, drained: () => undefined, closed: () => undefined }
 
@@ -53,21 +52,19 @@ test('an unknown or invalid name is rejected with a code', async () => {
   expect(await codeOf(client.dial('dns:name:port', () => nothing, signal))).toBe('invalid_argument')
 })
 
-test('over TLS, each node behind a name can be reached with a certificate for the name', async () => {
-  const root = authority('fleet')
-  const tls = { ...certificateOf(root, 'a node'), ca: root.cert }
+test('each node behind a name can be reached', async () => {
   const accepted = new Set<string>()
   let port = '0'
   for (const host of hosts) {
-    const server = openWsTransport({ listen: [`wss://${host}:${port}`], tls })
+    const server = openWsTransport({ listen: [`ws://${host}:${port}`] })
     onTestFinished(() => server.close())
     await server.listen(() => (accepted.add(host), nothing))
     port = new URL(server.addresses[0] ?? '').port
   }
-  const client = withDnsAddresses(openWsTransport({ tls }), 'wss')
+  const client = withDnsAddresses(openWsTransport(), 'ws')
   onTestFinished(() => client.close())
   for (let times = 0; times < 30; times++) {
-    await client.dial(`dns:localhost:${port}`, () => nothing, new AbortController().signal)
+    await client.dial(`dns:peers:${port}`, () => nothing, new AbortController().signal)
   }
   expect(accepted).toEqual(new Set(hosts))
 })

@@ -112,7 +112,7 @@ const steps: readonly Step[] = [
     async run(context) {
       const { cluster, problems } = context
       const { code, error } = await cluster.skein(
-        'key',
+        'join-token',
         'rotate',
         '--timeout',
         '60s',
@@ -121,10 +121,10 @@ const steps: readonly Step[] = [
       )
       if (code !== 0) return void problems.push(`join-token rotate exited with ${code}: ${error}`)
       await checkPropagation(context)
-      // This node restarts with the old key in its configuration.
+      // This node restarts with the old token in its configuration.
       await restartGracefully(context, 1)
       await checkPropagation(context)
-      // Later steps start nodes on new directories, and those need the new key.
+      // Later steps start nodes on new directories, and those need the new token.
       const socket = `unix:${join(cluster.member(0).dataDir, 'node.sock')}`
       const file = join(context.home, 'join.token')
       const exported = await cluster.skein('join-token', 'export', file, '--node', socket)

@@ -99,7 +99,7 @@ test('Prometheus scrapes a real fleet: every panel has a value, alerts find thei
   await using temp = await temporaryDir()
   await using fleet = await workingFleet(temp.dir)
   const targets = [fleet.one, fleet.two].map(({ ready }) => new URL(ready.http).host)
-  await using prometheus = await startPrometheus(temp.dir, targets)
+  await using prometheus = await startPrometheus(temp.dir, targets, fleet.caFile)
   const empty = async (all: readonly { readonly title: string; readonly expr: string }[]): Promise<string[]> => {
     const answers = await Promise.all(
       all.map(async ({ title, expr }) => ((await prometheus.values(expr)).some(Number.isFinite) ? [] : [title])),
@@ -121,11 +121,13 @@ test('Prometheus scrapes a real fleet: every panel has a value, alerts find thei
     .toEqual(alerts.map(({ alert }) => `${alert}: ok, inactive`))
 })
 
-async function startPrometheus(dir: string, targets: readonly string[]) {
+async function startPrometheus(dir: string, targets: readonly string[], caFile: string) {
   const config = {
     global: { scrape_interval: '1s', evaluation_interval: '1s' },
     rule_files: [join(folder, 'alerts.yaml')],
-    scrape_configs: [{ job_name: 'skein', static_configs: [{ targets }] }],
+    scrape_configs: [
+      { job_name: 'skein', scheme: 'https', tls_config: { ca_file: caFile }, static_configs: [{ targets }] },
+    ],
   }
   const file = join(dir, 'prometheus.json') // JSON is YAML
   await writeFile(file, JSON.stringify(config))

@@ -198,16 +198,11 @@ test('the error for an address in use names the flag that sets it', async () => 
 
 test('an advertised address without a scheme gets the scheme with which the node listens', async () => {
   await using folder = await temporaryDir()
-  const [cert, key] = [folder.path('node.pem'), folder.path('node.key')]
-  const issued = certificateOf(authority('a fleet'), 'a node')
-  await writeFile(cert, issued.cert)
-  await writeFile(key, issued.key, { mode: 0o600 })
   const advertised = async (...words: string[]): Promise<readonly string[]> => {
     await using node = await daemon(['--dir', folder.path('data'), '--advertise', 'localhost:5999', ...words])
     return node.ready.advertise
   }
   expect(await advertised()).toEqual(['ws://localhost:5999'])
-  expect(await advertised('--tls-cert', cert, '--tls-key', key)).toEqual(['wss://localhost:5999'])
   expect(await advertised('--transport', 'libp2p')).toEqual(['/dns/localhost/tcp/5999'])
 })
 

@@ -19,7 +19,7 @@ function slowDriver(): { receive: (frame: Frame) => Input; close: () => void; ha
   const host = { machine: { handle, wakeAt: Infinity }, observer: {}, now: () => nowMs }
   const driver = new Driver(host as unknown as ConstructorParameters<typeof Driver>[0], [])
   driver.start()
-  const handlers = driver.accept({ send: () => true, close: () => undefined, waitingBytes: 0, node: undefined })
+  const handlers = driver.accept({ send: () => true, close: () => undefined, waitingBytes: 0 })
   handled.length = 0
   const receive = (frame: Frame): Input => {
     const bytes = encodePacket([frame])

@@ -1,14 +1,26 @@
 import { expect, test } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
-import { joinTokenName, newJoinToken, parseJoinToken } from './join-token.ts'
+import { isMetricsToken, joinTokenName, metricsToken, newJoinToken, parseJoinToken } from './join-token.ts'
 
-test('a new join token is random, and parses to 32 bytes', () => {
+const publicKeyOf = (text: string): string => parseJoinToken(text).publicKey
+
+test('a new join token is random, and has a public key', () => {
   const [one, two] = [newJoinToken(), newJoinToken()]
   expect(one).toMatch(/^skj1_[\w-]{48}$/)
-  expect(parseJoinToken(one).length).toBe(32)
-  expect(parseJoinToken(` ${one}\n`)).toEqual(parseJoinToken(one))
-  expect(parseJoinToken(one)).not.toEqual(parseJoinToken(two))
-  expect(joinTokenName(parseJoinToken(one))).toMatch(/^[\da-f]{8}$/)
+  expect(publicKeyOf(one)).toMatch(/^[\da-f]{64}$/)
+  expect(parseJoinToken(` ${one}\n`)).toMatchObject({ text: one, publicKey: publicKeyOf(one) })
+  expect(publicKeyOf(one)).not.toBe(publicKeyOf(two))
+  expect(joinTokenName(publicKeyOf(one))).toMatch(/^[\da-f]{8}$/)
+})
+
+test('a metrics token is valid only for the join token from which it was derived', () => {
+  const [one, two] = [newJoinToken(), newJoinToken()]
+  const token = metricsToken(parseJoinToken(one))
+  expect(token).toMatch(/^skm1_[\w-]{86}$/)
+  expect(isMetricsToken(token, [publicKeyOf(two), publicKeyOf(one)])).toBe(true)
+  expect(isMetricsToken(token, [publicKeyOf(two)])).toBe(false)
+  for (const bad of ['', 'skm1_', token.slice(0, -4), token.replace('skm1_', 'skt1_'), one])
+    expect(isMetricsToken(bad, [publicKeyOf(one)])).toBe(false)
 })
 
 test('a corrupt join token is rejected, and the error does not contain it', () => {

@@ -16,7 +16,7 @@ test('[FL13] a joining node is ready when it has all entries that its peers had'
   const statuses: number[] = []
   while (statuses.at(-1) !== 200) statuses.push((await fresh.request('GET', '/readyz')).status)
   expect(fresh.node.space('shop').status().entries).toBe(2 * count)
-  expect((await fresh.request('GET', '/v1/status')).body).not.toHaveProperty('joining')
+  expect((await fresh.request('GET', '/v1/status')).body['membership']).toEqual({ state: 'member' })
 }, 180_000)
 
 test('a restarted node is ready when it has the entries that it missed', async () => {
@@ -34,8 +34,9 @@ test('a node that reaches no seed is not ready, and reports the reason', async (
   await using lost = await serveNode(
     await openNodeWithPlugins({ memory: true, join: 'ws://127.0.0.1:9', observer: {}, joinTimeoutMs: 0 }),
   )
-  expect(await lost.request('GET', '/readyz')).toMatchObject({ status: 503, body: { failed: ['joining'] } })
-  expect((await lost.request('GET', '/v1/status')).body['joining']).toContain('ECONNREFUSED')
+  const membership = { state: 'waiting', reason: expect.stringContaining('ECONNREFUSED') as string }
+  expect(await lost.request('GET', '/readyz')).toMatchObject({ status: 503, body: { failed: ['joining'], membership } })
+  expect((await lost.request('GET', '/v1/status')).body['membership']).toEqual(membership)
 })
 
 test('[S12] a node that has not joined does not answer that there is nothing', async () => {

@@ -61,27 +61,27 @@ describe('[S12] a node that has never joined', () => {
     await expect.poll(() => others.map(read)).toEqual(['paid', 'paid', 'paid'])
   })
 
-  test('is rejected with a stale key, says so everywhere, and overwrites nothing', async () => {
+  test('is rejected with a stale token, says so everywhere, and overwrites nothing', async () => {
     await using folder = await temporaryDir()
-    const staleKey = newJoinToken()
-    await using host = await openNode({ dir: folder.path('host'), listen, joinToken: staleKey })
+    const staleToken = newJoinToken()
+    await using host = await openNode({ dir: folder.path('host'), listen, joinToken: staleToken })
     await host.space('orders').record('o-1').set({ status: 'paid' }).durable
-    await host.keys.rotate()
+    await host.joinToken.rotate()
     const join = host.status().addresses
     const reason = expect.stringContaining('join token') as string
-    await expect(openNode({ memory: true, join, joinToken: staleKey, joinTimeoutMs: 1_000 })).rejects.toMatchObject({
+    await expect(openNode({ memory: true, join, joinToken: staleToken, joinTimeoutMs: 1_000 })).rejects.toMatchObject({
       code: 'replication_timeout',
       message: reason,
     })
 
-    writeFileSync(folder.path('stale.key'), staleKey, { mode: 0o600 })
-    const flags = ['--dir', folder.path('new'), '--join', join.join(), '--join-token-file', folder.path('stale.key')]
+    writeFileSync(folder.path('stale.token'), staleToken, { mode: 0o600 })
+    const flags = ['--dir', folder.path('new'), '--join', join.join(), '--join-token-file', folder.path('stale.token')]
     await (await daemon(flags)).stop()
     await using restarted = await daemon(flags)
     const request = requesterOf(restarted.ready.http)
     await expect
       .poll(() => request('GET', '/readyz'))
-      .toMatchObject({ status: 503, body: { failed: ['joining'], message: reason } })
+      .toMatchObject({ status: 503, body: { failed: ['joining'], membership: { state: 'refused' }, message: reason } })
     const path = '/v1/spaces/orders/entries/o-1'
     const rejection = { status: 503, body: { code: 'catching_up', detail: reason } }
     for (const query of [path, '/v1/spaces', '/v1/conflicts', '/v1/tasks'])
@@ -166,7 +166,7 @@ describe('[S13] a new fleet', () => {
     }
     await using first = await host(0)
     await using second = await host(1)
-    await expect.poll(() => second.status().joining).toContain(`cannot dial ${join[2]}`)
+    await expect.poll(() => second.status().membership.reason).toContain(`cannot dial ${join[2]}`)
     await using third = await host(2)
     for (const node of [third, second, first]) {
       await expect.poll(() => read(node)).not.toBe('catching_up')
@@ -204,9 +204,11 @@ describe('[S13] a new fleet', () => {
     await using first = await pod(1)
     await using second = await pod(2)
     {
-      // As in a scale-up with a stale key: the new pods reach themselves and each other, but not the old one.
+      // As in a scale-up with a stale token: the new pods reach themselves and each other, but not the old one.
       await using _old = await pod(3, newJoinToken())
-      await expect.poll(() => first.status().joining).toMatch(/^1 of the 3 nodes at dns:peers:\d+ have not answered/)
+      await expect
+        .poll(() => first.status().membership.reason)
+        .toMatch(/^1 of the 3 nodes at dns:peers:\d+ have not answered/)
       await sleep(waitMs)
       expect([first, second].map(read)).toEqual(['catching_up', 'catching_up'])
     }

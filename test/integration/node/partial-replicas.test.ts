@@ -166,7 +166,9 @@ describe('a first catch-up', () => {
     // The catch-up is interrupted by a restart, and continues afterwards.
     // With `joinTimeoutMs: 0`, a node may open before it has found its fleet, and it accepts no write until then.
     const fetching = async (opened: SkeinNode): Promise<SkeinNode> => {
-      await expect.poll(() => opened.status().joining).toBe('it is still fetching 1 space')
+      await expect
+        .poll(() => opened.status().membership)
+        .toEqual({ state: 'catching-up', reason: 'it is still fetching 1 space' })
       return opened
     }
     await (await fetching(await openNode(options))).close()

@@ -173,7 +173,7 @@ export const layers: readonly Layer[] = [
   {
     path: 'src/transport/',
     packages: [ws],
-    purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and the handshake.',
+    purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and mutual TLS.',
   },
   {
     path: 'src/node/machine/',

@@ -2,6 +2,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { connect } from '../../../packages/client/index.ts'
 import { authority, certificateOf } from '../transport/certificates.test-kit.ts'
 import { createWorker } from '../../../packages/worker/index.ts'
@@ -10,6 +11,8 @@ import { daemon, skein, type Daemon } from './cli.test-kit.ts'
 export interface WorkingFleet extends AsyncDisposable {
   readonly one: Daemon
   readonly two: Daemon
+  /** The file with the authority of their HTTPS certificate. This process trusts it while the fleet runs. */
+  readonly caFile: string
   /** Completes another task through the first node, and writes on the second. */
   work(): Promise<void>
 }
@@ -32,14 +35,17 @@ export async function workingFleet(dir: string): Promise<WorkingFleet> {
   await writeFile(files.ca, issuer.cert)
   await writeFile(files.cert, cert)
   await writeFile(files.key, key, { mode: 0o600 })
-  const one = await daemon(['--dir', join(dir, 'one'), '--tls-cert', files.cert, '--tls-key', files.key])
-  const { code, err } = await skein(['backup', join(dir, 'monday.skein'), '--node', one.ready.http])
+  const trusted = getCACertificates()
+  setDefaultCACertificates([issuer.cert])
+  const https = ['--http-cert', files.cert, '--http-key', files.key]
+  const one = await daemon(['--dir', join(dir, 'one'), ...https])
+  const { code, err } = await skein(['backup', join(dir, 'monday.skein'), '--node', `unix:${one.ready.socket}`])
   if (code !== 0) throw new Error(err)
   const write = (node: Daemon): Promise<string> =>
     requestText(node, '/v1/spaces/tasks/entries/t-1/ops', { type: 'counter', op: 'incr', by: 1 })
   // Write before the second node starts, so that it catches up in an anti-entropy session.
   await write(one)
-  const two = await daemon(['--dir', join(dir, 'two'), '--tls-ca', files.ca, '--join', one.ready.listen[0] ?? ''])
+  const two = await daemon(['--dir', join(dir, 'two'), ...https, '--join', one.ready.listen[0] ?? ''])
   await requestText(one, '/v1/spaces/tasks/entries/refunds/ops', { type: 'budget', op: 'grant', amount: 100 })
   let tasks = 0
   const add = (): Promise<string> => requestText(one, '/v1/tasks/tasks', { task: `review/${++tasks}`, input: null })
@@ -59,8 +65,10 @@ export async function workingFleet(dir: string): Promise<WorkingFleet> {
   return {
     one,
     two,
+    caFile: files.ca,
     work,
     [Symbol.asyncDispose]: async () => {
+      setDefaultCACertificates(trusted)
       await Promise.all([one, two].map((node) => node.stop('SIGKILL')))
     },
   }
