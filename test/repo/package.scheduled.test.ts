@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { emptyProject, install, manifest, pack, printed, root } from '../../scripts/release/npm.ts'
-import { openNode } from '../../src/index.ts'
+import { newJoinToken, openNode } from '../../src/index.ts'
 import { npmPackages } from '../conformance/upstream/installed.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
 
@@ -515,7 +515,8 @@ describe('docs/guide/embedding.md', async () => {
     })
 
     test('a node on LevelDB exchanges records, texts and documents with a Node.js peer, and keeps them', async () => {
-      await using peer = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+      const joinToken = newJoinToken()
+      await using peer = await openNode({ memory: true, listen: 'ws://127.0.0.1:0', joinToken })
       const space = peer.space('shared')
       space.record('task').set({ title: 'report' })
       space.text('notes').insert(0, 'from node')
@@ -523,7 +524,7 @@ describe('docs/guide/embedding.md', async () => {
       const program = `
         import { openNode } from 'skein'
         import * as Y from 'yjs'
-        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, joinTimeoutMs: 60_000 })
+        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, joinToken: '${joinToken}', joinTimeoutMs: 60_000 })
         const space = node.space('shared')
         space.record('task').set({ status: 'done' })
         space.text('notes').insert(9, ' and ${runtime}')

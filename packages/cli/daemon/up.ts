@@ -489,6 +489,7 @@ function readyText(
   const isMember = membership.state === 'member'
   const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
   const [first] = advertise
+  const tokenFlag = config.joinTokenFile === undefined ? '' : ` --join-token-file ${config.joinTokenFile}`
   return [
     isMember
       ? `node ${node.id} is ready after ${readyMs} ms`
@@ -509,7 +510,7 @@ function readyText(
           ...(http.port === 0 ? [] : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),
           ...(first === undefined || node.hasSeeds
             ? []
-            : [`  ${program} up ${secondNodeFlags} --join ${first}  # a second node`]),
+            : [`  ${program} up ${secondNodeFlags} --join ${first}${tokenFlag}  # a second node`]),
         ]),
     '',
     'Ctrl-C stops it.',
