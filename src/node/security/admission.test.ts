@@ -3,11 +3,11 @@ import { expect, test } from 'vitest'
 import { toHex, utf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import { decodePacket } from '../../wire/codec.ts'
-import type { MemberKeysFrame } from '../../wire/frame-types.ts'
+import type { MemberKeysFrame, Rotation } from '../../wire/frame-types.ts'
 import { Admission } from './admission.ts'
 import { ephemeralIdentity } from './identity.ts'
 import { newJoinToken, parseJoinToken, type JoinToken } from './join-token.ts'
-import { nodeOfKey, vouch } from './member-keys.ts'
+import { nodeOfKey, rotationStatement, vouch } from './member-keys.ts'
 
 const createToken = (): JoinToken => parseJoinToken(newJoinToken())
 const keyOf = (node: Admission): string => toHex(node.identity.publicKey)
@@ -240,4 +240,30 @@ test('[K17] [K18] after any rotations, evictions and meetings, exactly the nodes
     }),
     { numRuns: Number(process.env['RUNS'] ?? 25) },
   )
+})
+
+/** Gives a member a rotation with any content, which the attacker signs. */
+function deceive(victim: Admission, attacker: Admission, fields: Partial<Rotation>, rest: Partial<MemberKeysFrame>) {
+  const author = vouch(attacker.configured, keyOf(attacker))
+  const unsigned = { token: '', generation: 2, replaces: [], evicted: [], agent: 'eve', author, ...fields }
+  const rotation = { ...unsigned, signature: attacker.identity.sign(rotationStatement(unsigned)) }
+  const { tokens = [], rotations = [], members = [] } = rest
+  victim.receive(keyOf(attacker), { kind: 'member-keys', tokens, rotations: [...rotations, rotation], members })
+}
+
+test('[K18] an evicted node cannot rotate with a voucher from a concurrent rotation', () => {
+  const [a, b, evicted] = createFleet(3) as Fleet3
+  const tokens = [rotate(a, [evicted]), rotate(b)].map(({ publicKey }) => publicKey)
+  const [author] = b.keys.vouchersOf(keyOf(evicted))
+  deceive(a, evicted, { token: createToken().publicKey, replaces: tokens, author: author! }, b.keys.frame)
+  expect(a.keys.tokens).toEqual(tokens)
+})
+
+test('[K16] a fleet that starts again with a new token ignores a replay of its earlier rotations', () => {
+  const [a] = createFleet(1) as [Admission]
+  const thief = createNode(rotate(a))
+  const token = createToken()
+  const restarted = new Admission(token, a.identity)
+  restarted.receive(keyOf(thief), a.keys.frame)
+  expect([restarted.keys.tokens, link(restarted, thief)]).toEqual([[token.publicKey], false])
 })

@@ -135,16 +135,18 @@ export class MemberKeys {
     const trusted = new Map(this.#tokens)
     const accepted: Rotation[] = []
     for (const rotation of unknown.toSorted((a, b) => a.generation - b.generation)) {
-      const { token, generation, author } = rotation
+      const { token, generation, replaces, author } = rotation
       const isByMember = members.has(author.key) || trusted.get(author.token)?.has(nodeOfKey(author.key)) === false
       if (!isByMember || this.#rotations.has(token) || !this.#hasRoomFor(generation)) continue
+      // The author may also have signed rotations of another history, before its state was deleted.
+      if (![token, ...replaces].some((other) => this.knows(other))) continue
       if (!isValidVoucher(author) || !isSignedBy(fromHex(author.key), rotationStatement(rotation), rotation.signature))
         break
       this.#rotations.set(token, rotation)
       for (const old of this.rotations) {
         if (old.generation <= generation - limits.missedRotations) this.#rotations.delete(old.token)
       }
-      trusted.set(token, new Set())
+      trusted.set(token, this.#barredFrom(token))
       accepted.push(rotation)
     }
     if (accepted.length > 0) this.#deriveTokens()
@@ -164,10 +166,7 @@ export class MemberKeys {
     this.#tokens = new Map(this.#rotations.size === 0 ? [[this.#firstToken, new Set()]] : [])
     for (const { token, author } of this.rotations) {
       if (this.#isReplaced(token)) continue
-      const lineage = new Set([token])
-      for (const known of lineage)
-        for (const earlier of this.#rotations.get(known)?.replaces ?? []) lineage.add(earlier)
-      const barred = new Set(this.rotations.flatMap((other) => (lineage.has(other.token) ? [] : other.evicted)))
+      const barred = this.#barredFrom(token)
       if (!barred.has(nodeOfKey(author.key))) this.#tokens.set(token, barred)
     }
     for (const [key, vouchers] of this.#members) {
@@ -175,6 +174,13 @@ export class MemberKeys {
       if (valid.length > 0) this.#members.set(key, valid)
       else this.#members.delete(key)
     }
+  }
+
+  /** Returns the nodes that were evicted by rotations of which the author of this token did not know. */
+  #barredFrom(token: PublicKey): ReadonlySet<NodeId> {
+    const lineage = new Set([token])
+    for (const known of lineage) for (const earlier of this.#rotations.get(known)?.replaces ?? []) lineage.add(earlier)
+    return new Set(this.rotations.flatMap((other) => (lineage.has(other.token) ? [] : other.evicted)))
   }
 
   #isReplaced(token: PublicKey): boolean {
@@ -209,6 +215,12 @@ function voucherStatement(key: PublicKey): Uint8Array {
   return utf8(`skein voucher ${key}`)
 }
 
-function rotationStatement({ token, generation, replaces, evicted, agent }: Omit<Rotation, 'signature'>): Uint8Array {
+export function rotationStatement({
+  token,
+  generation,
+  replaces,
+  evicted,
+  agent,
+}: Omit<Rotation, 'signature'>): Uint8Array {
   return utf8(`skein rotation ${token} ${generation} ${replaces.join()} ${evicted.join()} ${agent}`)
 }
