@@ -254,7 +254,7 @@ export class JoinTokens {
     // An earlier frame of the same packet may have evicted the peer.
     if (admission === undefined || peer.publicKey === undefined || !admission.isMember(peer.publicKey)) return
     admission.receive(toHex(peer.publicKey), frame)
-    this.#closeIfRefused(admission, peer, frame.tokens)
+    this.#closeIfRefused(admission, peer, frame)
   }
 
   #changed(admission: Admission): void {
@@ -281,8 +281,8 @@ export class JoinTokens {
     if (machine.replica.broken === undefined) for (const rotation of rotations) this.#record(rotation)
   }
 
-  #closeIfRefused(admission: Admission, peer: Peer, theirTokens?: readonly PublicKey[]): void {
-    const reason = peer.publicKey && admission.refusalOf(toHex(peer.publicKey), theirTokens)
+  #closeIfRefused(admission: Admission, peer: Peer, theirs?: MemberKeysFrame): void {
+    const reason = peer.publicKey && admission.refusalOf(toHex(peer.publicKey), theirs)
     if (reason !== undefined) this.#node.driver.feed({ kind: 'reject', peer, reason })
   }
 

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { toHex, utf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import { decodePacket } from '../../wire/codec.ts'
+import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { MemberKeysFrame, Rotation } from '../../wire/frame-types.ts'
 import { Admission } from './admission.ts'
 import { ephemeralIdentity } from './identity.ts'
@@ -36,7 +36,7 @@ function link(a: Admission, b: Admission): boolean {
   const [ours, theirs] = [a.keys.frame, b.keys.frame]
   a.receive(keyOf(b), theirs)
   b.receive(keyOf(a), ours)
-  return (a.refusalOf(keyOf(b), theirs.tokens) ?? b.refusalOf(keyOf(a), ours.tokens)) === undefined
+  return (a.refusalOf(keyOf(b), theirs) ?? b.refusalOf(keyOf(a), ours)) === undefined
 }
 
 function linkAll(nodes: readonly Admission[]): boolean[] {
@@ -171,7 +171,7 @@ test('[K24] a member that an evicted node has deceived is refused, until it gets
   rotate(puppet, [b])
   expect(link(puppet, offline)).toBe(true)
   const before = a.keys.frame
-  expect(exchange(a, offline).refusals[0]).toContain('trusts a join token that')
+  expect(exchange(a, offline).refusals[0]).toContain('disagree about the rotations')
   expect([link(a, offline), link(a, puppet), link(b, offline), link(a, b)]).toEqual([false, false, false, true])
   expect([a.keys.rotations, b.exclusion]).toEqual([before.rotations, undefined])
 
@@ -251,6 +251,31 @@ function deceive(victim: Admission, attacker: Admission, fields: Partial<Rotatio
   victim.receive(keyOf(attacker), { kind: 'member-keys', tokens, rotations: [...rotations, rotation], members })
 }
 
+test('[K24] a member that was made to keep the old token is refused, although it knows the new one', () => {
+  for (const trick of ['misquote', 'reverse'] as const) {
+    const [a, offline] = createFleet(2) as [Admission, Admission]
+    const old = trick === 'misquote' ? rotate(a) : firstToken
+    const evicted = createNode(old)
+    linkAll([a, offline, evicted])
+    const token = rotate(a, [evicted]).publicKey
+    const members = [a, offline].map((node) => ({ ...vouch(old, keyOf(node)), isDiskless: false, isConfirmed: true }))
+    const fields =
+      trick === 'misquote' ? { token, replaces: [firstToken.publicKey] } : { token: old.publicKey, replaces: [token] }
+    deceive(offline, evicted, { ...fields, ...(trick === 'reverse' && { generation: 1000 }) }, { members })
+    expect([link(offline, evicted), link(a, offline)]).not.toEqual([true, true])
+  }
+})
+
+test('[K24] a member that was told a rotation without its eviction is refused', () => {
+  const [a, b, offline, evicted] = createFleet(4) as Fleet4
+  const token = rotate(a, [evicted]).publicKey
+  rotate(b)
+  link(offline, b)
+  link(a, b)
+  deceive(offline, evicted, { token, generation: 1, replaces: [firstToken.publicKey] }, {})
+  expect([link(offline, evicted), link(a, offline)]).not.toEqual([true, true])
+})
+
 test('[K18] an evicted node cannot rotate with a voucher from a concurrent rotation', () => {
   const [a, b, evicted] = createFleet(3) as Fleet3
   const tokens = [rotate(a, [evicted]), rotate(b)].map(({ publicKey }) => publicKey)
@@ -266,4 +291,37 @@ test('[K16] a fleet that starts again with a new token ignores a replay of its e
   const restarted = new Admission(token, a.identity)
   restarted.receive(keyOf(thief), a.keys.frame)
   expect([restarted.keys.tokens, link(restarted, thief)]).toEqual([[token.publicKey], false])
+})
+
+test('[K23] an evicted node cannot confirm its eviction for others, or pass them off as diskless', () => {
+  const [a, b, offline, evicted] = createFleet(4) as Fleet4
+  rotate(a, [evicted])
+  const members = a.keys.members.map((member) => ({ ...member, isConfirmed: true, isDiskless: true }))
+  b.receive(keyOf(evicted), { ...a.keys.frame, members })
+  expect(b.keys.vouchersOf(keyOf(offline))).toMatchObject([{ isConfirmed: false, isDiskless: false }])
+})
+
+test('[K8] a stranger cannot add members with the vouchers that other nodes have shown to it', () => {
+  const [a, stranger, job] = [createNode(), createNode(createToken()), createNode()]
+  const members = job.keys.members
+  const ours = a.exchange(stranger.identity.publicKey)
+  for (const frame of [job.keys.frame, stranger.keys.frame, { ...stranger.keys.frame, members }])
+    ours.next(encodePacket([frame]))
+  expect(a.keys.isMember(keyOf(job))).toBe(false)
+})
+
+test('[K8] an evicted node does not tell a stranger who evicted it', () => {
+  const [a, evicted] = createFleet(2) as [Admission, Admission]
+  rotate(a, [evicted])
+  link(a, evicted)
+  expect(Buffer.concat(exchange(createNode(createToken()), evicted).sent).includes('ann')).toBe(false)
+})
+
+test('a diskless node that learns of a rotation when it links stays diskless', () => {
+  const [a, job] = [createNode(), new Admission(firstToken, ephemeralIdentity())]
+  link(a, job)
+  const kept = a.keys.members
+  a.keys.merge(a.keys.rotation({ token: createToken(), author: a.identity, agent: 'ann', kept, evicted: [] }))
+  link(a, job)
+  expect(job.keys.vouchersOf(keyOf(job))).toMatchObject([{ isDiskless: true }])
 })

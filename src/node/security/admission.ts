@@ -89,17 +89,19 @@ export class Admission implements LinkAdmission {
     return this.#keys.isMember(toHex(key))
   }
 
-  /** Returns the reason why this node must have no link with a peer that trusts `theirTokens`, if there is one. */
-  refusalOf(peer: PublicKey, theirTokens: readonly PublicKey[] = []): string | undefined {
+  /** Returns the reason why this node must have no link with a peer, if there is one. `theirs` must have been received. */
+  refusalOf(peer: PublicKey, theirs?: MemberKeysFrame): string | undefined {
     const keys = this.#keys
-    const [node, self] = [nodeOfKey(peer), nodeOfKey(this.#self)]
-    const unknown = theirTokens.filter((token) => !keys.knows(token))
     if (!keys.isMember(this.#self)) return this.#describeOutsider(this.#self)
-    if (keys.isMember(peer)) {
-      return unknown.length === 0 ? undefined : `${node} trusts a join token that ${self} does not: ${howToRejoin}`
+    if (theirs !== undefined && keys.disagreesWith(theirs) && keys.evictionOf(peer) === undefined) {
+      const remedy = `stop the one that the other members refuse, delete its file ${fileName}, and ${howToRejoin}`
+      return `${this.#nameBoth(peer)} disagree about the rotations of the join token. If that persists, ${remedy}`
     }
-    const isStranger = unknown.length > 0 && keys.evictionOf(peer) === undefined
-    return isStranger ? `${node} and ${self} have different join tokens` : this.#describeOutsider(peer)
+    return keys.isMember(peer) ? undefined : this.#describeOutsider(peer)
+  }
+
+  #nameBoth(peer: PublicKey): string {
+    return `${nodeOfKey(peer)} and ${nodeOfKey(this.#self)}`
   }
 
   #describeOutsider(key: PublicKey): string {
@@ -119,10 +121,10 @@ export class Admission implements LinkAdmission {
     const isStranger = !this.#keys.isMember(peer) && (known === undefined || !isValidVoucher(known))
     const offer = parseFrame(yield this.#encode(isStranger ? { rotations: [], members: [] } : this.#offerFor(peer)))
     if (offer === undefined) return 'the peer sent invalid keys'
-    // Until the peer is admitted, only what is signed counts.
-    const others = offer.members.map((member) => ({ ...member, isConfirmed: false, isDiskless: false }))
-    this.receive(peer, { ...offer, members: [...theirVouchers, ...others] })
-    const refusal = this.refusalOf(peer, introduction.tokens)
+    this.receive(peer, { ...offer, members: [...theirVouchers, ...offer.members] })
+    let refusal = this.refusalOf(peer, offer)
+    if (refusal !== undefined && isStranger && !this.#keys.isMember(peer))
+      refusal = `${this.#nameBoth(peer)} have different join tokens`
     const verdict = yield utf8(refusal ?? '')
     if (refusal !== undefined || verdict.length === 0) return refusal ?? this.refusalOf(peer)
     return oneLine(new TextDecoder().decode(verdict.subarray(0, maxVerdictLength)))
@@ -143,15 +145,39 @@ export class Admission implements LinkAdmission {
     const state = this.configuredState
     const lacksHistory = (): boolean => !this.#keys.rotations.some(({ token }) => token === this.configured.publicKey)
     this.#wasConfiguredKnown ||= state !== 'foreign'
-    let news: News = this.#keys.merge(frame)
+    const before = this.#keys.members
+    const { rotations } = this.#keys.merge({ rotations: frame.rotations, members: [] })
     // A node cannot verify the rotations that led to its configured token if it was not there at the time. It takes them
     // from a peer for which that token vouches.
-    if (state !== 'replaced' && lacksHistory() && this.#explainsConfigured(peer, frame)) {
-      this.#keys = new MemberKeys({ ...frame, members: [] })
-      news = { ...this.#keys.merge(frame), isAdopted: true }
+    const isAdopted = state !== 'replaced' && lacksHistory() && this.#explainsConfigured(peer, frame)
+    if (isAdopted) this.#keys = new MemberKeys({ ...frame, members: [] })
+    const members = this.#mergeVouchers(peer, frame, rotations.length > 0 ? before : undefined)
+    this.#changed({ rotations: isAdopted ? [] : rotations, members, isAdopted })
+  }
+
+  /**
+   * Anyone can repeat a voucher, and its flags are not signed. So a peer that is not a member is believed only about this
+   * node's vouchers, and those that come with a new rotation. `before` are the members before that rotation.
+   */
+  #mergeVouchers(peer: PublicKey, frame: MemberKeysFrame, before: readonly MemberKey[] | undefined): MemberKey[] {
+    const keys = this.#keys
+    const merge = (members: readonly MemberKey[]): readonly MemberKey[] =>
+      keys.merge({ rotations: [], members }).members
+    const vouchersOf = (key: PublicKey): MemberKey[] => frame.members.filter((member) => member.key === key)
+    const { isDiskless } = this.#ownVoucher
+    const own = vouchersOf(this.#self).map((member) => ({ ...member, isDiskless, isConfirmed: false }))
+    const added = [...merge([this.#ownVoucher, ...own])]
+    const others = frame.members.filter(({ key }) => key !== this.#self)
+    if (!keys.disagreesWith(frame)) {
+      added.push(...merge(vouchersOf(peer)))
+      if (keys.isMember(peer)) return [...added, ...merge(others)]
     }
-    const own = this.#keys.merge({ rotations: [], members: [this.#ownVoucher] })
-    this.#changed({ ...news, members: [...news.members, ...own.members] })
+    if (before === undefined) return added
+    const wasDiskless = new Map(before.map((member) => [member.key, member.isDiskless]))
+    const unconfirmed = others
+      .filter((member) => !member.isDiskless || wasDiskless.has(member.key))
+      .map((member) => ({ ...member, isConfirmed: false, isDiskless: wasDiskless.get(member.key) === true }))
+    return [...added, ...merge(unconfirmed)]
   }
 
   #explainsConfigured(peer: PublicKey, { tokens, rotations, members }: MemberKeysFrame): boolean {

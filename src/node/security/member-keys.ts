@@ -88,6 +88,19 @@ export class MemberKeys {
     return this.#tokens.has(token) || this.#rotations.has(token) || this.#isReplaced(token)
   }
 
+  /**
+   * Reports whether a peer, whose rotations this node has merged, differs from it in a way that lag does not explain. One of
+   * the two has then been deceived.
+   */
+  disagreesWith({ tokens, rotations }: Pick<MemberKeysFrame, 'tokens' | 'rotations'>): boolean {
+    const isMisquoted = ({ token, evicted }: Rotation): boolean =>
+      (this.#rotations.get(token)?.evicted ?? evicted).join() !== evicted.join()
+    if (tokens.some((token) => !this.knows(token)) || rotations.some(isMisquoted)) return true
+    const known = new Set([...tokens, ...rotations.flatMap(({ token, replaces }) => [token, ...replaces])])
+    const isUpToDate = this.tokens.every((token) => known.has(token))
+    return isUpToDate && tokens.toSorted().join() !== this.tokens.toSorted().join()
+  }
+
   forget(key: PublicKey): void {
     this.#members.delete(key)
   }

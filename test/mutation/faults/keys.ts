@@ -51,8 +51,8 @@ export const keyFaults: readonly Fault[] = [
   {
     name: 'keys: a deceived member stays linked',
     file: 'src/node/security/admission.ts',
-    find: 'return unknown.length === 0 ? undefined',
-    replace: 'return unknown.length >= 0 ? undefined',
+    find: 'theirs !== undefined && keys.disagreesWith(theirs)',
+    replace: 'theirs === null && keys.disagreesWith(theirs)',
     tests: rules,
   },
   {
