@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { parse, parseAllDocuments } from 'yaml'
-import { resolveConfig } from '../../packages/cli/config.ts'
+import { resolveConfig, type ResolvedConfig } from '../../packages/cli/config.ts'
 import { parseJoinToken } from '../../src/node/security/join-token.ts'
 import { ProvisionedTokens } from '../../src/service/auth/provisioned-tokens.ts'
 import { routes } from '../support/daemon-routes.ts'
@@ -14,6 +14,7 @@ import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 const root = join(import.meta.dirname, '../..')
 const chart = join(root, 'deploy/helm/skein')
 const everything = ['serviceMonitor.enabled=true', 'examples.client.replicas=1', 'examples.sidecar.replicas=1']
+const https = 'tls.existingSecret=certificate'
 
 interface Container extends Partial<Record<`${'startup' | 'liveness' | 'readiness'}Probe`, Probe>> {
   readonly env: readonly { readonly name: string; readonly value?: string }[]
@@ -21,7 +22,7 @@ interface Container extends Partial<Record<`${'startup' | 'liveness' | 'readines
 }
 
 interface Probe {
-  readonly httpGet: { readonly path: string }
+  readonly httpGet: { readonly scheme: string; readonly path: string }
 }
 
 interface Manifest {
@@ -29,7 +30,10 @@ interface Manifest {
   readonly data: Readonly<Record<string, string>>
   readonly spec: {
     readonly ingress: readonly { readonly ports: readonly { readonly port: number }[] }[]
-    readonly template: { readonly spec: { readonly containers: readonly [Container] } }
+    readonly endpoints: readonly [{ readonly scheme?: string; readonly tlsConfig?: object }]
+    readonly template: {
+      readonly spec: { readonly containers: readonly [Container]; readonly volumes: readonly object[] }
+    }
   }
 }
 
@@ -58,28 +62,62 @@ test('the chart and compose.yaml name this version', () => {
 
 describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if helm is installed', () => {
   test('helm lint passes with the defaults, and with every part enabled', () => {
-    for (const values of [[], everything]) expect(helm(['lint', '--strict'], values)).toContain('0 chart(s) failed')
+    for (const values of [[], everything, [...everything, https]]) expect(helm(['lint', '--strict'], values)).toContain('0 chart(s) failed')
     const kinds = render(...everything).map(({ kind }) => kind)
     expect(kinds).toEqual(
       expect.arrayContaining(['PodDisruptionBudget', 'NetworkPolicy', 'ServiceMonitor', 'Deployment']),
     )
   })
 
-  test('the variables of a node are a valid configuration, with the volume where the image expects it', () => {
-    const [{ env, volumeMounts }] = manifestOf('StatefulSet').spec.template.spec.containers
+  function configOf({ env }: Container): ResolvedConfig {
     const environment = Object.fromEntries(
       env.map(({ name, value = 'skein-0' }) => [name, value.replaceAll('$(SKEIN_NAME)', 'skein-0')]),
     )
     // A pod without the zone label gets an empty variable.
     environment['SKEIN_ZONE'] = ''
-    const { config, errors, warnings } = resolveConfig({
+    return resolveConfig({
       environment,
       readKeyFile: () => ({ text: secretOf()['join.token'] ?? '', isPrivate: true }),
     })
+  }
+
+  test('the variables of a node are a valid configuration, with the volume where the image expects it', () => {
+    const [container] = manifestOf('StatefulSet').spec.template.spec.containers
+    const { config, errors, warnings } = configOf(container)
     expect(errors).toEqual([])
     expect(warnings.map(({ message }) => message)).toEqual([expect.stringContaining('tokens travel in the clear')])
     expect(config.httpNames).toEqual(expect.arrayContaining(['skein', 'skein-0.skein-peers.default.svc']))
-    expect(volumeMounts).toContainEqual({ name: 'data', mountPath: '/data' })
+    expect(container.volumeMounts).toContainEqual({ name: 'data', mountPath: '/data' })
+  })
+
+  test('with a certificate, the nodes serve HTTPS and the probes use it', () => {
+    const { containers, volumes } = manifestOf('StatefulSet', https).spec.template.spec
+    const [{ volumeMounts, startupProbe, livenessProbe, readinessProbe }] = containers
+    expect(configOf(containers[0])).toMatchObject({
+      config: { httpCert: '/etc/skein/tls/tls.crt', httpKey: '/etc/skein/tls/tls.key' },
+      errors: [],
+      warnings: [],
+    })
+    // Kubernetes would not update a mount with a `subPath` when the certificate is renewed.
+    expect(volumeMounts).toContainEqual({ name: 'tls', mountPath: '/etc/skein/tls', readOnly: true })
+    expect(volumes).toContainEqual({ name: 'tls', secret: expect.objectContaining({ secretName: 'certificate' }) })
+    for (const probe of [startupProbe, livenessProbe, readinessProbe]) expect(probe?.httpGet.scheme).toBe('HTTPS')
+  })
+
+  test('Prometheus and the example client verify the certificate, and get no private key', () => {
+    const endpointOf = (...values: string[]) => manifestOf('ServiceMonitor', ...everything, ...values).spec.endpoints[0]
+    expect(endpointOf()).not.toHaveProperty('scheme')
+    expect(endpointOf(https)).toMatchObject({
+      scheme: 'https',
+      tlsConfig: { serverName: 'skein.default.svc', ca: { secret: { name: 'certificate', key: 'ca.crt' } } },
+    })
+    const replaced = endpointOf(https, 'serviceMonitor.tlsConfig.serverName=skein.example')
+    expect(replaced.tlsConfig).toEqual({ serverName: 'skein.example' })
+
+    const { containers, volumes } = manifestOf('Deployment', 'examples.client.replicas=1', https).spec.template.spec
+    expect(containers[0].env).toContainEqual({ name: 'SKEIN_NODE', value: 'https://skein.default.svc:7401' })
+    const items = [{ key: 'ca.crt', path: 'ca.crt' }]
+    expect(volumes).toContainEqual({ name: 'ca', secret: { secretName: 'certificate', items } })
   })
 
   test('the nodes run the command of the image, unless they are to serve managed agents', () => {
@@ -147,7 +185,7 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     expect(ingress.flatMap(({ ports }) => ports)).toEqual([{ port: 7400 }])
   })
 
-  test.each(['replica=5', 'replicas=-1', 'tokens.bot={wrte}', 'settings.joinToken=x', 'spread.zones=always'])(
+  test.each(['replica=5', 'replicas=-1', 'tokens.bot={wrte}', 'settings.joinToken=x', 'spread.zones=always', 'tls.enabled=true'])(
     'the schema rejects %s',
     (value) => expect(() => render(value)).toThrow("values don't meet the specifications"),
   )

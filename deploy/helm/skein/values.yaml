@@ -22,6 +22,12 @@ tokens:
 # with Argo CD or `helm template`, which cannot read the generated Secret and would replace its keys on every run.
 existingSecret: ''
 
+tls:
+  # A Secret of type kubernetes.io/tls, with which the nodes serve only HTTPS. Without one, tokens travel in the clear.
+  # Its certificate must be valid for SERVICE.NAMESPACE.svc. The ServiceMonitor and the example client trust its key
+  # `ca.crt`. Setting or changing this value restarts the nodes. Renewing the certificate does not.
+  existingSecret: ''
+
 # The public keys that verify signed tokens (JWTs), in PEM or as a JSON Web Key Set: --set-file jwtKeys=issuer.key.pub
 # Setting or clearing this value restarts the nodes. Changing the keys does not.
 jwtKeys: ''
@@ -77,6 +83,8 @@ serviceMonitor:
   labels: {}
   # The NetworkPolicy admits the pods of this namespace to HTTP.
   prometheusNamespace: monitoring
+  # Replaces how Prometheus verifies the certificate, if tls.existingSecret has no `ca.crt` or is for another name.
+  tlsConfig: {}
 
 # Example agents, which write a record every second with the token `agent`.
 examples:

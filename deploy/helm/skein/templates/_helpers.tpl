@@ -7,6 +7,19 @@
 {{- .Values.existingSecret | default (include "skein.name" .) -}}
 {{- end }}
 
+{{/* The name by which clients reach the Service, and for which a certificate must be valid. */}}
+{{- define "skein.host" -}}
+{{- include "skein.name" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "skein.scheme" -}}
+{{- if .Values.tls.existingSecret }}https{{ else }}http{{ end -}}
+{{- end }}
+
+{{- define "skein.url" -}}
+{{- include "skein.scheme" . }}://{{ include "skein.host" . }}:7401
+{{- end }}
+
 {{/* The DNS name of the headless Service, which resolves to every node. */}}
 {{- define "skein.peersHost" -}}
 {{- include "skein.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain -}}

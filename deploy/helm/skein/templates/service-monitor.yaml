@@ -22,4 +22,10 @@ spec:
       interval: {{ .Values.serviceMonitor.interval }}
       authorization:
         credentials: { name: {{ include "skein.secretName" . }}, key: prometheus.token }
+      {{- with .Values.tls.existingSecret }}
+      scheme: https
+      {{- /* Prometheus dials the address of each pod, which no certificate names. */}}
+      {{- $default := dict "serverName" (include "skein.host" $) "ca" (dict "secret" (dict "name" . "key" "ca.crt")) }}
+      tlsConfig: {{ $.Values.serviceMonitor.tlsConfig | default $default | toJson }}
+      {{- end }}
 {{- end }}

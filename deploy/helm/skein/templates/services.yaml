@@ -10,7 +10,7 @@ spec:
   sessionAffinity: ClientIP
   selector: {{- include "skein.selectorLabels" . | nindent 4 }}
   ports:
-    - { name: http, port: 7401, targetPort: http }
+    - { name: http, port: 7401, targetPort: http, appProtocol: {{ include "skein.scheme" . }} }
 ---
 # Nodes discover each other here, and Prometheus finds them. It lists every pod, ready or not.
 apiVersion: v1
@@ -26,4 +26,4 @@ spec:
   selector: {{- include "skein.selectorLabels" . | nindent 4 }}
   ports:
     - { name: peers, port: 7400, targetPort: peers }
-    - { name: http, port: 7401, targetPort: http }
+    - { name: http, port: 7401, targetPort: http, appProtocol: {{ include "skein.scheme" . }} }

@@ -1,5 +1,6 @@
 {{- $name := include "skein.name" . }}
 {{- $namespace := .Release.Namespace }}
+{{- $scheme := include "skein.scheme" . | upper }}
 {{- $httpNames := .Values.httpNames | default list }}
 {{- range $host := list $name (printf "$(SKEIN_NAME).%s-peers" $name) }}
 {{- $httpNames = concat $httpNames (list $host (printf "%s.%s" $host $namespace) (printf "%s.%s.svc" $host $namespace)) }}
@@ -64,6 +65,10 @@ spec:
             - { name: SKEIN_ADVERTISE, value: 'ws://$(SKEIN_NAME).{{ include "skein.peersHost" . }}:7400' }
             - { name: SKEIN_HTTP, value: '0.0.0.0:7401' }
             - { name: SKEIN_HTTP_NAMES, value: {{ join "," $httpNames | quote }} }
+            {{- if .Values.tls.existingSecret }}
+            - { name: SKEIN_HTTP_CERT, value: /etc/skein/tls/tls.crt }
+            - { name: SKEIN_HTTP_KEY, value: /etc/skein/tls/tls.key }
+            {{- end }}
             {{- include "skein.memberEnv" . | nindent 12 }}
             {{- if .Values.jwtKeys }}
             - { name: SKEIN_JWT_KEYS, value: /etc/skein/config/jwt-keys }
@@ -78,17 +83,17 @@ spec:
             preStop:
               exec: { command: [node, /etc/skein/config/membership.mjs, pre-stop] }
           startupProbe:
-            httpGet: { port: http, path: /healthz }
+            httpGet: { scheme: {{ $scheme }}, port: http, path: /healthz }
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 150
           livenessProbe:
-            httpGet: { port: http, path: /healthz }
+            httpGet: { scheme: {{ $scheme }}, port: http, path: /healthz }
             periodSeconds: 20
             timeoutSeconds: 10
           readinessProbe:
             # Ready: the node has finished its first catch-up, and is missing at most this many known changes.
-            httpGet: { port: http, path: '/readyz?gaps=100000' }
+            httpGet: { scheme: {{ $scheme }}, port: http, path: '/readyz?gaps=100000' }
             periodSeconds: 5
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -96,6 +101,9 @@ spec:
             - { name: data, mountPath: /data }
             - { name: config, mountPath: /etc/skein/config, readOnly: true }
             - { name: secrets, mountPath: /etc/skein/secrets, readOnly: true }
+            {{- if .Values.tls.existingSecret }}
+            - { name: tls, mountPath: /etc/skein/tls, readOnly: true }
+            {{- end }}
             - { name: tmp, mountPath: /tmp }
         - name: janitor
           {{- include "skein.container" . | nindent 10 }}
@@ -112,6 +120,10 @@ spec:
         - name: config
           configMap: { name: {{ $name }} }
         {{- include "skein.secretsVolume" . | nindent 8 }}
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret: { secretName: {{ . | quote }}, defaultMode: 0440 }
+        {{- end }}
         - name: tmp
           emptyDir: { sizeLimit: 64Mi }
   # Volumes outlive their pods, even after a scale-down: if a node could not leave, its volume may hold the only copy of

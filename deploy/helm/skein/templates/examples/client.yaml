@@ -23,14 +23,25 @@ spec:
           {{- include "skein.container" . | nindent 10 }}
           command: [node, /usr/lib/skein/example/agent.mjs]
           env:
-            - { name: SKEIN_NODE, value: 'http://{{ include "skein.name" . }}:7401' }
+            - { name: SKEIN_NODE, value: '{{ include "skein.url" . }}' }
+            {{- if .Values.tls.existingSecret }}
+            - { name: NODE_EXTRA_CA_CERTS, value: /etc/skein/ca/ca.crt }
+            {{- end }}
             - name: SKEIN_TOKEN
               valueFrom: { secretKeyRef: { name: {{ include "skein.secretName" . }}, key: agent.token } }
           resources:
             requests: { cpu: 10m, memory: 96Mi }
           volumeMounts:
             - { name: example, mountPath: /usr/lib/skein/example, readOnly: true }
+            {{- if .Values.tls.existingSecret }}
+            - { name: ca, mountPath: /etc/skein/ca, readOnly: true }
+            {{- end }}
       volumes:
         - name: example
           configMap: { name: {{ include "skein.name" . }}-example }
+        {{- with .Values.tls.existingSecret }}
+        # Only the authority's certificate: an agent must not get the nodes' private key.
+        - name: ca
+          secret: { secretName: {{ . | quote }}, items: [{ key: ca.crt, path: ca.crt }] }
+        {{- end }}
 {{- end }}
