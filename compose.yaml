@@ -49,7 +49,7 @@ services:
     environment: { <<: *settings, SKEIN_NAME: node-3, SKEIN_ADVERTISE: 'node-3:7400' }
     volumes: ['node-3:/data', 'node-secrets:/secrets/node:ro']
 
-  # A stateless client of whichever node responds. It has a token, but not the join token.
+  # A stateless client of whichever node responds. It has its own token, but not the join token.
   agent:
     <<: *container
     restart: unless-stopped

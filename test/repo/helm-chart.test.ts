@@ -62,7 +62,8 @@ test('the chart and compose.yaml name this version', () => {
 
 describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if helm is installed', () => {
   test('helm lint passes with the defaults, and with every part enabled', () => {
-    for (const values of [[], everything, [...everything, https]]) expect(helm(['lint', '--strict'], values)).toContain('0 chart(s) failed')
+    for (const values of [[], everything, [...everything, https]])
+      expect(helm(['lint', '--strict'], values)).toContain('0 chart(s) failed')
     const kinds = render(...everything).map(({ kind }) => kind)
     expect(kinds).toEqual(
       expect.arrayContaining(['PodDisruptionBudget', 'NetworkPolicy', 'ServiceMonitor', 'Deployment']),
@@ -139,15 +140,18 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     }
   })
 
+  /** The keys of all generated Secrets. */
   function secretOf(...values: string[]): Record<string, string> {
-    const { data } = manifestOf('Secret', ...values)
-    return Object.fromEntries(Object.entries(data).map(([key, value]) => [key, atob(value)]))
+    const secrets = render(...values).filter(({ kind }) => kind === 'Secret')
+    return Object.fromEntries(
+      secrets.flatMap(({ data }) => Object.entries(data)).map(([key, value]) => [key, atob(value)]),
+    )
   }
 
-  test('every installation gets its own valid join token and tokens', async () => {
+  test('every installation gets its own valid join token and agent tokens', async () => {
     const secret = secretOf('tokens.bot={read,write:tasks/t-}', 'tokens.prometheus=null')
     const other = secretOf()
-    expect(Object.keys(secret)).toEqual(['join.token', 'agent.token', 'bot.token', 'tokens'])
+    expect(Object.keys(secret)).toEqual(['agent.token', 'bot.token', 'tokens', 'join.token'])
     expect(parseJoinToken(secret['join.token'] ?? '')).not.toEqual(parseJoinToken(other['join.token'] ?? ''))
     await using folder = await temporaryDir()
     await writeFile(join(folder.dir, 'tokens'), secret['tokens'] ?? '')
@@ -161,6 +165,11 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
       ],
     })
     expect(manifestOf('Secret', 'existingSecret=mine')).toBeUndefined()
+  })
+
+  test('the join token is in no revision, so that a rollback cannot restore an old one', () => {
+    expect(helm(['template', 'skein'], [])).toMatch(/^  join\.token:/m)
+    expect(helm(['template', 'skein', '--no-hooks'], [])).not.toMatch(/^  join\.token:/m)
   })
 
   test('scaling and changing tokens restart no pod, but changing a setting does', () => {
@@ -185,8 +194,12 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     expect(ingress.flatMap(({ ports }) => ports)).toEqual([{ port: 7400 }])
   })
 
-  test.each(['replica=5', 'replicas=-1', 'tokens.bot={wrte}', 'settings.joinToken=x', 'spread.zones=always', 'tls.enabled=true'])(
-    'the schema rejects %s',
-    (value) => expect(() => render(value)).toThrow("values don't meet the specifications"),
-  )
+  test.each([
+    'replica=5',
+    'replicas=-1',
+    'tokens.bot={wrte}',
+    'settings.joinToken=x',
+    'spread.zones=always',
+    'tls.enabled=true',
+  ])('the schema rejects %s', (value) => expect(() => render(value)).toThrow("values don't meet the specifications"))
 })

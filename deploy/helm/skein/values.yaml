@@ -19,7 +19,7 @@ tokens:
   prometheus: ['read:prometheus']
 
 # A Secret of your own, with the keys `join.token`, `tokens` and `NAME.token`; `tokens` above is then ignored. Required
-# with Argo CD or `helm template`, which cannot read the generated Secret and would replace its keys on every run.
+# with Argo CD or `helm template`, which cannot read the generated Secrets and would replace the tokens on every run.
 existingSecret: ''
 
 tls:

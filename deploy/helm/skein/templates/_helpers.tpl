@@ -7,6 +7,10 @@
 {{- .Values.existingSecret | default (include "skein.name" .) -}}
 {{- end }}
 
+{{- define "skein.joinTokenSecretName" -}}
+{{- .Values.existingSecret | default (printf "%s-join-token" (include "skein.name" .)) -}}
+{{- end }}
+
 {{/* The name by which clients reach the Service, and for which a certificate must be valid. */}}
 {{- define "skein.host" -}}
 {{- include "skein.name" . }}.{{ .Release.Namespace }}.svc
@@ -78,12 +82,11 @@ securityContext:
 
 {{- define "skein.secretsVolume" -}}
 - name: secrets
-  secret:
-    secretName: {{ include "skein.secretName" . }}
+  projected:
     defaultMode: 0440
-    items:
-      - { key: join.token, path: join.token }
-      - { key: tokens, path: tokens }
+    sources:
+      - secret: { name: {{ include "skein.joinTokenSecretName" . }}, items: [{ key: join.token, path: join.token }] }
+      - secret: { name: {{ include "skein.secretName" . }}, items: [{ key: tokens, path: tokens }] }
 {{- end }}
 
 {{/* Encodes bytes as unpadded base64url. */}}
@@ -92,8 +95,8 @@ securityContext:
 {{- end }}
 
 {{/*
-A new join token, as from `skein join-token new`: 32 random bytes, then the first 4 bytes of the SHA-256 of the prefix and those
-bytes. Helm cannot decode hexadecimal, so the checksum is percent-encoded and decoded as the path of a URL.
+A new join token, as from `skein join-token new`: 32 random bytes, then the first 4 bytes of the SHA-256 of the prefix
+and those bytes. Helm cannot decode hexadecimal, so the checksum is percent-encoded and decoded as the path of a URL.
 */}}
 {{- define "skein.newJoinToken" -}}
 {{- $secret := randBytes 32 | b64dec -}}

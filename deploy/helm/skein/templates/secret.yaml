@@ -1,5 +1,5 @@
 {{- if not .Values.existingSecret }}
-{{- /* An upgrade keeps the join token, and the token of every agent that is still listed. */}}
+{{- /* An upgrade keeps the token of every agent that is still listed. */}}
 {{- $current := (lookup "v1" "Secret" .Release.Namespace (include "skein.name" .)).data | default dict }}
 apiVersion: v1
 kind: Secret
@@ -11,7 +11,6 @@ metadata:
     # Like the volumes, it outlives `helm uninstall`, so that a new installation resumes with the same tokens.
     helm.sh/resource-policy: keep
 data:
-  join.token: {{ get $current "join.token" | default (include "skein.newJoinToken" . | b64enc) | quote }}
   {{- $lines := list "# AGENT TOKEN GRANT..." }}
   {{- range $agent, $grants := .Values.tokens }}
   {{- if $grants }}
