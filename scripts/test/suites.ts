@@ -80,12 +80,12 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/upgrade/run.ts',
   },
   kubernetes: {
-    purpose: 'the Helm chart on a real cluster: scaling, restarts and lost volumes under load',
+    purpose: 'the Helm chart on a real cluster: scaling, restarts, HTTPS, rotations and lost volumes under load',
     minutes: 15,
     file: 'test/e2e/kubernetes/run.ts',
   },
   compose: {
-    purpose: 'compose.yaml on a real Docker engine: kills, a replaced volume, down and up',
+    purpose: 'compose.yaml on a real Docker engine: kills, a replaced volume, a rotation, down and up',
     minutes: 10,
     file: 'test/e2e/compose/run.ts',
   },

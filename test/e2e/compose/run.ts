@@ -1,8 +1,9 @@
 /** `npm run test:suite -- compose`: compose.yaml on a real Docker engine. */
 import assert from 'node:assert/strict'
+import { scriptsInGuide } from '../../support/containers/guide.ts'
 import { imagePrograms, parseImageOptions, prepareImage } from '../../support/containers/image.ts'
 import { enterPrivateHost, run, step, until } from '../../support/containers/private-host.ts'
-import { checkReplicas, keysInAgentLog, type SkeinOn } from '../../support/containers/replicas.ts'
+import { checkReplicas, keysInAgentLog, untilMembershipIs, type SkeinOn } from '../../support/containers/replicas.ts'
 
 const options = parseImageOptions(
   'compose',
@@ -32,6 +33,11 @@ async function upAndCheck(): Promise<string> {
   return checkReplicas(skein, nodes, [...acknowledged])
 }
 
+async function removeWithVolume(node: string): Promise<void> {
+  await compose('rm', '--stop', '--force', node)
+  await run('docker', ['volume', 'rm', `skein_${node}`])
+}
+
 const readToken = (): Promise<string> => compose('exec', 'agent', 'cat', '/secrets/agent/token')
 
 await step('prepare the image', () => prepareImage(work, options))
@@ -55,8 +61,22 @@ await step('kill each node in turn: the agent carries on', async () => {
 })
 
 await step('replace a volume', async () => {
-  await compose('rm', '--stop', '--force', 'node-3')
-  await run('docker', ['volume', 'rm', 'skein_node-3'])
+  await removeWithVolume('node-3')
+  return upAndCheck()
+})
+
+await step('rotate the join token while one node restarts and another gets a new volume', async () => {
+  const [rotate = '', updateFile = ''] = scriptsInGuide('compose.md', 'Change the join token')
+  const shell = (script: string): Promise<string> =>
+    run('sh', ['-ec', script.replaceAll('docker compose', 'docker-compose')])
+  await shell(rotate)
+  await compose('restart', 'node-2')
+  await untilMembershipIs('member', skein, 'node-2')
+  await removeWithVolume('node-3')
+  await compose('up', '--detach', 'node-3')
+  await untilMembershipIs('refused', skein, 'node-3')
+  await shell(updateFile)
+  await untilMembershipIs('member', skein, 'node-3')
   return upAndCheck()
 })
 

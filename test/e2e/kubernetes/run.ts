@@ -7,14 +7,15 @@ import { runScenario } from './scenario.ts'
 const options = parseImageOptions(
   'kubernetes',
   `Starts Kubernetes in private namespaces and installs the Helm chart. While agents write, it scales from 3 to 5 to 3
-nodes, restarts them, replaces and loses volumes, reinstalls, and kills a pod during a scale-down. After each step, no
-acknowledged write may be missing, and \`skein verify\` must exit with 0.`,
+nodes, restarts them, renews their certificate, rotates the join token, replaces and loses volumes, reinstalls, kills a
+pod during a scale-down, and evicts one. After each step, no acknowledged write may be missing, and \`skein verify\` must
+exit with 0.`,
 )
-const work = await enterPrivateHost([...imagePrograms, ...clusterPrograms, 'helm'])
+const work = await enterPrivateHost([...imagePrograms, ...clusterPrograms, 'helm', 'openssl'])
 await step('prepare the image', () => prepareImage(work, options))
 await step('start Kubernetes', () => startCluster(work))
 try {
-  await runScenario()
+  await runScenario(work)
 } catch (error) {
   console.error(error)
   console.error(await kubectl('get', 'pods,pvc'))

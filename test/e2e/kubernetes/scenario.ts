@@ -1,14 +1,32 @@
 /** Installs the Helm chart, and operates the fleet while agents write to it. Every step ends with `checkFleet`. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readFile, readdir } from 'node:fs/promises'
+import type { IncomingMessage } from 'node:http'
+import { get, type RequestOptions } from 'node:https'
+import { connect } from 'node:tls'
+import { newJoinToken } from '../../../src/node/security/join-token.ts'
+import { scriptsInGuide } from '../../support/containers/guide.ts'
 import { run, step, until } from '../../support/containers/private-host.ts'
-import { checkReplicas, keysInAgentLog, type Peers, type SkeinOn } from '../../support/containers/replicas.ts'
+import {
+  checkReplicas,
+  keysInAgentLog,
+  statusOn,
+  untilMembershipIs,
+  type Peers,
+  type SkeinOn,
+} from '../../support/containers/replicas.ts'
+import { createAuthority, issueCertificate } from './certificates.ts'
 import { create, kubectl, zone } from './cluster.ts'
 import { Writers } from './writers.ts'
 
 const namespace = 'fleet'
-const serviceUrl = `http://skein.${namespace}.svc.cluster.local:7401`
-const podUrl = (pod: string): string => `http://${pod}.skein-peers.${namespace}.svc.cluster.local:7401`
+const serviceHost = `skein.${namespace}.svc.cluster.local`
+const podHost = (pod: string): string => `${pod}.skein-peers.${namespace}.svc.cluster.local`
+const serviceUrl = `https://${serviceHost}:7401`
+const podUrl = (pod: string): string => `https://${podHost(pod)}:7401`
+/** The name that the guide requires, and those by which this process reaches the Service and each pod. */
+const certifiedNames = [`skein.${namespace}.svc`, serviceHost, podHost('*')]
 const podsOf = (replicas: number): string[] => Array.from({ length: replicas }, (_, ordinal) => `skein-${ordinal}`)
 const skein: SkeinOn = (pod, ...args) => kubectl('exec', pod, '--', 'skein', ...args)
 
@@ -16,13 +34,31 @@ const skein: SkeinOn = (pod, ...args) => kubectl('exec', pod, '--', 'skein', ...
 const hasLeft = /stopped: this node has left its fleet/
 const isStillMember = /stopped: all writes are on disk/
 
+const [rotateJoinToken = '', updateSecret = ''] = scriptsInGuide('kubernetes.md', 'Change the join token')
+const [evictSkein2 = ''] = scriptsInGuide('kubernetes.md', 'Evict a node')
+const shell = (script: string): Promise<string> => run('sh', ['-ec', script])
+
 const writers = new Writers()
+const exampleAgents = ['skein-client-', 'skein-sidecar-']
 const exampleKeys = new Set<string>()
 
-export async function runScenario(): Promise<void> {
+export async function runScenario(work: string): Promise<void> {
   await step('install', async () => {
     await prepareNamespace()
+    await helmUpgrade(3, '--set=tls.existingSecret=')
+    await untilPodsAreReady(3)
+    await untilAgentsWrite(exampleAgents)
+    return checkReplicas(skein, podsOf(3), await acknowledgedKeys())
+  })
+
+  await step('serve HTTPS', async () => {
+    await createAuthority(work)
+    await issueCertificate(work, 'skein-tls', certifiedNames)
     await helmUpgrade(3, '--set=tokens.intern={read}')
+    await kubectl('rollout', 'status', 'statefulset/skein', '--timeout=5m')
+    await kubectl('rollout', 'status', 'deployment/skein-client', '--timeout=5m')
+    await assert.rejects(fetch(`http://${serviceHost}:7401/healthz`))
+    assert.match(await skein('skein-0', 'ui'), /^https:\/\/127\.0\.0\.1:7401\/#code=/)
     const token = await tokenOf('agent')
     void writers.run('service', serviceUrl, token)
     for (const pod of podsOf(5)) void writers.run(pod, podUrl(pod), token)
@@ -42,12 +78,20 @@ export async function runScenario(): Promise<void> {
     return checkFleet(3)
   })
 
+  await step('renew the certificate: no node restarts', async () => {
+    const before = await containerIds(podsOf(3))
+    const serial = await issueCertificate(work, 'skein-tls', certifiedNames)
+    for (const pod of podsOf(3))
+      await until(`${pod} has the new certificate`, async () => (await serialOn(pod)) === serial)
+    await scrapeAsServiceMonitor()
+    assert.equal(await containerIds(podsOf(3)), before)
+  })
+
   await step('scale from 3 to 5, and revoke a token', async () => {
-    const podIds = (): Promise<string> => kubectl('get', 'pods', ...podsOf(3), '--output=jsonpath={..metadata.uid}')
-    const before = await podIds()
+    const before = await containerIds(podsOf(3))
     await helmUpgrade(5)
     const result = await checkFleet(5)
-    assert.equal(await podIds(), before, 'scaling restarted pods')
+    assert.equal(await containerIds(podsOf(3)), before, 'scaling restarted pods')
     for (const pod of podsOf(5)) {
       await until(
         `${pod} rejects the token`,
@@ -59,6 +103,43 @@ export async function runScenario(): Promise<void> {
 
   await step('scale from 5 to 3: both nodes leave', async () => {
     for (const log of await logsUntilExit(['skein-3', 'skein-4'], () => helmUpgrade(3))) assert.match(log, hasLeft)
+    return checkFleet(3)
+  })
+
+  await step('rotate the join token, and update the Secret only after pods have started with the old one', async () => {
+    await kubectl('delete', 'pvc', 'data-skein-3', 'data-skein-4')
+    await shell(rotateJoinToken)
+    await restartAsMember('skein-1')
+    await kubectl('delete', 'pod', '--selector=app.kubernetes.io/name=skein-sidecar')
+    // These two have the same token, and must not found a fleet of their own.
+    const newPods = ['skein-3', 'skein-4']
+    await helmUpgrade(5)
+    for (const pod of newPods) await untilUnready(pod, 'refused')
+    const before = await containerIds(newPods)
+    await shell(updateSecret)
+    const result = await checkFleet(5)
+    assert.equal(await containerIds(newPods), before)
+    return result
+  })
+
+  await step('upgrade, and roll back to before the rotation: the Secret keeps the new join token', async () => {
+    const current = await skein('skein-0', 'join-token', 'export', '-')
+    const revision = await run('helm', ['status', 'skein', '--output=json'])
+    await helmUpgrade(5)
+    await run('helm', ['rollback', 'skein', `${(JSON.parse(revision) as { readonly version: number }).version - 1}`])
+    assert.equal(await secretValue('skein-join-token', 'join.token'), current)
+    return checkFleet(3)
+  })
+
+  await step('update the Secret, and rotate the join token only after pods have started with the new one', async () => {
+    const token = newJoinToken()
+    await kubectl('patch', 'secret', 'skein-join-token', `--patch=stringData: { join.token: ${token} }`)
+    await restartAsMember('skein-1')
+    await kubectl('delete', 'pvc', 'data-skein-2', '--wait=false')
+    await kubectl('delete', 'pod', 'skein-2')
+    await untilUnready('skein-2', 'refused')
+    const rotate = ['skein', 'join-token', 'rotate', '--token-file', '/dev/stdin']
+    await run('kubectl', ['exec', '--stdin', 'skein-0', '--', ...rotate], token)
     return checkFleet(3)
   })
 
@@ -119,6 +200,19 @@ export async function runScenario(): Promise<void> {
     return result
   })
 
+  await step('evict a node: it becomes unready, and its replacement joins', async () => {
+    const [, , before] = await nodeIds()
+    const [evictNode = '', ...deletePod] = evictSkein2.split('\n')
+    await shell(evictNode)
+    await untilUnready('skein-2', 'evicted')
+    await shell(deletePod.join('\n'))
+    await untilUnready('skein-2', 'refused')
+    await shell(updateSecret)
+    const result = await checkFleet(3)
+    assert.notEqual((await nodeIds())[2], before)
+    return result
+  })
+
   await step('status exits with 0 on every node', async () => {
     for (const pod of podsOf(3)) await until(`status exits with 0 on ${pod}`, () => skein(pod, 'status'))
     const peaks = await Promise.all(podsOf(3).map((pod) => peakMegabytes(pod)))
@@ -128,23 +222,27 @@ export async function runScenario(): Promise<void> {
 
 /** Waits until the pods are ready and every agent has written again, and then checks the replicas. */
 async function checkFleet(replicas: number): Promise<string> {
-  await until('the pods are ready', async () => {
+  await untilPodsAreReady(replicas)
+  await untilAgentsWrite([...exampleAgents, ...['service', ...podsOf(replicas)].map((name) => `writer-${name}/`)])
+  return checkReplicas(skein, podsOf(replicas), await acknowledgedKeys())
+}
+
+function untilPodsAreReady(replicas: number): Promise<void> {
+  return until('the pods are ready', async () => {
     const counts = '{.status.replicas} {.status.readyReplicas} {.status.updatedReplicas}'
     const status = await kubectl('get', 'statefulset/skein', `--output=jsonpath=${counts}`)
     assert.equal(status, `${replicas} ${replicas} ${replicas}`)
   })
+}
+
+/** An agent is named by the prefix of its keys. */
+async function untilAgentsWrite(agents: readonly string[]): Promise<void> {
   const earlier = new Set(await acknowledgedKeys())
-  const agents = [
-    'skein-client-',
-    'skein-sidecar-',
-    ...['service', ...podsOf(replicas)].map((name) => `writer-${name}/`),
-  ]
   await until('every agent has written', async () => {
     const recent = (await acknowledgedKeys()).filter((key) => !earlier.has(key))
     const stalled = agents.filter((agent) => !recent.some((key) => key.startsWith(agent)))
     assert.deepEqual(stalled, [], 'agents without a new write')
   })
-  return checkReplicas(skein, podsOf(replicas), await acknowledgedKeys())
 }
 
 async function acknowledgedKeys(): Promise<string[]> {
@@ -179,7 +277,8 @@ async function prepareNamespace(): Promise<void> {
 
 function helmUpgrade(replicas: number, ...options: string[]): Promise<string> {
   const values = `replicas=${replicas},examples.client.replicas=1,examples.sidecar.replicas=1,serviceMonitor.enabled=true`
-  return run('helm', ['upgrade', '--install', 'skein', 'deploy/helm/skein', `--set=${values}`, ...options])
+  const settings = [`--set=${values}`, '--set=tls.existingSecret=skein-tls', ...options]
+  return run('helm', ['upgrade', '--install', 'skein', 'deploy/helm/skein', ...settings])
 }
 
 async function secretValue(secret: string, key: string): Promise<string> {
@@ -199,7 +298,7 @@ async function statusOf(url: string, token?: string, method = 'GET'): Promise<nu
   return response.status
 }
 
-/** Follows the ServiceMonitor's selector, port and credentials, as the Prometheus operator would. */
+/** Follows the ServiceMonitor's selector, port, credentials and TLS settings, as the Prometheus operator would. */
 async function scrapeAsServiceMonitor(): Promise<void> {
   const monitor = async (path: string): Promise<string> =>
     kubectl('get', 'servicemonitor/skein', `--output=jsonpath={.spec.${path}}`)
@@ -211,8 +310,49 @@ async function scrapeAsServiceMonitor(): Promise<void> {
   const addresses = (await slices('endpoints[*].addresses[0]')).split(' ')
   const credentials = 'endpoints[0].authorization.credentials'
   const token = await secretValue(await monitor(`${credentials}.name`), await monitor(`${credentials}.key`))
-  const statuses = await Promise.all(addresses.map((address) => statusOf(`http://${address}:${port}/metrics`, token)))
-  assert.deepEqual(statuses, [200, 200, 200])
+  const tls = (path: string): Promise<string> => monitor(`endpoints[0].tlsConfig.${path}`)
+  const options: RequestOptions = {
+    protocol: `${await monitor('endpoints[0].scheme')}:`,
+    port,
+    path: '/metrics',
+    headers: { authorization: `Bearer ${token}` },
+    servername: await tls('serverName'),
+    ca: await secretValue(await tls('ca.secret.name'), await tls('ca.secret.key')),
+    agent: false,
+  }
+  const scrape = async (host: string): Promise<number | undefined> => {
+    const [response] = (await once(get({ ...options, host }), 'response')) as [IncomingMessage]
+    return response.resume().statusCode
+  }
+  assert.deepEqual(await Promise.all(addresses.map(scrape)), [200, 200, 200])
+}
+
+/** The serial number of the certificate that a pod presents to a new connection. */
+async function serialOn(pod: string): Promise<string | undefined> {
+  const socket = connect({ host: podHost(pod), port: 7401 })
+  await once(socket, 'secureConnect')
+  const serial = socket.getPeerX509Certificate()?.serialNumber
+  socket.destroy()
+  return serial
+}
+
+/** Changes when one of the pods, or a container in it, restarts. */
+function containerIds(pods: readonly string[]): Promise<string> {
+  return kubectl('get', 'pods', ...pods, '--output=jsonpath={..containerID}')
+}
+
+async function restartAsMember(pod: string): Promise<void> {
+  const before = await statusOn(skein, pod)
+  await kubectl('delete', 'pod', pod)
+  await until(`verify exits with 0 on ${pod}`, () => skein(pod, 'verify'))
+  await untilPodsAreReady(3)
+  assert.equal((await statusOn(skein, pod)).node, before.node)
+}
+
+async function untilUnready(pod: string, membership: string): Promise<void> {
+  await untilMembershipIs(membership, skein, pod)
+  assert.equal(await statusOf(`${podUrl(pod)}/readyz`), 503)
+  await kubectl('wait', '--for=condition=Ready=false', `pod/${pod}`, '--timeout=1m')
 }
 
 function evict(name: string): Promise<string> {
@@ -225,14 +365,7 @@ function evict(name: string): Promise<string> {
 }
 
 function nodeIds(): Promise<string[]> {
-  const idOf = async (pod: string): Promise<string> =>
-    (JSON.parse(await skein(pod, 'status', '--json').catch(jsonOfError)) as { readonly node: string }).node
-  return Promise.all(podsOf(3).map(idOf))
-}
-
-/** `skein status` exits with 1 while a node is behind, but still prints its status. */
-function jsonOfError(error: unknown): string {
-  return /^\{.*\}$/ms.exec(String(error))?.[0] ?? ''
+  return Promise.all(podsOf(3).map(async (pod) => (await statusOn(skein, pod)).node))
 }
 
 /** Runs `action`, which must stop the nodes of these pods, and returns what each has printed. */

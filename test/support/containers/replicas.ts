@@ -44,6 +44,21 @@ export async function checkReplicas(
   return `${acknowledged.length} acknowledged writes on each of ${nodes.length} nodes, verify repeated ${failures.length} times`
 }
 
+export interface Status {
+  readonly node: string
+  readonly membership: { readonly state: string }
+}
+
+export async function statusOn(skein: SkeinOn, node: string): Promise<Status> {
+  // The command exits with 1 while the node is behind or is not a member, but still prints its status.
+  const output = await skein(node, 'status', '--json').catch(String)
+  return JSON.parse(/^\{.*\}$/ms.exec(output)?.[0] ?? output) as Status
+}
+
+export function untilMembershipIs(state: string, skein: SkeinOn, node: string): Promise<void> {
+  return until(`${node} is ${state}`, async () => assert.equal((await statusOn(skein, node)).membership.state, state))
+}
+
 export type Peers = readonly {
   readonly node: string
   readonly name?: string
