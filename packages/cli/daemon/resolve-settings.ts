@@ -1,6 +1,6 @@
 /** Resolves and validates a node's settings from flags, the environment and files. */
-import { flagOf, resolveConfig, settingNames } from '../config.ts'
-import type { ConfigProblem, ResolvedConfig } from '../config.ts'
+import { flagOf, parseKeyFile, resolveConfig, settingNames } from '../config.ts'
+import type { ConfigProblem, ConfigValues, ResolvedConfig } from '../config.ts'
 import type { Call } from '../command.ts'
 import { hasSecretPermissions, readTextFile } from '../read-files.ts'
 import { dirOf } from '@skein/client/discovery'
@@ -71,6 +71,17 @@ export async function resolveSettings(call: Call, sectionName?: string): Promise
     config: { ...config, ...(sources.dir === 'default' && { dir: dirOf(call) }) },
     errors: [...errors, ...extraErrors],
     warnings: [...warnings, ...extraWarnings],
+  }
+}
+
+/** Reports whether the file from which the join token was read now holds another valid one. */
+export function hasNewJoinToken({ joinToken, joinTokenFile }: ConfigValues): boolean {
+  if (joinTokenFile === undefined) return false
+  try {
+    return (parseKeyFile(readTextFile(joinTokenFile)) ?? joinToken) !== joinToken
+  } catch {
+    // The file is being replaced, or is invalid. A restart with it would fail.
+    return false
   }
 }
 

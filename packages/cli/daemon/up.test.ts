@@ -122,6 +122,34 @@ test('the token of `skein join-token metrics` reads the metrics of all nodes wit
   expect(await node.stop()).toBe(0)
 })
 
+test('a refused node joins once its file has the current join token, but an evicted one stays out', async () => {
+  await using folder = await temporaryDir()
+  const file = folder.path('join.token')
+  const on = (name: string, ...words: string[]) =>
+    skein([...words, '--node', `unix:${join(folder.path(name), 'node.sock')}`])
+  const start = (name: string, ...words: string[]): Promise<Daemon> =>
+    daemon(['--dir', folder.path(name), '--name', name, '--join-token-file', file, ...words])
+  const expectState = (name: string, state: string): Promise<void> =>
+    vi.waitFor(
+      async () => expect(JSON.parse((await on(name, 'status', '--json')).out)).toMatchObject({ membership: { state } }),
+      { timeout: 90_000, interval: 500 },
+    )
+  await skein(['join-token', 'new', file])
+  await using seed = await start('seed')
+  const toSeed = ['--join', seed.ready.listen[0] ?? '']
+  await using evicted = await start('evicted', ...toSeed)
+  await expectState('evicted', 'member')
+  expect((await on('seed', 'peers', 'evict', 'evicted')).code).toBe(0)
+  await expectState('evicted', 'evicted')
+  await using late = await start('late', ...toSeed)
+  await expectState('late', 'refused')
+
+  await writeFile(file, (await on('seed', 'join-token', 'export', '-')).out)
+  await expectState('late', 'member')
+  await expectState('evicted', 'evicted')
+  expect([seed, evicted, late].map((node) => node.log().includes('has a new join token'))).toEqual([false, false, true])
+})
+
 test('a node whose directory was deleted rejects writes, and does not claim on exit that all were saved', async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')

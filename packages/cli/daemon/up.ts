@@ -57,7 +57,7 @@ import {
 } from '@skein/core/data-dir'
 import { checkDirectoryFormat } from '@skein/core/format-version'
 import { embeddingsOf, type ConfigValues, type ResolvedConfig } from '../config.ts'
-import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
+import { formatConfigProblem, hasNewJoinToken, resolveSettings } from './resolve-settings.ts'
 import { openingLines, sizeText } from '../terminal.ts'
 import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
 
@@ -153,15 +153,18 @@ export async function up(
     // Stop one interval after the node has left, so that `skein leave` can exit before its container does.
     if (hasLeft) return 'left'
     hasLeft = node.hasLeft
+    // An evicted node does not try the new token, because only an operator may readmit it.
+    if (node.membership.state === 'refused' && hasNewJoinToken(config)) return 'new-token'
     const before = failed
     failed = node.failure
     return before
   })
-  const failure = reason === 'left' ? undefined : reason
+  const failure = typeof reason === 'string' ? undefined : reason
   await companion?.stop()
   if (failure !== undefined) log.node.fatal({ err: failure }, 'this process cannot continue: restarting the node')
+  if (reason === 'new-token') log.node.info(`${config.joinTokenFile} has a new join token: restarting the node with it`)
   await stop(running)
-  if (failure !== undefined && !signal.aborted) reexec()
+  if (reason !== undefined && reason !== 'left' && !signal.aborted) reexec()
   const { waitingBytes } = node.status()
   if (waitingBytes > 0) {
     const text = `stopped, but ${sizeText(waitingBytes)} could not be written to disk; see the log`
