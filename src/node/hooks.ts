@@ -1,3 +1,4 @@
+import type { SkeinError } from '../base/errors.ts'
 import type { EntryVersions } from '../base/based-on-validation.ts'
 import type { Fields, Value } from '../base/encoding/value.ts'
 import type { ChangeSet, Entry } from '../crdt/change-set.ts'
@@ -126,6 +127,8 @@ export interface NodeHooks {
   merged?(space: Space): void
   /** The space was deleted. */
   spaceDeleted?(space: Space): void
+  /** This node has learned of its eviction. Whatever follows its data must end, because no more will arrive. */
+  evicted?(error: SkeinError): void
   /** Returns the ids that a read of the entry lists as `conflicts`. At most one component implements this. */
   conflictsOn?(space: Space, key: string): readonly string[]
   /** Returns the keys of the component's own entries that must be purged with this one, or throws to reject the purge. */

@@ -29,8 +29,8 @@ export const waitOption: Options = {
   },
 }
 
-const localOption: Options = {
-  local: { help: "Answer from this node's state even while it fetches the space for the first time." },
+export const localOption: Options = {
+  local: { help: "Answer from this node's state even if it is still fetching the space, or was evicted." },
 }
 
 const writeOptions: Options = {
@@ -332,7 +332,7 @@ export async function* listEntriesPaged(
   for await (const { entries } of pagesOf(client, 'list', query)) {
     for (const entry of entries) {
       const { key, type, isLarge } = entry
-      yield isLarge === true ? await getPaged(client, { space: inSpace, key, type }) : entry
+      yield isLarge === true ? await getPaged(client, { space: inSpace, key, type, local }) : entry
       if (--remaining === 0) return
     }
   }

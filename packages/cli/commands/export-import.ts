@@ -21,7 +21,7 @@ import {
   type Call,
   type Command,
 } from '../command.ts'
-import { listEntriesPaged } from './entries.ts'
+import { localOption, listEntriesPaged } from './entries.ts'
 import { spacesOf } from './fleet-status.ts'
 
 export const exportImportCommands: readonly Command[] = [
@@ -34,6 +34,7 @@ export const exportImportCommands: readonly Command[] = [
     options: {
       space: { placeholder: 'SPACE', repeatable: true, help: 'Only this space. Default: all spaces.' },
       prefix: { placeholder: 'PREFIX', help: 'Only keys that begin with PREFIX.' },
+      ...localOption,
     },
     examples: ['skein export all.jsonl', 'skein export --space tasks | grep t-4'],
     async run(call) {
@@ -45,10 +46,11 @@ export const exportImportCommands: readonly Command[] = [
       // incomplete. When exporting to standard output, let the signal terminate the process, because only the exit code
       // can tell the reader that the output is incomplete.
       const stop = file === undefined ? undefined : call.stop
+      const selection = { prefix: call.text('prefix'), local: call.has('local') }
       let count = 0
       const lines = async function* (): AsyncGenerator<string, void, void> {
         for (const space of spaces) {
-          for await (const entry of listEntriesPaged(client, space, { prefix: call.text('prefix') })) {
+          for await (const entry of listEntriesPaged(client, space, selection)) {
             if (stop?.aborted === true) return
             const line = lineText({ space, ...entry })
             yield `${file === undefined ? call.screen.shown(line) : line}\n`

@@ -123,7 +123,7 @@ function formatStatus(status: JoinTokenStatus): CommandResult {
     pending.length > 0 &&
       `A pending member learns of the rotation when it reaches a confirmed one, and accepts the old token and evicted nodes until then. Follow it with \`${programName} join-token status\`, or evict it if it must not return.`,
     configured === 'replaced' &&
-      `The members above need no change, if they have a data directory. Give any other node the token that \`${programName} join-token export FILE\` writes, and renew the token of \`${programName} join-token metrics\`.`,
+      `A confirmed or pending member needs no change if it has a data directory. Give any other node the token that \`${programName} join-token export FILE\` writes, and renew the token of \`${programName} join-token metrics\`.`,
     configured === 'foreign' &&
       `This node was started with a token that the fleet does not use. To switch to it, run \`${programName} join-token rotate --token-file FILE\`.`,
   ].filter((note) => note !== false)

@@ -23,7 +23,7 @@ export const selectOption: Options = {
 
 const readOptions: Options = {
   after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
-  local: { help: "Answer from this node's state even while it fetches the space for the first time." },
+  local: { help: "Answer from this node's state even if it is still fetching the space, or was evicted." },
 }
 
 export function whereOf(call: Call): Where {

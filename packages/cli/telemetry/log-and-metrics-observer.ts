@@ -299,7 +299,7 @@ function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void 
       if (event.code === 'space_mismatch') integrity('space_mismatch')
       return log.node.error({ code: event.code }, event.reason)
     case 'retired':
-      return log.node.info({ peer: event.node }, 'a member has left the fleet or was forgotten')
+      return log.node.info({ peer: event.node }, 'a member has left the fleet, or was forgotten or evicted')
     case 'rejoined':
       return log.node.info({ peer: event.node }, 'a retired member has rejoined the fleet')
     case 'member-described':

@@ -116,8 +116,15 @@ export class DocumentFeeds implements NodeHooks {
     for (const feed of this.#feeds.get(space)?.values() ?? []) feed.end(error)
   }
 
+  evicted(error: SkeinError): void {
+    this.#endAll(error)
+  }
+
   stop(): void {
-    const error = new SkeinError('closed', 'the node is closed')
+    this.#endAll(new SkeinError('closed', 'the node is closed'))
+  }
+
+  #endAll(error: SkeinError): void {
     for (const feeds of this.#feeds.values()) for (const feed of feeds.values()) feed.end(error)
   }
 }

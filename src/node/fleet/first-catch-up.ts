@@ -60,6 +60,7 @@ interface CatchUpHost extends Pick<
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'hasSeeds' | 'now' | 'checkReadable'
 > {
   readonly seeds: () => readonly string[]
+  checkNotEvicted(): void
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
   readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders'>
   readonly peers: Pick<Peers, 'hasKnownHosts'>
@@ -271,8 +272,9 @@ export class FirstCatchUp {
     return space.replicaSet.size === 0 || this.#incomplete.has(space)
   }
 
-  /** Throws `catching_up` if the first catch-up of the space is under way. */
+  /** Throws `catching_up` if the first catch-up of the space is under way, and `evicted` if the space is stale for good. */
   check(name: string, key?: string): void {
+    this.#node.checkNotEvicted()
     if (this.isUnderWay(name)) throw this.#unknown(name, key)
   }
 

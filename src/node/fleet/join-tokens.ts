@@ -168,7 +168,8 @@ export class JoinTokens {
     signal?.throwIfAborted()
     const admission = this.#admission
     const { keys, configured, configuredState } = admission
-    if (this.exclusion !== undefined) throw new SkeinError('forbidden', this.exclusion.reason)
+    if (this.exclusion !== undefined)
+      throw new SkeinError(this.exclusion.isEvicted ? 'evicted' : 'misconfigured', this.exclusion.reason)
     const listed = keys.members.map(({ key }) => nodeOfKey(key))
     const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
     check?.(evicted)

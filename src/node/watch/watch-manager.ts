@@ -74,6 +74,10 @@ export class Watchers implements NodeHooks {
     for (const watcher of this.#watchers) watcher.stop()
   }
 
+  evicted(): void {
+    this.stop()
+  }
+
   spaceDeleted(space: Space): void {
     for (const watcher of this.#watchers) if (watcher.space === space) watcher.stop()
   }

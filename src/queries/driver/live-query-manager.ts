@@ -247,6 +247,10 @@ export class LiveQueries implements NodeHooks, ResultHost {
     }
   }
 
+  evicted(error: SkeinError): void {
+    for (const result of this.#results.values()) this.#close(result, error)
+  }
+
   stop(): void {
     for (const result of this.#results.values()) this.#close(result)
   }

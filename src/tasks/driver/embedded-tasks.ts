@@ -32,9 +32,14 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
     withTasks((tasks) => tasks.once(space, request, () => begin(tasks.dispatcher)))
   const onceCaughtUp = <T>(operation: () => Promise<T>, signal?: AbortSignal): Promise<T> =>
     access.isCatchingUp ? access.caughtUp(signal).then(operation) : operation()
+  const read = async <T>(operation: () => Promise<T>, signal?: AbortSignal): Promise<T> => {
+    access.checkNotEvicted()
+    return onceCaughtUp(operation, signal)
+  }
   return {
     add: (id, task, options = {}) => onceCaughtUp(() => run((dispatcher) => dispatcher.add(space, id, task, options))),
     async next(names, options = {}) {
+      access.checkNotEvicted()
       const next = (left: NextOptions): Promise<TakenTask | undefined> =>
         take(left, (dispatcher) => dispatcher.next(space, names, left))
       if (!access.isCatchingUp) return next(options)
@@ -59,8 +64,8 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
     release: (id, from) => run((dispatcher) => dispatcher.release(id, from)),
     decide: (...decision) => onceCaughtUp(() => withTasks((tasks) => tasks.decide(space, ...decision))),
     compensate: (id, workflow) => withTasks((tasks) => tasks.compensate(space, id, workflow)),
-    get: (id, options) => onceCaughtUp(() => withTasks((tasks) => tasks.get(id, options)), options?.signal),
-    list: (query = {}) => onceCaughtUp(() => withTasks((tasks) => tasks.list(query))),
+    get: (id, options) => read(() => withTasks((tasks) => tasks.get(id, options)), options?.signal),
+    list: (query = {}) => read(() => withTasks((tasks) => tasks.list(query))),
   }
 }
 

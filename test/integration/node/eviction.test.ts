@@ -2,6 +2,7 @@
 import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
+import { skein } from '../../support/cli/cli.test-kit.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import {
   backup,
@@ -13,7 +14,7 @@ import {
 } from '../../../src/index.ts'
 import { limits } from '../../../src/base/limits.ts'
 import { openIdentity } from '../../../src/node/security/identity.ts'
-import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
+import { serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { dialAsRawPeer } from '../../support/transport/raw-peer.ts'
 
 const until = (check: () => unknown): Promise<unknown> => vi.waitFor(check, { timeout: 60_000, interval: 20 })
@@ -104,6 +105,30 @@ test('[K16] the old token admits neither a new identity, nor a link held in rese
   await expect(dialAsRawPeer(addressOf(b), fleet.joinToken)).rejects.toThrow('has been replaced')
   const identity = await openIdentity(folder.path('node-3'), undefined)
   await expect(dialAsRawPeer(addressOf(b), fleet.joinToken, identity)).rejects.toThrow('was evicted')
+})
+
+test('[K23] an evicted node ends what follows its data, and answers no query on its socket', async () => {
+  await using folder = await temporaryDir()
+  const joinToken = newJoinToken()
+  await using host = await open({ memory: true, joinToken })
+  await using node = await open({ memory: true, joinToken, join: addressOf(host) })
+  const socketPath = folder.path('node.sock')
+  await using _server = await serveNode(node, { socketPath })
+  const space = node.space('s')
+  await space.record('k').set({ status: 'todo' }).durable
+  const [watch, liveQuery] = [space.watch(), space.watch({ where: { status: 'todo' } })]
+  const ends = Promise.allSettled([Array.fromAsync(watch), Array.fromAsync(liveQuery)])
+  await host.peers.evict(node.id, wait)
+  expect(await ends).toMatchObject([{ status: 'fulfilled' }, { reason: { code: 'evicted' } }])
+  for (const call of [space.tasks.next(['ship']), space.tasks.list()])
+    await expect(call).rejects.toMatchObject({ code: 'evicted' })
+  const environment = { SKEIN_NODE: `unix:${socketPath}` }
+  expect(await skein(['query', 's'], { environment })).toMatchObject({ code: 3, out: '' })
+  expect(await skein(['export', '--local'], { environment })).toMatchObject({
+    code: 0,
+    out: expect.stringContaining('todo') as string,
+  })
+  await expect(node.joinToken.rotate()).rejects.toMatchObject({ code: 'evicted' })
 })
 
 test('[K7] a member cannot say hello as another node', async () => {
