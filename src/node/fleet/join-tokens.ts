@@ -104,6 +104,7 @@ export class JoinTokens {
     const { admission } = this.#config
     if (admission === undefined) return
     admission.onChange = () => this.#changed(admission)
+    admission.hasDeparted = (member) => this.#hasDeparted(member)
     this.#changed(admission)
   }
 
@@ -311,7 +312,9 @@ export class JoinTokens {
     this.#flushTimer = undefined
     this.#forgetDeparted(admission)
     if (this.#isUnsaved) this.#save(admission)
-    const members = this.#unsent.splice(0).slice(-wireLimits.memberKeys)
+    const news = this.#unsent.splice(0).slice(-wireLimits.memberKeys)
+    // Two nodes that have both forgotten a key would otherwise pass it back and forth.
+    const members = news.filter(({ key }) => admission.keys.isMember(key))
     const frame = { kind: 'member-keys', tokens: admission.keys.tokens, rotations: [], members } as const
     if (members.length > 0) this.#send([...this.#node.machine.links.peers], frame)
   }

@@ -41,6 +41,8 @@ export class Admission implements LinkAdmission {
   readonly configured: JoinToken
   /** Called after each change. It may take the changes with `takeNews`. */
   onChange: () => void = () => undefined
+  /** The keys of departed members are not offered, because a node that has forgotten one would learn it again. */
+  hasDeparted: (member: MemberKey) => boolean = () => false
   readonly #self: PublicKey
   readonly #dir: string | undefined
   readonly #ownVoucher: MemberKey
@@ -132,7 +134,9 @@ export class Admission implements LinkAdmission {
 
   #offerFor(peer: PublicKey): Statements {
     const keys = this.#keys
-    const hosts = keys.members.filter(({ key, isDiskless }) => !isDiskless && key !== peer)
+    const hosts = keys.members.filter(
+      (member) => !member.isDiskless && member.key !== peer && !this.hasDeparted(member),
+    )
     return { rotations: keys.rotations, members: [...keys.vouchersOf(peer), ...hosts].slice(0, maxOfferedKeys) }
   }
 

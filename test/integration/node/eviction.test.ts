@@ -1,6 +1,7 @@
 /** Rotation of the join token, and eviction, among real nodes. test/cluster/eviction.scheduled.test.ts uses processes under load. */
 import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import { skein } from '../../support/cli/cli.test-kit.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
@@ -115,7 +116,10 @@ test('[K23] an evicted node ends what follows its data, and answers no query on 
   const socketPath = folder.path('node.sock')
   await using _server = await serveNode(node, { socketPath })
   const space = node.space('s')
-  await space.record('k').set({ status: 'todo' }).durable
+  await space
+    .record('k')
+    .set({ status: 'todo' })
+    .reached({ peers: 1, ...wait })
   const [watch, liveQuery] = [space.watch(), space.watch({ where: { status: 'todo' } })]
   const ends = Promise.allSettled([Array.fromAsync(watch), Array.fromAsync(liveQuery)])
   await host.peers.evict(node.id, wait)
@@ -152,6 +156,29 @@ test('a second identity that is kept and then claims to have left is still repor
   await node.peers.forget(sybil.node)
   expect(node.joinToken.status()).toMatchObject({ pending: [], departed: [{ node: sybil.node }] })
   expect(await node.peers.evict(sybil.node)).toMatchObject({ departed: [], evicted: [{ node: sybil.node }] })
+})
+
+test('the key of a retired host is forgotten although jobs keep joining', async () => {
+  const joinToken = newJoinToken()
+  await using folder = await temporaryDir()
+  await using a = await open({ dir: folder.path('a'), joinToken })
+  const joining = { joinToken, join: addressOf(a), joinTimeoutMs: 60_000 }
+  await using b = await open({ dir: folder.path('b'), ...joining })
+  await using retired = await open({ dir: folder.path('c'), ...joining })
+  await retired.leave(wait)
+  const holders = (): number =>
+    [a, b].filter((host) => host.joinToken.status().departed.some(({ node }) => node === retired.id)).length
+  await until(() => expect(holders()).toBe(2))
+  const now = performance.now.bind(performance)
+  let skippedMs = 0
+  using _clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + skippedMs)
+  for (let round = 0; round < 4; round++) {
+    await using job = await open({ memory: true, ...joining })
+    await confirmedByAll([a, b, job])
+    await sleep(300)
+    skippedMs += 35_000
+  }
+  expect(holders()).toBe(0)
 })
 
 test('[K17] an offline member learns of rotations when it returns, and stale configurations do no harm', async () => {
