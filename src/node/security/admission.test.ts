@@ -325,3 +325,11 @@ test('a diskless node that learns of a rotation when it links stays diskless', (
   link(a, job)
   expect(job.keys.vouchersOf(keyOf(job))).toMatchObject([{ isDiskless: true }])
 })
+
+test('[K11] the exchange accepts no compressed packet', () => {
+  const [a, b] = [createNode(), createNode()]
+  const frame = { ...b.keys.frame, members: Array.from({ length: 40 }, () => b.keys.members).flat() }
+  const ours = a.exchange(b.identity.publicKey)
+  ours.next()
+  expect(ours.next(encodePacket([frame], { compressed: true })).value).toBe('the peer sent an invalid introduction')
+})

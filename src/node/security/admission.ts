@@ -17,6 +17,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { oneLine } from '../../base/text/format.ts'
 import type { AdmissionExchange, Identity, LinkAdmission } from '../../transport/transport-interface.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
+import { compressedCode } from '../../wire/compression.ts'
 import type { MemberKey, MemberKeysFrame, PublicKey } from '../../wire/frame-types.ts'
 import { parseJoinToken, type JoinToken } from './join-token.ts'
 import { isValidVoucher, MemberKeys, nodeOfKey, vouch, type RotationRequest, type Statements } from './member-keys.ts'
@@ -281,6 +282,8 @@ interface StoredState {
 }
 
 function parseFrame(packet: Uint8Array): MemberKeysFrame | undefined {
+  // With compression, a stranger could make this node decode many times `limits.admissionBytes`.
+  if (packet[1] === compressedCode) return undefined
   const [frame] = decodePacket(packet).frames
   return frame?.kind === 'member-keys' ? frame : undefined
 }
