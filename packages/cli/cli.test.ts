@@ -234,7 +234,7 @@ describe('the node and its fleet', () => {
 test.runIf(isFullSize)(
   'a write replicates to three nodes that share a join token, and each reports which nodes have it',
   async () => {
-    expect(await succeed(['join-token', 'new', 'join.token'])).toMatch(/^key [0-9a-f]{8} is in fleet\.key/)
+    expect(await succeed(['join-token', 'new', 'join.token'])).toMatch(/^join token [0-9a-f]{8} is in join\.token/)
     const key = ['--join-token-file', join(dir, 'join.token')]
     await using a = await daemon(['--dir', join(dir, 'a'), ...key])
     const join_ = ['--join', a.ready.listen[0] ?? '']
@@ -274,7 +274,7 @@ test.runIf(isFullSize)(
 
     const keyless = await daemon(['--dir', join(dir, 'stranger'), ...join_])
     const status = await run(['status'], { environment: { SKEIN_NODE: keyless.ready.http } })
-    expect(status.out).toContain('no: no peer reached yet via ws:')
+    expect(status.out).toMatch(/no, (waiting|refused): /)
     await keyless.stop()
   },
 )

@@ -106,7 +106,7 @@ describe('[S12] a node that has never joined', () => {
     const [text] = (await once(child.stdout, 'data')) as [Buffer]
     child.kill()
     await once(child, 'close')
-    expect(String(text)).toMatch(/is not ready until it has joined its fleet: .*127\.0\.0\.1:9/)
+    expect(String(text)).toMatch(/is not ready \(waiting\): .*127\.0\.0\.1:9/)
   })
 
   test('keeps the data that it had alone, and serves again once it has joined, also in a partition', async () => {
