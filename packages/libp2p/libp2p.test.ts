@@ -272,7 +272,7 @@ describe('libp2p', () => {
     await dial(open(secured()), behind.address)
   })
 
-  test('[K9] members can connect whichever of them has missed a rotation, but the old token admits no node', async () => {
+  test('[K16] members can connect whichever of them has missed a rotation, but the old token admits no node', async () => {
     const [author, listener, dialler] = [secured(), secured(), secured()]
     rotate(author, [listener, dialler])
     const { address } = await listening(listener)
