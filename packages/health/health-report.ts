@@ -110,6 +110,7 @@ export function getHealthReport(service: Service, caller: Caller): Promise<Healt
 async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const { node } = service
   const now = node.now()
+  if (node.membership.state === 'evicted') return evictedReport(service)
   // A space in its first catch-up cannot be read yet, and must not hide the report that says why.
   const isReadable = (name: string): boolean => isSpaceVisible(caller, name) && !node.firstCatchUp.isUnderWay(name)
   const spaces = node.replica.spaces.flatMap(({ name }) => (isReadable(name) ? [name] : []))
@@ -154,6 +155,23 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     problems: [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((group) =>
       group.slice(0, maxProblemsPerKind),
     ),
+  }
+}
+
+/** What an evicted node knows of its peers and its data is stale, and must not hide the eviction. */
+function evictedReport(service: Service): Health {
+  const { node } = service
+  const problems = localNodeProblems(service).map((problem) => nodeProblem(node.id, problem))
+  return {
+    node: service.nameOf(node.id),
+    now: node.now(),
+    ...defaultHeadline(problems, 0),
+    highlights: [],
+    conflicts: 0,
+    conflictsBySeverity: node.conflicts.counts.bySeverity(() => false),
+    decisions: 0,
+    screens: [],
+    problems,
   }
 }
 

@@ -3,7 +3,6 @@ import { mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync }
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
-import { skein } from '../../support/cli/cli.test-kit.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import {
   backup,
@@ -15,6 +14,8 @@ import {
 } from '../../../src/index.ts'
 import { limits } from '../../../src/base/limits.ts'
 import { openIdentity } from '../../../src/node/security/identity.ts'
+import { skein } from '../../support/cli/cli.test-kit.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { dialAsRawPeer } from '../../support/transport/raw-peer.ts'
 
@@ -133,6 +134,21 @@ test('[K23] an evicted node ends what follows its data, and answers no query on 
     out: expect.stringContaining('todo') as string,
   })
   await expect(node.joinToken.rotate()).rejects.toMatchObject({ code: 'evicted' })
+})
+
+test('`skein health` on an evicted node reports the eviction, and not the peers that it has lost', async () => {
+  await using folder = await temporaryDir()
+  const joinToken = newJoinToken()
+  await using host = await open({ dir: folder.path('a'), joinToken })
+  const options = { dir: folder.path('b'), joinToken, join: addressOf(host), listen: [], observer: {} }
+  await using before = await openNodeWithPlugins({ ...options, joinTimeoutMs: 60_000 })
+  await host.peers.evict(before.id, wait)
+  await until(() => expect(before.status().membership.state).toBe('evicted'))
+  await before.close()
+  const socketPath = folder.path('node.sock')
+  await using _server = await serveNode(await openNodeWithPlugins(options), { socketPath })
+  const { out } = await skein(['health', '--json'], { environment: { SKEIN_NODE: `unix:${socketPath}` } })
+  expect(JSON.parse(out)).toMatchObject({ problems: [{ summary: expect.stringContaining('was evicted') as string }] })
 })
 
 test('[K7] a member cannot say hello as another node', async () => {
