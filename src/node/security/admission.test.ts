@@ -2,8 +2,9 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { toHex, utf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
-import type { MemberKeysFrame, Rotation } from '../../wire/frame-types.ts'
+import type { MemberKeysFrame, Rotation, NodeId } from '../../wire/frame-types.ts'
 import { Admission } from './admission.ts'
 import { ephemeralIdentity } from './identity.ts'
 import { newJoinToken, parseJoinToken, type JoinToken } from './join-token.ts'
@@ -202,6 +203,35 @@ test('[K24] a rotation with a changed field, or by an evicted author, is ignored
   const members = [{ ...vouch(firstToken, keyOf(evicted)), isDiskless: false, isConfirmed: true }]
   b.receive(keyOf(evicted), { kind: 'member-keys', tokens: [firstToken.publicKey], rotations: [forged], members })
   expect([b.keys.tokens, b.keys.isMember(keyOf(evicted))]).toEqual([a.keys.tokens, false])
+})
+
+test('a member cannot announce more keys or rotations than its peers can pass on', () => {
+  const [a, hostile] = createFleet(2) as [Admission, Admission]
+  const [own] = hostile.keys.vouchersOf(keyOf(hostile))
+  const evicted = Array.from(
+    { length: wireLimits.retiredMembers },
+    (_, at) => at.toString(16).padStart(16, '0') as NodeId,
+  )
+  const tokens = Array.from({ length: wireLimits.rotations + 1 }, createToken)
+  const rotations = tokens.map(
+    (token) =>
+      hostile.keys.rotation({
+        token,
+        author: hostile.identity,
+        agent: 'x'.repeat(limits.agentBytes),
+        kept: [],
+        evicted,
+      }).rotations[0]!,
+  )
+  const keys = Array.from({ length: wireLimits.memberKeys / 2 }, (_, at) => at.toString(16).padStart(64, '0'))
+  const vouchers = tokens
+    .slice(0, 3)
+    .map((token) => [keyOf(a), ...keys].map((key) => ({ ...own!, ...vouch(token, key) })))
+  a.keys.merge({ rotations: rotations.slice(0, 3), members: [] })
+  a.keys.merge({ rotations: [], members: [{ ...own!, ...vouch(tokens[0]!, keyOf(hostile)) }, ...vouchers.flat()] })
+  a.keys.merge({ rotations, members: [] })
+  expect(encodePacket([a.keys.frame]).length).toBeLessThan(limits.packetBytes)
+  expect(Buffer.concat(exchange(hostile, a).sent).length).toBeLessThan(limits.admissionBytes)
 })
 
 test('the verdict of a peer is shown on one line', () => {

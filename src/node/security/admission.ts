@@ -20,12 +20,20 @@ import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import { compressedCode } from '../../wire/compression.ts'
 import type { MemberKey, MemberKeysFrame, PublicKey } from '../../wire/frame-types.ts'
 import { parseJoinToken, type JoinToken } from './join-token.ts'
-import { isValidVoucher, MemberKeys, nodeOfKey, vouch, type RotationRequest, type Statements } from './member-keys.ts'
+import {
+  fitInFrame,
+  isValidVoucher,
+  MemberKeys,
+  nodeOfKey,
+  vouch,
+  type RotationRequest,
+  type Statements,
+} from './member-keys.ts'
 import { replaceSecretFile } from './secret-file.ts'
 
 const fileName = 'member-keys'
 /** The keys in the second message, which must fit into `limits.admissionBytes`. The rest follows on the link. */
-const maxOfferedKeys = 400
+const maxOfferedKeys = 200
 const maxVerdictLength = 400
 
 const howToRejoin =
@@ -189,7 +197,7 @@ export class Admission implements LinkAdmission {
     const { publicKey } = this.configured
     if (!tokens.includes(publicKey) || !rotations.some(({ token }) => token === publicKey)) return false
     const voucher = members.find(({ key, token }) => key === peer && token === publicKey)
-    return voucher !== undefined && isValidVoucher(voucher)
+    return voucher !== undefined && isValidVoucher(voucher) && fitInFrame(rotations)
   }
 
   /** Replaces the join token. Throws `file_failed`, and changes nothing, if the rotation cannot be stored. */
@@ -197,7 +205,8 @@ export class Admission implements LinkAdmission {
     this.#wasConfiguredKnown ||= this.configuredState !== 'foreign'
     const keys = new MemberKeys(this.#keys.frame)
     const news = keys.merge(keys.rotation({ ...request, author: this.identity }))
-    if (news.rotations.length === 0) throw new SkeinError('too_large', 'there have been too many concurrent rotations')
+    if (news.rotations.length === 0)
+      throw new SkeinError('too_large', 'there have been too many recent rotations and evictions')
     this.#write(keys, request.token)
     this.#keys = keys
     this.#created = request.token

@@ -66,7 +66,11 @@ export class MemberKeys {
 
   /** Whether further vouchers are ignored. */
   get isFull(): boolean {
-    return this.#members.size * this.#tokens.size >= wireLimits.memberKeys
+    return this.#room <= 0
+  }
+
+  get #room(): number {
+    return wireLimits.memberKeys - [...this.#members.values()].reduce((sum, { length }) => sum + length, 0)
   }
 
   vouchersOf(key: PublicKey): MemberKey[] {
@@ -112,13 +116,14 @@ export class MemberKeys {
   merge({ rotations, members }: Statements): Statements {
     const accepted = this.#mergeRotations(rotations)
     const added: MemberKey[] = []
+    let room = this.#room
     for (const member of members) {
       if (!this.#tokens.has(member.token)) continue
       const before = this.#members.get(member.key)?.find(({ token }) => token === member.token)
       if (before !== undefined) {
         if (member.isConfirmed && !before.isConfirmed) added.push(this.#put({ ...before, isConfirmed: true }))
       } else if (!isValidVoucher(member)) break
-      else if (!this.isFull || this.#members.has(member.key)) added.push(this.#put(member))
+      else if (room-- > 0) added.push(this.#put(member))
     }
     return { rotations: accepted, members: added }
   }
@@ -150,7 +155,7 @@ export class MemberKeys {
     for (const rotation of unknown.toSorted((a, b) => a.generation - b.generation)) {
       const { token, generation, replaces, author } = rotation
       const isByMember = members.has(author.key) || trusted.get(author.token)?.has(nodeOfKey(author.key)) === false
-      if (!isByMember || this.#rotations.has(token) || !this.#hasRoomFor(generation)) continue
+      if (!isByMember || this.#rotations.has(token) || !this.#hasRoomFor(rotation)) continue
       // The author may also have signed rotations of another history, before its state was deleted.
       if (![token, ...replaces].some((other) => this.knows(other))) continue
       if (!isValidVoucher(author) || !isSignedBy(fromHex(author.key), rotationStatement(rotation), rotation.signature))
@@ -167,11 +172,12 @@ export class MemberKeys {
   }
 
   /** A rotation that is older than those that are kept must not return, because its token would seem to be current. */
-  #hasRoomFor(generation: number): boolean {
+  #hasRoomFor(rotation: Rotation): boolean {
     if (this.#rotations.size === 0) return true
+    const { generation } = rotation
     const newest = this.generation
     const isRecent = generation > newest - limits.missedRotations && generation <= newest + 1
-    return isRecent && this.#rotations.size < wireLimits.rotations
+    return isRecent && fitInFrame([...this.rotations, rotation])
   }
 
   /** A token is current unless a rotation has replaced it, or its author was evicted at the same time and knows it. */
@@ -210,6 +216,17 @@ export class MemberKeys {
     this.#members.set(member.key, [...others, member])
     return member
   }
+}
+
+/** The lists of all rotations together must leave room in the exchange that admits a peer. */
+const maxListedBytes = limits.admissionBytes / 4
+
+export function fitInFrame(rotations: readonly Rotation[]): boolean {
+  const listedBytes = rotations.reduce(
+    (sum, { replaces, evicted }) => sum + 32 * replaces.length + 8 * evicted.length,
+    0,
+  )
+  return rotations.length <= wireLimits.rotations && listedBytes <= maxListedBytes
 }
 
 export function nodeOfKey(key: PublicKey): NodeId {
