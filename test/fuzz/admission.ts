@@ -59,7 +59,9 @@ function record(): Recordings {
   rotate(evicted, tokenOf(0x15), ['host', 'evicted'], ['author'])
   rotate(stranger, tokenOf(0x16), ['host', 'stranger'])
   const peers = [member, author, nodeOf('newcomer', tokens.second), evicted, nodeOf('stale', tokens.first), stranger]
-  return { known, messages: peers.map((peer) => exchangeBetween(peer, openHost(known))[0].sent) }
+  // An attacker's verdict admits the host, so that the result depends on the host's verdict alone.
+  const messages = peers.map((peer) => exchangeBetween(peer, openHost(known))[0].sent.with(2, new Uint8Array(0)))
+  return { known, messages }
 }
 
 function openHost(known: MemberKeysFrame): Admission {
