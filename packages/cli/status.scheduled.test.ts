@@ -47,6 +47,7 @@ const quiet = {
   node: 'a',
   origin: 'a.1',
   state: 'open',
+  membership: { state: 'member' },
   waitingBytes: 0,
   spaces: [],
   peers: [],
