@@ -2,6 +2,8 @@
 import type { Series } from './scenario.ts'
 
 const panel = { width: 300, height: 240, left: 46, right: 14, top: 34, bottom: 38 }
+/** More panels than this are drawn in two rows. */
+const maxPanelsInOneRow = 5
 
 function ticks(min: number, max: number, logarithmic: boolean): number[] {
   if (logarithmic) {
@@ -15,7 +17,7 @@ function ticks(min: number, max: number, logarithmic: boolean): number[] {
   return Array.from({ length: 12 }, (_, at) => (first + at) * step).filter((tick) => tick <= max)
 }
 
-function panelOf({ name, x, logarithmic, points, goal = [] }: Series, offset: number): string {
+function panelOf({ name, x, logarithmic, points, goal = [] }: Series, column: number, row: number): string {
   const all = [...points, ...goal]
   const [minX, maxX] = [Math.min(...all.map(([at]) => at)), Math.max(...all.map(([at]) => at))]
   const maxY = Math.max(...all.map(([, value]) => value)) * 1.1
@@ -45,7 +47,7 @@ function panelOf({ name, x, logarithmic, points, goal = [] }: Series, offset: nu
       ? []
       : points.map(([at, value]) => `<circle cx="${placeX(at).toFixed(1)}" cy="${placeY(value).toFixed(1)}" r="3"/>`)
   return [
-    `<g transform="translate(${offset},0)">`,
+    `<g transform="translate(${column * panel.width},${row * panel.height})">`,
     `<text class="name" x="${panel.left}" y="18">${name}</text>`,
     ...marksX,
     ...marksY,
@@ -58,15 +60,18 @@ function panelOf({ name, x, logarithmic, points, goal = [] }: Series, offset: nu
 }
 
 export function svgOf(series: readonly Series[]): string {
-  const width = panel.width * series.length
+  const rows = series.length > maxPanelsInOneRow ? 2 : 1
+  const columns = Math.ceil(series.length / rows)
+  const [width, height] = [panel.width * columns, panel.height * rows]
+  const hasGoal = series.some(({ goal }) => goal !== undefined)
   const style =
     'text{font:11px sans-serif;fill:#444}.name{font-weight:bold;font-size:12px;fill:#222}.grid{stroke:#ddd}' +
     'polyline{fill:none;stroke:#2266aa;stroke-width:2}.goal{stroke:#bb4422;stroke-dasharray:5 4;stroke-width:1.5}circle{fill:#2266aa}'
   return [
-    `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${panel.height}" width="${width}" height="${panel.height}" role="img">`,
-    `<title>Measured (solid) and upper limit (dashed)</title>`,
+    `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" width="${width}" height="${height}" role="img">`,
+    `<title>${hasGoal ? 'Measured (solid) and upper limit (dashed)' : 'Measured'}</title>`,
     `<style>${style}</style><rect width="100%" height="100%" fill="#fff"/>`,
-    ...series.map((item, at) => panelOf(item, at * panel.width)),
+    ...series.map((item, at) => panelOf(item, at % columns, Math.floor(at / columns))),
     '</svg>\n',
   ].join('\n')
 }

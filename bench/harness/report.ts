@@ -49,6 +49,7 @@ export function number(value: number, unit: Unit): string {
     case 'copies':
     case 'rounds':
     case 'frames':
+    case 'handles':
     case 'steps':
       return `${Number.isInteger(value) ? value : value.toFixed(2)} ${unit}`
     case 'nodes':

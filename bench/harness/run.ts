@@ -22,6 +22,7 @@ import { queries } from '../engine/queries.ts'
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
+import { soak } from '../replication/soak.ts'
 import { spaces } from '../replication/spaces.ts'
 import { startup } from '../engine/startup.ts'
 import { sync } from '../replication/sync.ts'
@@ -37,6 +38,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [sync, 'decisions/catch-up.md, and the baseline'],
   [scale, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
   [spaces, 'the limit on spaces in docs/reference/limits.md, and decisions/many-spaces.md'],
+  [soak, 'the plot in docs/internals/benchmarks.md'],
   [tasks, 'decisions/tasks.md'],
   [effects, 'the comparison with job queues and workflow engines in docs/guide/compare.md'],
   [checkpoints, 'the cost of a step in docs/reference/frameworks.md'],

@@ -34,6 +34,7 @@ export type Unit =
   | 'nodes'
   | 'orders'
   | 'frames'
+  | 'handles'
   | 'hops'
   | 'commits'
   | 'requests'
