@@ -36,15 +36,20 @@ export const agentsHealth: HealthChecks = {
   inspect,
 }
 
-async function inspect(service: Service, caller: Caller, { spaces, isIsolated }: HealthScope): Promise<HealthFindings> {
+async function inspect(service: Service, caller: Caller, scope: HealthScope): Promise<HealthFindings> {
+  const { isIsolated } = scope
   const now = service.node.now()
-  const agents = (await Promise.all(spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))).flat()
+  const agents = (
+    await Promise.all(scope.spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))
+  ).flat()
   // Collect the agents that are down. If this node is isolated, leave out agents on hosts that it cannot reach, because
   // it cannot know whether they are running.
   const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
-  const unserved = (await Promise.all(spaces.map((space) => unservedCustomerProblems(service, caller, space)))).flat()
+  const unserved = (
+    await Promise.all(scope.spaces.map((space) => unservedCustomerProblems(service, caller, space)))
+  ).flat()
   const uncontrolled = await Promise.all(
-    spaces.map((space) => missingControllerProblems(service, caller, space, agents, isIsolated)),
+    scope.spaces.map((space) => missingControllerProblems(service, caller, space, agents, isIsolated)),
   )
   const reported = down.filter(({ cause }) => cause?.reason !== 'no_controller')
   const countTenants = (group: readonly Agent[]): number => new Set(group.map(({ status }) => status.tenant)).size
@@ -55,7 +60,7 @@ async function inspect(service: Service, caller: Caller, { spaces, isIsolated }:
       ...uncontrolled.flat(),
       ...downAgentProblems(reported),
       ...unserved,
-      ...(await Promise.all(spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
+      ...(await Promise.all(scope.spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
       ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
       ...refusedRuntimeProblems(agents),
     ],

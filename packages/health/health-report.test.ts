@@ -56,6 +56,18 @@ function agent(
 const broken = (reason: string, says: string): Fields => ({ is: 'no', reason, says, since: 5 })
 const kinds = ({ problems }: Health): readonly string[] => problems.map(({ kind }) => kind)
 
+test('a space that is deleted while the report scans it does not fail the report', async () => {
+  const { node, report } = await openService()
+  await node.space('job').register('k').set(1).durable
+  const entries = node.scans.entries.bind(node.scans)
+  vi.spyOn(node.scans, 'entries').mockImplementation((space, ...rest) => {
+    if (space.name === 'job') node.replica.deleteSpace('job')
+    return entries(space, ...rest)
+  })
+  expect(kinds(await report())).toEqual([])
+  expect(node.replica.find('job')).toBeUndefined()
+})
+
 test('a healthy fleet reports no problems', async () => {
   const { node, report } = await openService({ http: Date.now() + 30 * 24 * hourMs, backup: Date.now() + hourMs })
   agent(node, 'ada')

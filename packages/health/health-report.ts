@@ -2,7 +2,7 @@
  * Builds the health report: the fleet's current problems, most severe first. The console, the CLI, the metrics and the
  * alerts all use this list. Each root cause is reported once, at the severity of its worst effect.
  */
-import { asList, countText, durationText, listText, valueText } from '@skein/core/base'
+import { asList, countText, durationText, listText, SkeinError, valueText } from '@skein/core/base'
 import { idOfTask, taskPrefix } from '@skein/core/primitives'
 import { driftText } from './event-text.ts'
 import type { Conflict } from '@skein/core'
@@ -16,6 +16,7 @@ import {
   localNodeProblems,
   type Caller,
   type HealthChecks,
+  type HealthScope,
   type NodeProblem,
   type PeerView,
   type Plugin,
@@ -98,13 +99,26 @@ export function getHealthReport(service: Service, caller: Caller): Promise<Healt
   if (cached !== undefined) return cached
   const startMs = performance.now()
   const evict = (): void => void reports.delete(permissions)
-  const report = buildReport(service, caller).finally(() => {
+  const report = buildUndisturbedReport(service, caller).finally(() => {
     const tookMs = performance.now() - startMs
     if (tookMs < slowMs) evict()
     else setTimeout(evict, Math.min(cacheFactor * tookMs, maxCacheMs)).unref()
   })
   reports.set(permissions, report)
   return report
+}
+
+/** Starts over if a space is deleted while a check reads it. */
+async function buildUndisturbedReport(service: Service, caller: Caller): Promise<Health> {
+  for (;;) {
+    const { spaces } = service.node.replica
+    try {
+      return await buildReport(service, caller)
+    } catch (error) {
+      const isDisturbed = error instanceof SkeinError && error.code === 'space_deleted'
+      if (!isDisturbed || !spaces.some(({ deleted }) => deleted)) throw error
+    }
+  }
 }
 
 async function buildReport(service: Service, caller: Caller): Promise<Health> {
@@ -119,7 +133,13 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const redundancy = node.holders.redundancy()
   const fleet = fleetProblems(service, peers, redundancy)
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
-  const findings = await Promise.all(checks.map((check) => check.inspect(service, caller, { spaces, isIsolated })))
+  const scope: HealthScope = {
+    get spaces() {
+      return spaces.filter((name) => node.replica.find(name) !== undefined)
+    },
+    isIsolated,
+  }
+  const findings = await Promise.all(checks.map((check) => check.inspect(service, caller, scope)))
   const isExplained: IsExplained = (symptom) => findings.some((finding) => finding.explains?.(symptom) === true)
   const waiting = await new ConflictService(service).awaitingPerson(caller, spaces)
   const conflictsBySeverity = node.conflicts.counts.bySeverity(
@@ -443,9 +463,11 @@ async function screensFor(
 ): Promise<readonly string[]> {
   const visible = new Set(spaces)
   const has = async (...prefixes: readonly string[]): Promise<boolean> => {
-    for (const space of node.replica.spaces.filter(({ name }) => visible.has(name)))
+    for (const space of node.replica.spaces) {
+      if (space.deleted || !visible.has(space.name)) continue
       for (const prefix of prefixes.filter((candidate) => hasPermission(caller, 'read', space.name, candidate, true)))
         for await (const _first of node.scans.entries(space, prefix, '', () => true)) return true
+    }
     return false
   }
   const { first, next } = auditHead(node.store)

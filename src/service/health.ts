@@ -110,7 +110,7 @@ export interface HealthChecks {
 }
 
 export interface HealthScope {
-  /** The spaces that the report covers. */
+  /** The spaces that the report covers. Read it anew after a wait: opening a space that was deleted would create it. */
   readonly spaces: readonly string[]
   /** Whether this node has peers, and reaches none of them. */
   readonly isIsolated: boolean
