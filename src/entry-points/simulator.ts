@@ -24,6 +24,7 @@ export {
 } from '../node/machine/input-output.ts'
 export { Machine } from '../node/machine/machine.ts'
 export type { AppliedDelta, Committed, ContentChange, Replica } from '../replica/replica.ts'
+export { rangeOfScan } from '../node/machine/input-output.ts'
 export { entryKeyOf, metaKey, spaceRange, table, tableRange, tablesOfSpace, tablesToOpen } from '../replica/row-keys.ts'
 export type { Space } from '../replica/space.ts'
 export { decodePacket } from '../wire/codec.ts'

@@ -23,6 +23,11 @@ export class Expiries {
   nextMs: number = Infinity
   /** Wall time of the earliest expiry written since the rows were last read. */
   newestMs: number = Infinity
+  /**
+   * No row expires before this time. Scans start here, because the store steps over every removed row in their range
+   * until it has been compacted.
+   */
+  floorMs = 0
   readonly #space: number
   #changes: { readonly key: string; readonly name: string; readonly sibling: Sibling; readonly isRemoved: boolean }[] =
     []
@@ -31,10 +36,16 @@ export class Expiries {
     this.#space = space
   }
 
+  /** The key at which a scan starts. */
+  get firstKey(): Uint8Array {
+    return keys.start(table.expiry).short(this.#space).ordered(this.floorMs).bytes.slice()
+  }
+
   /** Adds an expiring sibling to the index. Returns whether it expires before all others in the space. */
   add(key: string, name: string, sibling: Sibling): boolean {
     this.#changes.push({ key, name, sibling, isRemoved: false })
     this.newestMs = Math.min(this.newestMs, sibling.expires)
+    this.floorMs = Math.min(this.floorMs, sibling.expires)
     const isNext = sibling.expires < this.nextMs
     if (isNext) this.nextMs = sibling.expires
     return isNext

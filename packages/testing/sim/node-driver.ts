@@ -13,6 +13,7 @@ import {
   entryKeyOf,
   metaKey,
   prng,
+  rangeOfScan,
   spaceRange,
   table,
   tableRange,
@@ -455,7 +456,7 @@ export class Host implements NetworkHost {
       case 'deleted':
         return context.changed(this, run, output)
       case 'scan': {
-        const rows = this.#guarded(() => this.disk.list(spaceRange(table[output.rows], output.space)))
+        const rows = this.#guarded(() => this.disk.list(rangeOfScan(output)))
         if (rows !== undefined)
           this.#scans.set(output.scan, { rows, snapshot: this.disk.snapshot(), at: 0, isReading: false })
         return

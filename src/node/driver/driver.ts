@@ -1,8 +1,7 @@
 /** The driver: feeds every event to the state machine and executes its outputs in order. It makes no decisions. */
-import type { Input, Output, MachineEvent } from '../machine/input-output.ts'
+import { rangeOfScan, type Input, type Output, type MachineEvent } from '../machine/input-output.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Row } from '../../base/row-interfaces.ts'
-import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import {
   nodeIdOf,
@@ -306,10 +305,11 @@ export class Driver {
     if (error.code === 'name_taken') this.#node.halt(error)
   }
 
-  #startScan({ scan, space, rows }: Output & { readonly kind: 'scan' }): void {
+  #startScan(output: Output & { readonly kind: 'scan' }): void {
+    const { scan } = output
     try {
       const snapshot = this.#node.store.snapshot()
-      const pages = snapshot.range(spaceRange(table[rows], space))[Symbol.asyncIterator]()
+      const pages = snapshot.range(rangeOfScan(output))[Symbol.asyncIterator]()
       this.#scans.set(scan, { snapshot, pages, next: pages.next() })
       this.#scans.get(scan)?.next.catch(() => undefined)
     } catch (error) {

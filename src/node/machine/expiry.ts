@@ -30,7 +30,13 @@ interface ExpiryHost {
 }
 
 type ExpiryOutput =
-  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'expiry' }
+  | {
+      readonly kind: 'scan'
+      readonly scan: number
+      readonly space: number
+      readonly rows: 'expiry'
+      readonly from: Uint8Array
+    }
   | { readonly kind: 'more' | 'end-scan'; readonly scan: number }
 
 interface ExpiryScan {
@@ -40,6 +46,8 @@ interface ExpiryScan {
    */
   readonly batch: number
   isScanning: boolean
+  /** The expiry time of the first row that the scan has found. */
+  firstMs?: number
   nextMs: number
 }
 
@@ -79,7 +87,7 @@ export class Expiry {
     if (scan === undefined || scan.isScanning || replica.storedBatch < scan.batch) return none
     scan.isScanning = true
     return [
-      { kind: 'scan', scan: expiryScan, space: scan.space.number, rows: 'expiry' },
+      { kind: 'scan', scan: expiryScan, space: scan.space.number, rows: 'expiry', from: scan.space.expiries.firstKey },
       { kind: 'more', scan: expiryScan },
     ]
   }
@@ -116,8 +124,9 @@ export class Expiry {
     return this.#end(this.#scan, nowMs)
   }
 
-  #end({ space, nextMs }: ExpiryScan, nowMs: number): readonly ExpiryOutput[] {
+  #end({ space, nextMs, firstMs }: ExpiryScan, nowMs: number): readonly ExpiryOutput[] {
     space.expiries.nextMs = Math.min(nextMs, space.expiries.newestMs)
+    if (firstMs !== undefined) space.expiries.floorMs = Math.min(firstMs, space.expiries.newestMs)
     this.#scan = undefined
     this.#lastScanMs = this.#host.replica.wall.now(nowMs)
     return [{ kind: 'end-scan', scan: expiryScan }]
@@ -137,6 +146,7 @@ export class Expiry {
     let isOver = false
     for (const [key] of rows) {
       const { atMs, expiring } = decodeExpiryKey(key)
+      scan.firstMs ??= atMs
       isOver = atMs > correctedMs
       const turnMs = isOver ? atMs : atMs + graceMs * this.#rank(expiring.dot, replicas)
       if (turnMs <= correctedMs) due.push(expiring)

@@ -2,10 +2,11 @@
 import type { Prng } from '../../base/prng.ts'
 import type { Space } from '../../replica/space.ts'
 import type { AntiEntropyReport, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/outputs-and-limits.ts'
-import type { Row, RowReader } from '../../base/row-interfaces.ts'
+import type { Row, RowRange, RowReader } from '../../base/row-interfaces.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { PresenceInput, PresenceOutput } from '../../gossip/presence.ts'
+import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { Blocker } from '../../replica/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
 import type {
@@ -188,9 +189,15 @@ export type Output =
   | { readonly kind: 'persist' }
   /**
    * Take a snapshot of the store now, to scan one table (`rows`) of one space. `space` is the space's numeric id on
-   * this node. The rows are delivered as `page` inputs.
+   * this node. The rows are delivered as `page` inputs, starting at the key `from` if it is given.
    */
-  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'expiry' }
+  | {
+      readonly kind: 'scan'
+      readonly scan: number
+      readonly space: number
+      readonly rows: 'entry' | 'expiry'
+      readonly from?: Uint8Array
+    }
   | { readonly kind: 'more'; readonly scan: number }
   | { readonly kind: 'end-scan'; readonly scan: number }
   /** A peer sent keys of members. The machine leaves them to the driver, which can verify signatures. */
@@ -241,3 +248,9 @@ export type MachineEvent =
 
 /** Pings with this sequence number or a higher one come from the `ping` input. SWIM numbers its own pings from 1. */
 export const firstRollCallSeq: number = 2 ** 31
+
+/** Returns the keys that a `scan` output covers. */
+export function rangeOfScan({ rows, space, from }: Output & { readonly kind: 'scan' }): RowRange {
+  const { gte, lt } = spaceRange(table[rows], space)
+  return { gte: from ?? gte, lt }
+}

@@ -1,4 +1,7 @@
 import { expect, test, vi } from 'vitest'
+import { compareBytes } from '../../base/encoding/bytes.ts'
+import { KeyWriter, table } from '../../replica/row-keys.ts'
+import { rangeOfScan } from './input-output.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import { nodeOf, originId, type OriginId } from '../../crdt/version-vector.ts'
@@ -783,6 +786,32 @@ test('an expiry scan that deletes a value is ended, so that the driver releases 
   const count = (kind: string): number => cluster.outputs.filter(({ output }) => output.kind === kind).length
   expect(valueAt(cluster, 0, 'k')).toBeUndefined()
   expect(count('end-scan')).toBe(count('scan'))
+})
+
+test('an expiry scan skips the rows that earlier scans have removed, but not a value that expires sooner', () => {
+  const cluster = new TestCluster()
+  const { replica } = cluster.add()
+  const beat = (key: string, ttlMs: number): void => {
+    write(cluster, 0, key, register, 'set', { value: 1 }, { ttlMs })
+    cluster.feed(0, { kind: 'local' })
+    cluster.advanceMs(1_000)
+  }
+  const startMs = cluster.nowMs
+  beat('lasting', 60_000)
+  for (let at = 0; at < 20; at++) beat(`beat/${at}`, 500)
+  const { expiries, number } = replica.open('s')
+  const scans = cluster.outputs.flatMap(({ output }) => (output.kind === 'scan' ? [rangeOfScan(output)] : []))
+  const keyAt = (atMs: number) => new KeyWriter().start(table.expiry).short(number).ordered(atMs).bytes
+  expect(compareBytes(scans.at(-1)?.gte as Uint8Array, keyAt(startMs + 18_000))).toBeGreaterThan(0)
+  // A scan whose first row was the lasting value would leave this floor.
+  expiries.floorMs = startMs + 60_000
+  beat('early', 500)
+  cluster.advanceMs(60_000)
+  expect(['lasting', 'beat/19', 'early'].map((key) => valueAt(cluster, 0, key))).toEqual([
+    undefined,
+    undefined,
+    undefined,
+  ])
 })
 
 test('a protocol gets the messages of its channel; an unknown channel is ignored, and an invalid body is a fault', () => {

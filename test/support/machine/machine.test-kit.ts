@@ -3,12 +3,11 @@ import { prng } from '../../../src/base/prng.ts'
 import type { RowRange } from '../../../src/base/row-interfaces.ts'
 import type { CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 import { register } from '../../../src/crdt/types/register.ts'
-import { spaceRange, table } from '../../../src/replica/row-keys.ts'
 import { MapRows } from '../replica/rows.test-kit.ts'
 import { decodePacket, encodePacket } from '../../../src/wire/codec.ts'
 import type { Frame } from '../../../src/wire/frame-types.ts'
 import { Machine } from '../../../src/node/machine/machine.ts'
-import type { Input, MachineConfig, Output } from '../../../src/node/machine/input-output.ts'
+import { rangeOfScan, type Input, type MachineConfig, type Output } from '../../../src/node/machine/input-output.ts'
 import { BudgetRights } from '../../../src/budgets/escrow-transfer-scheduler.ts'
 import { ConflictProtocol } from '../../../src/conflicts/protocol.ts'
 
@@ -219,7 +218,7 @@ export class TestCluster {
         }
         case 'scan': {
           const rows = (this.#rows[at] as MapRows).clone()
-          this.#scans.set(`${at}/${output.scan}`, { rows, range: spaceRange(table[output.rows], output.space) })
+          this.#scans.set(`${at}/${output.scan}`, { rows, range: rangeOfScan(output) })
           break
         }
         case 'more': {
