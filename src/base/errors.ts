@@ -34,7 +34,7 @@ const everyApplication = {
   evicted: {
     meaning: 'This node has been evicted from its fleet, and has stopped serving. The message says by whom.',
     action:
-      'Use another node; clients with several do so automatically. To readmit this one, start it with the current join token. `local` reads its stale state.',
+      'Use another node; clients with several do so automatically. To readmit this one, start it with the current join token. On its host, `local` reads its stale state.',
   },
   replica_behind: {
     meaning:
