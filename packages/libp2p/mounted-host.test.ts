@@ -13,7 +13,7 @@ import { openNode, type OpenOptions } from '../../src/open/open.ts'
 import { Admission } from '../../src/node/security/admission.ts'
 import { newJoinToken, parseJoinToken } from '../../src/node/security/join-token.ts'
 import { ephemeralIdentity } from '../../src/node/security/identity.ts'
-import type { TransportEvent } from '../../src/transport/transport-interface.ts'
+import type { AdmissionExchange, TransportEvent } from '../../src/transport/transport-interface.ts'
 import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
 import { stockNode } from '../../test/support/libp2p/libp2p.test-kit.ts'
 import { codeOf, dial, End, until } from '../../test/support/transport/transport.suite.ts'
@@ -170,7 +170,7 @@ test('[K41] a stock peer without the join token can dial a member, and gets no d
   const admission = {
     identity,
     isMember: () => true,
-    *exchange() {
+    *exchange(): AdmissionExchange {
       const empty = encodePacket([{ kind: 'member-keys', tokens: [], rotations: [], members: [] }])
       for (const message of [empty, empty, new Uint8Array(0)]) received.push(yield message)
       return undefined

@@ -101,7 +101,10 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     })
     // Kubernetes would not update a mount with a `subPath` when the certificate is renewed.
     expect(volumeMounts).toContainEqual({ name: 'tls', mountPath: '/etc/skein/tls', readOnly: true })
-    expect(volumes).toContainEqual({ name: 'tls', secret: expect.objectContaining({ secretName: 'certificate' }) })
+    expect(volumes).toContainEqual({
+      name: 'tls',
+      secret: expect.objectContaining({ secretName: 'certificate' }) as object,
+    })
     for (const probe of [startupProbe, livenessProbe, readinessProbe]) expect(probe?.httpGet.scheme).toBe('HTTPS')
   })
 

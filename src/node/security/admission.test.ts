@@ -1,5 +1,6 @@
-import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { fc } from '../../../test/support/fast-check.ts'
+import { sized } from '../../../test/support/random-runs.ts'
 import { toHex, utf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -92,9 +93,12 @@ test('[K16] the old token admits neither the evicted node nor a new identity, an
   expect([link(a, evicted), link(a, newcomer)]).toEqual([false, false])
   expect(evicted.exclusion).toEqual({
     isEvicted: true,
-    reason: expect.stringContaining('evicted from its fleet by ann'),
+    reason: expect.stringContaining('evicted from its fleet by ann') as string,
   })
-  expect(newcomer.exclusion).toEqual({ isEvicted: false, reason: expect.stringContaining('has been replaced') })
+  expect(newcomer.exclusion).toEqual({
+    isEvicted: false,
+    reason: expect.stringContaining('has been replaced') as string,
+  })
   rotate(a)
   expect([link(a, evicted), link(a, newcomer), link(a, createNode(token))]).toEqual([false, false, false])
 })
@@ -268,7 +272,7 @@ test('[K17] [K18] after any rotations, evictions and meetings, exactly the nodes
         expect(node.exclusion?.isEvicted).toBe(true)
       }
     }),
-    { numRuns: Number(process.env['RUNS'] ?? 25) },
+    { numRuns: sized(15, 1_000) },
   )
 })
 

@@ -13,11 +13,9 @@ export async function createAuthority(work: string): Promise<void> {
 
 /** Creates or renews the Secret, with a new private key. Returns the serial number of its certificate. */
 export async function issueCertificate(work: string, secret: string, dnsNames: readonly string[]): Promise<string> {
-  await newCertificate(work, 'tls', [
-    ...['-CA', join(work, 'ca.crt'), '-CAkey', join(work, 'ca.key')],
-    ...['-addext', 'basicConstraints=CA:FALSE'],
-    ...['-addext', `subjectAltName=${dnsNames.map((name) => `DNS:${name}`).join()}`],
-  ])
+  const issuer = ['-CA', join(work, 'ca.crt'), '-CAkey', join(work, 'ca.key')]
+  const names = `subjectAltName=${dnsNames.map((name) => `DNS:${name}`).join()}`
+  await newCertificate(work, 'tls', [...issuer, '-addext', 'basicConstraints=CA:FALSE', '-addext', names])
   const files = ['tls.crt', 'tls.key', 'ca.crt'].map((file) => `--from-file=${join(work, file)}`)
   const options = ['--type=kubernetes.io/tls', '--dry-run=client', '--output=json']
   const manifest = await run('kubectl', ['create', 'secret', 'generic', secret, ...files, ...options])

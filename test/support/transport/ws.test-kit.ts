@@ -76,7 +76,7 @@ export async function openTlsProxy(
     ] as const) {
       sockets.add(socket)
       socket.on('error', () => undefined)
-      socket.on('close', (hadError) => hadError && other.destroy())
+      socket.on('close', (hadError: boolean) => hadError && other.destroy())
     }
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
