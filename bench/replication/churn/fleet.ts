@@ -7,6 +7,7 @@ import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import type { SkeinClient } from '@skein/client'
 import { connect } from '@skein/client/node'
+import { newJoinToken } from '../../../src/index.ts'
 import type { Job, JobReport } from './job.ts'
 
 const program = fileURLToPath(new URL('../../../bin/skein.js', import.meta.url))
@@ -19,6 +20,7 @@ export interface ChurnHost {
 
 export class ChurnFleet implements AsyncDisposable {
   readonly hosts: ChurnHost[] = []
+  readonly joinToken: string = newJoinToken()
   readonly #dir: string
   readonly #children: ChildProcess[] = []
   readonly #workers: ChildProcess[] = []
@@ -30,7 +32,7 @@ export class ChurnFleet implements AsyncDisposable {
 
   #skein(args: readonly string[]): ChildProcess {
     const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))
-    const env = Object.fromEntries(inherited)
+    const env = { ...Object.fromEntries(inherited), SKEIN_JOIN_TOKEN: this.joinToken }
     const child = spawn(process.execPath, [program, ...args], {
       cwd: this.#dir,
       env,

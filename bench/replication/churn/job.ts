@@ -13,6 +13,7 @@ export const jobSteps = ['joined', 'asked for rights', 'spent', 'wrote', 'confir
 export interface Job {
   readonly number: number
   readonly join: readonly string[]
+  readonly joinToken: string
   readonly killedAfter?: (typeof jobSteps)[number]
   /** Whether the job has a process of its own, which SIGKILL ends. Otherwise a killed job is halted in its worker. */
   readonly hasOwnProcess: boolean
@@ -33,7 +34,7 @@ export interface JobReport {
 /** This timeout only ends a hang. */
 const timeoutMs = 60_000
 
-async function runJob({ number, join, killedAfter, hasOwnProcess }: Job): Promise<JobReport> {
+async function runJob({ number, join, joinToken, killedAfter, hasOwnProcess }: Job): Promise<JobReport> {
   const report: JobReport = {
     number,
     joinBytes: 0,
@@ -47,7 +48,14 @@ async function runJob({ number, join, killedAfter, hasOwnProcess }: Job): Promis
     const applied = ({ own, body }: { readonly own: boolean; readonly body: Uint8Array }): void => {
       if (own) report.firstWriteBytes ||= body.length
     }
-    node = await openNode({ memory: true, join, listen: [], joinTimeoutMs: timeoutMs, observer: { applied } })
+    node = await openNode({
+      memory: true,
+      join,
+      joinToken,
+      listen: [],
+      joinTimeoutMs: timeoutMs,
+      observer: { applied },
+    })
     report.joinBytes = node.driver.traffic.sentBytes + node.driver.traffic.receivedBytes
     if (killedAfter !== 'joined') await work(node.space(spaceName), report, killedAfter)
   } catch (error) {

@@ -25,7 +25,7 @@ const recoveryMs = 120_000
 
 const help = `npm run bench -- churn [--jobs N] [--sigkill PERCENT]
 
-Starts ${hostCount} hosts with \`skein up\`, and runs diskless jobs against them over sockets, ${concurrency} at a time. Each job joins,
+Starts ${hostCount} hosts with \`skein up\`, and runs diskless jobs against them over TLS, ${concurrency} at a time. Each job joins,
 asks for budget rights, spends 1, writes a result, and waits for a peer to confirm it. One job in ${killedOneIn} is killed,
 after each of these steps in turn. A client checks each result on every host and then deletes it, so the data keeps its size.
 
@@ -112,7 +112,14 @@ class Churn {
     const hasOwnProcess = isKilled && (round * this.#sigkillPercent) % 100 < this.#sigkillPercent
     if (hasOwnProcess) this.sigkills++
     const join = this.#fleet.hosts.map(({ address }) => address)
-    const report = await this.#fleet.run({ number, join, hasOwnProcess, ...(killedAfter && { killedAfter }) })
+    const { joinToken } = this.#fleet
+    const report = await this.#fleet.run({
+      number,
+      join,
+      joinToken,
+      hasOwnProcess,
+      ...(killedAfter && { killedAfter }),
+    })
     this.#reports.push(report)
     this.#uncollected.push(report)
     if (this.#reports.length % progressEvery === 0) {
