@@ -9,12 +9,13 @@ import { putInto } from '../harness/report.ts'
 import { compare, compared, ratioOf, verdictOf } from './compare.ts'
 import { markdown } from './docs.ts'
 import { asRounds, joined } from './files.ts'
+import { details, floodIds, floodSetting, lagIds, plot, rates, settingAt, summary } from './headline-report.ts'
 import { Histogram, percentilesMs } from '../../packages/cli/bench/histogram.ts'
 import { page } from './page.ts'
 import { plots } from './plots.ts'
-import { numbersIn, readPublished, regressions, rowsOf, tableOf } from './published.ts'
+import { readPublished, tableOf } from './published.ts'
 import { ahead, judged, ownFailures, repeatability, valueOf } from './results.ts'
-import type { Judged, Results, SystemFacts } from './results.ts'
+import type { Results, SystemFacts } from './results.ts'
 import { convergence } from './run.ts'
 import type { Figures, Sample } from './sample.ts'
 import { scenarios } from './scenarios.ts'
@@ -215,14 +216,14 @@ test('a report can be made from files, and only complete runs go into the docs',
   warned.mockRestore()
 })
 
-/** Reports a run from a file, and returns the exit code, the terminal output and the page. */
-async function reportOf(run: Results, ...options: string[]): Promise<{ code: number; printed: string; html: string }> {
+/** Reports a run from a file, and returns the terminal output and the page. */
+async function reportOf(run: Results): Promise<{ printed: string; html: string }> {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-report-'))
   const [file, html] = [join(folder.path, 'run.json'), join(folder.path, 'run.html')]
   await writeFile(file, JSON.stringify(run))
   using output = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
-  const code = await convergence([file, '--html', html, ...options])
-  return { code, printed: output.mock.calls.join(''), html: await readFile(html, 'utf8') }
+  await convergence([file, '--html', html])
+  return { printed: output.mock.calls.join(''), html: await readFile(html, 'utf8') }
 }
 
 test('the terminal and the page show the same percentiles, those of all rounds together', async () => {
@@ -236,53 +237,44 @@ test('the terminal and the page show the same percentiles, those of all rounds t
   expect(html).toContain('2 rounds">69<')
 })
 
-test('--check passes a missed goal that is no worse than published, and fails on a regression', async () => {
-  const [, , ratio = ''] =
-    rowsOf(readPublished()).find(([, name]) => name === 'skein os / the raw WebSocket mesh: median lag') ?? []
-  const [published = NaN] = numbersIn(ratio)
-  // The goal is 1.5 times the floor.
-  const missed = Math.max(published, 1.51)
-  const run = (p50: number): Results =>
-    results([...samples('skein os', [{ p50, p99: 9 }]), ...samples('raw ws', [{ p50: 1, p99: 9 }])])
-  expect(await reportOf(run(missed), '--check')).toMatchObject({
-    code: 0,
-    printed: expect.stringContaining('Missed goals') as string,
-  })
-  expect(await reportOf(run(60), '--check')).toMatchObject({
-    code: 1,
-    printed: expect.stringContaining('60.00 x, published') as string,
-  })
-  expect(await reportOf({ ...run(60), quick: true }, '--check')).toMatchObject({ code: 0 })
-})
-
-test('the published figures pass --check, unless they are made worse', () => {
-  const published = readPublished()
-  const goals = rowsOf(published).flatMap(([where = '', name = '', measured = '', , goal = '']): Judged[] => {
-    if (!/^at (?:most|least) /.test(goal)) return []
-    const [median = NaN, bound = NaN] = numbersIn(`${measured} ${goal}`)
-    return [
-      {
-        scenario: where.slice(0, 1),
-        setting: where.slice(3),
-        name,
-        unit: 'x',
-        value: { median, low: median, high: median, rounds: 1 },
-        goal: goal.startsWith('at most') ? { atMost: bound } : { atLeast: bound },
-        isRatio: /^skein [a-z ]+ \/ /.test(name),
-      },
-    ]
-  })
-  expect(goals.length).toBeGreaterThan(20)
-  expect(regressions(goals, published, false)).toEqual([])
-  const worse = goals.map((figure) => {
-    const median = figure.goal?.atMost === undefined ? figure.value.median / 10 : 10 * figure.value.median + 1
-    return { ...figure, value: { ...figure.value, median } }
-  })
-  expect(regressions(worse, published, false)).toHaveLength(goals.length)
-})
-
 test('the plots show the published figures; `npm run bench -- convergence --plot` redraws them', async () => {
   for (const { file, draw } of plots) expect(await readFile(file, 'utf8'), file.href).toBe(draw(readPublished()))
+})
+
+/** A headline whose default setup takes `ownMs` and 9 ms in its two rounds, and whose other systems take 3 ms. */
+function headlineRun(ownMs: number): Results {
+  const lags = rates.flatMap((rate) =>
+    lagIds.flatMap((id) => {
+      const rounds = id === 'skein client disk' ? [ownMs, 9] : [3, 3]
+      return samples(
+        id,
+        rounds.map((p50) => ({ p50, p99: 10 * p50, max: 99, cpuPerWrite: 1 })),
+        settingAt(rate),
+      )
+    }),
+  )
+  const floods = floodIds.flatMap((id) => samples(id, [{ rate: 100 }], floodSetting))
+  const all = results([...lags, ...floods].map((sample) => ({ ...sample, scenario: 'headline' })))
+  const machine = { ...all.machine, versions: { skein: '7.0.0' } }
+  return { ...all, machine, systems: [...lagIds, ...floodIds].map((id) => facts(id, 'server')) }
+}
+
+test('the headline has the same ratios in the summary and the details, with their spread and verdict', () => {
+  for (const text of [summary, details]) {
+    expect(text(headlineRun(3))).toMatch(
+      /default \/ JetStream R3 \| 500 writes\/s \| 2.00 x \(1.00 x to 3.00 x\).*2.00 x: met/,
+    )
+    expect(text(headlineRun(9))).toMatch(/default \/ JetStream R3 \| 500 writes\/s \| 3.00 x .*missed/)
+  }
+  expect(summary(headlineRun(3))).toContain('| Skein, default | synced on one node | 6 / 60 | 6 / 60 | 6 / 60 |')
+})
+
+test('every published form of the headline names its version and date, and admits to a quick run', () => {
+  for (const text of [plot, summary, details]) {
+    expect(text(headlineRun(3))).toMatch(/Skein 7.0.0 on 2026-01-02.*2 alternating rounds/)
+    expect(text(headlineRun(3))).not.toMatch(/NaN|undefined/)
+    expect(text({ ...headlineRun(3), quick: true })).toContain('not to be quoted')
+  }
 })
 
 test('a plot reads the figures that the docs show, and takes no figure from the text of a failure', () => {
@@ -446,4 +438,12 @@ test('an exact figure that changed, is new or is missing is a difference', () =>
     'c: 3 in the baseline, not measured any more',
     'd: 4, not in the baseline',
   ])
+})
+
+test('a count of the write path may move by 3 % in either direction, and a rare event by 1 in 20', () => {
+  const moved = (before: number, after: number): boolean =>
+    differences({ 'write path, x': before }, { 'write path, x': after }).length > 0
+  expect([moved(1000, 1029), moved(1000, 971), moved(0.04, 0.08)]).toEqual([false, false, false])
+  expect([moved(1000, 1031), moved(1000, 969), moved(0.04, 0.1)]).toEqual([true, true, true])
+  expect(differences({ bytes: 1000 }, { bytes: 1001 })).toHaveLength(1)
 })

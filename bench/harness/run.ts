@@ -11,6 +11,7 @@ import { compare } from '../convergence/compare.ts'
 import { convergence } from '../convergence/run.ts'
 import { editors } from '../editors/suite.ts'
 import { effects } from '../tasks/effects/suite.ts'
+import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
 import { merge } from '../engine/conflict-detection.ts'
@@ -21,6 +22,7 @@ import { queries } from '../engine/queries.ts'
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
+import { soak } from '../replication/soak.ts'
 import { spaces } from '../replication/spaces.ts'
 import { startup } from '../engine/startup.ts'
 import { sync } from '../replication/sync.ts'
@@ -36,6 +38,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [sync, 'decisions/catch-up.md, and the baseline'],
   [scale, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
   [spaces, 'the limit on spaces in docs/reference/limits.md, and decisions/many-spaces.md'],
+  [soak, 'the plot in docs/internals/benchmarks.md'],
   [tasks, 'decisions/tasks.md'],
   [effects, 'the comparison with job queues and workflow engines in docs/guide/compare.md'],
   [checkpoints, 'the cost of a step in docs/reference/frameworks.md'],
@@ -51,9 +54,14 @@ interface Command {
 
 /** The benchmarks that have options of their own. */
 const commands: Readonly<Record<string, Command>> = {
+  headline: {
+    description: 'lag against write rate of the default setup, beside replicated Redis and JetStream',
+    supports: 'the plot in the README, and the summary in docs/internals/benchmarks.md',
+    run: headline,
+  },
   convergence: {
     description: 'fleets of processes, compared with other systems',
-    supports: 'the plot in the README, docs/guide/compare.md, decisions/hop.md and decisions/client.md',
+    supports: 'docs/guide/compare.md, decisions/hop.md and decisions/client.md',
     run: convergence,
   },
   compare: {
@@ -67,7 +75,7 @@ const commands: Readonly<Record<string, Command>> = {
     run: accuracy,
   },
   baseline: {
-    description: 'compares bytes, round trips, copies and hops with the committed figures',
+    description: 'compares bytes, round trips, copies, hops and the work of a write with the committed figures',
     supports: 'the check in CI',
     run: baseline,
   },

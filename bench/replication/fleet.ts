@@ -47,7 +47,6 @@ function optionsOf(seed: number, nodes: number): SimOptions {
     rules: false,
     extendedRules: false,
     notifies: false,
-    pipelines: false,
     presence: false,
     diskless: [],
   }
@@ -267,7 +266,7 @@ export class Fleet implements HostContext {
 
   diskLost(): void {}
 
-  stored(): void {}
+  committed(): void {}
 }
 
 export function machineOf(host: Host): Machine {

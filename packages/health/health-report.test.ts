@@ -56,6 +56,18 @@ function agent(
 const broken = (reason: string, says: string): Fields => ({ is: 'no', reason, says, since: 5 })
 const kinds = ({ problems }: Health): readonly string[] => problems.map(({ kind }) => kind)
 
+test('a space that is deleted while the report scans it does not fail the report', async () => {
+  const { node, report } = await openService()
+  await node.space('job').register('k').set(1).durable
+  const entries = node.scans.entries.bind(node.scans)
+  vi.spyOn(node.scans, 'entries').mockImplementation((space, ...rest) => {
+    if (space.name === 'job') node.replica.deleteSpace('job')
+    return entries(space, ...rest)
+  })
+  expect(kinds(await report())).toEqual([])
+  expect(node.replica.find('job')).toBeUndefined()
+})
+
 test('a healthy fleet reports no problems', async () => {
   const { node, report } = await openService({ http: Date.now() + 30 * 24 * hourMs, backup: Date.now() + hourMs })
   agent(node, 'ada')
@@ -153,7 +165,7 @@ test('a failing rollout reports when it will be rolled back, and a stopped rollo
 })
 
 test('problems are ordered by severity, not by time', async () => {
-  const { node, report } = await openService({ peers: Date.now() + hourMs, backup: Date.now() - hourMs })
+  const { node, report } = await openService({ http: Date.now() + hourMs, backup: Date.now() - hourMs })
   node.journal.set(['drift', 'shop', 'machine'], [2, 'missing', Date.now() - 2 * hourMs])
   node.journal.set(['drift', 'shop', 'dns'], [2, 'missing', Date.now()])
   node.journal.set(['budget', 'shop', 'refunds'], -Date.now())

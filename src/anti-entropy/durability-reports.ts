@@ -18,8 +18,8 @@ export class DurabilityReports {
   }
 
   /**
-   * Whether a peer is waiting for confirmation that a delta is durable, and this node has applied that delta but not
-   * yet synced it to disk.
+   * Whether a peer is waiting for confirmation that a delta is durable, and this node has applied that delta but
+   * no checkpoint has stored it.
    */
   get isReportPending(): boolean {
     for (const { awaited } of this.#awaiting) {
@@ -61,6 +61,8 @@ export class DurabilityReports {
   onRequest(peer: SyncPeer, space: Space, { vector }: StoredRequest): void {
     const { id } = space
     if (vector.length === 0) {
+      const frame = { kind: 'unstored', space: id, vector: unstoredDots(space) } as const
+      this.#context.outputs.push({ kind: 'send', to: peer.node, frame })
       this.#sendStored(peer, space, space.logs.keys(), true)
       return
     }
@@ -83,11 +85,11 @@ export class DurabilityReports {
     const space = this.#find(id)
     const durable: OriginId[] = []
     for (const [origin, { lowest, highest }] of wanted) {
-      const durableSeq = space?.logs.get(origin)?.durableSeq ?? 0
-      if (durableSeq < lowest) continue
+      const storedSeq = space?.logs.get(origin)?.storedSeq ?? 0
+      if (storedSeq < lowest) continue
       durable.push(origin)
-      if (durableSeq >= highest) wanted.delete(origin)
-      else wanted.set(origin, { lowest: durableSeq + 1, highest })
+      if (storedSeq >= highest) wanted.delete(origin)
+      else wanted.set(origin, { lowest: storedSeq + 1, highest })
     }
     if (wanted.size === 0 || space === undefined) peer.awaited.delete(id)
     if (peer.awaited.size === 0) this.#awaiting.delete(peer)
@@ -104,7 +106,7 @@ export class DurabilityReports {
     if (lastReport === undefined) peer.sentReports.set(id, (lastReport = { atMs: peer.sinceMs, vector: new Map() }))
     const updates: Dot[] = []
     for (const origin of origins) {
-      const seq = space.logs.get(origin)?.durableSeq ?? 0
+      const seq = space.logs.get(origin)?.storedSeq ?? 0
       // Report any difference, not only an increase. The number decreases if this node has discarded deltas after
       // losing a fork.
       if (seq === (lastReport.vector.get(origin) ?? 0) && !(resend && seq > 0)) continue
@@ -116,4 +118,12 @@ export class DurabilityReports {
     }
     return updates.length > 0
   }
+}
+
+/** Returns the last sendable delta of each origin, if no checkpoint has stored it. */
+function unstoredDots({ logs, history }: Space): Dot[] {
+  return [...logs.values()].flatMap(({ origin, seq, storedSeq }) => {
+    const sendable = Math.min(seq, (history.unpersistedFrom.get(origin) ?? Infinity) - 1)
+    return sendable > storedSeq ? [{ origin, seq: sendable }] : []
+  })
 }

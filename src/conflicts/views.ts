@@ -58,8 +58,8 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
       const relay = typeof reportedBy === 'string' && reportedBy !== node ? `, as node ${reportedBy} reported` : ''
       return `deleted the space ${about}${origin}${relay}`
     }
-    case 'key-rotated':
-      return `replaced the fleet key with ${about} on node ${valueText(fields['node'])}`
+    case 'token-rotated':
+      return `replaced the join token with ${about} on node ${valueText(fields['node'])}`
     case 'evicted':
       return `evicted ${about} on node ${valueText(fields['node'])}`
     case 'reclaimed': {

@@ -7,10 +7,9 @@
  * | mark | the high-water mark; see high-water-mark.ts |
  * | lock/ | an empty LevelDB, opened only for its lock; see level.ts |
  * | db/ | the database |
- * | db.trial/ | a copy of the database while its log is being truncated; see unsynced-tail.ts |
- * | identity.key, fleet-keys, tokens.json, operator.token | the node's keys and access tokens, not owned by the store; see docs/internals/storage.md |
+ * | redo | the redo log: what was committed since the database's last batch; see redo-log.ts |
+ * | identity.key, member-keys, tokens.json, operator.token | the node's keys and access tokens, not owned by the store; see docs/internals/storage.md |
  * | agents/ | the agent processes on this host, not owned by the store |
- * | cut-logs-…/ | logs as they were before truncation; nothing reads them |
  * | probe, format.new, identity.key.new | left by a crash; removed |
  */
 import { statSync } from 'node:fs'
@@ -33,28 +32,26 @@ export const names = {
   mark: 'mark',
   lock: 'lock',
   db: 'db',
+  redo: 'redo',
   probe: 'probe',
-  trial: 'db.trial',
   identity: 'identity.key',
   identityNew: 'identity.key.new',
-  fleetKeys: 'fleet-keys',
+  memberKeys: 'member-keys',
   tokens: 'tokens.json',
   operatorToken: 'operator.token',
   /** The subdirectory for the agent processes on this host. Processes that were started without a node also use it. */
   agents: 'agents',
   log: 'node.log',
   starting: 'starting',
-  /** The name prefix of a directory that holds LevelDB's logs as they were before a truncation. A timestamp follows. */
-  cutLogs: 'cut-logs-',
 } as const
 
 const ownNames: ReadonlySet<string> = new Set(Object.values(names))
 /**
  * The files that hold access tokens. They may exist before the node's first start. When a corrupt data directory is
- * quarantined, they are copied to the new directory, so that clients keep their access. The rotated fleet keys are
- * copied too, because the configured key may be stale.
+ * quarantined, they are copied to the new directory, so that clients keep their access. The keys of the members are
+ * copied too, so that the node does not trust a join token that has been replaced.
  */
-const accessFiles: readonly string[] = [names.fleetKeys, names.tokens, names.operatorToken]
+const accessFiles: readonly string[] = [names.memberKeys, names.tokens, names.operatorToken]
 /**
  * The file names that may exist in a directory that is not yet a Skein store, that is, has no `format` file. Some of
  * these files are left by a crash while the store is being created.

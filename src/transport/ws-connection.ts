@@ -4,7 +4,7 @@
  */
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
-import type { Seals } from './crypto.ts'
+import { webSocketFrame, minUncopiedLength } from '../base/encoding/websocket-frame.ts'
 import type { LinkTotals } from './keepalive.ts'
 import { SocketConnection, type SocketParts } from './socket-connection.ts'
 import type { ConnectionHandlers } from './transport-interface.ts'
@@ -12,7 +12,6 @@ import type { ConnectionHandlers } from './transport-interface.ts'
 interface WsParts extends SocketParts {
   readonly web: WebSocket
   readonly socket: Socket
-  readonly seals: Seals | undefined
   /** RFC 6455: the side that dialled masks its frames. */
   readonly isMasked: boolean
 }
@@ -20,46 +19,16 @@ interface WsParts extends SocketParts {
 /** Close codes of RFC 6455 for a normal end: done, going away, or no code. */
 const normalCloseCodes: ReadonlySet<number> = new Set([1000, 1001, 1005])
 
-/**
- * Messages of at least this size are sent through the `ws` library. Smaller messages are copied into one buffer with
- * their frame header, which saves a separate write. Untuned.
- */
-const copyThresholdBytes = 4_096
-
-/**
- * Builds an unfragmented binary WebSocket frame (RFC 6455, 5.2). If a mask is required, it is all zeros and so leaves
- * the payload unchanged; ws.ts explains why that is safe.
- */
-function frameOf(payload: Uint8Array, isMasked: boolean): Uint8Array {
-  const { length } = payload
-  const isLong = length > 125
-  const start = (isLong ? 4 : 2) + (isMasked ? 4 : 0)
-  const frame = Buffer.allocUnsafe(start + length)
-  frame[0] = 0x82
-  frame[1] = (isMasked ? 0x80 : 0) | (isLong ? 126 : length)
-  if (isLong) frame.writeUInt16BE(length, 2)
-  if (isMasked) frame.writeUInt32BE(0, start - 4)
-  frame.set(payload, start)
-  return frame
-}
-
 export class WsConnection extends SocketConnection<WsParts> {
   #isCorked = false
-  /** The bytes that were encrypted with the current sending key. */
-  #sealedBytes = 0
 
   start(handlers: ConnectionHandlers): void {
-    const { web, socket, seals, limits } = this.parts
+    const { web, socket } = this.parts
     this.handlers = handlers
-    web.on('message', (data: Buffer, isBinary: boolean) => {
+    web.on('message', (bytes: Buffer, isBinary: boolean) => {
       this.keepalive.received()
       if (this.state !== 'open') return
       if (!isBinary) return this.fail('peer_protocol', 'the peer sent a text message')
-      const bytes = seals === undefined ? data : seals.open(data)
-      if (bytes === 'key-update') return
-      if (bytes === undefined) return this.fail('peer_protocol', 'a message from the peer failed authentication')
-      if (bytes.length > limits.messageBytes)
-        return this.fail('peer_protocol', `the peer sent a message of ${bytes.length} bytes`)
       // Pass a plain Uint8Array, because receivers call `slice` to copy bytes, and `Buffer.slice` returns a view
       // instead.
       handlers.message(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length))
@@ -83,24 +52,9 @@ export class WsConnection extends SocketConnection<WsParts> {
     return this.parts.socket.writableLength
   }
 
-  override check(nowMs: number, lateMs: number): void {
-    if (this.state === 'open' && nowMs - this.keyedMs >= this.parts.limits.keyUpdateMs) this.#updateKey()
-    super.check(nowMs, lateMs)
-  }
-
-  #updateKey(): void {
-    const { seals } = this.parts
-    if (seals === undefined) return
-    this.#write(seals.updateKey())
-    this.keyedMs = performance.now()
-    this.#sealedBytes = 0
-  }
-
   protected write(bytes: Uint8Array): void {
-    const { socket, seals, limits } = this.parts
-    if (this.#sealedBytes >= limits.keyUpdateBytes) this.#updateKey()
-    this.#sealedBytes += bytes.length
-    this.#write(seals === undefined ? bytes : seals.seal(bytes))
+    const { socket } = this.parts
+    this.#write(bytes)
     if (this.#isCorked) return
     this.#isCorked = true
     socket.cork()
@@ -116,15 +70,11 @@ export class WsConnection extends SocketConnection<WsParts> {
     return !this.parts.socket.writableNeedDrain
   }
 
-  /**
-   * Writes one message. A small message is framed here and written as one buffer. The `ws` library would write header
-   * and payload separately, which costs a third of the total time when messages are infrequent. Bypassing the library
-   * is safe because compression is off, so the library never leaves a frame half written.
-   */
+  /** Writes one message. ws.ts explains why a mask of zeros is safe. */
   #write(payload: Uint8Array): void {
     const { web, socket, isMasked } = this.parts
-    if (payload.length >= copyThresholdBytes) web.send(payload)
-    else if (web.readyState === web.OPEN) socket.write(frameOf(payload, isMasked))
+    if (payload.length >= minUncopiedLength) web.send(payload)
+    else if (web.readyState === web.OPEN) socket.write(webSocketFrame(payload, isMasked))
   }
 
   protected finish(): void {

@@ -172,8 +172,8 @@ class Bench {
   #obey(node: Node, output: Output): void {
     this.#outputs++
     switch (output.kind) {
-      case 'fleet-keys':
-        // These links are not encrypted, so there is no key to rotate.
+      case 'member-keys':
+        // The driver verifies these, not the machine.
         break
       case 'dial': {
         const other = this.nodes.find(({ name }) => name === output.address)
@@ -212,7 +212,7 @@ class Bench {
         const batch = node.machine.replica.takeBatch(node.rows)
         if (batch === 0) break
         this.#storing.add(node)
-        this.#post(node, { kind: 'stored', batch, durable: true })
+        this.#post(node, { kind: 'stored', batch })
         break
       }
       case 'scan':

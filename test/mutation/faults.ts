@@ -195,17 +195,24 @@ export const faults: readonly Fault[] = [
     tests: replica,
   },
   {
-    name: 'pipelining: storing one batch also marks the next as stored',
-    file: 'src/replica/origin-delta-log.ts',
-    find: 'const count = Math.min(this.#inFlight, Math.max(0, seq - (this.seq - this.#pending.length)))',
-    replace: 'const count = this.#inFlight',
-    tests: replica,
+    name: 'redo: a write is acknowledged before its sync',
+    file: 'src/node/driver/group-commit.ts',
+    find: '(!isSynced || this.#store.syncRecords())',
+    replace: '(!isSynced || this.#store.syncRecords() !== false)',
+    tests: ['src/node/driver/group-commit'],
   },
   {
-    name: 'pipelining: a prepared batch is written after a fatal error',
+    name: 'redo: appends continue after one has failed',
     file: 'src/node/driver/group-commit.ts',
-    find: 'inFlight = ready !== undefined && this.#fatalError === undefined ? this.#send(ready) : undefined',
-    replace: 'inFlight = ready !== undefined ? this.#send(ready) : undefined',
+    find: 'if (!hasSucceeded) return this.#redo.refused(upTo)',
+    replace: 'if (!hasSucceeded) return',
+    tests: ['src/node/driver/group-commit'],
+  },
+  {
+    name: 'redo: a planned append is made after a fatal error',
+    file: 'src/node/driver/group-commit.ts',
+    find: "if (this.#state !== 'open' || this.#fatalError !== undefined) return\n    if (this.#isAppendDue)",
+    replace: "if (this.#state !== 'open') return\n    if (this.#isAppendDue)",
     tests: ['src/node/driver/group-commit'],
   },
   {
@@ -314,10 +321,10 @@ export const faults: readonly Fault[] = [
     tests: store,
   },
   {
-    name: 'store: a missing tail is not detected by the sync marker',
+    name: 'store: a missing tail is not detected by the high-water mark',
     file: 'src/store/level-opening.ts',
-    find: 'if (number < synced.number)',
-    replace: 'if (number < synced.number - 1e9)',
+    find: 'if (number >= last.number) return warnings',
+    replace: 'if (number >= last.number - 1e9) return warnings',
     tests: store,
   },
   {
@@ -354,8 +361,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: deltas in memory count as durable',
     file: 'src/replica/space-causal-state.ts',
-    find: 'log.durableSeq = log.storedSeq',
-    replace: 'log.durableSeq = log.seq',
+    find: 'for (const { origin, storedSeq } of this.logs.values())',
+    replace: 'for (const { origin, seq: storedSeq } of this.logs.values())',
     tests: fleet,
   },
   {

@@ -16,7 +16,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'errorTable',
     'exportLines',
     'importLines',
-    'newFleetKey',
+    'newJoinToken',
     'openNode',
     'restore',
   ])
@@ -101,8 +101,8 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'ImportReport',
     'IndexDeclaration',
     'IndexStatus',
+    'JoinTokenStatus',
     'KeepOptions',
-    'KeyStatus',
     'LastScrub',
     'LeaveOptions',
     'LeaveReport',

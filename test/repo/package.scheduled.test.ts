@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { emptyProject, install, manifest, pack, printed, root } from '../../scripts/release/npm.ts'
-import { openNode } from '../../src/index.ts'
+import { newJoinToken, openNode } from '../../src/index.ts'
 import { npmPackages } from '../conformance/upstream/installed.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
 
@@ -301,7 +301,7 @@ describe('the bundle', () => {
       await node.close()`
     const loaded = await filesLoadedBy(script)
     expect(loaded).toContain('skein/dist/ws')
-    expect(loaded.filter((file) => /^(?:fastify|skein\/dist\/daemon)/.test(file))).toEqual([])
+    expect(loaded.filter((file) => file.startsWith('skein/dist/daemon'))).toEqual([])
   })
 
   test('`skein up` is ready without the libraries of documents, MCP, metrics, tokens and libp2p', async () => {
@@ -312,6 +312,8 @@ describe('the bundle', () => {
     const urls = await urlsLoadedBy(`${stopWhenReady}; ${up}`)
     const loaded = namesOf(urls)
     expect(loaded).toContain('skein/dist/daemon')
+    // Each file costs half a millisecond. See `daemonEntries` in scripts/build/chunks.mjs.
+    expect(loaded.filter((file) => file.startsWith('skein/dist/')).length).toBeLessThanOrEqual(25)
     const onFirstUse = /yjs|y-protocols|lib0|automerge|mcp|dist\/server|prometheus|jose|yaml|ajv|libp2p/
     expect(loaded.filter((file) => onFirstUse.test(file))).toEqual([])
     // Nor does a shared chunk bring managed agents with it.
@@ -513,7 +515,8 @@ describe('docs/guide/embedding.md', async () => {
     })
 
     test('a node on LevelDB exchanges records, texts and documents with a Node.js peer, and keeps them', async () => {
-      await using peer = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+      const joinToken = newJoinToken()
+      await using peer = await openNode({ memory: true, listen: 'ws://127.0.0.1:0', joinToken })
       const space = peer.space('shared')
       space.record('task').set({ title: 'report' })
       space.text('notes').insert(0, 'from node')
@@ -521,7 +524,7 @@ describe('docs/guide/embedding.md', async () => {
       const program = `
         import { openNode } from 'skein'
         import * as Y from 'yjs'
-        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, joinTimeoutMs: 60_000 })
+        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, joinToken: '${joinToken}', joinTimeoutMs: 60_000 })
         const space = node.space('shared')
         space.record('task').set({ status: 'done' })
         space.text('notes').insert(9, ' and ${runtime}')

@@ -70,6 +70,9 @@ function between(
     get wakeAt() {
       return machine.wakeAt
     },
+    get awaitsDisk() {
+      return machine.awaitsDisk
+    },
     attach: (create) => machine.attach(create),
     handle: (input, nowMs) =>
       input.kind === 'written' ? written(machine.handle(input, nowMs)) : handle(machine, input, nowMs),
@@ -160,6 +163,11 @@ test('acknowledged: a sync that does not sync', () => {
   vi.spyOn(SimDisk.prototype, 'sync').mockImplementation(() => {})
   const make = (seed: number): Scenario => scenario(seed, { durability: Array.from({ length: 9 }, () => 'disk') })
   expect(broken('acknowledged', 30, make)).toContain('acknowledged')
+})
+
+test('recovery: a replay that applies nothing', () => {
+  vi.spyOn(Replica.prototype, 'replay').mockReturnValue()
+  expect(broken('recovery', 30, scenario)).toContain('recovery')
 })
 
 test('equal vectors: a root that depends on the node', () => {
@@ -389,8 +397,8 @@ test('clocks: claims that only end by the wall clock', () => {
 })
 
 test('claims: a node that reports writes as durable while they are only in memory', () => {
-  vi.spyOn(History.prototype, 'durable').mockImplementation(function (this: History) {
-    for (const log of this.logs.values()) log.durableSeq = log.seq
+  vi.spyOn(OriginLog.prototype, 'storedSeq', 'get').mockImplementation(function (this: OriginLog) {
+    return this.seq
   })
   expect(broken('claims', 60, (seed) => scenario(4 * seed))).toContain('claims')
 })

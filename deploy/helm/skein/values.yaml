@@ -18,9 +18,15 @@ tokens:
   # Reads metrics, but no entries. The ServiceMonitor uses it.
   prometheus: ['read:prometheus']
 
-# A Secret of your own, with the keys `fleet.key`, `tokens` and `NAME.token`; `tokens` above is then ignored. Required
-# with Argo CD or `helm template`, which cannot read the generated Secret and would replace its keys on every run.
+# A Secret of your own, with the keys `join.token`, `tokens` and `NAME.token`; `tokens` above is then ignored. Required
+# with Argo CD or `helm template`, which cannot read the generated Secrets and would replace the tokens on every run.
 existingSecret: ''
+
+tls:
+  # A Secret of type kubernetes.io/tls, with which the nodes serve only HTTPS. Without one, tokens travel in the clear.
+  # Its certificate must be valid for SERVICE.NAMESPACE.svc. The ServiceMonitor and the example client trust its key
+  # `ca.crt`. Setting or changing this value restarts the nodes. Renewing the certificate does not.
+  existingSecret: ''
 
 # The public keys that verify signed tokens (JWTs), in PEM or as a JSON Web Key Set: --set-file jwtKeys=issuer.key.pub
 # Setting or clearing this value restarts the nodes. Changing the keys does not.
@@ -77,6 +83,8 @@ serviceMonitor:
   labels: {}
   # The NetworkPolicy admits the pods of this namespace to HTTP.
   prometheusNamespace: monitoring
+  # Replaces how Prometheus verifies the certificate, if tls.existingSecret has no `ca.crt` or is for another name.
+  tlsConfig: {}
 
 # Example agents, which write a record every second with the token `agent`.
 examples:

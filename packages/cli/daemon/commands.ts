@@ -13,7 +13,7 @@ export const upCommand: Command = {
     ...settingOptions,
     quarantine: { help: 'If the data directory is corrupt, rename it and start empty.' },
   },
-  examples: ['skein up', 'skein up --dir /var/lib/skein/node --join ws://host-a:7400 --fleet-key-file fleet.key'],
+  examples: ['skein up', 'skein up --dir /var/lib/skein/node --join ws://host-a:7400 --join-token-file join.token'],
   local: true,
   run: async (call) => (await import('./up.ts')).up(call),
 }
@@ -48,8 +48,8 @@ export const runCommand: Command = {
   args: [{ name: 'COMMAND', repeatable: true }],
   options: settingOptions,
   examples: [
-    'skein run --join wss://host-a:7400 -- python job.py',
-    'skein run --join wss://host-a:7400 -- sh -c \'skein set builds "$BUILD" state=green\'',
+    'skein run --join host-a:7400 -- python job.py',
+    'skein run --join host-a:7400 -- sh -c \'skein set builds "$BUILD" state=green\'',
   ],
   local: true,
   run: async (call) => (await import('./run-with-node.ts')).run(call),

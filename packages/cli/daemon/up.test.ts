@@ -1,5 +1,5 @@
 /** `skein up`: what it loads, where it listens, what it advertises, and how it reports failures. */
-import { mkdtemp, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
@@ -22,7 +22,7 @@ test('startup loads no document library, schema compiler or unused client', asyn
     await using node = await daemon(['--dir', join(dir, 'data')], { environment: { NODE_OPTIONS: hook } })
     expect(await node.stop()).toBe(0)
     const loaded = JSON.parse(node.log().slice(node.log().lastIndexOf('["'))) as string[]
-    expect(loaded.some((name) => name.includes('/fastify/'))).toBe(true)
+    expect(loaded.some((name) => name.includes('/level/'))).toBe(true)
     // Each of these took a tenth of the startup time or more, and most nodes never need them.
     const unneeded = /node_modules\/(?:yjs|lib0|@automerge|ajv)\/|internal\/deps\/undici/
     expect(loaded.filter((name) => unneeded.test(name))).toEqual([])
@@ -101,25 +101,53 @@ test('without an HTTP port, the socket in the data directory serves requests, an
   expect(JSON.parse(out)).toMatchObject({ node: node.ready.node })
 })
 
-test('the token of `skein key metrics` reads the metrics of all nodes with that fleet key, and no entries', async () => {
+test('the token of `skein join-token metrics` reads the metrics of all nodes with that join token, and no entries', async () => {
   await using folder = await temporaryDir()
-  const [dir, fleet, other] = ['data', 'fleet.key', 'other.key'].map((name) => join(folder.dir, name)) as [
+  const [dir, fleet, other] = ['data', 'join.token', 'other.key'].map((name) => join(folder.dir, name)) as [
     string,
     string,
     string,
   ]
-  for (const file of [fleet, other]) expect((await skein(['key', 'new', file])).code).toBe(0)
-  expect((await skein(['key', 'metrics', join(folder.dir, 'none.key')])).err).toMatch(/^file_failed/)
-  await using node = await daemon(['--dir', dir, '--fleet-key-file', fleet])
+  for (const file of [fleet, other]) expect((await skein(['join-token', 'new', file])).code).toBe(0)
+  expect((await skein(['join-token', 'metrics', join(folder.dir, 'none.key')])).err).toMatch(/^file_failed/)
+  await using node = await daemon(['--dir', dir, '--join-token-file', fleet])
   expect((await skein(['key', 'agent', 'new', 'ada', '--dir', dir])).code).toBe(0)
   const statusOf = async (path: string, file: string): Promise<number> => {
-    const { out } = await skein(['key', 'metrics', file])
+    const { out } = await skein(['join-token', 'metrics', file])
     return (await fetch(node.ready.http + path, { headers: { authorization: `Bearer ${out.trim()}` } })).status
   }
   expect(await statusOf('/metrics', fleet)).toBe(200)
   expect(await statusOf('/v1/spaces/s/entries/k', fleet)).toBe(403)
   expect(await statusOf('/metrics', other)).toBe(401)
   expect(await node.stop()).toBe(0)
+})
+
+test('a refused node joins once its file has the current join token, but an evicted one stays out', async () => {
+  await using folder = await temporaryDir()
+  const file = folder.path('join.token')
+  const on = (name: string, ...words: string[]) =>
+    skein([...words, '--node', `unix:${join(folder.path(name), 'node.sock')}`])
+  const start = (name: string, ...words: string[]): Promise<Daemon> =>
+    daemon(['--dir', folder.path(name), '--name', name, '--join-token-file', file, ...words])
+  const expectState = (name: string, state: string): Promise<void> =>
+    vi.waitFor(
+      async () => expect(JSON.parse((await on(name, 'status', '--json')).out)).toMatchObject({ membership: { state } }),
+      { timeout: 90_000, interval: 500 },
+    )
+  await skein(['join-token', 'new', file])
+  await using seed = await start('seed')
+  const toSeed = ['--join', seed.ready.listen[0] ?? '']
+  await using evicted = await start('evicted', ...toSeed)
+  await expectState('evicted', 'member')
+  expect((await on('seed', 'peers', 'evict', 'evicted')).code).toBe(0)
+  await expectState('evicted', 'evicted')
+  await using late = await start('late', ...toSeed)
+  await expectState('late', 'refused')
+
+  await writeFile(file, (await on('seed', 'join-token', 'export', '-')).out)
+  await expectState('late', 'member')
+  await expectState('evicted', 'evicted')
+  expect([seed, evicted, late].map((node) => node.log().includes('has a new join token'))).toEqual([false, false, true])
 })
 
 test('a node whose directory was deleted rejects writes, and does not claim on exit that all were saved', async () => {
@@ -175,9 +203,12 @@ test('a node whose Automerge runs out of memory reports that it is not ready, an
 test('a node that cannot close its store still exits immediately', async () => {
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
-  await using node = await daemon(['--dir', dir, '--durability', 'os'])
+  const fault = `import { LevelStore } from '${import.meta.resolve('../../../src/store/level.ts')}'
+    import { SkeinError } from '${import.meta.resolve('../../../src/base/errors.ts')}'
+    LevelStore.prototype.close = () => Promise.reject(new SkeinError('store_failed', 'the disk failed'))`
+  const environment = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(fault)}` }
+  await using node = await daemon(['--dir', dir], { environment })
   expect((await skein(['incr', 's', 'n', '--node', node.ready.http])).code).toBe(0)
-  await rename(join(dir, 'db'), join(dir, 'elsewhere'))
   expect(await node.stop()).toBe(3)
   expect(node.log()).not.toContain('shutdown timed out')
 })
@@ -195,16 +226,11 @@ test('the error for an address in use names the flag that sets it', async () => 
 
 test('an advertised address without a scheme gets the scheme with which the node listens', async () => {
   await using folder = await temporaryDir()
-  const [cert, key] = [folder.path('node.pem'), folder.path('node.key')]
-  const issued = certificateOf(authority('a fleet'), 'a node')
-  await writeFile(cert, issued.cert)
-  await writeFile(key, issued.key, { mode: 0o600 })
   const advertised = async (...words: string[]): Promise<readonly string[]> => {
     await using node = await daemon(['--dir', folder.path('data'), '--advertise', 'localhost:5999', ...words])
     return node.ready.advertise
   }
   expect(await advertised()).toEqual(['ws://localhost:5999'])
-  expect(await advertised('--tls-cert', cert, '--tls-key', key)).toEqual(['wss://localhost:5999'])
   expect(await advertised('--transport', 'libp2p')).toEqual(['/dns/localhost/tcp/5999'])
 })
 

@@ -115,7 +115,7 @@ export const metricTable = {
   members: gauge(['state'], 'Known members, by state.'),
   links: gauge([], 'Peers connected to this node.'),
   probe_seconds: histogram('lag', [], 'Time from a ping to its ack.'),
-  store_commit_seconds: histogram('work', ['durability'], 'Time to write one batch to disk.'),
+  store_commit_seconds: histogram('work', ['durability'], 'Time of one append to the redo log, or of one checkpoint.'),
   store_bytes: gauge([], 'Size of the data directory.'),
   store_pending_bytes: gauge([], 'Bytes not yet persisted.'),
   store_rejecting_writes: gauge([], '1 while the disk rejects writes, otherwise 0.'),
@@ -134,10 +134,7 @@ export const metricTable = {
     'Dropped data that is fetched again later: `deltas` whose dependencies never arrived, the queue of a slow `peer`, or the queue of a slow `watcher`.',
   ),
   last_backup_timestamp_seconds: gauge([], 'Unix time of the last backup of this node, or 0 if there was none.'),
-  certificate_expiry_timestamp_seconds: gauge(
-    ['port'],
-    'Unix time at which the certificate for `peers` or for `http` expires.',
-  ),
+  certificate_expiry_timestamp_seconds: gauge([], 'Unix time at which the HTTPS certificate expires.'),
   clock_skew_seconds: gauge(
     ['peer'],
     'Clock of a connected peer minus the local clock, measured during the handshake. Includes network delay.',

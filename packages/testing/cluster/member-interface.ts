@@ -12,8 +12,7 @@ export const reservedOptions = [
   'join',
   'transport',
   'transports',
-  'fleetKey',
-  'tls',
+  'joinToken',
   'synced',
 ] as const
 

@@ -1,11 +1,15 @@
 /** The driver: feeds every event to the state machine and executes its outputs in order. It makes no decisions. */
-import type { Input, Output, MachineEvent } from '../machine/input-output.ts'
+import { rangeOfScan, type Input, type Output, type MachineEvent } from '../machine/input-output.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { Row } from '../../base/row-interfaces.ts'
-import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
-import type { Connection, ConnectionHandlers, Transport } from '../../transport/transport-interface.ts'
-import type { FleetKeysFrame, NodeId } from '../../wire/frame-types.ts'
+import {
+  nodeIdOf,
+  type Connection,
+  type ConnectionHandlers,
+  type Transport,
+} from '../../transport/transport-interface.ts'
+import type { MemberKeysFrame, NodeId } from '../../wire/frame-types.ts'
 import { Inbox } from './inbox.ts'
 import { isProbePacket, type LinkId, type LinkOutput, type Peer } from '../machine/links.ts'
 import type { Machine } from '../machine/machine.ts'
@@ -45,7 +49,7 @@ export interface DriverObserver {
 
 interface DriverHost extends Pick<NodeCore, 'machine' | 'store' | 'now'> {
   readonly observer: DriverObserver
-  readonly keys: { linked(peer: Peer): void; receive(peer: Peer, frame: FleetKeysFrame): void }
+  readonly keys: { linked(peer: Peer): void; receive(peer: Peer, frame: MemberKeysFrame): void }
   /** Returns 16 random hexadecimal digits. */
   randomId(): string
   /** Starts a commit if none is in progress. */
@@ -79,8 +83,6 @@ export class Driver {
   #isExecuting = false
   #willReportDrained = false
   #stepPlanned = false
-  #isFinishing = false
-  #persists = false
   #timer: NodeJS.Timeout | undefined
   #timerAt = Infinity
   #state: 'idle' | 'running' | 'stopped' = 'idle'
@@ -144,7 +146,7 @@ export class Driver {
       return this.#node.halt(error)
     }
     this.#executeAll(outputs)
-    this.#finishSoon()
+    this.#planTimer()
   }
 
   #executeAll(outputs: readonly Output[]): void {
@@ -166,21 +168,6 @@ export class Driver {
   }
 
   /**
-   * Schedules the final work of a state machine step: starting a commit and setting the timer. This work runs in a
-   * microtask, so that any callers whose promises the step resolved continue first.
-   */
-  #finishSoon(): void {
-    if (this.#isFinishing) return
-    this.#isFinishing = true
-    queueMicrotask(() => {
-      this.#isFinishing = false
-      if (this.#persists) this.#node.persist()
-      this.#persists = false
-      this.#planTimer()
-    })
-  }
-
-  /**
    * Tells the machine which links have empty send buffers. This runs at the end of the event loop tick, so that all
    * writes of the tick go out in one message per peer.
    */
@@ -197,8 +184,7 @@ export class Driver {
       case 'send':
         return this.#send(output)
       case 'persist':
-        this.#persists = true
-        return
+        return this.#node.persist()
       case 'dial':
         return this.#dial(output.link, output.address)
       case 'close': {
@@ -223,7 +209,7 @@ export class Driver {
         const epoch = this.#node.randomId()
         return queueMicrotask(() => this.feed({ kind: 'epoch', epoch }))
       }
-      case 'fleet-keys':
+      case 'member-keys':
         return this.#node.keys.receive(output.peer, output.frame)
       case 'event':
         if (output.event.kind === 'peer' && output.event.state === 'up') this.#linked(output.event.node)
@@ -252,8 +238,9 @@ export class Driver {
 
   #opened(link: LinkId, connection: Connection, outgoing: boolean): ConnectionHandlers {
     this.#connections.set(link, connection)
-    const { node, fleetKey } = connection
-    this.feed({ kind: 'opened', link, outgoing, node: node as NodeId | undefined, fleetKey })
+    const { publicKey } = connection
+    const node = publicKey && (nodeIdOf(publicKey) as NodeId)
+    this.feed({ kind: 'opened', link, outgoing, node, publicKey })
     const isOpen = (): boolean => this.#connections.get(link) === connection
     let hasHandledHello = false
     const handle = (bytes: Uint8Array): void => {
@@ -306,7 +293,7 @@ export class Driver {
             : new SkeinError('peer_unreachable', `connecting to ${address} failed`, { address }, error)
         this.lastConnectError = failure
         this.#linkFailed(address, failure)
-        this.feed({ kind: 'closed', link, reason: failure.message })
+        this.feed({ kind: 'closed', link, reason: failure.message, isRefused: failure.code === 'peer_rejected' })
       })
       .finally(() => {
         if (this.#dialling.get(link) === dialling) this.#dialling.delete(link)
@@ -318,10 +305,11 @@ export class Driver {
     if (error.code === 'name_taken') this.#node.halt(error)
   }
 
-  #startScan({ scan, space, rows }: Output & { readonly kind: 'scan' }): void {
+  #startScan(output: Output & { readonly kind: 'scan' }): void {
+    const { scan } = output
     try {
       const snapshot = this.#node.store.snapshot()
-      const pages = snapshot.range(spaceRange(table[rows], space))[Symbol.asyncIterator]()
+      const pages = snapshot.range(rangeOfScan(output))[Symbol.asyncIterator]()
       this.#scans.set(scan, { snapshot, pages, next: pages.next() })
       this.#scans.get(scan)?.next.catch(() => undefined)
     } catch (error) {

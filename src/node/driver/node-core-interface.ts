@@ -29,17 +29,17 @@ export interface NodeCore {
   /** Throws unless the node currently accepts writes at this durability. */
   readonly checkWritable: (durability?: Durability) => void
   /** Requests a commit and a step of the state machine. Must be called after every write to the replica. */
-  readonly requestCommit: (batch: number, durability: Durability) => void
+  readonly requestCommit: (durability: Durability) => void
   /** Starts a commit if none is in progress. */
   readonly persist: () => void
   /**
    * Returns the number of a batch to wait for. Once that batch is stored, all data that is readable now has reached the
    * given durability.
    */
-  readonly batchToAwait: (space: Space, durability: Durability) => number
-  /** Resolves when the store has the batch. */
+  readonly batchToAwait: (durability: Durability) => number
+  /** Resolves when the batch's changes so far have their requested durability. The store's rows may not show them yet. */
   readonly whenStored: (batch: number) => Promise<void>
-  /** Resolves when every write so far has reached its requested durability. */
+  /** Takes a checkpoint. Resolves when the store's rows show every change so far. */
   readonly flush: () => Promise<void>
   /** Yields to other work until the fair scheduler lets this caller run. Throws if the node was closed meanwhile. */
   readonly yieldToScheduler: (caller?: string) => Promise<void>

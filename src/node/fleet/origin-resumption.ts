@@ -117,7 +117,7 @@ export class OriginResumption {
     if (ticket === undefined) return
     const batch = store.batch()
     batch.put(ticketRow, encodeTicket(replica, peer.node, ticket))
-    await store.write(batch, 'disk')
+    await store.write(batch)
   }
 
   /** Redeems the stored ticket, if any, to resume the previous origin. Call it before the first write. */
@@ -126,7 +126,8 @@ export class OriginResumption {
     const row = store.get(ticketRow)
     if (row === undefined) return
     // Delete the ticket. Otherwise it would be presented again after a crash, although it is valid only once.
-    this.#deps.requestCommit(replica.putLocal(ticketRow, undefined), 'os')
+    replica.putLocal(ticketRow, undefined)
+    this.#deps.requestCommit('os')
     const stored = decodeTicket(replica, row)
     if (stored === undefined) return
     const isLinked = (): boolean => machine.links.peer(stored.peer) !== undefined

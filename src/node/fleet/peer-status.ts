@@ -15,7 +15,7 @@ import type { NodeId } from '../../wire/frame-types.ts'
 import type { Journal } from './journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
-import type { FleetKeys, KeyStatus, RotateOptions } from './fleet-keys.ts'
+import type { JoinTokens, JoinTokenStatus, RotateOptions } from './join-tokens.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 import type { SpaceHolders } from './space-holders.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -98,7 +98,8 @@ interface PeerRecord {
 
 /** What a node knows of its fleet when it starts. */
 export interface KnownPeers {
-  readonly addresses: readonly string[]
+  /** By node id. */
+  readonly addresses: ReadonlyMap<string, string>
   readonly roster: readonly string[]
   readonly diskless: readonly string[]
   /** See `restoredKey`. */
@@ -129,7 +130,7 @@ interface PeersHost extends Pick<
 > {
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
-  keys(): Pick<FleetKeys, 'evict'>
+  keys(): Pick<JoinTokens, 'evict'>
   readonly holders: Pick<SpaceHolders, 'checkRemovable' | 'lastCopiesOn'>
 }
 
@@ -158,12 +159,12 @@ export class Peers {
     return items.filter(isPeerRecord)
   }
 
-  static addresses(records: readonly PeerRecord[]): string[] {
-    return records
+  static addresses(records: readonly PeerRecord[]): Map<string, string> {
+    const tried = records
       .filter(({ address }) => address !== '')
       .sort((a, b) => Number(a.isDiskless === true) - Number(b.isDiskless === true) || b.lastMs - a.lastMs)
       .slice(0, triedAddresses)
-      .map(({ address }) => address)
+    return new Map(tried.map(({ node, address }) => [node, address]))
   }
 
   static roster(records: readonly PeerRecord[], own: string): string[] {
@@ -302,7 +303,7 @@ export class Peers {
    * return. `member` is a node id, or a name, which stands for all members of that name that are not connected. Resolves
    * with their ids. Forgetting a member twice is not an error.
    *
-   * If the member is still running and has the fleet key, it rejoins within seconds, and loses nothing. For that reason
+   * If the member is still running, it rejoins within seconds, and loses nothing. For that reason
    * this method throws for a member that is connected. It throws `last_copy` if the member
    * holds a space that no other live host holds, unless `force` is set.
    */
@@ -340,11 +341,14 @@ export class Peers {
   }
 
   /**
-   * Locks members out of the fleet: rotates the fleet key without them, closes their links on every node, and retires
-   * them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
-   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.keys().rotate`.
+   * Locks members out of the fleet: removes their keys, replaces the join token, closes their links on every node, and
+   * retires them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
+   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.joinToken.rotate`.
    */
-  async evict(member: string | readonly string[], options: RotateOptions & RemoveOptions = {}): Promise<KeyStatus> {
+  async evict(
+    member: string | readonly string[],
+    options: RotateOptions & RemoveOptions = {},
+  ): Promise<JoinTokenStatus> {
     const members = [member].flat()
     if (members.length === 0 || members.some((name) => typeof name !== 'string' || name === '')) {
       throw new SkeinError('invalid_argument', 'a member must be a node id or a name')
@@ -379,7 +383,7 @@ export class Peers {
     if (nodes.length === 0) return
     const wallMs = replica.wall.now(this.#node.now())
     for (const node of nodes) machine.retired.retire(node as NodeId, this.#advertisedName(node), wallMs)
-    this.#node.requestCommit(replica.batch, 'disk')
+    this.#node.requestCommit('disk')
   }
 
   /** Returns the other nodes that have this name, including retired ones. */
@@ -535,7 +539,8 @@ export class Peers {
     this.#savedMs = this.#node.now()
     this.#isDirty = false
     const row = new TextEncoder().encode(JSON.stringify([...this.#records.values()]))
-    this.#node.requestCommit(this.#node.replica.putLocal(peersKey, row), 'os')
+    this.#node.replica.putLocal(peersKey, row)
+    this.#node.requestCommit('os')
   }
 }
 

@@ -4,6 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { BudgetState } from '../../crdt/types/budget.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
@@ -62,8 +63,9 @@ async function until(condition: () => boolean, withinMs = 60_000): Promise<void>
 
 /** Disconnects the node without handing over its escrow rights. */
 async function crash(node: SkeinNode): Promise<void> {
-  // A stopped driver no longer reports stored batches, so one that is in flight now would make the later close fail.
   await node.flush()
+  // A stopped driver no longer reports checkpoints, so the node must take no further one, not even when it is closed.
+  node.halt(new SkeinError('store_failed', 'the test has crashed the node'))
   await node.driver.stop()
 }
 
@@ -402,7 +404,7 @@ test('the error of `synced` explains why no seed was reached', async () => {
   const node = await open(ws(), ['ws://10.0.0.1:7400'])
   await expect(node.synced({ timeoutMs: 100 })).rejects.toMatchObject({
     code: 'replication_timeout',
-    message: expect.stringContaining('Without a fleet key') as unknown,
+    message: expect.stringContaining('Without a join token') as unknown,
     cause: { code: 'misconfigured' },
   })
 })
@@ -603,7 +605,7 @@ test('[FL5] the new address of a member that has moved replaces the old one', as
   await open(network.transport({ address: 'memory:now' }), ['memory:a'], { node: before.id })
   await until(() => a.peers.list()[0]?.linked === true)
   await a.flush()
-  expect(Peers.addresses(Peers.read(store))).toEqual(['memory:now'])
+  expect([...Peers.addresses(Peers.read(store)).values()]).toEqual(['memory:now'])
 })
 
 test('[FL6] a member that left is shown as such, and can be removed from the roster', async () => {

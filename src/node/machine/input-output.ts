@@ -2,15 +2,16 @@
 import type { Prng } from '../../base/prng.ts'
 import type { Space } from '../../replica/space.ts'
 import type { AntiEntropyReport, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/outputs-and-limits.ts'
-import type { Row, RowReader } from '../../base/row-interfaces.ts'
+import type { Row, RowRange, RowReader } from '../../base/row-interfaces.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { PresenceInput, PresenceOutput } from '../../gossip/presence.ts'
+import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { Blocker } from '../../replica/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
 import type {
   ChannelFrame,
-  FleetKeysFrame,
+  MemberKeysFrame,
   Generation,
   MemberState,
   Joining,
@@ -29,6 +30,8 @@ export interface MachineConfig extends Omit<ReplicaConfig, 'changed' | 'beforeWr
   readonly address: string
   /** Addresses of nodes to join at the start. */
   readonly join: readonly string[]
+  /** Addresses of members from the previous run, by node id. Each counts as a join address until its member is gone. */
+  readonly knownAddresses?: ReadonlyMap<string, string>
   readonly zone: string
   /** The node's display name. */
   readonly name?: string
@@ -59,8 +62,8 @@ export interface MachineConfig extends Omit<ReplicaConfig, 'changed' | 'beforeWr
   readonly compress?: boolean
   /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
-  /** Returns the reason to reject a new link on which the peer has proven this fleet key, if there is one. */
-  checkFleetKey?(node: NodeId, key: Uint8Array): string | undefined
+  /** Returns the reason to reject a new link to the node with this key, if there is one. */
+  checkMember?(key: Uint8Array): string | undefined
   readonly announcements?: AnnouncementObserver | undefined
 }
 
@@ -97,25 +100,19 @@ export type Input =
       readonly outgoing: boolean
       /** The node at the other end, if the transport has proven its identity. */
       readonly node?: NodeId | undefined
-      /** The fleet key that it has proven. */
-      readonly fleetKey?: Uint8Array | undefined
+      /** Its key. */
+      readonly publicKey?: Uint8Array | undefined
     }
-  /** The link has ended, or could not be dialled. `reason` describes the failure. */
-  | { readonly kind: 'closed'; readonly link: LinkId; readonly reason?: string }
+  /** The link has ended, or could not be dialled. `reason` describes the failure. `isRefused`: a node answered. */
+  | { readonly kind: 'closed'; readonly link: LinkId; readonly reason?: string; readonly isRefused?: boolean }
   | { readonly kind: 'message'; readonly link: LinkId; readonly bytes: Uint8Array }
   /** The link's send buffer is empty. */
   | { readonly kind: 'drained'; readonly link: LinkId }
   | { readonly kind: 'timer' }
-  /**
-   * The batch of rows with this number has been written to the store. If `durable` is true, this batch and all earlier
-   * ones have also reached the highest durability that this node's store offers.
-   */
-  | { readonly kind: 'stored'; readonly batch: number; readonly durable: boolean }
-  /**
-   * All rows in the store have reached the highest durability that the store offers. The driver sends this input at
-   * startup, after syncing the store.
-   */
-  | { readonly kind: 'durable' }
+  /** The store has this batch on disk. */
+  | { readonly kind: 'stored'; readonly batch: number }
+  /** The redo log has the replica's changes up to this one (`RedoBuffer.count`). */
+  | { readonly kind: 'logged'; readonly upTo: number; readonly isSynced: boolean }
   /** Rows of a scan, requested with `more`. */
   | {
       readonly kind: 'page'
@@ -162,7 +159,7 @@ export type Input =
   /** Send a frame to a member on a best-effort basis, and dial the member if necessary. */
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: ChannelFrame | StoredRequest }
   /** Send a frame on the links of these peers that are still open. A later link to the same node does not get it. */
-  | { readonly kind: 'send-to-peers'; readonly peers: Iterable<Peer>; readonly frame: FleetKeysFrame | Joining }
+  | { readonly kind: 'send-to-peers'; readonly peers: Iterable<Peer>; readonly frame: MemberKeysFrame | Joining }
   /** Close the link to a peer that a key rotation has left out. */
   | { readonly kind: 'reject'; readonly peer: Peer; readonly reason: string }
   /** Retire an evicted member, and mark it as left, so that nothing waits for the failure detector. */
@@ -188,17 +185,23 @@ export type DepartureStage = 'none' | 'announced' | 'sealed'
 export type Output =
   | ReplicaChange
   | LinkOutput
-  /** The replica has unstored rows. Write them as a batch, as soon as no other batch is being written. */
+  /** The replica has changes that no checkpoint has taken. Plan their commit and their checkpoint. */
   | { readonly kind: 'persist' }
   /**
    * Take a snapshot of the store now, to scan one table (`rows`) of one space. `space` is the space's numeric id on
-   * this node. The rows are delivered as `page` inputs.
+   * this node. The rows are delivered as `page` inputs, starting at the key `from` if it is given.
    */
-  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'expiry' }
+  | {
+      readonly kind: 'scan'
+      readonly scan: number
+      readonly space: number
+      readonly rows: 'entry' | 'expiry'
+      readonly from?: Uint8Array
+    }
   | { readonly kind: 'more'; readonly scan: number }
   | { readonly kind: 'end-scan'; readonly scan: number }
-  /** A peer sent its fleet keys. This is not an event, because events are passed to logs and plugins. */
-  | { readonly kind: 'fleet-keys'; readonly peer: Peer; readonly frame: FleetKeysFrame }
+  /** A peer sent keys of members. The machine leaves them to the driver, which can verify signatures. */
+  | { readonly kind: 'member-keys'; readonly peer: Peer; readonly frame: MemberKeysFrame }
   | { readonly kind: 'event'; readonly event: MachineEvent }
 
 /** Each protocol adds the types of its events here, by declaration merging. */
@@ -245,3 +248,9 @@ export type MachineEvent =
 
 /** Pings with this sequence number or a higher one come from the `ping` input. SWIM numbers its own pings from 1. */
 export const firstRollCallSeq: number = 2 ** 31
+
+/** Returns the keys that a `scan` output covers. */
+export function rangeOfScan({ rows, space, from }: Output & { readonly kind: 'scan' }): RowRange {
+  const { gte, lt } = spaceRange(table[rows], space)
+  return { gte: from ?? gte, lt }
+}

@@ -6,6 +6,7 @@
  * its socket is paused and its watches wait until it catches up. If the node's bounded queue drops events, the client
  * receives a `gap`. Only a few large responses are built at a time.
  */
+import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { RawData, WebSocket } from 'ws'
 import { SkeinError } from '../../base/errors.ts'
@@ -124,13 +125,14 @@ export class StreamConnection {
   readonly #keepalive: NodeJS.Timeout
   readonly #stopRechecking: () => void
 
-  constructor(host: StreamHost, socket: WebSocket, caller: Caller, admit: (requests: number) => Caller) {
+  constructor(host: StreamHost, socket: WebSocket, raw: Duplex, caller: Caller, admit: (requests: number) => Caller) {
     const { service, timing } = host
     this.#host = host
     this.#socket = socket
     this.#caller = caller
     this.#admit = admit
     this.#out = new Outbox(socket, {
+      raw,
       scheduler: service.node.scheduler,
       stalledMs: timing.stalledMs,
       fill: () => this.#fill(),
@@ -557,6 +559,14 @@ export class StreamConnection {
     stop.abort()
     this.#watches.delete(id)
     this.#credits.delete(id)
+    if (!this.#isEnded && !this.#isClosing) {
+      // An evicted node stops its watches. The client must lose the connection instead, so that it resumes them elsewhere.
+      try {
+        this.#admit(0)
+      } catch (error) {
+        return this.#disconnect(error)
+      }
+    }
     this.#send(
       failure !== undefined || reason instanceof SkeinError
         ? { watch: id, end: 'failed', problem: problemOf(reason) }

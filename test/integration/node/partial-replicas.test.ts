@@ -48,6 +48,19 @@ function stallReplication(): () => void {
   return () => spy.mockRestore()
 }
 
+test('[FL3] synced waits for a write that a peer has acknowledged, but has only in its redo log', async () => {
+  await using fleet = await cluster(2)
+  const [writer, reader] = fleet.nodes
+  await writer.space('s').counter('n').incr()
+  await Promise.all([writer.synced(), reader.synced()])
+  const resume = stallReplication()
+  await writer.space('s').counter('n').incr()
+  await expect(reader.synced({ timeoutMs: 300 })).rejects.toMatchObject({ code: 'replication_timeout' })
+  resume()
+  await reader.synced()
+  expect(reader.space('s').counter('n').get().value).toBe(2)
+})
+
 describe('a space that is not held', () => {
   const partial = () => cluster(2, { node: (index) => (index === 1 ? { spaces: ['mine'] } : {}) })
 
@@ -153,7 +166,9 @@ describe('a first catch-up', () => {
     // The catch-up is interrupted by a restart, and continues afterwards.
     // With `joinTimeoutMs: 0`, a node may open before it has found its fleet, and it accepts no write until then.
     const fetching = async (opened: SkeinNode): Promise<SkeinNode> => {
-      await expect.poll(() => opened.status().joining).toBe('it is still fetching 1 space')
+      await expect
+        .poll(() => opened.status().membership)
+        .toEqual({ state: 'catching-up', reason: 'it is still fetching 1 space' })
       return opened
     }
     await (await fetching(await openNode(options))).close()

@@ -173,7 +173,7 @@ export const layers: readonly Layer[] = [
   {
     path: 'src/transport/',
     packages: [ws],
-    purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and the handshake.',
+    purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and mutual TLS.',
   },
   {
     path: 'src/node/machine/',
@@ -197,7 +197,6 @@ export const layers: readonly Layer[] = [
   {
     path: 'src/service/',
     packages: [
-      { name: 'fastify', under: 'src/service/http/', reason: 'the HTTP server: routes, bodies, hooks and errors' },
       { ...ws, under: 'src/service/http/' },
       { name: 'jose', under: 'src/service/auth/', reason: 'verifies signed tokens' },
       { name: '@modelcontextprotocol/server', under: 'src/service/mcp/', reason: 'the MCP server' },
@@ -295,7 +294,6 @@ export const layers: readonly Layer[] = [
   {
     path: 'packages/cli/telemetry/',
     packages: [
-      { name: 'pino', reason: 'writes the log' },
       { name: '@prometheus-io/client', reason: 'keeps the metrics and writes their text format' },
       { name: '@opentelemetry/api', reason: 'the tracing API; the application supplies an SDK' },
     ],

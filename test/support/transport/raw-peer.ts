@@ -1,6 +1,7 @@
-/** A peer that completes the handshake and then sends only the frames that a test chooses. */
+/** A peer that is admitted, and then sends only the frames that a test chooses. */
+import { Admission } from '../../../src/node/security/admission.ts'
 import { ephemeralIdentity } from '../../../src/node/security/identity.ts'
-import { parseFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { parseJoinToken } from '../../../src/node/security/join-token.ts'
 import { fleetIdOf } from '../../../src/open/open.ts'
 import type { Connection } from '../../../src/transport/transport-interface.ts'
 import { openWsTransport } from '../../../src/transport/ws.ts'
@@ -13,15 +14,16 @@ export interface RawPeer extends AsyncDisposable {
   /** The kinds of the frames that have arrived. */
   readonly received: readonly Frame['kind'][]
   readonly isClosed: boolean
-  hello(): void
+  /** Introduces itself, by default under its true id. */
+  hello(node?: string): void
 }
 
 export async function dialAsRawPeer(
   address: string,
-  fleetKey: string,
+  joinToken: string,
   identity: ReturnType<typeof ephemeralIdentity> = ephemeralIdentity(),
 ): Promise<RawPeer> {
-  const transport = openWsTransport({ security: { fleetKeys: [parseFleetKey(fleetKey)], identity } })
+  const transport = openWsTransport({ admission: new Admission(parseJoinToken(joinToken), identity) })
   const opened = Promise.withResolvers<Connection>()
   const received: Frame['kind'][] = []
   let isClosed = false
@@ -46,8 +48,8 @@ export async function dialAsRawPeer(
     get isClosed() {
       return isClosed
     },
-    hello() {
-      const ids = { fleet: fleetIdOf('default'), node, epoch: '00000000000000e1' }
+    hello(claimed = node) {
+      const ids = { fleet: fleetIdOf('default'), node: claimed as NodeId, epoch: '00000000000000e1' }
       const hello: Frame = {
         kind: 'hello',
         version: protocolVersion,

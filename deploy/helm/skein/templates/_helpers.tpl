@@ -7,6 +7,23 @@
 {{- .Values.existingSecret | default (include "skein.name" .) -}}
 {{- end }}
 
+{{- define "skein.joinTokenSecretName" -}}
+{{- .Values.existingSecret | default (printf "%s-join-token" (include "skein.name" .)) -}}
+{{- end }}
+
+{{/* The name by which clients reach the Service, and for which a certificate must be valid. */}}
+{{- define "skein.host" -}}
+{{- include "skein.name" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "skein.scheme" -}}
+{{- if .Values.tls.existingSecret }}https{{ else }}http{{ end -}}
+{{- end }}
+
+{{- define "skein.url" -}}
+{{- include "skein.scheme" . }}://{{ include "skein.host" . }}:7401
+{{- end }}
+
 {{/* The DNS name of the headless Service, which resolves to every node. */}}
 {{- define "skein.peersHost" -}}
 {{- include "skein.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain -}}
@@ -56,7 +73,7 @@ securityContext:
 {{/* The variables and the volume with which any node, including a sidecar, joins the fleet and checks tokens. */}}
 {{- define "skein.memberEnv" -}}
 - { name: SKEIN_JOIN, value: 'dns:{{ include "skein.peersHost" . }}:7400' }
-- { name: SKEIN_FLEET_KEY_FILE, value: /etc/skein/secrets/fleet.key }
+- { name: SKEIN_JOIN_TOKEN_FILE, value: /etc/skein/secrets/join.token }
 - { name: SKEIN_TOKEN_FILE, value: /etc/skein/secrets/tokens }
 # Kubernetes 1.35 and later copy this label from the machine to the pod. Without it, the node has no zone.
 - name: SKEIN_ZONE
@@ -65,12 +82,11 @@ securityContext:
 
 {{- define "skein.secretsVolume" -}}
 - name: secrets
-  secret:
-    secretName: {{ include "skein.secretName" . }}
+  projected:
     defaultMode: 0440
-    items:
-      - { key: fleet.key, path: fleet.key }
-      - { key: tokens, path: tokens }
+    sources:
+      - secret: { name: {{ include "skein.joinTokenSecretName" . }}, items: [{ key: join.token, path: join.token }] }
+      - secret: { name: {{ include "skein.secretName" . }}, items: [{ key: tokens, path: tokens }] }
 {{- end }}
 
 {{/* Encodes bytes as unpadded base64url. */}}
@@ -79,12 +95,12 @@ securityContext:
 {{- end }}
 
 {{/*
-A new fleet key, as from `skein key new`: 32 random bytes, then the first 4 bytes of the SHA-256 of the prefix and those
-bytes. Helm cannot decode hexadecimal, so the checksum is percent-encoded and decoded as the path of a URL.
+A new join token, as from `skein join-token new`: 32 random bytes, then the first 4 bytes of the SHA-256 of the prefix
+and those bytes. Helm cannot decode hexadecimal, so the checksum is percent-encoded and decoded as the path of a URL.
 */}}
-{{- define "skein.newFleetKey" -}}
+{{- define "skein.newJoinToken" -}}
 {{- $secret := randBytes 32 | b64dec -}}
-{{- $hex := print "skf1_" $secret | sha256sum | trunc 8 -}}
+{{- $hex := print "skj1_" $secret | sha256sum | trunc 8 -}}
 {{- $checksum := (regexReplaceAll ".." $hex "%${0}" | print "/x" | urlParse).path | trimPrefix "/x" -}}
-skf1_{{ include "skein.base64url" (print $secret $checksum) }}
+skj1_{{ include "skein.base64url" (print $secret $checksum) }}
 {{- end }}

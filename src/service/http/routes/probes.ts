@@ -2,6 +2,7 @@
 import { SkeinError } from '../../../base/errors.ts'
 import { requirePermission } from '../../auth/authorize.ts'
 import { metricsSpace } from '../../auth/tokens.ts'
+import { membership } from '../../../node/status.ts'
 import { localNodeProblems } from '../../health.ts'
 import { httpRoute, type Route } from '../route.ts'
 import { count, listOf, number, object, string, boolean, integer } from '../../../base/schema.ts'
@@ -46,6 +47,7 @@ export const probeRoutes: readonly Route[] = [
         description: 'The id of the node, by which a client notices that an address leads to another.',
       },
       state: string,
+      membership,
       gaps: integer,
       lagMs: number,
       queueBytes: integer,
@@ -53,13 +55,13 @@ export const probeRoutes: readonly Route[] = [
       failed: {
         ...listOf(string),
         description:
-          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the node has not joined its fleet, or is catching up after a restart) and `clock` (the clock is wrong).',
+          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the node is not a member, or is catching up after a restart) and `clock` (the clock is wrong).',
       },
       message: { ...string, description: "A human-readable description of this node's problems." },
     }),
     statuses: { 503: 'A threshold is exceeded, or the node does not accept writes.' },
     codes: [],
-    respond({ service, reply }, limits) {
+    respond({ service, response }, limits) {
       const { node } = service
       const { state, waitingBytes } = node.status()
       const { gaps, lagMs, queueBytes } = node.fleet.health()
@@ -72,11 +74,12 @@ export const probeRoutes: readonly Route[] = [
       const problems = localNodeProblems(service)
       failed.push(...problems.flatMap(({ kind }) => causes[kind] ?? []))
       if (node.failure !== undefined) failed.push('documents')
-      if (failed.length > 0) reply.code(503)
+      if (failed.length > 0) response.statusCode = 503
       return {
         ready: failed.length === 0,
         node: node.id,
         state,
+        membership: node.membership,
         gaps,
         lagMs,
         queueBytes: measurements.queue,
@@ -94,9 +97,9 @@ export const probeRoutes: readonly Route[] = [
     response: string,
     media: 'text/plain',
     codes: [],
-    respond({ service, caller, reply }) {
+    respond({ service, caller, response }) {
       requirePermission(caller, 'read', metricsSpace)
-      reply.header('content-type', 'text/plain; version=0.0.4; charset=utf-8')
+      response.setHeader('content-type', 'text/plain; version=0.0.4; charset=utf-8')
       return service.metrics()
     },
   }),

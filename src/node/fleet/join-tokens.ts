@@ -1,0 +1,352 @@
+/**
+ * Rotates the join token and evicts members. This file connects security/admission.ts to the node's links and its audit
+ * log.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { checkOptions } from '../../base/check-options.ts'
+import { toHex } from '../../base/encoding/bytes.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
+import { checkName } from '../../crdt/handles/write-settings.ts'
+import { isActive } from '../../gossip/member-table.ts'
+import type { MemberKey, MemberKeysFrame, NodeId, PublicKey, Rotation } from '../../wire/frame-types.ts'
+import type { Driver } from '../driver/driver.ts'
+import type { NodeCore } from '../driver/node-core-interface.ts'
+import type { Peer } from '../machine/links.ts'
+import type { Admission } from '../security/admission.ts'
+import { isMetricsToken, joinTokenName, newJoinToken, parseJoinToken } from '../security/join-token.ts'
+import { nodeOfKey } from '../security/member-keys.ts'
+import type { Peers } from './peer-status.ts'
+
+const namedNodes = listOf(object({ node: string, name: string }))
+
+export const joinTokenStatus = object({
+  tokens: {
+    ...listOf(string),
+    description:
+      'The fingerprint of the join token. After concurrent rotations, there is one for each, and all are valid.',
+  },
+  generation: { ...integer, description: 'The number of rotations that this node knows of.' },
+  confirmed: { ...namedNodes, description: 'The members that have stored the last rotation.' },
+  pending: {
+    ...namedNodes,
+    description: 'The members that have not. Each learns of it when it reaches a member that has.',
+  },
+  departed: {
+    ...namedNodes,
+    description: 'The members that have closed or were retired within the last minute. Their keys are still valid.',
+  },
+  evicted: { ...namedNodes, description: 'The nodes that the last rotation evicted.' },
+  configured: oneOf(
+    ['current', 'replaced', 'foreign'],
+    'The token that the node was started with. A `foreign` one has never been the token of this fleet, and has no effect.',
+  ),
+})
+export interface JoinTokenStatus extends ValueOf<typeof joinTokenStatus> {}
+
+export interface RotateOptions {
+  /** The new token, from `newJoinToken`. By default the node creates one, which `export` returns. */
+  readonly token?: string
+  /** The agent that the audit log names. */
+  readonly agent?: string
+  /** How long to wait for the live members to confirm. The default is 10 s. The rotation continues afterwards. */
+  readonly timeoutMs?: number
+  /** Ends the wait, but not the rotation. */
+  readonly signal?: AbortSignal
+}
+
+export interface JoinTokensConfig {
+  /** Undefined if the node has no join token. */
+  readonly admission?: Admission | undefined
+}
+
+interface JoinTokensHost extends Pick<
+  NodeCore,
+  'id' | 'settings' | 'replica' | 'machine' | 'isOpen' | 'now' | 'checkReadable' | 'requestCommit'
+> {
+  readonly driver: Pick<Driver, 'feed'>
+  readonly peers: Pick<Peers, 'names' | 'nameOf' | 'identify'>
+  /** Called when this node learns of its own eviction. */
+  evicted(): void
+}
+
+const defaultTimeoutMs = 10_000
+const pollIntervalMs = 20
+/** The keys and confirmations that arrive within this time are stored and forwarded together. Untuned. */
+const gatherMs = 100
+/** How often a node tries again to store a state that its disk has rejected. Untuned. */
+const retrySaveMs = 5_000
+/** The key of a departed member is kept for this long, because a key may arrive before the news of its member. */
+const departedKeyMs = 60_000
+
+export class JoinTokens {
+  /** @internal Why this node is not a member, if it is not. */
+  exclusion: Admission['exclusion']
+  readonly #node: JoinTokensHost
+  readonly #config: JoinTokensConfig
+  /** Since when each key has belonged to a departed member. */
+  #departedMs = new Map<PublicKey, number>()
+  #unsent: MemberKey[] = []
+  #isUnsaved = false
+  #flushTimer: NodeJS.Timeout | undefined
+
+  /** @internal */
+  constructor(node: JoinTokensHost, config: JoinTokensConfig) {
+    this.#node = node
+    this.#config = config
+    this.exclusion = config.admission?.exclusion
+  }
+
+  /** @internal */
+  start(): void {
+    const { admission } = this.#config
+    if (admission === undefined) return
+    admission.onChange = () => this.#changed(admission)
+    admission.hasDeparted = (member) => this.#hasDeparted(member)
+    this.#changed(admission)
+  }
+
+  /** Reports which members have confirmed the last rotation. Throws `misconfigured` without a join token. */
+  status(): JoinTokenStatus {
+    const { keys, configuredState } = this.#admission
+    const { peers, machine } = this.#node
+    const names = new Map([...machine.retired.all.map(({ node, name }) => [node, name] as const), ...peers.names()])
+    const named = (nodes: readonly NodeId[]): JoinTokenStatus['confirmed'] =>
+      [...new Set(nodes)].sort().map((node) => ({ node, name: peers.nameOf(node, names) || node }))
+    const pending = this.#pending
+    const members = this.#present.map(({ key }) => nodeOfKey(key))
+    const { tokens, rotations, generation } = keys
+    return {
+      tokens: tokens.map(joinTokenName).sort(),
+      generation,
+      confirmed: named(members.filter((node) => !pending.includes(node))),
+      pending: named(pending),
+      departed: named(keys.members.filter((member) => this.#hasDeparted(member)).map(({ key }) => nodeOfKey(key))),
+      evicted: named(rotations.flatMap(({ token, evicted }) => (tokens.includes(token) ? evicted : []))),
+      configured: configuredState,
+    }
+  }
+
+  /**
+   * Returns the current token, which a new node needs. A node has it only if it was started with it, or has made the last
+   * rotation. Otherwise throws `not_found`.
+   */
+  export(): string {
+    const { currentToken, keys } = this.#admission
+    if (currentToken !== undefined) return currentToken.text
+    const authors = keys.rotations.filter(({ token }) => keys.tokens.includes(token)).map(({ author }) => author.key)
+    const names = authors.map((key) => this.#node.peers.nameOf(nodeOfKey(key))).join(' or ')
+    throw new SkeinError(
+      'not_found',
+      `only node ${names} has the current join token: export it there, or rotate it here`,
+    )
+  }
+
+  /**
+   * Replaces the join token, without closing a link between members. Resolves once the live members have confirmed, or
+   * the timeout has passed. A member that is offline learns of it when it returns.
+   */
+  async rotate(options: RotateOptions = {}): Promise<JoinTokenStatus> {
+    return this.evict([], options)
+  }
+
+  /** @internal See `Peers.evict`. `check` gets the ids of the members before anything changes, and may throw. */
+  async evict(
+    members: readonly string[],
+    options: RotateOptions,
+    check?: (nodes: readonly NodeId[]) => void,
+  ): Promise<JoinTokenStatus> {
+    const {
+      token: text = newJoinToken(),
+      agent = this.#node.settings.agent,
+      timeoutMs = defaultTimeoutMs,
+      signal,
+    } = checkOptions(options, ['token', 'agent', 'timeoutMs', 'signal'])
+    checkName(agent, 'agent name', limits.agentBytes)
+    if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+    signal?.throwIfAborted()
+    const admission = this.#admission
+    const { keys, configured, configuredState } = admission
+    if (this.exclusion !== undefined)
+      throw new SkeinError(this.exclusion.isEvicted ? 'evicted' : 'misconfigured', this.exclusion.reason)
+    const listed = keys.members.map(({ key }) => nodeOfKey(key))
+    const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
+    check?.(evicted)
+    if (keys.isFull || evicted.length > wireLimits.retiredMembers) {
+      const message = `a rotation covers at most ${wireLimits.memberKeys} members and ${wireLimits.retiredMembers} evictions`
+      throw new SkeinError('too_large', message)
+    }
+    const token = parseJoinToken(text)
+    if (keys.knows(token.publicKey) || (token.publicKey === configured.publicKey && configuredState !== 'foreign')) {
+      const message = `the fleet has already used the token ${joinTokenName(token.publicKey)}: create a new one`
+      throw new SkeinError('invalid_argument', message)
+    }
+    const kept = new Map(this.#present.map((member) => [member.key, member]))
+    admission.rotate({
+      token,
+      agent,
+      evicted,
+      kept: [...kept.values()].filter(({ key }) => !evicted.includes(nodeOfKey(key))),
+    })
+    const isLive = (node: NodeId): boolean => {
+      const member = this.#node.machine.membership.member(node)
+      return member !== undefined && isActive(member)
+    }
+    const endMs = performance.now() + timeoutMs
+    while (this.#node.isOpen() && this.#pending.some(isLive) && performance.now() < endMs) {
+      signal?.throwIfAborted()
+      await sleep(pollIntervalMs)
+    }
+    return this.status()
+  }
+
+  /** @internal Whether the node was started with a token that its fleet has never had. */
+  get isConfiguredForeign(): boolean {
+    return this.#config.admission?.configuredState === 'foreign'
+  }
+
+  /** @internal */
+  isMetricsToken(text: string): boolean {
+    return isMetricsToken(text, this.#config.admission?.keys.tokens ?? [])
+  }
+
+  get #admission(): Admission {
+    this.#node.checkReadable()
+    const { admission } = this.#config
+    if (admission === undefined) throw new SkeinError('misconfigured', 'this node has no join token')
+    return admission
+  }
+
+  /** The keys of the members that have not departed. */
+  get #present(): MemberKey[] {
+    return this.#config.admission?.keys.members.filter((member) => !this.#hasDeparted(member)) ?? []
+  }
+
+  /** A host departs by being retired, and a diskless member by closing or being dropped. */
+  #hasDeparted({ key, isDiskless }: MemberKey): boolean {
+    const { links, retired, membership } = this.#node.machine
+    const node = nodeOfKey(key)
+    if (node === this.#node.id || links.peer(node) !== undefined) return false
+    return retired.has(node) || (isDiskless && (membership.member(node)?.state ?? 'left') === 'left')
+  }
+
+  get #pending(): NodeId[] {
+    return this.#present.filter(({ isConfirmed }) => !isConfirmed).map(({ key }) => nodeOfKey(key))
+  }
+
+  /** @internal Returns the reason to reject a peer with this key, if there is one. */
+  refusalOf(key: Uint8Array): string | undefined {
+    return this.#config.admission?.refusalOf(toHex(key))
+  }
+
+  /** @internal Called when a link has come up. */
+  linked(peer: Peer): void {
+    const { admission } = this.#config
+    if (admission === undefined) return
+    this.#send([peer], { ...admission.keys.frame, members: this.#present })
+    // Forward a new key at once, so that a rotation on another node does not leave it out.
+    if (this.#unsent.length > 0) this.#flush()
+  }
+
+  /** @internal Handles the frame `member-keys`. */
+  receive(peer: Peer, frame: MemberKeysFrame): void {
+    const { admission } = this.#config
+    // An earlier frame of the same packet may have evicted the peer.
+    if (admission === undefined || peer.publicKey === undefined || !admission.isMember(peer.publicKey)) return
+    admission.receive(toHex(peer.publicKey), frame)
+    this.#closeIfRefused(admission, peer, frame)
+  }
+
+  #changed(admission: Admission): void {
+    const { rotations, members, isAdopted } = admission.takeNews()
+    const { exclusion } = admission
+    const isNewlyEvicted = exclusion?.isEvicted === true && this.exclusion?.isEvicted !== true
+    this.exclusion = exclusion
+    this.#unsent.push(...members)
+    this.#isUnsaved ||=
+      rotations.length > 0 || members.some(({ isDiskless, isConfirmed }) => !isDiskless || !isConfirmed)
+    if (rotations.length > 0 || isAdopted === true) this.#rotated(admission, rotations)
+    else if (members.length > 0) this.#flushAfter(gatherMs)
+    if (isNewlyEvicted) this.#node.evicted()
+  }
+
+  #rotated(admission: Admission, rotations: readonly Rotation[]): void {
+    const { machine } = this.#node
+    this.#save(admission)
+    // An evicted peer gets the rotation too, so that it stops. It must not get the retirements, which it would override.
+    const peers = [...machine.links.peers]
+    this.#send(peers, admission.keys.frame)
+    this.#unsent = []
+    for (const peer of peers) this.#closeIfRefused(admission, peer)
+    if (machine.replica.broken === undefined) for (const rotation of rotations) this.#record(rotation)
+  }
+
+  #closeIfRefused(admission: Admission, peer: Peer, theirs?: MemberKeysFrame): void {
+    const reason = peer.publicKey && admission.refusalOf(toHex(peer.publicKey), theirs)
+    if (reason !== undefined) this.#node.driver.feed({ kind: 'reject', peer, reason })
+  }
+
+  /** Writes a rotation to the audit log, and retires the nodes that it evicts. */
+  #record({ token, author, agent, evicted }: Rotation): void {
+    const { replica, driver } = this.#node
+    const fact = { space: '', agent, details: { node: nodeOfKey(author.key) } }
+    const nowMs = this.#node.now()
+    replica.audit.append({ ...fact, what: 'token-rotated', id: joinTokenName(token) }, nowMs)
+    for (const member of evicted) {
+      replica.audit.append({ ...fact, what: 'evicted', id: member }, nowMs)
+      driver.feed({ kind: 'evict', node: member })
+    }
+    this.#node.requestCommit('disk')
+  }
+
+  #flushAfter(delayMs: number): void {
+    this.#flushTimer ??= setTimeout(() => this.#flush(), delayMs).unref()
+  }
+
+  /** Stores the state, and forwards the keys and confirmations that are new. */
+  #flush(): void {
+    const admission = this.#config.admission as Admission
+    clearTimeout(this.#flushTimer)
+    this.#flushTimer = undefined
+    this.#forgetDeparted(admission)
+    if (this.#isUnsaved) this.#save(admission)
+    const news = this.#unsent.splice(0).slice(-wireLimits.memberKeys)
+    // Two nodes that have both forgotten a key would otherwise pass it back and forth.
+    const members = news.filter(({ key }) => admission.keys.isMember(key))
+    const frame = { kind: 'member-keys', tokens: admission.keys.tokens, rotations: [], members } as const
+    if (members.length > 0) this.#send([...this.#node.machine.links.peers], frame)
+  }
+
+  /** A node whose disk rejects a rotation obeys it nevertheless, but does not confirm it. */
+  #save(admission: Admission): void {
+    try {
+      admission.save()
+      this.#isUnsaved = false
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.#flushAfter(retrySaveMs)
+    }
+  }
+
+  #forgetDeparted({ keys }: Admission): void {
+    const nowMs = performance.now()
+    const departed = keys.members.filter((member) => this.#hasDeparted(member))
+    this.#departedMs = new Map(departed.map(({ key }) => [key, this.#departedMs.get(key) ?? nowMs]))
+    for (const [key, sinceMs] of this.#departedMs) if (nowMs - sinceMs > departedKeyMs) keys.forget(key)
+  }
+
+  #send(peers: readonly Peer[], frame: MemberKeysFrame): void {
+    this.#node.driver.feed({ kind: 'send-to-peers', peers, frame })
+  }
+
+  /** @internal */
+  close(): void {
+    const { admission } = this.#config
+    if (admission === undefined) return
+    admission.onChange = () => undefined
+    if (this.#isUnsaved) this.#save(admission)
+    clearTimeout(this.#flushTimer)
+  }
+}
