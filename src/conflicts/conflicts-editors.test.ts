@@ -50,6 +50,27 @@ function expectEverywhere(history: History, expected: string): void {
   for (const site of history.sites) expect([site.read(key, text), site.open()]).toEqual([expected, []])
 }
 
+/** Starts with a rich text, which Ada has open at node b. */
+function startRich(...lines: readonly string[]): [History, Site, Site, YjsClient] {
+  const [history, a, b] = start('')
+  const ada = new YjsClient(history, b, 'ada')
+  ada.fragment.insert(
+    0,
+    lines.map((insert) => paragraph({ insert })),
+  )
+  history.heal()
+  return [history, a, b, ada]
+}
+
+function expectParagraphs(history: History, expected: string): void {
+  expectEverywhere(history, '')
+  const xml = expected
+    .split('\n')
+    .map((line) => `<paragraph>${line}</paragraph>`)
+    .join('')
+  for (const site of history.sites) expect(documentAt(site).getXmlFragment('default').toJSON()).toBe(xml)
+}
+
 type Separation = (history: History, a: Site, b: Site, ada: YjsClient, edit: () => void) => void
 
 /** Ways in which Ada, an editor at node b, is apart from an agent at node a while both edit. */
@@ -86,6 +107,13 @@ const separations: Record<string, Separation> = {
     ada.connect(b)
   },
   'is online at a partitioned node': (_, __, ___, ____, edit) => edit(),
+  'is online at a partitioned node, which catches up by snapshot': (history, a, b, _, edit) => {
+    edit()
+    for (const site of [a, b]) compact(history, site)
+    for (const site of [a, b]) site.prune()
+    a.merge(b)
+    for (const site of history.sites.slice(1)) site.merge(a)
+  },
   'is online at a partitioned node, and both nodes compact': (history, a, b, _, edit) => {
     edit()
     compact(history, b)
@@ -98,6 +126,7 @@ const separations: Record<string, Separation> = {
 describe.each(Object.entries(separations))('an editor that %s', (_, separate) => {
   describe.each([
     ['the same words', '7 days', '30 days', '7 days', 'two weeks', 'Pay within two weeks.'],
+    ['other words of the line', '7', '30', 'days', 'weeks', 'Pay within 7 weeks.'],
     ['more words than the agent', '7', '30', 'within 7 days', 'by May', 'Pay by May.'],
   ])('and retypes %s', (__, find, replacement, passage, typed, adasVersion) => {
     test.each(['ada', 'bot'])('[M60] [M61] opens one conflict, and keeping %s undoes nothing else', (winner) => {
@@ -122,14 +151,82 @@ describe.each(Object.entries(separations))('an editor that %s', (_, separate) =>
     })
   })
 
-  test("[M60] opens no conflict if it changes other words than the agent's", () => {
+  test("[M60] opens no conflict if it changes another line than the agent's", () => {
     const [history, a, b] = start()
     const ada = new YjsClient(history, b, 'ada')
     separate(history, a, b, ada, () => {
       replace(history, a, '7 days', '30 days')
-      ada.retype('Pay', 'Settle')
+      ada.retype('Terms', 'Conditions')
     })
-    expectEverywhere(history, 'Terms\nSettle within 30 days.\nSigned')
+    expectEverywhere(history, 'Conditions\nPay within 30 days.\nSigned')
+  })
+
+  describe.each([
+    ['joins', 'One.\nTwo words.', 'One. Two words.', 'One.\n'],
+    ['deletes', 'Two words.\n', '', ''],
+  ])('while the agent %s a paragraph,', (__, find, replacement, context) => {
+    test.each([0, 3, 10])('[M60] [M61] types into it at %i, and can keep her sentence', (at) => {
+      const [history, a, b, ada] = startRich('One.', 'Two words.', 'Three.')
+      separate(history, a, b, ada, () => {
+        replace(history, a, find, replacement)
+        textOfParagraph(ada, 1).insert(at, ' On the train.')
+      })
+      const typed = `${'Two words.'.slice(0, at)} On the train.${'Two words.'.slice(at)}`
+      const conflict = onlyConflict(history)
+      expect(versionsOf(conflict)).toEqual([{ ada: context + typed, bot: replacement }])
+      keep(a, conflict, 'ada')
+      expectParagraphs(history, `One.\n${typed}\nThree.`)
+    })
+  })
+
+  test.each(['ada', 'bot'] as const)('[M61] and splits the paragraph that the agent edits: keeping %s', (winner) => {
+    const [history, a, b, ada] = startRich('Title', 'Hello. Pay within 7 days.')
+    separate(history, a, b, ada, () => {
+      replace(history, a, '7 days', '30 days')
+      textOfParagraph(ada, 0).insert(5, '!')
+      // This is what y-prosemirror writes for Enter in the middle of a paragraph.
+      ada.doc.transact(() => {
+        textOfParagraph(ada, 1).delete(6, 19)
+        ada.fragment.push([paragraph({ insert: 'Pay within 7 days.' })])
+      })
+      textOfParagraph(ada, 2).insert(3, ' us')
+    })
+    const versions = { ada: 'Hello.\nPay us within 7 days.', bot: 'Hello. Pay within 30 days.' }
+    const conflict = onlyConflict(history)
+    expect(versionsOf(conflict)).toEqual([versions])
+    keep(a, conflict, winner)
+    expectParagraphs(history, `Title!\n${versions[winner]}`)
+  })
+
+  test('[M61] and moves the paragraph that the agent edits: a pick leaves one copy', () => {
+    const [history, a, b, ada] = startRich('Pay within 7 days.', 'Two', 'Three')
+    separate(history, a, b, ada, () => {
+      replace(history, a, '7', '30')
+      ada.fragment.delete(0, 1)
+      ada.fragment.push([paragraph({ insert: 'Pay within 7 days.' })])
+    })
+    keep(a, onlyConflict(history), 'bot')
+    expectParagraphs(history, 'Pay within 30 days.\nTwo\nThree')
+  })
+
+  test('[M60] and only deletes a word of a paragraph that the agent joins', () => {
+    const [history, a, b, ada] = startRich('One.', 'Do not pay.')
+    separate(history, a, b, ada, () => {
+      replace(history, a, 'One.\nDo', 'One. Do')
+      textOfParagraph(ada, 1).delete(2, 4)
+    })
+    expect(versionsOf(onlyConflict(history))).toEqual([{ ada: 'One.\nDo pay.', bot: 'One. Do not pay.' }])
+  })
+
+  test('[M63] gets her vanished sentence back when the agent is undone', () => {
+    const [history, a, b, ada] = startRich('One.', 'Two.')
+    separate(history, a, b, ada, () => {
+      replace(history, a, '\nTwo.', '')
+      textOfParagraph(ada, 1).insert(4, ' Mine.')
+    })
+    a.resolve(onlyConflict(history).id, { kind: 'dismiss' })
+    run(history, a, 'owner', 'undo', { agent: 'bot' })
+    expectParagraphs(history, 'One.\nTwo. Mine.')
   })
 
   test.each([
@@ -195,9 +292,9 @@ test('[M61] two nodes that keep the same version concurrently restore its text o
 })
 
 test('[M61] a version whose text is no longer stored cannot be kept, and nothing changes', () => {
-  const tail = ' and so on'.repeat(200)
+  const tail = ' and so on'.repeat(50_000)
   const [history, a, b] = start(`Pay within 7 days${tail}`)
-  compact(history, a)
+  replace(history, a, '', tail)
   history.heal()
   const ada = new YjsClient(history, b, 'ada')
   replace(history, a, '7', '30')
@@ -244,6 +341,35 @@ describe('[M62] two people', () => {
     for (const site of history.sites) expect(site.ids()).toEqual([])
   })
 
+  test.each(Object.entries(separations).filter(([name]) => name.startsWith('reconnects')))(
+    'of whom one is offline and %s open one conflict',
+    (_, separate) => {
+      const [history, a, b] = start()
+      const [ada, bob] = [new YjsClient(history, b, 'ada'), new YjsClient(history, a, 'bob')]
+      separate(history, a, b, ada, () => {
+        bob.retype('7', '30')
+        ada.retype('days', 'weeks')
+      })
+      const conflict = onlyConflict(history)
+      expect(versionsOf(conflict)).toEqual([{ ada: 'Pay within 7 weeks.', bob: 'Pay within 30 days.' }])
+      keep(a, conflict, 'ada')
+      expectEverywhere(history, 'Terms\nPay within 7 weeks.\nSigned')
+    },
+  )
+
+  test.each(['before it', 'after it', 'at another node'])(
+    'who are online open one conflict if text vanishes with a paragraph whose deletion is stored %s',
+    (order) => {
+      const [history, a, b, ada] = startRich('One.', 'Two.')
+      const bob = new YjsClient(history, order === 'at another node' ? a : b, 'bob')
+      if (order === 'before it') bob.fragment.delete(1, 1)
+      textOfParagraph(ada, 1).insert(4, ' Mine')
+      textOfParagraph(ada, 1).insert(9, ' too.')
+      if (order !== 'before it') bob.fragment.delete(1, 1)
+      expect(versionsOf(onlyConflict(history))).toEqual([{ ada: 'Two. Mine too.', bob: '' }])
+    },
+  )
+
   test.each(Object.entries(steps))('who %s seconds apart, at partitioned nodes, open one', (_, step) => {
     const [history, a, b] = start()
     const [ada, bob] = [new YjsClient(history, a, 'ada'), new YjsClient(history, b, 'bob')]
@@ -260,7 +386,7 @@ test.each([
   ['both delete overlapping ranges', ['delete', { at: 4, count: 6 }], ['delete', { at: 8, count: 8 }], 1],
   ['both delete the same range', ['delete', { at: 4, count: 6 }], ['delete', { at: 4, count: 6 }], 0],
 ] as const)('[M60] edits are compared despite many later edits elsewhere: %s', (_, first, second, count) => {
-  const [history, a, b] = start('The quick brown fox jumps over the lazy dog. '.repeat(20))
+  const [history, a, b] = start('The quick brown fox jumps over the lazy dog.\n'.repeat(20))
   run(history, a, 'ada', first[0], first[1])
   run(history, b, 'bob', second[0], second[1])
   for (let at = 0; at <= limits.conflictCandidates; at++) {
@@ -289,4 +415,90 @@ test('[M16] deleting the text ends the conflict', () => {
   a.remove(key)
   history.heal()
   expect(history.agreed()).toEqual([])
+})
+
+test('[M62] an edit that two nodes store is no conflict, and neither is what follows it', () => {
+  const [history, a, b] = startRich('One.', 'Two.')
+  const bot = new YjsClient(history, a, 'bot', true)
+  bot.doc.on('update', (update) => run(history, b, 'bot', 'update', { update }))
+  bot.retype('Two', 'Three', textOfParagraph(bot, 1))
+  replace(history, b, 'Three', 'Four', 'other')
+  replace(history, b, '\nFour.', '', 'other')
+  expectParagraphs(history, 'One.')
+})
+
+test('[M62] an agent that streams opens no conflict with a person who types elsewhere, or who appends lines', () => {
+  const [history, a, b] = start()
+  const ada = new YjsClient(history, b, 'ada')
+  ada.text.insert(contract.length, '\nA line')
+  for (const token of ['\nAn', ' answer', '.\n', 'More']) {
+    replace(history, a, '', token)
+    ada.text.insert(0, 'x')
+    history.heal()
+  }
+  expect(history.agreed()).toEqual([])
+})
+
+test('[M61] a pick keeps the part of a stream that the picked side had seen', () => {
+  const [history, a] = start('Answer:')
+  replace(history, a, '', ' one')
+  const ada = new YjsClient(history, a, 'ada')
+  ada.disconnect()
+  replace(history, a, '', ' two')
+  ada.retype('Answer', 'Reply')
+  ada.connect(a)
+  replace(history, a, '', ' three')
+  keep(a, onlyConflict(history), 'ada')
+  expectEverywhere(history, 'Reply: one three')
+})
+
+test('[M61] a line break that is typed between two edits later leaves them in one passage', () => {
+  const [history, a, b] = start()
+  replace(history, a, '7', '30')
+  replace(history, b, 'Pay', 'Settle', 'ada')
+  history.heal()
+  replace(history, a, ' within', '\nwithin', 'owner')
+  keep(a, onlyConflict(history), 'ada')
+  expectEverywhere(history, 'Terms\nSettle\nwithin 7 days.\nSigned')
+})
+
+test('[M61] opposite picks reopen the conflict with both versions, and a settled one stays settled', () => {
+  const [history, a, b] = start()
+  replace(history, a, 'Terms', 'Rules')
+  replace(history, b, 'Terms', 'Conditions', 'ada')
+  keep(a, onlyConflict(history), 'bot')
+  history.heal()
+  replace(history, a, '7', '30')
+  replace(history, b, 'days', 'weeks', 'ada')
+  const conflict = onlyConflict(history)
+  keep(a, conflict, 'bot')
+  keep(b, conflict, 'ada')
+  expect(versionsOf(onlyConflict(history))).toEqual([{ ada: 'Pay within 7 weeks.', bot: 'Pay within 30 days.' }])
+  keep(a, conflict, 'ada')
+  expectEverywhere(history, 'Rules\nPay within 7 weeks.\nSigned')
+})
+
+/** Makes agents' edits until the journal has dropped all earlier ones that it may drop. */
+function overflowJournal(history: History, site: Site): void {
+  const size = 200_000
+  for (let round = 0; round < limits.journalBytes / size + 2; round++) {
+    run(history, site, 'other', 'insert', { at: 0, text: 'x'.repeat(size) })
+    run(history, site, 'other', 'delete', { at: 0, count: size })
+    site.commit()
+  }
+  compact(history, site)
+}
+
+test.each([
+  ['after', { ada: 'Two. Mine.', bot: '' }],
+  ['before', { ada: ' Mine.' }],
+])('[M60] vanished text is shown if the journal overflows %s it arrives', (when, versions) => {
+  const [history, a, , ada] = startRich('One.', 'Two.')
+  ada.disconnect()
+  replace(history, a, '\nTwo.', '')
+  textOfParagraph(ada, 1).insert(4, ' Mine.')
+  if (when === 'before') overflowJournal(history, a)
+  ada.connect(a)
+  if (when === 'after') overflowJournal(history, a)
+  expect(versionsOf(onlyConflict(history))).toEqual([versions])
 })

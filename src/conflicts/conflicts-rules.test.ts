@@ -205,7 +205,7 @@ const scenarios: readonly Scenario[] = [
     left: retype('note', 11, 6, 'Friday'),
     right: type('note', 14, '-'),
     read: [['note', text]],
-    harmless: [type('note', 26, ' Bring cake.'), retype('note', 0, 2, 'They'), type('other', 0, 'Monday')],
+    harmless: [type('note', 26, '\nBring cake.'), type('other', 0, 'Monday')],
   },
   {
     rule: { rule: 'document' },

@@ -217,11 +217,9 @@ export class SpaceConflicts {
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
     this.groups.applied(delta)
-    const collisions = own
-      ? this.#edits.ofLocal(delta)
-      : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
-    if (collisions === undefined || (own && collisions.length === 0)) return
-    if (!own) this.#editsUsedMs = nowMs
+    const collisions = own ? undefined : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
+    if (collisions === undefined) return
+    this.#editsUsedMs = nowMs
     for (const collision of collisions) {
       const [key = ''] = keysOf([collision])
       this.#collisions.set(key, [...(this.#collisions.get(key) ?? none), collision])

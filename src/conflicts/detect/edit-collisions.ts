@@ -1,16 +1,15 @@
 /**
- * Finds the edits of a text or document that collide. They leave no rival values, so each arriving edit is compared with
+ * Finds the edits that collide at a location of a document. They leave no rival values, so each arriving edit is compared with
  * the edits that its writer had not seen. Those are read from the log or, once it is pruned, from the cells of the entry
  * that have not been compacted yet. Edits that arrive in a snapshot are not compared.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { hasDot, sameDot } from '../../crdt/cell-model-and-merge.ts'
+import { sameDot } from '../../crdt/cell-model-and-merge.ts'
 import type { CellWrite, Delta } from '../../crdt/delta.ts'
 import { summarizeEntry } from '../../crdt/entry-summary.ts'
 import { doc } from '../../crdt/types/doc.ts'
-import { journalType, parseRecord, readRecords } from '../../crdt/types/text-journal.ts'
 import { text } from '../../crdt/types/text.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
 import { byTime, witnessOf, type Reason, type Witness } from '../rules/finding.ts'
@@ -25,7 +24,6 @@ import {
   type Touch,
 } from '../rules/rule-interface.ts'
 import { hadSeen, type SpaceView, type Unseen } from '../rules/space-view.ts'
-import { textOverlap, textWitness } from '../rules/text.ts'
 
 /** Deltas of one origin that are read from the log at once, newest first, and edits that are kept in memory. Untuned. */
 const maxReadDeltas = 100_000
@@ -86,12 +84,8 @@ export class EditCollisions {
 
   #collisionsOf(rule: ConflictRule, edit: ConcurrentEdit, isSeen: (dot: Dot) => boolean): Reason[] {
     const comparison = rule.kind.edits as EditComparison
-    const passivities = comparison.isPassive?.(edit.touch) === true ? [false] : [false, true]
-    return passivities
-      .flatMap(
-        (isPassive) =>
-          this.#byPlace.get(placeOf(rule, edit.touch, isPassive))?.slice(-limits.conflictCandidates) ?? none,
-      )
+    return (this.#byPlace.get(placeOf(rule, edit.touch)) ?? none)
+      .slice(-limits.conflictCandidates)
       .filter((other) => !isSeen(other) && comparison.collide(other, edit))
       .slice(-maxCollisionsPerTouch)
       .map((other) => ({ rule, witnesses: [other, edit].sort(byTime).map(editWitness) }))
@@ -118,7 +112,7 @@ export class EditCollisions {
 
   #add(delta: Delta): void {
     for (const { rule, edit } of delta.writes.some(isDocumentWrite) ? this.#editsOf(delta) : none) {
-      const place = placeOf(rule, edit.touch, rule.kind.edits?.isPassive?.(edit.touch) === true)
+      const place = placeOf(rule, edit.touch)
       const edits = this.#byPlace.get(place)
       if (edits === undefined) this.#byPlace.set(place, [edit])
       else edits.push(edit)
@@ -133,34 +127,14 @@ export class EditCollisions {
       touchesOf(edits, rule).map((touch) => ({ rule, edit: { origin, seq, time, agent, reason, touch } })),
     )
   }
-
-  /**
-   * Returns the collisions of a local update from a copy of a text that had missed some edits, such as the copy of an
-   * editor that was offline. The write has compared it with the edit journal; see `crdt/types/text-recording.ts`.
-   */
-  ofLocal(delta: Delta): readonly Reason[] {
-    if (!delta.writes.some(({ type }) => type === journalType.id)) return none
-    return delta.writes.flatMap(({ key: journal, type, path, value }) => {
-      const own = type === journalType.id && value !== undefined ? parseRecord(path, { ...delta, value }) : undefined
-      if (own?.overlap === undefined) return none
-      const { key, dots } = own.overlap
-      const missed = readRecords(this.#space.entry(journal).cells(type)).filter((edit) => hasDot(dots, edit))
-      const witnesses = [...missed.slice(1 - limits.conflictWrites), own].map((edit) =>
-        textWitness(key, edit, this.#space.delta(edit)),
-      )
-      return this.#rules.flatMap((rule) =>
-        rule.kind === textOverlap && watches(rule, key) ? [{ rule, witnesses }] : none,
-      )
-    })
-  }
 }
 
 function isDocumentWrite({ type, value }: CellWrite): boolean {
   return value !== undefined && (type === text.id || type === doc.id)
 }
 
-function placeOf({ name, kind }: ConflictRule, { bucket }: Touch, isPassive: boolean): string {
-  return bucketOf(name, kind.name, String(isPassive), bucket)
+function placeOf({ name, kind }: ConflictRule, { bucket }: Touch): string {
+  return bucketOf(name, kind.name, bucket)
 }
 
 /** A rule that cannot parse what a delta wrote finds nothing in it, and does not affect the other rules. */

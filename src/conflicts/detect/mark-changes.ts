@@ -11,11 +11,13 @@ import type { CellWrite, Delta } from '../../crdt/delta.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
+import { text } from '../../crdt/types/text.ts'
+import { journalType } from '../../crdt/types/text-journal.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId } from '../record/subject.ts'
 import type { ConflictRecord } from '../record/conflict-record.ts'
-import { mayBeContested } from '../rules/entry-state.ts'
+import { ifDisputed, mayBeContested } from '../rules/entry-state.ts'
 import { mayEscalate } from '../rules/task-escalation.ts'
 import type { ConflictRows } from './conflict-rows.ts'
 
@@ -23,6 +25,8 @@ import type { ConflictRows } from './conflict-rows.ts'
 export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: Delta): void {
   for (const { key } of clears) markCell(rows, space.entry(key), undefined)
   for (const write of writes) markCell(rows, space.entry(write.key), write)
+  if (writes.some(({ key, type }) => type === journalType.id && ifDisputed(space.entry(key)) !== undefined))
+    for (const { key, type } of writes) if (type === text.id && !isReservedKey(key)) rows.mark(['entry', key])
 }
 
 /** Call this after a snapshot has changed an entry. It reads no other entry. */
@@ -30,6 +34,7 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   const { key } = entry
   markCell(rows, entry, undefined)
   if (isSystemKey(key)) return
+  if (!isReservedKey(key) && entry.types().includes(text.id)) rows.mark(['entry', key])
   for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
     const cells = entry.cells(type)
     for (const [path, siblings] of cells.empty ? none : cells.all())

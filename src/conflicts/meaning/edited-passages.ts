@@ -5,33 +5,34 @@
  * Yjs keeps the position of a deleted character but not the character itself, which is recovered from the edit journal,
  * the log and the entry's cells. If none of them has it, an ellipsis replaces the deleted text.
  */
+import { firstIndex } from '../../base/collections/binary-search.ts'
 import { listOf, object, string, type Serializable, type ValueOf } from '../../base/schema.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { binOf } from '../../crdt/types/materialized-document.ts'
 import { yjs } from '../../crdt/types/document-libraries.ts'
 import { materializeText, text } from '../../crdt/types/text.ts'
-import { isInSpans } from '../../crdt/types/text-journal.ts'
+import { elementAround } from '../../crdt/types/yjs-blocks.ts'
 import {
-  copyStructs,
   idsOf,
   listItems,
   splitAt,
+  structsIn,
   typeIn,
   valuesOfKey,
   withDeletedContent,
   type YjsDocument,
 } from '../../crdt/types/yjs-deleted-content.ts'
 import { UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
-import type { EditRanges, Restoration } from '../../crdt/types/yjs-revert.ts'
+import type { EditRanges } from '../../crdt/types/yjs-revert.ts'
 import type { SharedType } from '../../crdt/types/yjs-text-roots.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
-import { editOfDelta, type TextEdit } from './load-text-edits.ts'
+import { editOfDelta, type LoggedEdit, type TextEdit } from './load-text-edits.ts'
 import { byTime } from '../rules/finding.ts'
 import { dot } from '../../crdt/entry-version.ts'
 
 /** Characters of the changed part of a passage, in a request to a resolver or detector. Untuned. */
-const maxPassageLength = 65_536
+export const maxPassageLength = 65_536
 
 const passageSide = object({
   agent: string,
@@ -58,11 +59,14 @@ interface Run {
   readonly isLive: boolean
   /** True if one of the edits inserted or deleted the run. */
   readonly isChanged: boolean
-  /** The nested type that contains the run, if one of the edits inserted or deleted that type. */
+  /** The nested type that contains the run, if that type is deleted or one of the edits inserted it. */
   readonly parent: Run | undefined
   /** Set on a nested type, such as a paragraph element. */
   readonly isType?: true
 }
+
+/** Separates the blocks of a passage. No Yjs client has its id. */
+const blockStart: Run = { range: [-1, 0, 1], text: '', isLive: true, isChanged: false, parent: undefined, isType: true }
 
 /** Maximum characters of context kept before and after the edits in a long line. Untuned. */
 const contextLength = 1_000
@@ -73,75 +77,151 @@ const contextLength = 1_000
  */
 export function passagesOf(entry: Entry, deltas: readonly Delta[]): Passage[] {
   const all = deltas.flatMap((delta) => editOfDelta(entry.key, delta) ?? [])
-  const buildsOn = (later: TextEdit, earlier: TextEdit): boolean =>
-    later.writer !== earlier.writer &&
-    (later.neighbours.some((unit) => earlier.inserted.has(unit)) || deletesFrom(later, earlier))
-  const edits = all.filter((edit) => !all.some((other) => buildsOn(other, edit)))
+  const buildsOn = (later: LoggedEdit, { writer, inserted }: LoggedEdit): boolean =>
+    later.writer !== writer &&
+    (inserted.all().some((range) => later.deleted.overlaps(range)) ||
+      later.updates
+        .flatMap(({ sections }) => sections.flatMap(({ structs }) => structs))
+        .some(({ left, right }) => [left, right].some((unit) => unit !== undefined && inserted.has(unit))))
+  return describeEdits(
+    entry,
+    all.filter((edit) => !all.some((other) => buildsOn(other, edit))),
+    [],
+  )
+}
+
+/** Returns a passage for each block that the edits changed. `saved` holds Yjs updates with deleted content. */
+export function describeEdits(entry: Entry, edits: readonly LoggedEdit[], saved: readonly Uint8Array[]): Passage[] {
   if (edits.length === 0) return []
-  return new EditedText(entry, edits, [], []).paragraphs.map((paragraph) => paragraph.describe(() => true))
+  const logged = edits.flatMap(({ updates }) => updates.map(({ bytes }) => bytes))
+  const edited = new EditedText(entry, edits, [...saved, ...logged])
+  return edited.blocks.map((block) => new EditedPassage(edited, [block], block.edits, () => true).describe(() => true))
 }
 
-/** Reports whether the writer of `later` saw characters that `earlier` inserted, and deleted them. */
-function deletesFrom(later: TextEdit, earlier: TextEdit): boolean {
-  return !isInSpans(later.missed, earlier) && earlier.inserted.all().some((range) => later.deleted.overlaps(range))
+/** A block that some edits changed, or several adjacent ones if the edits created or removed their boundaries. */
+export interface EditedBlock<Edit extends TextEdit> {
+  readonly runs: readonly Run[]
+  /** Counts all blocks that have text, so that adjacent ones have consecutive numbers. */
+  readonly position: number
+  /** Oldest first. */
+  readonly edits: Edit[]
 }
 
-/** A text, with the paragraphs that some edits changed. */
-export class EditedText {
+/** What undos and decisions have done to a text since some edits. */
+interface Reverted {
+  /** Deleted content that is back in the document as a copy. */
+  readonly restored: UnitRanges
+  /** What decisions that contradict each other have inserted and deleted. */
+  readonly crossed: EditRanges
+}
+
+const noIds = new UnitRanges([])
+
+/** A text, with the blocks that some edits changed. */
+export class EditedText<Edit extends TextEdit> {
+  readonly key: string
   /** A private copy of the document, with its deleted content as far as that is known. */
   readonly doc: YjsDocument
-  readonly paragraphs: readonly EditedParagraph[]
+  /** The Yjs updates from which the deleted content comes. */
+  readonly updates: readonly Uint8Array[]
+  readonly blocks: readonly EditedBlock<Edit>[]
+  readonly reverted: Reverted
 
-  /** `saved` holds Yjs updates with deleted content, and `restored` lists what has been restored since the edits. */
   constructor(
     entry: Entry,
-    edits: readonly TextEdit[],
+    edits: readonly Edit[],
     saved: readonly Uint8Array[],
-    restored: readonly Restoration[],
+    reverted: Reverted = { restored: noIds, crossed: unionOf([]) },
   ) {
     const cells = entry.cells(text.id)
     const stored = [...cells.all()].flatMap(([, siblings]) => siblings.flatMap(({ value }) => binOf(value) ?? []))
-    const known = [...saved, ...stored, ...edits.flatMap(({ updates }) => updates)]
-    this.doc = withDeletedContent(materializeText(cells).doc, known)
-    const sources = new UnitRanges(restored.map(({ source }) => source))
-    const ranges = edits.flatMap(({ inserted, deleted }) => [...inserted.all(), ...deleted.all()])
-    const groups = this.doc.transact((transaction) => {
-      splitAt(transaction, [...ranges, ...sources.all()])
-      return changedParagraphs(this.doc, new UnitRanges(ranges))
+    this.key = entry.key
+    this.reverted = reverted
+    this.updates = [...saved, ...stored]
+    this.doc = withDeletedContent(materializeText(cells).doc, this.updates)
+    const ranges = [...edits, reverted.crossed].flatMap(idsOfEdit)
+    this.blocks = this.doc.transact((transaction) => {
+      splitAt(transaction, [...ranges, ...reverted.restored.all()])
+      return changedBlocks<Edit>(this.doc, new UnitRanges(ranges))
     })
-    this.paragraphs = groups.map((runs) => new EditedParagraph(entry.key, this.doc, runs, edits, sources))
+    assignEdits(this.blocks, edits)
   }
 }
 
-export class EditedParagraph {
-  /** The edits that changed this paragraph, oldest first. */
-  readonly edits: readonly TextEdit[]
-  readonly #key: string
-  readonly #doc: YjsDocument
-  readonly #runs: readonly Run[]
-  /** Deleted content that is back in the document as a copy. */
-  readonly #restored: UnitRanges
+function idsOfEdit({ inserted, deleted }: EditRanges): UnitRange[] {
+  return [...inserted.all(), ...deleted.all()]
+}
 
-  constructor(key: string, doc: YjsDocument, runs: readonly Run[], edits: readonly TextEdit[], restored: UnitRanges) {
-    this.#key = key
-    this.#doc = doc
-    this.#runs = runs
-    this.#restored = restored
-    const ids = new UnitRanges(runs.filter(({ isChanged }) => isChanged).map(({ range }) => range))
-    const touches = ({ inserted, deleted }: TextEdit): boolean =>
-      [...inserted.all(), ...deleted.all()].some((range) => ids.overlaps(range))
-    this.edits = edits.filter(touches).sort(byTime)
+/** Adds each edit to the blocks that it changed. */
+function assignEdits<Edit extends TextEdit>(blocks: readonly EditedBlock<Edit>[], edits: readonly Edit[]): void {
+  const changes = blocks.flatMap((block) =>
+    block.runs.flatMap(({ isChanged, range }) => (isChanged ? { block, range } : [])),
+  )
+  const byClient = Map.groupBy(
+    changes.sort((a, b) => a.range[1] - b.range[1]),
+    ({ range }) => range[0],
+  )
+  for (const edit of edits.toSorted(byTime)) {
+    for (const [client, from, to] of idsOfEdit(edit)) {
+      const all = byClient.get(client) ?? []
+      const indexOf = (clock: number): number => firstIndex(all.length, (at) => (all[at]?.range[1] ?? 0) >= clock)
+      for (const { block } of all.slice(indexOf(from), indexOf(to)))
+        if (block.edits.at(-1) !== edit) block.edits.push(edit)
+    }
+  }
+}
+
+/** The net effect of some edits on the text of a block, and whether they created or removed an element. */
+export function effectOn(
+  runs: readonly Run[],
+  edits: readonly TextEdit[],
+): Pick<PassageSide, 'inserted' | 'deleted'> & { readonly isStructural: boolean } {
+  const own = unionOf(edits)
+  const only = (these: UnitRanges, those: UnitRanges): Run[] =>
+    runs.filter(({ range }) => these.overlaps(range) && !those.overlaps(range))
+  const [inserted, deleted] = [only(own.inserted, own.deleted), only(own.deleted, own.inserted)]
+  const read = (shown: readonly Run[]): string => textOf(shown).slice(0, maxPassageLength).toWellFormed()
+  return {
+    inserted: read(inserted),
+    deleted: read(deleted),
+    isStructural: [...inserted, ...deleted].some(({ isType }) => isType),
+  }
+}
+
+/** Blocks that are shown and decided together. */
+export class EditedPassage<Edit extends TextEdit> {
+  /** Oldest first. */
+  readonly edits: readonly Edit[]
+  readonly #text: EditedText<Edit>
+  readonly #runs: readonly Run[]
+  readonly #areApart: (a: Edit, b: Edit) => boolean
+
+  /** A writer's version lacks the edits of other writers that `areApart` from one of its own. */
+  constructor(
+    edited: EditedText<Edit>,
+    blocks: readonly EditedBlock<Edit>[],
+    edits: readonly Edit[],
+    areApart: (a: Edit, b: Edit) => boolean,
+  ) {
+    this.edits = edits
+    this.#text = edited
+    this.#runs = blocks.flatMap(({ runs }) => [blockStart, ...runs])
+    this.#areApart = areApart
   }
 
   /**
-   * Returns what must be reverted to keep only one writer's version, and the writer's own deletions (`upheld`).
-   * `isKnown` is false if some content of that version is no longer stored.
+   * Returns what must be reverted to keep only one writer's version, and the deletions of that version (`upheld`).
+   * `isKnown` is false if some of its content is no longer stored.
    */
   changesToKeep(writer: string): EditRanges & { readonly upheld: readonly UnitRange[]; readonly isKnown: boolean } {
-    const kept = this.edits.filter((edit) => edit.writer === writer)
-    // An edit that the writer saw and then modified is part of the writer's version.
-    const rejected = this.edits.filter((edit) => edit.writer !== writer && !kept.some((own) => deletesFrom(own, edit)))
-    const [own, others] = [unionOf(kept), unionOf(rejected)]
+    const written = this.edits.filter((edit) => edit.writer === writer)
+    const { kept = [], rejected = [] } = Object.groupBy(this.edits, (edit) =>
+      edit.writer !== writer && written.some((each) => this.#areApart(each, edit)) ? 'rejected' : 'kept',
+    )
+    const { restored, crossed } = this.#text.reverted
+    const [own, others] = [unionOf(kept), unionOf([...rejected, crossed])]
+    // A client may have resent what the writer inserted.
+    const unwanted = new UnitRanges(others.inserted.all().flatMap((range) => own.inserted.without(range)))
     const returning = new Set<Run>()
     for (const run of this.#runs) {
       const { range, isLive, parent } = run
@@ -149,8 +229,7 @@ export class EditedParagraph {
       if (isLive || (parent !== undefined && !parent.isLive && !isParentBack)) continue
       // The writer's insertions into a paragraph that another writer deleted were deleted with it.
       const isWanted = others.deleted.overlaps(range) || (isParentBack && own.inserted.overlaps(range))
-      const staysDeleted =
-        own.deleted.overlaps(range) || others.inserted.overlaps(range) || this.#restored.overlaps(range)
+      const staysDeleted = own.deleted.overlaps(range) || unwanted.overlaps(range) || restored.overlaps(range)
       if (isWanted && !staysDeleted) returning.add(run)
     }
     const rangesIn = (ids: UnitRanges): UnitRange[] =>
@@ -158,9 +237,11 @@ export class EditedParagraph {
     const deleted = [...returning]
     // Unknown content inside a deleted type has no position, and so is not among the runs.
     const hasHoles = (): boolean =>
-      others.deleted.all().some((range) => copyStructs(this.#doc, range).some((struct) => struct instanceof yjs().GC))
+      others.deleted
+        .all()
+        .some((range) => structsIn(this.#text.doc, range).some((struct) => struct instanceof yjs().GC))
     return {
-      inserted: new UnitRanges(rangesIn(others.inserted)),
+      inserted: new UnitRanges(rangesIn(unwanted)),
       deleted: new UnitRanges(deleted.map(({ range }) => range)),
       upheld: rangesIn(own.deleted),
       isKnown: deleted.every((run) => run.text !== undefined) && !(deleted.some(({ isType }) => isType) && hasHoles()),
@@ -168,37 +249,41 @@ export class EditedParagraph {
   }
 
   /** `isListed` selects the edits that appear in the `dots` of a side. */
-  describe(isListed: (edit: TextEdit) => boolean): Passage {
+  describe(isListed: (edit: Edit) => boolean): Passage {
     const runs = this.#runs
     const first = runs.findIndex(({ isChanged }) => isChanged)
     const last = runs.findLastIndex(({ isChanged }) => isChanged)
     const isLive = (run: Run): boolean => run.isLive
-    const before = textOf(runs.slice(0, first).filter(isLive)).slice(-contextLength)
-    const after = textOf(runs.slice(last + 1).filter(isLive)).slice(0, contextLength)
-    const read = (isShown: (run: Run) => boolean): string =>
-      textOf(runs.slice(first, last + 1).filter(isShown)).slice(0, maxPassageLength)
-    const version = (isShown: (run: Run) => boolean): string => (before + read(isShown) + after).toWellFormed()
+    const context = (part: readonly Run[]): string => textOf(part.filter(isLive))
+    const before = { text: context(runs.slice(0, first)).slice(-contextLength) }
+    const after = context(runs.slice(last + 1)).slice(0, contextLength)
+    const version = (isShown: (run: Run) => boolean): string => {
+      const shown = [before, ...runs.slice(first, last + 1).filter(isShown), { text: after }]
+      return textOf(shown)
+        .slice(0, maxPassageLength + 2 * contextLength)
+        .toWellFormed()
+    }
     const sides = Array.from(
       Map.groupBy(this.edits, ({ writer }) => writer),
       ([writer, edits]): PassageSide => {
-        const own = unionOf(edits)
+        const { inserted, deleted } = effectOn(runs, edits)
         const changes = this.changesToKeep(writer)
         return {
           agent: (edits[0] as TextEdit).agent,
-          dots: edits.filter(isListed).map(plainDot),
+          dots: edits.filter((edit, at) => isListed(edit) && edit.time !== edits[at + 1]?.time).map(plainDot),
           text: version((run) =>
             run.isLive ? !changes.inserted.overlaps(run.range) : changes.deleted.overlaps(run.range),
           ),
-          inserted: read(({ range }) => own.inserted.overlaps(range) && !own.deleted.overlaps(range)).toWellFormed(),
-          deleted: read(({ range }) => own.deleted.overlaps(range) && !own.inserted.overlaps(range)).toWellFormed(),
+          inserted,
+          deleted,
         }
       },
     )
-    return { key: this.#key, merged: version(isLive), sides: sides.filter(({ dots }) => dots.length > 0) }
+    return { key: this.#text.key, merged: version(isLive), sides }
   }
 }
 
-function unionOf(edits: readonly TextEdit[]): EditRanges {
+export function unionOf(edits: readonly EditRanges[]): EditRanges {
   return {
     inserted: new UnitRanges(edits.flatMap(({ inserted }) => inserted.all())),
     deleted: new UnitRanges(edits.flatMap(({ deleted }) => deleted.all())),
@@ -206,7 +291,7 @@ function unionOf(edits: readonly TextEdit[]): EditRanges {
 }
 
 /** Joins the characters of runs. Nested types begin a new line. */
-function textOf(runs: readonly Run[]): string {
+function textOf(runs: readonly Pick<Run, 'text' | 'isType'>[]): string {
   let joined = ''
   let isNewLine = false
   for (const { text: characters = '…', isType } of runs) {
@@ -219,30 +304,34 @@ function textOf(runs: readonly Run[]): string {
 }
 
 /**
- * Returns the runs of each paragraph that contains changed ids. A paragraph ends at a line break, and at the edges of a
- * nested type, unless that line break or type is itself among the changes.
+ * Returns each block that contains changed ids, as yet without its edits. A block ends at the edges of an element, and
+ * in a plain text at a line break that is not itself among the changes.
  */
-function changedParagraphs(doc: YjsDocument, changed: UnitRanges): Run[][] {
+function changedBlocks<Edit extends TextEdit>(doc: YjsDocument, changed: UnitRanges): EditedBlock<Edit>[] {
   const { ContentDeleted, ContentString } = yjs()
-  const paragraphs: Run[][] = []
+  const blocks: EditedBlock<Edit>[] = []
   let runs: Run[] = []
-  const endParagraph = (): void => {
-    if (runs.some(({ isChanged }) => isChanged)) paragraphs.push(runs)
+  let position = 0
+  const endBlock = (): void => {
+    if (runs.some(({ isChanged }) => isChanged)) blocks.push({ runs, position: position++, edits: [] })
+    else if (runs.some((run) => run.text !== '')) position++
     runs = []
   }
   const visit = (type: SharedType, parent: Run | undefined): void => {
-    for (const item of [...listItems(type), ...[...type._map.values()].flatMap(valuesOfKey)]) {
+    const items = listItems(type)
+    const isOneBlock = parent !== undefined || items.some((item) => elementAround(item) !== undefined)
+    for (const item of [...items, ...[...type._map.values()].flatMap(valuesOfKey)]) {
       const { content } = item
       const child = typeIn(item)
       const range = idsOf(item)
       const run = { range, text: '', isLive: !item.deleted, isChanged: changed.overlaps(range), parent }
-      if (child !== undefined && run.isChanged) {
-        runs.push({ ...run, isType: true })
-        visit(child, runs.at(-1))
-      } else if (child !== undefined && run.isLive) {
-        endParagraph()
-        visit(child, undefined)
-        endParagraph()
+      if (child !== undefined) {
+        // Lexical keeps the properties of a run of text in a map before it.
+        const isInline = item.parentSub === null && child instanceof yjs().Map && type instanceof yjs().Text
+        if (!isOneBlock && !isInline) endBlock()
+        runs.push(isInline ? run : { ...run, isType: true })
+        visit(child, run.isChanged || !run.isLive ? runs.at(-1) : parent)
+        if (!isOneBlock && !isInline) endBlock()
       } else if (item.parentSub !== null) {
         // The values of map keys are left to the `document` rule, unless their map as a whole is among the changes.
         if (parent !== undefined && content.isCountable()) runs.push(run)
@@ -250,8 +339,8 @@ function changedParagraphs(doc: YjsDocument, changed: UnitRanges): Run[][] {
         const characters = content instanceof ContentString ? content.str : ''
         runs.push({ ...run, text: content instanceof ContentDeleted ? undefined : characters })
       } else if (run.isLive && content instanceof ContentString) {
-        for (const [at, line] of content.str.split('\n').entries()) {
-          if (at > 0) endParagraph()
+        for (const [at, line] of (isOneBlock ? [content.str] : content.str.split('\n')).entries()) {
+          if (at > 0) endBlock()
           runs.push({ ...run, text: line })
         }
       }
@@ -259,7 +348,7 @@ function changedParagraphs(doc: YjsDocument, changed: UnitRanges): Run[][] {
   }
   for (const root of [...doc.share.keys()].sort()) {
     visit(doc.share.get(root) as SharedType, undefined)
-    endParagraph()
+    endBlock()
   }
-  return paragraphs
+  return blocks
 }

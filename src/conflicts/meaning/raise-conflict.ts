@@ -114,7 +114,7 @@ function changesOf(delta: Delta, key: string): readonly Witness[] {
   const writes = delta.writes.filter(
     (write) => write.key === key && write.type !== notesTypeId && !isReservedField(write),
   )
-  if (writes.some(({ type }) => type === text.id)) return [textWitness(key, delta, delta)]
+  if (writes.some(({ type }) => type === text.id)) return [textWitness(key, delta)]
   const deletions = writes.length > 0 ? none : delta.clears.filter((clear) => clear.key === key)
   return [
     ...writes.map((write) => witnessOf(write, { ...delta, value: write.value })),

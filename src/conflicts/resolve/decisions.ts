@@ -25,6 +25,7 @@ import {
 import type { RuleSet } from '../rule-set.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { watches } from '../rules/rule-interface.ts'
+import { textOverlap } from '../rules/text.ts'
 import { ruleView, type SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
 import { includesAgent, nextPolicyStep, type PolicyStep } from './escalation-policy.ts'
@@ -120,7 +121,8 @@ export class Decisions {
       const reads = ({ key, type, path }: Witness): boolean =>
         watches(rule, key) &&
         (invariant?.partOf(cellKey(type, path)) !== undefined || rule.kind.readsCell?.(type, path, rule) === true)
-      const readsAny = rule.kind.readsCell !== undefined || (invariant ?? rule.kind.edits) !== undefined
+      const readsAny =
+        rule.kind === textOverlap || rule.kind.readsCell !== undefined || (invariant ?? rule.kind.edits) !== undefined
       return isWholeEntry ? readsAny && conflict.keys.some((key) => watches(rule, key)) : conflict.witnesses.some(reads)
     })
   }

@@ -257,7 +257,12 @@ function summaryOf(derived: DerivedConflict): string {
   const place = listText(derived.subject[0] === 'entry' ? [derived.subject[1]] : keys)
   if (rule.kind === stale) return `${description}.`
   if (rule.kind === deletion) return `${listText(agents)} updated ${place} while it was deleted on another node.`
-  if (reasons[0]?.dispute === undefined && rule.kind.edits === undefined && rule.kind !== doubleClaim)
+  if (
+    reasons[0]?.dispute === undefined &&
+    rule.kind.edits === undefined &&
+    rule.kind !== doubleClaim &&
+    rule.kind !== textOverlap
+  )
     return `${place}: ${description}.`
   const writers = agents.length === 1 ? `${agents[0] ?? ''}, in ${sides.length} places,` : listText(agents)
   return `${writers} changed ${place} concurrently: ${description}.`

@@ -30,7 +30,7 @@ import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
 import { canPick, stagePick } from './pick.ts'
-import { keepVersion } from './text-versions.ts'
+import { keepVersion, settleText } from './text-versions.ts'
 
 type NamedView = SpaceView & { readonly name: string }
 
@@ -150,6 +150,7 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
     stagePick(change, space.entry(key), conflict, picked)
     if (picked !== deletionSide) keepVersion(change, space, conflict, picked)
   }
+  if (picked !== deletionSide) settleText(change, conflict, choice)
   if (picked !== undefined) stageFactPick(change, space, conflict, picked)
   for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
   const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined

@@ -1,23 +1,47 @@
-/** Shows the versions of the paragraphs in a conflict about a text, and keeps one of them. */
+/** Shows the versions of the passages in a conflict about a text, and keeps one of them. */
+import { none } from '../../base/collections/short-lists.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
-import { applyUpdate, text } from '../../crdt/types/text.ts'
-import { journalKey, journalType, readRecords, restorationsOf, savedContent } from '../../crdt/types/text-journal.ts'
-import { UnitRanges } from '../../crdt/types/yjs-id-ranges.ts'
+import { plainDot } from '../../crdt/dot-codec.ts'
+import { applyUpdate, materializeText, text } from '../../crdt/types/text.ts'
+import { areConcurrent, isDecision, type TextCollisions } from '../../crdt/types/text-collisions.ts'
+import { Journal, journalKey, journalType, savedContentOf, settleCollisions } from '../../crdt/types/text-journal.ts'
+import { restorationsOf, writesOf, type EditRecord } from '../../crdt/types/text-records.ts'
+import { charactersIn, decodeStructs, deletedIds, structsWithin } from '../../crdt/types/yjs-deleted-content.ts'
+import { subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
 import { contentLost, revertEdits, type Restoration } from '../../crdt/types/yjs-revert.ts'
-import { EditedText, type EditedParagraph, type Passage } from '../meaning/edited-passages.ts'
-import { editsOfWrites, type TextEdit } from '../meaning/load-text-edits.ts'
+import {
+  describeEdits,
+  EditedPassage,
+  EditedText,
+  effectOn,
+  maxPassageLength,
+  unionOf,
+  type EditedBlock,
+  type Passage,
+} from '../meaning/edited-passages.ts'
+import { editOfDelta, editOfRecord, type RecordedEdit } from '../meaning/load-text-edits.ts'
+import { writeAt } from '../meaning/load-written-values.ts'
+import { choiceDigest, type Choice } from '../record/choice.ts'
+import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
+import { byTime } from '../rules/finding.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { textOverlap } from '../rules/text.ts'
-import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
+
+/** Text of this length that a writer deleted in one block and inserted in another counts as moved. Untuned. */
+const minMovedLength = 12
 
 /** Returns the passages that the sides of a conflict edited, omitting texts that this node cannot load. */
 export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict): Passage[] {
   return conflict.keys.flatMap((key) => {
     try {
-      const paragraphs = loadDispute(space, conflict, key)?.paragraphs ?? []
-      return paragraphs.map((paragraph) => paragraph.describe((edit) => hasDot(conflict.witnesses, edit)))
+      if (key === disputedKey(conflict)) return new TextDispute(space, conflict, key).describe()
+      const edits = conflict.witnesses
+        .filter((witness) => witness.key === key && witness.type === text.id)
+        .flatMap((witness) => writeAt(space, witness, [key]) ?? none)
+        .flatMap((delta) => editOfDelta(key, delta) ?? none)
+      return edits.length === 0 ? none : describeEdits(space.entry(key), edits, deletedContent(space, key))
     } catch (error) {
       if (error instanceof SkeinError && (error.code === 'too_large' || error.code === 'invalid_argument')) return []
       throw error
@@ -26,28 +50,22 @@ export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict):
 }
 
 /**
- * Stages the edit that keeps the version of the picked side in each disputed paragraph. It reverts only what
- * the other writers did there while they were apart, so later edits stay. Throws `invalid_operation` if that version can
- * no longer be reconstructed.
+ * Stages the edit that keeps the version of the picked side in each of its passages. It reverts only what the other
+ * writers did there while they were apart, so later edits stay. Throws `invalid_operation` if that version can no longer
+ * be reconstructed.
  */
 export function keepVersion(change: ChangeSet, space: SpaceView, conflict: DerivedConflict, picked: Side): void {
-  const collided = conflict.reasonsOf(textOverlap).flatMap(({ witnesses }) => witnesses)
-  const { key } = collided.find((witness) => hasDot(picked.values, witness)) ?? {}
+  const key = disputedKey(conflict)
   if (key === undefined) return
-  const dispute = loadDispute(space, conflict, key)
-  const winner = dispute?.edits.findLast((edit) => hasDot(picked.values, edit))
-  if (dispute === undefined || winner === undefined || !collided.every((dot) => hasDot(dispute.edits, dot))) {
-    const message = 'the conflicting edits are no longer in the log; edit the document, and dismiss the conflict'
-    throw new SkeinError('invalid_operation', message, { key })
-  }
-  const changes = dispute.paragraphs
+  const dispute = new TextDispute(space, conflict, key)
+  const winner = dispute.edits.findLast((edit) => hasDot(picked.values, edit))
+  if (winner === undefined) return
+  const changes = dispute.passages
     .filter(({ edits }) => edits.some(({ writer }) => writer === winner.writer))
-    .map((paragraph) => paragraph.changesToKeep(winner.writer))
-  if (changes.length === 0) return
-  if (!changes.every(({ isKnown }) => isKnown)) throw contentLost()
-  const inserted = new UnitRanges(changes.flatMap((each) => each.inserted.all()))
-  const deleted = new UnitRanges(changes.flatMap((each) => each.deleted.all()))
-  const { update, restored } = revertEdits(dispute.text.doc, { inserted, deleted }, dispute.restored)
+    .map((passage) => passage.changesToKeep(winner.writer))
+  const isStranded = dispute.stranded().some(({ agent }) => agent === winner.agent)
+  if (isStranded || !changes.every(({ isKnown }) => isKnown)) throw contentLost()
+  const { update, restored } = revertEdits(dispute.text.doc, unionOf(changes), dispute.restored)
   const revert = { restored, agent: winner.agent, undone: [], upheld: changes.flatMap(({ upheld }) => upheld) }
   change.run(
     space.entry(key),
@@ -57,27 +75,218 @@ export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Deriv
   )
 }
 
-interface TextDispute {
-  readonly text: EditedText
-  readonly edits: readonly TextEdit[]
-  readonly paragraphs: readonly EditedParagraph[]
-  readonly restored: readonly Restoration[]
+/** Stages the end of the collisions in a text. Every kind of decision ends them. */
+export function settleText(change: ChangeSet, conflict: DerivedConflict, choice: Choice): void {
+  const key = disputedKey(conflict)
+  const journal = key === undefined ? undefined : change.sidecar(key, text)
+  if (journal !== undefined) settleCollisions(journal, choiceDigest(choice))
 }
 
-function loadDispute(space: SpaceView, conflict: DerivedConflict, key: string): TextDispute | undefined {
-  const witnesses = conflict.witnesses.filter((witness) => witness.key === key && witness.type === text.id)
-  if (witnesses.length === 0) return undefined
-  const journal = space.entry(journalKey(key)).cells(journalType.id)
-  const records = readRecords(journal)
-  const edits = editsOfWrites(space, key, records, witnesses)
-  if (edits.length === 0) return undefined
-  const restored = restorationsOf(records)
-  const saved = records.map((record) => savedContent(journal, record))
-  const edited = new EditedText(space.entry(key), edits, saved, restored)
-  const isDisputed = (paragraph: EditedParagraph): boolean => {
-    const conflicting = paragraph.edits.filter((edit) => hasDot(witnesses, edit))
-    const writers = new Set(conflicting.map(({ writer }) => writer)).size
-    return writers > (conflict.reasonsOf(textOverlap).length > 0 ? 1 : 0)
+function disputedKey(conflict: DerivedConflict): string | undefined {
+  return conflict.reasonsOf(textOverlap)[0]?.witnesses[0]?.key
+}
+
+function deletedContent(space: SpaceView, key: string): Uint8Array[] {
+  const { doc } = materializeText(space.entry(key).cells(text.id))
+  return savedContentOf(space.entry(journalKey(key)).cells(journalType.id), deletedIds(doc))
+}
+
+type Block = EditedBlock<RecordedEdit>
+
+class TextDispute {
+  readonly text: EditedText<RecordedEdit>
+  /** The edits that collide, and all others that their writers made while they were apart. Oldest first. */
+  readonly edits: readonly RecordedEdit[]
+  readonly passages: readonly EditedPassage<RecordedEdit>[]
+  readonly restored: readonly Restoration[]
+  readonly #space: SpaceView
+  readonly #conflict: DerivedConflict
+  readonly #collisions: TextCollisions
+  readonly #colliding = new Set<RecordedEdit>()
+
+  constructor(space: SpaceView, conflict: DerivedConflict, key: string) {
+    const { records, collisions } = Journal.of(space.entry(journalKey(key)).cells(journalType.id))
+    this.#space = space
+    this.#conflict = conflict
+    this.#collisions = collisions
+    const disputed = [...collisions.disputed]
+    const agents = new Set(disputed.map(({ agent }) => agent))
+    // If all sides have the same agent name, tell them apart by their node, and an editor from an agent.
+    const writerOf = ({ agent, origin, missed }: EditRecord): string =>
+      agents.size > 1 ? agent : `${origin} ${missed.length > 0}`
+    const isApart = (record: EditRecord): boolean =>
+      record.lost.length > 0 || disputed.some((other) => this.#areApart(record, other))
+    this.edits = records
+      .filter((record) => agents.has(record.agent) && isApart(record))
+      .flatMap((record) => {
+        const edits = writesOf(record)
+          .filter(isApart)
+          .map((write) => editOfRecord(write, writerOf(write)))
+        if (collisions.disputed.has(record)) for (const edit of edits) this.#colliding.add(edit)
+        return edits
+      })
+      .sort(byTime)
+    // The next pick also reverts picks that contradict each other.
+    const crossed = records.filter((record) => isDecision(record) && !collisions.isSettled(record, record))
+    this.restored = restorationsOf(records.filter((record) => !crossed.includes(record)))
+    this.text = new EditedText(space.entry(key), this.edits, deletedContent(space, key), {
+      restored: new UnitRanges(this.restored.map(({ source }) => source)),
+      crossed: unionOf(crossed.map((record) => editOfRecord(record, ''))),
+    })
+    this.passages = this.#findPassages()
   }
-  return { text: edited, edits, paragraphs: edited.paragraphs.filter(isDisputed), restored }
+
+  #areApart(a: EditRecord, b: EditRecord): boolean {
+    return areConcurrent(a, b) && !this.#collisions.isSettled(a, b)
+  }
+
+  #findPassages(): EditedPassage<RecordedEdit>[] {
+    const areApart = (a: RecordedEdit, b: RecordedEdit): boolean => this.#areApart(a.record, b.record)
+    const collide = (a: RecordedEdit, b: RecordedEdit): boolean =>
+      a.writer !== b.writer && this.#collisions.collide(a.record, b.record)
+    const { blocks: changed } = this.text
+    const groups = new BlockGroups(changed)
+    linkEdits(groups, changed)
+    linkMoves(groups, changed)
+    // A later line break may have come between two edits that collide.
+    const placed = changed.flatMap((block) =>
+      block.edits.flatMap((edit) => (this.#colliding.has(edit) ? { block, edit } : none)),
+    )
+    for (const [edit, places] of Map.groupBy(placed, (place) => place.edit)) {
+      const hasRival = ({ edits }: Block): boolean => edits.some((other) => collide(edit, other))
+      if (places.some(({ block }) => groups.of(block).some(hasRival))) continue
+      const { block } = places[0] as (typeof placed)[number]
+      const distance = ({ position }: Block): number => Math.abs(position - block.position)
+      groups.link(block, changed.filter(hasRival).sort((a, b) => distance(a) - distance(b))[0] ?? block)
+    }
+    return groups.all().flatMap((blocks) => {
+      const all = [...new Set(blocks.flatMap(({ edits }) => edits))].sort(byTime)
+      const candidates = all.filter((edit) => this.#colliding.has(edit))
+      const colliding = candidates.filter((edit) => candidates.some((other) => collide(edit, other)))
+      const edits = all.filter((edit) => colliding.some((other) => areApart(edit, other)))
+      return edits.length === 0 ? none : [new EditedPassage(this.text, blocks, edits, areApart)]
+    })
+  }
+
+  describe(): Passage[] {
+    const { witnesses } = this.#conflict
+    const stranded = this.stranded().map(({ agent, characters }): Passage => {
+      const dots = witnesses.filter((witness) => witness.agent === agent).map(plainDot)
+      return {
+        key: this.text.key,
+        merged: '',
+        sides: [{ agent, dots, text: characters, inserted: characters, deleted: '' }],
+      }
+    })
+    return [...this.passages.map((passage) => passage.describe((edit) => hasDot(witnesses, edit))), ...stranded]
+  }
+
+  /** Returns the vanished text that is in no version of a passage, as when the journal no longer has its block. */
+  stranded(): { readonly agent: string; readonly characters: string }[] {
+    const disputed = [...this.#collisions.disputed]
+    const removals = disputed.filter(({ removed }) => removed.length > 0)
+    const vanished = disputed.flatMap((record) => [
+      ...(this.#collisions.isSettled(record, record) ? none : record.lost),
+      ...removals.flatMap((removal) =>
+        this.#areApart(record, removal) ? this.#collisions.vanished(record, removal) : none,
+      ),
+    ])
+    if (vanished.length === 0) return []
+    const shown = this.passages.flatMap((passage) =>
+      [...new Set(passage.edits.map(({ writer }) => writer))].flatMap((writer) =>
+        passage.changesToKeep(writer).deleted.all(),
+      ),
+    )
+    // A client that resends the deletion of a block also names the text that vanished with it.
+    const isDeliberate = (record: EditRecord): boolean => !record.isSync || record.removed.length === 0
+    const { records } = Journal.of(this.#space.entry(journalKey(this.text.key)).cells(journalType.id))
+    const deleted = records.filter(isDeliberate).flatMap((record) => record.deleted)
+    const { doc, authors } = materializeText(this.#space.entry(this.text.key).cells(text.id))
+    const gone = deletedIds(doc)
+    const rest = subtractRanges(vanished, [...shown, ...deleted, ...this.text.reverted.restored.all()]).flatMap(
+      (range) => gone.within(range),
+    )
+    const structs = rest.length === 0 ? none : this.text.updates.flatMap(decodeStructs)
+    return Array.from(
+      Map.groupBy(rest, ([client]: UnitRange) => authors.ownerOf(client) ?? ''),
+      ([agent, ranges]) => {
+        const characters = charactersIn(structsWithin(structs, new UnitRanges(ranges)))
+        return { agent, characters: characters.slice(0, maxPassageLength).toWellFormed() }
+      },
+    ).filter(({ characters }) => characters !== '')
+  }
+}
+
+/** Disjoint sets of blocks. */
+class BlockGroups {
+  readonly #groups: Map<Block, Block[]>
+
+  constructor(blocks: readonly Block[]) {
+    this.#groups = new Map(blocks.map((block) => [block, [block]]))
+  }
+
+  of(block: Block): Block[] {
+    return this.#groups.get(block) as Block[]
+  }
+
+  link(a: Block, b: Block): void {
+    const [small, large] = [this.of(a), this.of(b)].sort((x, y) => x.length - y.length) as [Block[], Block[]]
+    for (const block of small === large ? none : small) {
+      large.push(block)
+      this.#groups.set(block, large)
+    }
+  }
+
+  /** Returns the groups, each in document order. */
+  all(): Block[][] {
+    return Array.from(new Set(this.#groups.values()), (group) => group.sort((a, b) => a.position - b.position))
+  }
+}
+
+/** Links the blocks that one edit touched. What a client sends on connecting may be hours of work, and links nothing. */
+function linkEdits(groups: BlockGroups, blocks: readonly Block[]): void {
+  const lastBlocks = new Map<RecordedEdit, Block>()
+  for (const block of blocks) {
+    for (const edit of block.edits.filter(({ record }) => !record.isSync)) {
+      groups.link(block, lastBlocks.get(edit) ?? block)
+      lastBlocks.set(edit, block)
+    }
+  }
+}
+
+/** Links the blocks between which a writer moved text, which Yjs records as a deletion and an unrelated insertion. */
+function linkMoves(groups: BlockGroups, blocks: readonly Block[]): void {
+  const effects = blocks.flatMap((block) => {
+    const byWriter = Map.groupBy(block.edits, ({ writer }) => writer)
+    return Array.from(byWriter, ([writer, edits]) => ({
+      block,
+      writer,
+      isShared: byWriter.size > 1,
+      ...effectOn(block.runs, edits),
+    }))
+  })
+  for (const own of Map.groupBy(effects, ({ writer }) => writer).values()) {
+    for (const [at, from] of own.entries()) {
+      const moved = from.deleted.trim()
+      if (moved === '') continue
+      // A split moves text into the new blocks that follow, and a join into the block before the removed ones.
+      for (let next = at + 1; own[next]?.block.position === from.block.position + next - at; next++) {
+        const to = own[next] as typeof from
+        if (!to.isStructural || to.deleted !== '') break
+        groups.link(from.block, to.block)
+      }
+      const before = own[at - 1]
+      if (
+        from.isStructural &&
+        before?.block.position === from.block.position - 1 &&
+        (before.inserted !== '' || before.isStructural)
+      )
+        groups.link(from.block, before.block)
+      const target =
+        from.isShared && moved.length >= minMovedLength
+          ? own.find(({ inserted }) => inserted.includes(moved))
+          : undefined
+      if (target !== undefined) groups.link(from.block, target.block)
+    }
+  }
 }

@@ -46,7 +46,7 @@ export const documentOverlap = defineRule({
  * settle any overlap themselves. Edits that are concurrent although they were made seconds apart show that the two
  * were cut off from each other.
  */
-export function areTypingTogether(a: ConcurrentEdit, b: ConcurrentEdit): boolean {
+function areTypingTogether(a: ConcurrentEdit, b: ConcurrentEdit): boolean {
   const apartMs = Math.abs(timeToMs(a.time) - timeToMs(b.time))
   return a.reason === editorReason && b.reason === editorReason && apartMs <= limits.typingTogetherMs
 }

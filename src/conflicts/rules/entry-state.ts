@@ -4,13 +4,15 @@ import { equalBytes } from '../../base/encoding/bytes.ts'
 import { conditionalWrites, type ConditionalWrite, type Premise } from '../../crdt/based-on.ts'
 import { hasDot, rootPath, sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { isDeletedAndUpdated, isLastingWrite } from '../../crdt/entry-notes.ts'
 import { summarizeEntry } from '../../crdt/entry-summary.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { contestedCells, hasNestedFields, isUncontested, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
+import { text } from '../../crdt/types/text.ts'
+import { Journal, journalKey, journalType } from '../../crdt/types/text-journal.ts'
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
@@ -32,6 +34,8 @@ export class EntryState {
   readonly conditionalWrites: readonly ConditionalWrite[]
   readonly disputes: readonly Dispute[]
   readonly stalePremises: readonly StalePremise[]
+  /** The edit journal, if the entry is a text in which edits collide. */
+  readonly disputedJournal: Cells | undefined
 
   constructor(entry: Entry, entryOf: (key: string) => Entry, lastWriteWins: readonly string[]) {
     this.entry = entry
@@ -39,15 +43,25 @@ export class EntryState {
     this.conditionalWrites = conditionalWrites(entry)
     this.disputes = disputesOf(entry, this.conditionalWrites)
     this.stalePremises = this.conditionalWrites.flatMap((write) => stalePremisesOf(entry, write, entryOf))
+    this.disputedJournal = entry.types().includes(text.id) ? ifDisputed(entryOf(journalKey(entry.key))) : undefined
   }
 
   /** Whether some rule, in force or not, could find something in this state. */
   get isContested(): boolean {
     const { entry } = this
     return (
-      this.disputes.length + this.stalePremises.length > 0 || entry.types().length > 1 || isDeletedAndUpdated(entry)
+      this.disputes.length + this.stalePremises.length > 0 ||
+      entry.types().length > 1 ||
+      isDeletedAndUpdated(entry) ||
+      this.disputedJournal !== undefined
     )
   }
+}
+
+/** Returns the cells of an edit journal if some of its edits collide. */
+export function ifDisputed(journal: Entry): Cells | undefined {
+  const cells = journal.cells(journalType.id)
+  return !cells.empty && Journal.of(cells).collisions.disputed.size > 0 ? cells : undefined
 }
 
 /**

@@ -2,7 +2,7 @@
  * The interface of a conflict rule. A new kind of rule is one file in `rules/` and one line in `all-rules.ts`.
  *
  * Rules are pure, and work in one of three ways. Most `inspect` the state of one entry. An `invariant` relates entries
- * through an index. The rules for texts and documents compare concurrent `edits`, because those leave no rival values.
+ * through an index. The `document` rule compares concurrent `edits`, because those leave no rival values.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { isReservedKey } from '../../base/reserved-keys.ts'
@@ -121,8 +121,6 @@ export interface ConcurrentEdit extends Timed {
 
 export interface EditComparison {
   touches(edits: Edits): readonly Touch[]
-  /** Reports whether a touch cannot collide with another for which this is also true. That spares their comparison. */
-  isPassive?(touch: Touch): boolean
   /** Must be symmetric. */
   collide(a: ConcurrentEdit, b: ConcurrentEdit): boolean
 }

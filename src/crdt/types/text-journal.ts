@@ -1,33 +1,38 @@
 /**
- * The edit journal of a text: one record for each recent edit by an agent, with the content that the edit deleted.
- * Compaction drops that content and the boundaries between edits, and the log is pruned, but undo and conflicts with
- * offline editors need both. See docs/internals/decisions/coediting.md.
+ * The edit journal of a text: a record of each recent edit, with the blocks that it changed, what its writer had seen,
+ * and its content. Compaction drops all of that and the log is pruned, but conflicts and undo need it. See
+ * docs/internals/decisions/coediting.md.
  *
  * The journal is a system entry that is written in the same delta as the edit. Its cells are:
  *
- * - `[time, index, 0]`: a record.
- * - `[time, index, n]`: part n of the content that the record saved, a Yjs update.
- * - `['unrecorded', agent]`: a wall-clock time up to which the agent has made edits that have no record.
- *
- * A faulty peer may write anything to these cells, so the parser accepts any value.
+ * - `[time, index]`: a record (text-records.ts).
+ * - `[time, index, n]`: part n of the content that the record saved, if that is large.
+ * - `'unrecorded AGENT'`: a wall-clock time up to which the agent has made edits that cannot be undone.
+ * - `'settled'`: the last decision on a conflict, with the records that it covered, and those settled before it.
  */
-import { systemPrefix } from '../../base/reserved-keys.ts'
+import { none } from '../../base/collections/short-lists.ts'
 import { concatBytes } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { asList, asString, isObject, type Value } from '../../base/encoding/value.ts'
+import { asList } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
+import { systemPrefix } from '../../base/reserved-keys.ts'
 import { noSiblings, pathOf, sameDot, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
-import type { Cells, CrdtType, OpenSidecar } from '../crdt-type-interface.ts'
+import type { Cells, CrdtType, MemoValue, OpenSidecar } from '../crdt-type-interface.ts'
 import { timeToMs } from '../hybrid-clock.ts'
-import type { Dot, OriginId } from '../version-vector.ts'
 import { valueOfPath } from './cell-helpers.ts'
 import { binOf, maxCompactedCellBytes } from './materialized-document.ts'
-import type { UnitId } from './yjs-check.ts'
-import type { Footprint, InsertionPoint } from './yjs-footprint.ts'
-import type { UnitRange } from './yjs-id-ranges.ts'
-import type { Restoration } from './yjs-revert.ts'
+import { TextCollisions } from './text-collisions.ts'
+import {
+  parseCounts,
+  parseRecord,
+  recordValue,
+  type EditRecord,
+  type RecordFields,
+  type ShortVector,
+} from './text-records.ts'
+import type { UnitRanges } from './yjs-id-ranges.ts'
 
 export const journalType: CrdtType<undefined> = {
   id: 210,
@@ -43,75 +48,132 @@ export function journalKey(key: string): string {
   return journalPrefix + digestOf(key)
 }
 
-/** The deltas of one origin from `first` to `last`. */
-export interface DotSpan {
-  readonly origin: OriginId
-  readonly first: number
-  readonly last: number
+const settledPath = pathOf('settled')
+/** The first byte of a record's path. */
+const arrayOfTwo = '\x92'
+/** Roughly the memory of a parsed record, and of each range in it. */
+const recordWeight = 600
+const rangeWeight = 80
+
+/** The parsed records of a journal. They are cached with the entry, and follow its changes cell by cell. */
+export class Journal implements MemoValue {
+  readonly collisions: TextCollisions
+  weight = 0
+  sizeBytes = 0
+  /** The value of `sizeBytes` when the journal was last checked against its limits. */
+  checkedBytes = 0
+  readonly #byPath = new Map<Path, readonly EditRecord[]>()
+  readonly #lastByWriter = new Map<string, EditRecord>()
+  #version: number | undefined
+
+  private constructor(cells: Cells) {
+    this.collisions = new TextCollisions(settledVectors(cells))
+    this.#add(Array.from(cells.all()).flatMap(([path, siblings]) => recordsIn(path, siblings)))
+  }
+
+  static of(cells: Cells): Journal {
+    const cached = cells.memo.value
+    const journal = cached instanceof Journal && cached.#follow(cells) ? cached : new Journal(cells)
+    journal.#version = cells.version
+    cells.memo.value = journal
+    return journal
+  }
+
+  /** The records, each after those that its node had. */
+  get records(): EditRecord[] {
+    return [...this.#byPath.values()].flat()
+  }
+
+  lastOf(writer: Pick<Sibling, 'origin' | 'agent'>): EditRecord | undefined {
+    return this.#lastByWriter.get(writer.origin + writer.agent)
+  }
+
+  /** Applies the changes of the cells. Returns false if the journal must be read anew. */
+  #follow(cells: Cells): boolean {
+    if (this.#version === undefined) return false
+    if (this.#version === cells.version) return true
+    const paths = cells.changedSince?.(this.#version)
+    if (paths === undefined || paths.includes(settledPath)) return false
+    const added: EditRecord[] = []
+    // If reading a cell throws, the records are incomplete.
+    this.#version = undefined
+    for (const path of new Set(paths)) {
+      const current = recordsIn(path, cells.get(path))
+      for (const record of this.#byPath.get(path) ?? none) {
+        if (this.collisions.disputed.has(record) && !current.some(({ origin }) => origin === record.origin))
+          return false
+        this.collisions.remove(record)
+        this.#count(record, -1)
+        if (this.lastOf(record) === record) this.#lastByWriter.delete(record.origin + record.agent)
+      }
+      this.#byPath.delete(path)
+      added.push(...current)
+    }
+    this.#add(added)
+    return true
+  }
+
+  #add(records: EditRecord[]): void {
+    for (const record of records.sort((a, b) => a.time - b.time)) {
+      this.#byPath.set(record.path, (this.#byPath.get(record.path) ?? []).concat(record))
+      this.#lastByWriter.set(record.origin + record.agent, record)
+      this.collisions.add(record)
+      this.#count(record, 1)
+    }
+  }
+
+  #count({ sizeBytes, inserted, deleted, changed, earlier }: EditRecord, sign: 1 | -1): void {
+    const numbers = changed.length + earlier.length
+    this.sizeBytes += sign * sizeBytes
+    this.weight += sign * (recordWeight + rangeWeight * (inserted.length + deleted.length) + 8 * numbers)
+  }
 }
 
-/** What a record says about an undo, or about a decision that kept one version of a passage. */
-export interface Revert {
-  readonly restored: readonly Restoration[]
-  /** The agent whose edits were undone, or whose version was kept. */
-  readonly agent: string
-  /** For an undo: the deltas that contain the undone edits. */
-  readonly undone: readonly DotSpan[]
-  /** For a decision: the deletions that belong to the kept version. */
-  readonly upheld: readonly UnitRange[]
+function recordsIn(path: Path, siblings: Siblings): readonly EditRecord[] {
+  return path.startsWith(arrayOfTwo) ? siblings.map((sibling) => parseRecord(path, sibling)) : none
 }
 
-export interface RecordFields {
-  /** True for what a person typed while offline. Such a record serves only conflicts. */
-  readonly isEditor: boolean
-  readonly inserted: readonly UnitRange[]
-  readonly deleted: readonly UnitRange[]
-  readonly footprint: Footprint
-  /** The recorded edits that this node had applied, but that the writer's copy of the document lacked. */
-  readonly missed: readonly DotSpan[]
-  /** The key of the text, and those of the missed edits that changed the same passage as this edit. */
-  readonly overlap: { readonly key: string; readonly dots: readonly Dot[] } | undefined
-  readonly revert: Revert | undefined
-}
-
-export interface EditRecord extends RecordFields, Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'> {
-  readonly path: Path
-}
-
-export function spansOf(dots: readonly Dot[]): DotSpan[] {
-  return Array.from(
-    Map.groupBy(dots, ({ origin }) => origin),
-    ([origin, own]) => {
-      const seqs = own.map(({ seq }) => seq).sort((a, b) => a - b)
-      return { origin, first: seqs[0] as number, last: seqs.at(-1) as number }
-    },
+/** Concurrent decisions that differ settle nothing. */
+function settledVectors(cells: Cells): ShortVector[] {
+  const decisions = cells.get(settledPath).map(({ value }) => asList(tryDecodeValue(value)))
+  const agree = decisions.every(([choice]) => choice === decisions[0]?.[0])
+  const vectors = decisions.flatMap(([, covered, before]) =>
+    agree ? [parseCounts(covered)] : asList(before).map(parseCounts),
   )
+  return [...new Map(vectors.map((vector) => [String(vector), vector])).values()]
 }
 
-export function isInSpans(spans: readonly DotSpan[], { origin, seq }: Dot): boolean {
-  return spans.some((span) => span.origin === origin && span.first <= seq && seq <= span.last)
+/** Ends the collisions among the present records. `choice` identifies what was decided. */
+export function settleCollisions({ cells, change }: OpenSidecar, choice: string): void {
+  change.put(settledPath, [choice, Journal.of(cells).collisions.heads(), settledVectors(cells)])
 }
 
-/** Returns the records, oldest first. With `newestCells`, the older records may be left out. */
-export function readRecords(journal: Cells, newestCells?: number): EditRecord[] {
-  const cells = (newestCells === undefined ? undefined : journal.last?.(newestCells)) ?? journal.all()
-  return [...cells].flatMap(([path, siblings]) => siblings.flatMap((sibling) => parseRecord(path, sibling) ?? []))
+/** Returns the cell of a record, followed by those of its saved content. */
+function cellsOfRecord(journal: Cells, record: EditRecord): (readonly [Path, Sibling])[] {
+  const found: (readonly [Path, Sibling])[] = []
+  for (let { path } = record; ; path = partPath(record.path, found.length)) {
+    const sibling = journal.get(path).find((each) => sameDot(each, record))
+    if (sibling !== undefined) found.push([path, sibling])
+    if (sibling === undefined || sibling.value.length === record.sizeBytes) return found
+  }
 }
 
-export function restorationsOf(records: readonly EditRecord[]): Restoration[] {
-  return records.flatMap(({ revert }) => revert?.restored ?? [])
+function partPath(path: Path, part: number): Path {
+  return pathOf([...asList(valueOfPath(path)), part])
 }
 
 /** Returns the content that a record saved, as a Yjs update. It is empty if the record saved nothing. */
 export function savedContent(journal: Cells, record: EditRecord): Uint8Array {
-  const [time, index] = asList(valueOfPath(record.path))
-  const parts: Uint8Array[] = []
-  for (;;) {
-    const sibling = journal.get(pathOf([time, index, parts.length + 1])).find((each) => sameDot(each, record))
-    const part = sibling && binOf(sibling.value)
-    if (part === undefined) return concatBytes(parts)
-    parts.push(part)
-  }
+  const [head, ...parts] = cellsOfRecord(journal, record).map(([, { value }]) => value)
+  const [inline] = asList(head && tryDecodeValue(head))
+  return inline instanceof Uint8Array ? inline : concatBytes(parts.flatMap((part) => binOf(part) ?? []))
+}
+
+/** Returns the saved content of the records that inserted or deleted some of the ids in `gone`. */
+export function savedContentOf(journal: Cells, gone: UnitRanges): Uint8Array[] {
+  return Journal.of(journal)
+    .records.filter(({ inserted, deleted }) => [...inserted, ...deleted].some((range) => gone.overlaps(range)))
+    .map((record) => savedContent(journal, record))
 }
 
 /** Returns the wall-clock time up to which an agent may have made edits that have no record, or 0 if it made none. */
@@ -121,7 +183,7 @@ export function unrecordedUntil(journal: Cells, agent: string): number {
 }
 
 function unrecordedPath(agent: string): Path {
-  return pathOf(['unrecorded', agent])
+  return pathOf(`unrecorded ${agent}`)
 }
 
 /** Notes that an agent's edit at `atMs` has no record. `slackMs` spares the agent's next edits a write of their own. */
@@ -133,142 +195,60 @@ export function noteUnrecorded({ cells, change }: OpenSidecar, agent: string, at
 const reservedBytes = 64 * 1024
 /** A transaction that already writes this many cells gets no more records, which would crowd out its edits. */
 const maxStagedCells = 2000
-/** The journal is checked against its limits after about this many new cells, and after a record of this size. */
-const pruneIntervalCells = 256
-const pruneAfterBytes = 16 * 1024
+/** The journal is checked against its limits whenever it has grown by this much. */
+const pruneIntervalBytes = 16 * 1024
+/** Saved content up to this size shares the cell of its record. */
+const maxInlineBytes = 16 * 1024
 
-/** Writes a record with the content that it saves. Returns false, and writes nothing, if the delta has no room. */
-export function writeRecord(journal: OpenSidecar, fields: RecordFields, saved: Uint8Array): boolean {
-  const { cells, change } = journal
-  const head = encodeValue(recordValue(fields))
-  const sizeBytes = head.length + saved.length
-  const hasRoom = change.stagedBytes + sizeBytes + reservedBytes <= limits.deltaBytes
+/**
+ * Writes a record with the content that it saves, in place of `replaced` if that is given. Returns false, and writes
+ * nothing, if the delta has no room.
+ */
+export function writeRecord(
+  { cells, change }: OpenSidecar,
+  fields: RecordFields,
+  saved: Uint8Array,
+  replaced?: EditRecord,
+): boolean {
+  const partBytes = saved.length > maxInlineBytes ? saved.length : 0
+  const head = encodeValue(recordValue(fields, partBytes > 0 ? partBytes : saved))
+  const hasRoom =
+    change.stagedBytes + head.length + partBytes + (saved.length > 0 ? reservedBytes : reservedBytes / 4) <=
+    limits.deltaBytes
   if (!hasRoom || head.length > limits.valueBytes || change.stagedCells > maxStagedCells) return false
-  // A record adds up to two cells, so the count may skip the multiple itself.
-  const isDue = cells.count !== undefined && cells.count % pruneIntervalCells < 2
-  if (isDue || sizeBytes > pruneAfterBytes) prune(journal)
-  const place = [change.time, change.nextIndex()]
-  change.putBytes(pathOf([...place, 0]), head, noSiblings)
-  for (let part = 0; part * maxCompactedCellBytes < saved.length; part++) {
+  if (replaced === undefined) prune({ cells, change })
+  const path = replaced?.path ?? pathOf([change.time, change.nextIndex()])
+  change.putBytes(path, head, replaced ? cells.get(path).filter((each) => sameDot(each, replaced)) : noSiblings)
+  for (let part = 0; part * maxCompactedCellBytes < partBytes; part++) {
     const bytes = saved.subarray(part * maxCompactedCellBytes, (part + 1) * maxCompactedCellBytes)
-    change.put(pathOf([...place, part + 1]), bytes, noSiblings)
+    change.put(partPath(path, part + 1), bytes, noSiblings)
   }
   return true
 }
 
-/** Removes the oldest records that exceed the limits of a journal, and notes whose edits they described. */
+/**
+ * Removes the oldest records that exceed the limits, and notes whose edits they described. The limits apply separately
+ * to agents' edits, to people's typing and to the edits in an open conflict, so that none displaces another.
+ */
 function prune({ cells, change }: OpenSidecar): void {
-  const expired: (readonly [Path, Siblings])[] = []
-  let [records, sizeBytes] = [0, 0]
-  let isFull = false
-  for (const cell of [...cells.all()].reverse()) {
-    const [time, , part] = asList(valueOfPath(cell[0]))
-    if (typeof time !== 'number') continue
-    if (isFull) expired.push(cell)
-    for (const { value } of cell[1]) sizeBytes += value.length
-    // In reverse order a record follows its saved content, so it is kept or removed as a whole.
-    if (part === 0) isFull = ++records >= limits.journalEdits || sizeBytes >= limits.journalBytes
-  }
+  const journal = Journal.of(cells)
+  journal.checkedBytes = Math.min(journal.checkedBytes, journal.sizeBytes)
+  if (journal.sizeBytes < journal.checkedBytes + pruneIntervalBytes) return
+  journal.checkedBytes = journal.sizeBytes
+  const { disputed } = journal.collisions
+  const groups = Map.groupBy(journal.records, (record) => (disputed.has(record) ? 'disputed' : record.isEditor))
+  const expired = [...groups.values()].flatMap((records) => {
+    let [count, sizeBytes] = [0, 0]
+    const oldestKept = records.findLastIndex(
+      (record) => ++count >= limits.journalEdits || (sizeBytes += record.sizeBytes) >= limits.journalBytes,
+    )
+    return records.slice(0, Math.max(0, oldestKept))
+  })
   const newestByAgent = new Map<string, number>()
-  for (const [path, siblings] of expired.slice(-maxStagedCells)) {
-    change.remove(path, siblings)
-    for (const { agent, time } of siblings) if (!newestByAgent.has(agent)) newestByAgent.set(agent, timeToMs(time))
+  for (const record of expired.slice(0, maxStagedCells / 2)) {
+    for (const [path, sibling] of cellsOfRecord(cells, record)) change.remove(path, [sibling])
+    if (!record.isEditor)
+      newestByAgent.set(record.agent, Math.max(newestByAgent.get(record.agent) ?? 0, timeToMs(record.time)))
   }
-  for (const [agent, atMs] of newestByAgent) {
-    if (unrecordedUntil(cells, agent) < atMs) change.put(unrecordedPath(agent), atMs)
-  }
-}
-
-function recordValue({ isEditor, inserted, deleted, footprint, missed, overlap, revert }: RecordFields): Value {
-  const idValue = (id: UnitId | undefined): Value => (id === undefined ? null : [id.client, id.clock])
-  const spanValue = ({ origin, first, last }: DotSpan): Value => [origin, first, last]
-  const points = footprint.points.map(({ left, right, parent }) => [idValue(left), idValue(right), parent ?? null])
-  const rare = {
-    ...(isEditor && { editor: true }),
-    ...(missed.length > 0 && { missed: missed.map(spanValue) }),
-    ...(overlap !== undefined && { overlap: [overlap.key, overlap.dots.map(({ origin, seq }) => [origin, seq])] }),
-    ...(revert !== undefined && {
-      revert: [
-        revert.restored.map(({ source, copy }) => [source, idValue(copy)]),
-        revert.agent,
-        revert.undone.map(spanValue),
-        revert.upheld,
-      ],
-    }),
-  }
-  return [inserted, deleted, points, footprint.deleted, rare]
-}
-
-/** Parses a cell of the journal. Returns undefined if it holds no record. */
-export function parseRecord(
-  path: Path,
-  { origin, seq, time, agent, value }: Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent' | 'value'>,
-): EditRecord | undefined {
-  if (asList(valueOfPath(path))[2] !== 0) return undefined
-  const [inserted, deleted, points, deletedText, rare] = asList(tryDecodeValue(value))
-  if (!isObject(rare)) return undefined
-  const [key, dots] = asList(rare['overlap'])
-  return {
-    origin,
-    seq,
-    time,
-    agent,
-    path,
-    isEditor: rare['editor'] === true,
-    inserted: parseRanges(inserted),
-    deleted: parseRanges(deleted),
-    footprint: { points: asList(points).map(parsePoint), deleted: parseRanges(deletedText) },
-    missed: parseSpans(rare['missed']),
-    overlap: typeof key === 'string' ? { key, dots: asList(dots).flatMap(parseDot) } : undefined,
-    revert: rare['revert'] === undefined ? undefined : parseRevert(rare['revert']),
-  }
-}
-
-function parseRevert(value: Value): Revert {
-  const [restored, agent, undone, upheld] = asList(value)
-  return {
-    restored: asList(restored).flatMap((item) => {
-      const [range = null, id] = asList(item)
-      const [[source], copy] = [parseRanges([range]), parseId(id)]
-      return source === undefined || copy === undefined ? [] : [{ source, copy }]
-    }),
-    agent: asString(agent) ?? '',
-    undone: parseSpans(undone),
-    upheld: parseRanges(upheld),
-  }
-}
-
-function isCount(value: Value | undefined): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0
-}
-
-function parseId(value: Value | undefined): UnitId | undefined {
-  const [client, clock] = asList(value)
-  return isCount(client) && isCount(clock) ? { client, clock } : undefined
-}
-
-function parsePoint(value: Value): InsertionPoint {
-  const [left, right, parent] = asList(value)
-  return { left: parseId(left), right: parseId(right), parent: asString(parent) }
-}
-
-function parseRanges(value: Value | undefined): UnitRange[] {
-  return asList(value).flatMap((item): UnitRange[] => {
-    const [client, from, to] = asList(item)
-    return isCount(client) && isCount(from) && isCount(to) && from < to ? [[client, from, to]] : []
-  })
-}
-
-function parseDot(value: Value): Dot[] {
-  const [origin, seq] = asList(value)
-  return typeof origin === 'string' && isCount(seq) ? [{ origin: origin as OriginId, seq }] : []
-}
-
-function parseSpans(value: Value | undefined): DotSpan[] {
-  return asList(value).flatMap((item) => {
-    const [origin, first, last] = asList(item)
-    return typeof origin === 'string' && isCount(first) && isCount(last)
-      ? [{ origin: origin as OriginId, first, last }]
-      : []
-  })
+  for (const [agent, atMs] of newestByAgent) noteUnrecorded({ cells, change }, agent, atMs)
 }

@@ -5,18 +5,10 @@ import type { Cells } from '../crdt-type-interface.ts'
 import { timeToMs } from '../hybrid-clock.ts'
 import type { Sibling } from '../cell-model-and-merge.ts'
 import { yjs } from './document-libraries.ts'
-import {
-  isInSpans,
-  readRecords,
-  restorationsOf,
-  savedContent,
-  spansOf,
-  unrecordedUntil,
-  type EditRecord,
-  type Revert,
-} from './text-journal.ts'
+import { Journal, savedContentOf, unrecordedUntil } from './text-journal.ts'
+import { isInSpans, restorationsOf, spansOf, writesOf, type EditRecord, type Revert } from './text-records.ts'
 import type { Authorship } from './yjs-authors.ts'
-import { rangesOfDeleteSet, withDeletedContent } from './yjs-deleted-content.ts'
+import { deletedIds, withDeletedContent } from './yjs-deleted-content.ts'
 import { UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
 import { Copies, revertEdits } from './yjs-revert.ts'
 
@@ -48,8 +40,9 @@ export function planUndo(
   sinceMs: number,
 ): (RevertUpdate & { readonly edits: number }) | undefined {
   const { doc, journal } = source
-  const records = readRecords(journal)
-  const gone = new UnitRanges(rangesOfDeleteSet(yjs().createDeleteSetFromStructStore(doc.store)))
+  const { records: stored, collisions } = Journal.of(journal)
+  const records = stored.flatMap(writesOf)
+  const gone = deletedIds(doc)
   checkRecorded(source, records, gone, agent, sinceMs)
   const reverts = records.flatMap(({ revert }) => revert ?? [])
   const edits = records.filter(({ revert }) => revert === undefined)
@@ -73,12 +66,17 @@ export function planUndo(
     ...upheld(false),
     ...undone.flatMap(({ inserted }) => inserted.flatMap((range) => [range, ...copies.follow(range)])),
   ])
-  const deleted = new UnitRanges(own.flatMap((edit) => edit.deleted.flatMap((range) => staysDeleted.without(range))))
+  // A block returns with what others had typed into it unseen.
+  const vanished = own
+    .filter(({ removed }) => removed.length > 0)
+    .flatMap((removal) => collisions.unseenBy(removal, Infinity).flatMap((edit) => collisions.vanished(edit, removal)))
+  const erased = [...own.flatMap((edit) => [...edit.deleted, ...edit.lost]), ...vanished]
+  const deleted = new UnitRanges(erased.flatMap((range) => staysDeleted.without(range)))
   // An agent's copy may resend other writers' content that a node has lost. That content is not the agent's.
   const isOwnContent = ([client]: UnitRange): boolean => (source.authors.ownerOf(client) ?? agent) === agent
   const inserted = new UnitRanges(own.flatMap((edit) => edit.inserted.filter(isOwnContent)))
 
-  const saved = records.map((record) => savedContent(journal, record))
+  const saved = savedContentOf(journal, gone)
   const { update, restored } = revertEdits(withDeletedContent(doc, saved), { inserted, deleted }, restorations)
   return { bytes: update, revert: { restored, agent, undone: spansOf(own), upheld: [] }, edits: own.length }
 }

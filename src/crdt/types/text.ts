@@ -644,13 +644,13 @@ function insertText(
 
 /** Runs an operation that modifies the document itself, and records the edit in the journal. */
 function editDirectly(cells: Cells, change: Change, edit: (copy: MaterializedText) => void): undefined {
-  return withDocument(cells, change, MaterializedText, (copy) => recordEdit(copy, cells.key, change, () => edit(copy)))
+  return withDocument(cells, change, MaterializedText, (copy) => recordEdit(copy, change, () => edit(copy)))
 }
 
 /** Applies an update that was made on another copy of the document, and records the edit in the journal. */
 export function applyUpdate(cells: Cells, change: Change, incoming: IncomingUpdate): undefined {
   return withDocument(cells, change, MaterializedText, (copy) =>
-    recordUpdate(copy, cells.key, change, incoming, () => copy.put(change, copy.receive(change, incoming.bytes))),
+    recordUpdate(copy, change, incoming, () => copy.put(change, copy.receive(change, incoming.bytes))),
   )
 }
 

@@ -9,15 +9,12 @@ import { rangesByClient, type Ranges } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
 import { documentInvalid } from './materialized-document.ts'
 import { checkUpdate, type UnitId } from './yjs-check.ts'
-import { encodeStructs, splitsPair } from './yjs-encode.ts'
+import { encodeStructs } from './yjs-encode.ts'
 import { UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
 import type { SharedType } from './yjs-text-roots.ts'
 
 export type YjsDocument = Y.Doc
 export type YjsStruct = Y.Item | Y.GC
-
-/** The characters on each side of an edit that `paragraphAround` covers at most. Untuned: most paragraphs fit. */
-const contextUnits = 512
 
 export function idsOf({ id, length }: YjsStruct): UnitRange {
   return [id.client, id.clock, id.clock + length]
@@ -51,17 +48,41 @@ export function structAt({ store }: Y.Doc, { client, clock }: UnitId): YjsStruct
   return clock < yjs().getState(store, client) ? yjs().getItem(store, yjs().createID(client, clock)) : undefined
 }
 
+/** Returns the document's structs that overlap a range of ids. */
+export function structsIn({ store }: Y.Doc, [client, from, to]: UnitRange): YjsStruct[] {
+  const { findIndexSS, getState } = yjs()
+  const structs = store.clients.get(client) ?? []
+  const end = Math.min(to, getState(store, client))
+  return from < end ? structs.slice(findIndexSS(structs, from), findIndexSS(structs, end - 1) + 1) : []
+}
+
+/** Returns the ids of a struct that lie within a range that it overlaps. */
+export function idsWithin({ id, length }: YjsStruct, [client, from, to]: UnitRange): UnitRange {
+  return [client, Math.max(from, id.clock), Math.min(to, id.clock + length)]
+}
+
 /** Returns copies of the document's structs within a range of ids. */
-export function copyStructs(doc: Y.Doc, [client, from, to]: UnitRange): YjsStruct[] {
-  const copies: YjsStruct[] = []
-  for (let clock = from; clock < to;) {
-    const struct = structAt(doc, { client, clock })
-    if (struct === undefined) break
-    const end = Math.min(to, struct.id.clock + struct.length)
-    copies.push(slice(struct, [client, clock, end]))
-    clock = end
-  }
-  return copies
+export function copyStructs(doc: Y.Doc, range: UnitRange): YjsStruct[] {
+  return structsIn(doc, range).map((struct) => slice(struct, idsWithin(struct, range)))
+}
+
+export function deletedIds({ store }: Y.Doc): UnitRanges {
+  return new UnitRanges(rangesOfDeleteSet(yjs().createDeleteSetFromStructStore(store)))
+}
+
+/** Returns the items of the type that an item holds, including deleted ones. */
+export function childrenOf(item: Y.Item): readonly Y.Item[] {
+  const type = typeIn(item)
+  return type === undefined ? [] : [...listItems(type), ...[...type._map.values()].flatMap(valuesOfKey)]
+}
+
+/** Joins the characters of structs, in the order of their ids. */
+export function charactersIn(structs: readonly YjsStruct[]): string {
+  const { ContentString, Item } = yjs()
+  return withoutOverlaps(structs)
+    .sort((a, b) => a.id.client - b.id.client || byClock(a, b))
+    .map((struct) => (struct instanceof Item && struct.content instanceof ContentString ? struct.content.str : ''))
+    .join('')
 }
 
 function slice(struct: YjsStruct, [client, from, to]: UnitRange): YjsStruct {
@@ -73,44 +94,6 @@ function slice(struct: YjsStruct, [client, from, to]: UnitRange): YjsStruct {
   const origin = offset > 0 ? createID(client, from - 1) : struct.origin
   const { rightOrigin, parent, parentSub } = struct
   return new Item(createID(client, from), null, origin, null, rightOrigin, parent, parentSub, content)
-}
-
-/** Returns the ids of the paragraph around a character, and those of the elements that contain the paragraph. */
-export function paragraphAround(doc: Y.Doc, id: UnitId): UnitRange[] {
-  const start = structAt(doc, id)
-  if (!(start instanceof yjs().Item) || start.parentSub !== null) return []
-  const offset = id.clock - start.id.clock
-  const ranges = [...restOfLine(start, offset, 'left'), ...restOfLine(start, offset, 'right')]
-  for (let type = start.parent as SharedType; type._item !== null; type = type._item.parent as SharedType) {
-    ranges.push(idsOf(type._item))
-    if (type._item.parentSub === null) ranges.push(...[...type._map.values()].flatMap(valuesOfKey).map(idsOf))
-  }
-  return ranges
-}
-
-/** Returns the ids from a position in an item to the next line break on one side, up to `contextUnits` of them. */
-function restOfLine(start: Y.Item, offset: number, side: 'left' | 'right'): UnitRange[] {
-  const ranges: UnitRange[] = []
-  let budget = contextUnits
-  for (let item: Y.Item | null = start; item !== null && budget > 0; item = item[side]) {
-    const isText = item.content instanceof yjs().ContentString
-    // A nested type or an embedded object ends the line. It may be large.
-    if (!isText && item.countable) break
-    const text = isText ? (item.content as Y.ContentString).str : ''
-    let from = item === start && side === 'right' ? offset : 0
-    let to = item === start && side === 'left' ? offset : item.length
-    if (isText && side === 'left') from = Math.max(from, to - budget)
-    if (isText && side === 'right') to = Math.min(to, from + budget)
-    if (splitsPair(text, from)) from--
-    if (splitsPair(text, to)) to++
-    const piece = text.slice(from, to)
-    const lineBreak = item.deleted ? -1 : side === 'left' ? piece.lastIndexOf('\n') : piece.indexOf('\n')
-    if (lineBreak >= 0 && side === 'left') from += lineBreak
-    if (lineBreak >= 0 && side === 'right') to = from + lineBreak + 1
-    if (from < to) ranges.push([item.id.client, item.id.clock + from, item.id.clock + to])
-    budget -= lineBreak >= 0 ? budget : Math.max(1, piece.length)
-  }
-  return ranges
 }
 
 /** Returns the structs of an update. An invalid update has none. */
@@ -133,6 +116,7 @@ function rankOf(struct: YjsStruct): number {
 
 /** Returns structs that cover each id of the input once, in the form that tells the most. */
 function withoutOverlaps(structs: readonly YjsStruct[]): YjsStruct[] {
+  if (structs.length < 2) return [...structs]
   const kept: YjsStruct[] = []
   for (const rank of [0, 1, 2]) {
     const covered = new UnitRanges(kept.map(idsOf))

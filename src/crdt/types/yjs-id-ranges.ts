@@ -59,6 +59,16 @@ export class UnitRanges {
   }
 }
 
+export function subtractRanges(these: readonly UnitRange[], those: readonly UnitRange[]): readonly UnitRange[] {
+  if (these.length === 0 || those.length === 0) return these
+  const excluded = new UnitRanges(those)
+  return these.flatMap((range) => excluded.without(range))
+}
+
+export function countUnits(ranges: readonly UnitRange[]): number {
+  return ranges.reduce((sum, [, from, to]) => sum + to - from, 0)
+}
+
 /** Returns the number of ranges that start at or before this clock. */
 function countUpTo(ranges: readonly (readonly [number, number])[], clock: number): number {
   return firstIndex(ranges.length, (at) => (ranges[at] as readonly [number, number])[0] > clock)

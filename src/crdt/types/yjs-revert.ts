@@ -13,6 +13,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { yjs } from './document-libraries.ts'
 import type { UnitId } from './yjs-check.ts'
 import {
+  childrenOf,
   encodeUpdate,
   listItems,
   rangesOfDeleteSet,
@@ -223,11 +224,6 @@ class Reversal {
   #mayRemove(item: Y.Item): boolean {
     return this.#inserted.has(item.id) && childrenOf(item).every((child) => child.deleted || this.#mayRemove(child))
   }
-}
-
-function childrenOf(item: Y.Item): readonly Y.Item[] {
-  const type = typeIn(item)
-  return type === undefined ? [] : [...listItems(type), ...[...type._map.values()].flatMap(valuesOfKey)]
 }
 
 export function contentLost(): SkeinError {
