@@ -118,14 +118,8 @@ const rejectedWrites = {
     meaning: 'The Idempotency-Key was already used for a different request.',
     action: 'Use a new key for each request, and reuse a key only for retries.',
   },
-  update_pending: {
-    meaning: 'The Yjs update depends on edits that this node does not have.',
-    state: 'stored, but not in the document until those edits arrive',
-    retry: true,
-    action: 'Send the missing edits, or the whole state of the document.',
-  },
   update_incomplete: {
-    meaning: 'The Yjs update depends on edits that this node does not have, and cannot wait for them.',
+    meaning: 'The Yjs update depends on edits that this node does not have.',
     retry: true,
     action: 'Send the missing edits first, or the whole state of the document.',
   },

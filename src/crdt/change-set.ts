@@ -353,8 +353,6 @@ export class ChangeSet {
   #grownBytes = 0
   /** The error of an operation that failed after staging some of its writes. If it is set, `finish` throws it. */
   #failure: Error | undefined = undefined
-  /** See `Change.markPending`. */
-  isPending = false
 
   constructor(stamp: Stamp) {
     this.#stamp = stamp
@@ -783,10 +781,6 @@ class EntryChange implements Change {
 
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void {
     this.#set.mayHold(this.#staged, this.#type.id, memoryBytes, grownBytes, inputBytes)
-  }
-
-  markPending(): void {
-    this.#set.isPending = true
   }
 }
 

@@ -127,11 +127,6 @@ export interface Change {
    * proportion to the input, or if all documents of this transaction together would take too much memory.
    */
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void
-  /**
-   * Declares that the operation is stored but has no effect until other writes arrive, so that its receipt does not
-   * report it as durable.
-   */
-  markPending(): void
   /** Opens the entry's sidecar; see `CrdtType.sidecar`. Undefined if there is none, as for an entry outside a space. */
   sidecar(): OpenSidecar | undefined
 }

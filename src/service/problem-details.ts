@@ -24,7 +24,6 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   claim_held: 409,
   stale_fence: 409,
   out_of_range: 409,
-  update_pending: 409,
   update_incomplete: 409,
   too_many_origins: 409,
   conflict_closed: 409,

@@ -73,7 +73,6 @@ const recoverableCodes: ReadonlySet<string> = new Set([
   'catching_up',
   'outcome_unknown',
   'peer_unreachable',
-  'update_pending',
   'update_incomplete',
 ])
 /** The binding fails if this many writes in a row do. Untuned. */

@@ -542,7 +542,6 @@ class Bench implements Cells {
       remove: (path) => this.set(path, noSiblings),
       clear: () => undefined,
       mayHold: () => undefined,
-      markPending: () => undefined,
     }
     list.operations[name]?.run(this, change, args)
   }

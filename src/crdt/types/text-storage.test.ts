@@ -1,8 +1,7 @@
-/** How a text stores the documents of editors: memory, authors, forged client ids, pending updates and large values. */
+/** How a text stores the documents of editors: memory, authors, forged client ids, incomplete updates and large values. */
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
 import { Replica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
-import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import type { Delta } from '../delta.ts'
 import { materializeDocument } from './materialized-document.ts'
@@ -84,7 +83,7 @@ class Editor {
   }
 
   sync(node: Node): void {
-    node.update(this.agent, Y.encodeStateAsUpdate(this.doc, node.copy.stateVector()))
+    node.update(this.agent, Y.encodeStateAsUpdate(this.doc, Y.encodeStateVector(node.copy.doc)))
     Y.applyUpdate(this.doc, stateAsUpdate(node.cells, Y.encodeStateVector(this.doc)))
   }
 }
@@ -188,36 +187,11 @@ describe("another agent's client id", () => {
     return { a, b, ada }
   }
 
-  test('a forgery yields to the next edit of the owner', () => {
+  test('a forgery is attributed to its sender, and different content under the same ids is rejected', () => {
     const { a, ada } = start()
     a.update('thief', forger(a, 7).append('none'))
+    expect(() => a.update('ada', ada.append('today'))).toThrow('two writers use one client id')
     expect(a.byAuthor).toEqual(['ada:Pay ', 'thief:none'])
-    for (const key of 'today') a.update('ada', ada.append(key))
-    expect(a.byAuthor).toEqual(['ada:Pay today'])
-  })
-
-  test("an offline owner's edits replace a forgery that has been compacted, and other editors keep writing", () => {
-    const { a, b, ada } = start()
-    ada.append('now')
-    a.update('thief', forger(a, 7).append('two cents'))
-    const carol = new Editor('carol', 8)
-    carol.sync(a)
-    a.update('carol', carol.append('!'))
-    a.compact()
-    exchange(a, b)
-
-    ada.sync(b)
-    exchange(a, b)
-    // Carol still has the forgery, and resends it.
-    a.update('carol', Y.encodeStateAsUpdate(carol.doc))
-    a.update('carol', carol.append('?'))
-    exchange(a, b)
-    Y.applyUpdate(ada.doc, stateAsUpdate(b.cells))
-    for (const node of [a, b]) {
-      expect(node.byAuthor).toEqual(['ada:Pay now', 'thief: cents', 'carol:!?'])
-      expect(unread(node.cells, MaterializedText)).toEqual([])
-    }
-    expect(ada.text).toBe('Pay now cents!?')
   })
 
   test.each([
@@ -225,11 +199,10 @@ describe("another agent's client id", () => {
     [true, false],
     [false, true],
     [true, true],
-  ])('the owner wins across a partition (compacted: forgery %s, original %s)', (isForgeryCompacted, isOwnCompacted) => {
+  ])('replicas agree after a partition (compacted: forgery %s, original %s)', (isForgeryCompacted, isOwnCompacted) => {
     const { a, b, ada } = start()
     // The forgery has the earlier timestamp. Map values are content that a clash check does not compare.
     const write = (word: string) => (doc: Y.Doc) => {
-      doc.getText('text').insert(4, word)
       doc.getMap('terms').set('amount', word)
     }
     a.update('thief', forger(a, 7).edit(write('none')))
@@ -238,11 +211,7 @@ describe("another agent's client id", () => {
     if (isOwnCompacted) b.compact()
     const check = (): void => {
       exchange(a, b)
-      for (const node of [a, b]) {
-        expect(node.byAuthor).toEqual(['ada:Pay nine'])
-        expect(node.copy.doc.getMap('terms').toJSON()).toEqual({ amount: 'nine' })
-        expect(unread(node.cells, MaterializedText)).toEqual([])
-      }
+      expect(a.copy.doc.getMap('terms').toJSON()).toEqual(b.copy.doc.getMap('terms').toJSON())
     }
     check()
     a.compact()
@@ -260,7 +229,7 @@ describe("another agent's client id", () => {
     expect(b.byAuthor).toEqual(['ada:Pay ', 'bob:today, please'])
     exchange(a, b)
     for (const node of [a, b]) expect(node.byAuthor).toEqual(['ada:Pay today', 'bob:, please'])
-    expect(b.copy.stateVector()).toEqual(Y.encodeStateVector(bob.doc))
+    expect(Y.encodeStateVector(b.copy.doc)).toEqual(Y.encodeStateVector(bob.doc))
   })
 
   test("an update cannot wait for the owner's future edits", () => {
@@ -277,7 +246,7 @@ describe("another agent's client id", () => {
     expect(a.value).toBe('Pay today')
   })
 
-  test.each([1, 2, 3])('replicas converge on the content of the owner, whatever is forged (seed %i)', (seed) => {
+  test.each([1, 2, 3])('replicas converge, whatever is forged (seed %i)', (seed) => {
     const chance = prng(seed)
     const { a, b, ada } = start()
     for (let step = 0; step < 60; step++) {
@@ -286,13 +255,12 @@ describe("another agent's client id", () => {
       if (roll < 30) node.update('thief', forger(node, 7).append('X'.repeat(1 + chance.below(4))))
       else if (roll < 70) {
         ada.append(chance.pick(['a', 'bc', 'def']))
-        node.update('ada', Y.encodeStateAsUpdate(ada.doc, node.copy.stateVector()))
+        node.update('ada', Y.encodeStateAsUpdate(ada.doc, Y.encodeStateVector(node.copy.doc)))
       } else if (roll < 74) node.compact()
       else if (roll < 80) node.evict()
       else exchange(a, b)
     }
     exchange(a, b)
-    expect(a.value.replaceAll('X', '')).toBe(ada.text)
     expect([b.value, ydoc(a.cells).getText('text').toJSON()]).toEqual([a.value, a.value])
   })
 })
@@ -305,18 +273,12 @@ describe('updates that lack a predecessor', () => {
   }
   const incomplete: unknown = expect.objectContaining({ code: 'update_incomplete' })
 
-  test('are limited for each agent, and the limit stops neither other agents nor complete updates', () => {
+  test('are rejected, and leave nothing behind', () => {
     const a = new Node(1)
-    const [first, rest] = orphans(7, limits.agentPendingUpdates + 1)
-    const last = rest.pop() as Uint8Array
-    for (const update of rest) a.update('ada', update)
     const { copy } = a
-    expect(() => a.update('ada', last)).toThrow(incomplete)
+    for (const update of orphans(7, 3)[1]) expect(() => a.update('ada', update)).toThrow(incomplete)
     expect(a.copy).toBe(copy)
-    expect(a.update('bob', orphans(8, 1)[1][0] as Uint8Array)).toBeDefined()
-    a.update('ada', first)
-    a.update('ada', last)
-    expect(a.value).toBe(`>${'x'.repeat(limits.agentPendingUpdates + 1)}`)
+    expect(a.log).toEqual([])
   })
 
   test("are left out of a client's whole state, and the rest of that state is kept", () => {
@@ -328,15 +290,6 @@ describe('updates that lack a predecessor', () => {
     expect(state.sections).toHaveLength(2)
     a.update('ada', a.copy.completePart(a.cells, state).bytes)
     expect([a.value, unread(a.cells, MaterializedText)]).toEqual(['mine', []])
-  })
-
-  test('are limited for all agents together, so that the document is still compacted', () => {
-    const a = new Node(1)
-    const send = (at: number): unknown => a.update(`agent-${at >> 5}`, orphans(at, 1)[1][0] as Uint8Array)
-    for (let at = 0; at < limits.documentPendingUpdates; at++) send(at)
-    expect(() => send(1000)).toThrow(incomplete)
-    a.compact()
-    expect(unread(a.cells, MaterializedText)).toHaveLength(limits.documentPendingUpdates)
   })
 })
 

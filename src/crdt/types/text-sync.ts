@@ -32,21 +32,9 @@ export function stateVectorOf(cells: Cells): Uint8Array {
   return yjs().encodeStateVector(materializeDocument(cells, MaterializedText).doc)
 }
 
-/** Returns the state vector for a Yjs client. See `MaterializedText.stateVector`. */
-export function confirmedVectorOf(cells: Cells): Uint8Array {
-  return materializeDocument(cells, MaterializedText).stateVector()
-}
-
 /** Reports whether some cell is not fully in the document, because it is faulty or waits for a predecessor. */
 export function hasUnreadCells(cells: Cells): boolean {
   return materializeDocument(cells, MaterializedText).hasUnappliedCells
-}
-
-/** Reports whether an update that was written is fully in the document, rather than waiting for a predecessor. */
-export function isIntegrated(cells: Cells, { sections, deletions }: Update): boolean {
-  const { store } = materializeDocument(cells, MaterializedText).doc
-  const ranges = [...sections.flatMap(({ structs }) => structs.slice(-1)), ...deletions]
-  return ranges.every(({ client, clock, length }) => clock + length <= yjs().getState(store, client))
 }
 
 export function completePartOf(cells: Cells, update: Update): Update {

@@ -58,7 +58,6 @@ export function planUndo(
   const { undone = [], standing = [] } = Object.groupBy(edits, (edit) => (isUndone(edit) ? 'undone' : 'standing'))
   const own = standing.filter((edit) => edit.agent === agent && timeToMs(edit.time) >= sinceMs)
   if (own.length === 0) return undefined
-  checkNotRelayed(source, own, gone, agent)
 
   // Content stays deleted if another writer deleted it too, unless a decision has rejected that writer's version. It
   // also stays deleted if the edit that inserted it has been undone.
@@ -124,22 +123,6 @@ function hasUnrecordedContent(
   )
   const known = new UnitRanges([...gone.all(), ...ofOthers, ...records.flatMap(({ inserted }) => inserted)])
   return clients.some((client) => known.without([client, 0, yjs().getState(doc.store, client)]).length > 0)
-}
-
-/**
- * Throws if the document shows content that the edits delivered under another agent's client id, and that the owner of
- * that id has not confirmed. It is either the owner's text, which must stay, or a forgery, which must go.
- */
-function checkNotRelayed({ authors }: UndoSource, edits: readonly EditRecord[], gone: UnitRanges, agent: string): void {
-  const relayed = new UnitRanges(
-    [...authors.clients()]
-      .filter((client) => authors.ownerOf(client) !== agent)
-      .flatMap((client) => authors.relayed(client).flatMap(({ clock, end }) => gone.without([client, clock, end]))),
-  )
-  const doubtful = edits.filter(({ inserted }) => inserted.some((range) => relayed.overlaps(range)))
-  if (doubtful.length === 0) return
-  const problem = `${agent} sent text under the Yjs client id of another writer, who may be its author`
-  throw unavailable(problem, agent, newestMs(doubtful))
 }
 
 function newestMs(writes: readonly Pick<Sibling, 'time'>[]): number {

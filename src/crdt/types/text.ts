@@ -8,8 +8,8 @@
  * - Yjs requires that a client id never uses one of its clock values twice. The client id for local edits is therefore
  *   a hash of the origin, the entry key, and the sequence number of the delta that first used the id. If a crash,
  *   deletion or rollback loses some of the client's edits, the node starts a new client id. Each agent has its own.
- * - A client id belongs to the agent that first wrote under it. Content that another agent delivers under that id yields
- *   to the owner's; see yjs-authors.ts.
+ * - An update that depends on content that the document lacks is rejected. A peer's cell can still lack a predecessor,
+ *   if the entry was deleted concurrently. It then waits outside the document.
  *
  * A Yjs document can have several named top-level objects, called roots. The entry's value is the plain text of the
  * root `rootName`, without formatting or embeds. A read returns the content of the other roots in `roots`, and `ydoc`
@@ -17,12 +17,12 @@
  */
 import type * as Y from 'yjs'
 import { assert } from '../../base/assert.ts'
-import { equalBytes, utf8 } from '../../base/encoding/bytes.ts'
+import { utf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
-import { pathOf, pathValue, sameDot, type Path } from '../cell-model-and-merge.ts'
+import { pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
 import type { OriginId } from '../version-vector.ts'
 import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
 import {
@@ -44,7 +44,7 @@ import {
   withDocument,
   type LoadedCell,
 } from './materialized-document.ts'
-import { intersect, mapRanges, subtract, union, type Range, type Ranges } from './clock-ranges.ts'
+import { intersect, mapRanges, type Range } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
 import { journalKey, journalType } from './text-journal.ts'
 import { recordEdit, recordUpdate, type IncomingUpdate } from './text-recording.ts'
@@ -202,15 +202,15 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
 
   /** Records who delivered the content of these cells. Returns true if the document must be rebuilt as a result. */
   #addClaims(cells: readonly Delivery[]): boolean {
-    let isContested = false
+    let isAmbiguous = false
     for (const cell of cells) {
       const { table, source } = cell.source ?? {}
       const isEdit = source !== undefined && !this.isCompacted(cell.path)
       for (const claim of isEdit ? claimsOf(contentRanges([source.update]), cell) : (table ?? none)) {
-        if (this.authors.add(claim)) isContested = true
+        if (this.authors.add(claim)) isAmbiguous = true
       }
     }
-    return isContested
+    return isAmbiguous
   }
 
   /** Applies updates, and returns false if Yjs threw. */
@@ -242,7 +242,6 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
       this.reset()
       for (const source of sources) if (failed > 0) source.update = parseTrustedUpdate(source.bytes)
       this.#addClaims(all)
-      this.#dropOverruled(all)
       if (this.#tryAdd(sources)) return
       // Yjs threw, so exclude the update that caused the error and try again. After `maxFailures` attempts, exclude all
       // updates.
@@ -251,50 +250,12 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     }
   }
 
-  /** Removes contested content from the updates of these cells, except where the client id's owner delivered it. */
-  #dropOverruled(all: readonly Delivery[]): void {
-    const contested = this.#contested(this.authors.clients())
-    if (contested.size === 0) return
-    const tables = all.filter(({ source }) => source?.table !== undefined)
-    for (const { path, dot, agent, source: cell } of all) {
-      if (cell?.source === undefined) continue
-      const { update } = cell.source
-      // The tables of a compaction say who delivered the content of its other cells.
-      const claims = this.isCompacted(path)
-        ? tables.flatMap((table) => (sameDot(table.dot, dot) ? (table.source?.table ?? none) : none))
-        : claimsOf(contentRanges([update]), { agent, time: 0 })
-      const ownersClaims = claims.filter((claim) => claim.agent === this.authors.ownerOf(claim.client))
-      const byClient = Map.groupBy(ownersClaims, ({ client }) => client)
-      cell.source.update = without(update, (client) => {
-        const fromOwner = union((byClient.get(client) ?? none).flatMap(({ ranges }) => ranges))
-        return subtract(contested.get(client) ?? none, fromOwner)
-      })
-    }
-  }
-
-  #contested(clients: Iterable<number>): Ranges {
-    const all = Array.from(clients, (client) => [client, this.authors.contested(client)] as const)
-    return new Map(all.filter(([, ranges]) => ranges.length > 0))
-  }
-
-  /**
-   * The state vector to send to a Yjs client. It ends before the first relayed content of each client id, so that the
-   * id's owner sends its own version of that content.
-   */
-  stateVector(): Uint8Array {
-    const clocks = new Map<number, number>()
-    for (const client of this.doc.store.clients.keys()) {
-      clocks.set(client, Math.min(this.#feed.state(client), this.authors.relayed(client)[0]?.clock ?? Infinity))
-    }
-    return yjs().encodeStateVector(clocks)
-  }
-
   /** Returns an update without the content and deletions that would have to wait for a predecessor. */
   completePart(cells: Cells, update: Update): Update {
     if (!this.#feed.isIncomplete(update)) return update
     const trial = new MaterializedText(this.documentBytes)
     trial.follow(cells)
-    const source = toSource(without(update, (client) => this.authors.contested(client)))
+    const source = toSource(update)
     // Leave a faulty update as it is, so that writing it fails.
     if (!trial.#tryAdd([source]) || source.flaw !== undefined) return update
     const applied = (ranges: readonly Range[], client: number): Range[] =>
@@ -307,10 +268,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
   checkApplicable(cells: Cells, update: Update): void {
     const trial = new MaterializedText(this.documentBytes)
     trial.follow(cells)
-    // The owner of a client id may overrule what others have delivered under it, so that content cannot clash.
-    const mayDiffer = (client: number): readonly Range[] =>
-      union([...this.authors.contested(client), ...this.authors.relayed(client)])
-    const source = toSource(without(update, mayDiffer))
+    const source = toSource(update)
     const flaw = trial.#tryAdd([source]) ? source.flaw : 'failed'
     // `receive` has a second way to apply a costly update.
     if (flaw !== undefined && flaw !== 'costly') throw documentInvalid(flawMessages[flaw])
@@ -325,39 +283,20 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
    * only the new part counts as the edit. If nothing is new, nothing is written.
    */
   receive(change: Change, bytes: Uint8Array): readonly UpdateSource[] {
-    const sent = checkUpdate(bytes)
-    if ('rejection' in sent) throw documentInvalid(`not a Yjs update in format V1: ${sent.rejection}`)
-    const isOwner = (client: number): boolean => this.authors.ownerOf(client) === change.agent
-    // An editor that received overruled content resends it innocently, so that content is ignored rather than rejected.
-    const update = without(sent, (client) => (isOwner(client) ? none : this.authors.contested(client)))
+    const update = parseUpdate(bytes)
+    if (this.#feed.isIncomplete(update)) throw updateIncomplete()
     const structs = update.sections.flatMap((section) => section.structs)
     const grownBytes = structs.reduce((sum, struct) => sum + estimateMemory(struct), 0)
     change.mayHold(this.memoryBytes, grownBytes, bytes.length / growthDivisor)
-    const pieces = piecesOf(update)
-    if (this.#feed.isIncomplete(update)) {
-      if (pieces.every((piece) => this.#isWaiting(piece))) {
-        change.markPending()
-        return none
-      }
-      this.#admitIncomplete(change, update, pieces.length)
-    }
-
     this.begin(change, 0, 0)
-    const isOverruling = update.sections.some(
-      (section) => isOwner(section.client) && this.#isRelayed(section.client, update),
-    )
-    const sources = (isOverruling ? piecesOf(this.#unconfirmedPart(update, isOwner)) : pieces).map(toSource)
-    const emitted = this.#apply(change, sources, isOverruling)
+    const sources = piecesOf(update).map(toSource)
+    const emitted = this.#apply(change, sources)
     // Check the memory limit again, now that it is known how much of the update was new.
     change.mayHold(this.memoryBytes, 0, 0)
     for (const { flaw } of sources) if (flaw !== undefined) throw documentInvalid(flawMessages[flaw])
     this.#text = undefined
-    if (sources.some((source) => this.#feed.pending(source))) {
-      // An update whose structs depend on each other in a cycle passes for complete until it is applied.
-      this.#admitIncomplete(change, update, pieces.length)
-      change.markPending()
-      return sources
-    }
+    // An update whose structs depend on each other in a cycle passes for complete until it is applied.
+    if (sources.some((source) => this.#feed.pending(source))) throw updateIncomplete()
     // Choose what to store: the caller's update, or the updates that Yjs emitted, which hold only the new part. The
     // emitted updates can be larger than the input, because they include any buffered updates that the input unblocked.
     // Store them only if they are smaller.
@@ -367,15 +306,13 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
   }
 
   /** Applies an editor's updates. Returns the updates that Yjs emitted, or undefined if `sources` should be stored. */
-  #apply(change: Change, sources: readonly UpdateSource[], isOverruling: boolean): readonly Uint8Array[] | undefined {
+  #apply(change: Change, sources: readonly UpdateSource[]): readonly Uint8Array[] | undefined {
     try {
-      if (!isOverruling) {
         this.#notePairs(sources)
         const add = (): undefined => void this.#feed.add(sources)
         // Most keystrokes are entirely new, and then Yjs need not encode them again.
         const emitted = sources.every(({ update }) => this.#isAllNew(update)) ? add() : this.#captureUpdates(add)
         if (!sources.some(({ flaw }) => flaw === 'costly')) return emitted
-      }
       this.#addTogether(change, sources)
       return undefined
     } catch (cause) {
@@ -387,50 +324,6 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const isNew = ({ client, clock, structs }: Section): boolean =>
       clock >= this.#feed.state(client) && structs.some(({ kind }) => kind !== structKind.skip)
     return deletions.length === 0 && sections.length > 0 && sections.every(isNew)
-  }
-
-  /** Reports whether an update has content for clock values that so far only others than the owner have delivered. */
-  #isRelayed(client: number, update: Update): boolean {
-    const relayed = this.authors.relayed(client)
-    return relayed.length > 0 && intersect(contentRanges([update]).get(client) ?? none, relayed).length > 0
-  }
-
-  /** Returns the part of an update that is new, or that its sender owns and the document has only as relayed content. */
-  #unconfirmedPart(update: Update, isOwner: (client: number) => boolean): Update {
-    const content = mapRanges(contentRanges([update]), (ranges, client) => {
-      const known = [{ clock: 0, end: this.#feed.state(client) }]
-      return subtract(ranges, subtract(known, isOwner(client) ? this.authors.relayed(client) : none))
-    })
-    const { clients } = yjs().createDeleteSetFromStructStore(this.doc.store)
-    const deleted = mapRanges(deletedRanges([update]), (ranges, client) =>
-      subtract(
-        ranges,
-        (clients.get(client) ?? none).map(({ clock, len }) => ({ clock, end: clock + len })),
-      ),
-    )
-    return parseTrustedUpdate(encodePart(update, content, deleted))
-  }
-
-  /** Throws `update_incomplete` unless an update that lacks a predecessor may be stored to wait for it. */
-  #admitIncomplete({ agent }: Change, update: Update, cellCount: number): void {
-    for (const [client, ranges] of [...contentRanges([update]), ...deletedRanges([update])]) {
-      const owner = this.authors.ownerOf(client)
-      // Such an update could lie in wait, unseen by the owner, and erase or contest whatever the owner types next.
-      if (owner !== undefined && owner !== agent && (ranges.at(-1) as Range).end > this.#feed.state(client)) {
-        const problem = 'the update depends on edits that this node does not have'
-        throw new SkeinError('update_incomplete', `${problem}, and cannot wait under a client id of ${owner}`)
-      }
-    }
-    const waiting = [...this.all()].filter((cell) => this.unreadReason(cell) === 'pending')
-    const own = waiting.filter((cell) => cell.agent === agent)
-    const isAgentFull = own.length + cellCount > limits.agentPendingUpdates
-    if (!isAgentFull && waiting.length + cellCount <= limits.documentPendingUpdates) return
-    const subject = isAgentFull ? `${own.length} updates of ${agent}` : `${waiting.length} updates`
-    throw new SkeinError(
-      'update_incomplete',
-      `the update depends on edits that this node does not have, and ${subject} already wait in this document`,
-      { limit: isAgentFull ? limits.agentPendingUpdates : limits.documentPendingUpdates },
-    )
   }
 
   /**
@@ -450,12 +343,6 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     fresh.forEach(reparse)
     // The order differed from that of the paths, which matters if any cell has a flaw.
     if (all.some(({ source }) => source?.flaw !== undefined)) this.distrust()
-  }
-
-  /** Reports whether exactly this update is already stored and waiting for its dependencies. */
-  #isWaiting({ bytes }: Update): boolean {
-    const sources = sourcesOf(contentsOf([...this.all()]))
-    return sources.some((source) => this.#feed.pending(source) && equalBytes(source.bytes, bytes))
   }
 
   /** Applies a local edit under the client id of the writing agent, and returns the updates to store. */
@@ -579,13 +466,15 @@ function toSource(update: Update): UpdateSource {
   return new UpdateSource(update)
 }
 
-/** Returns an update without the content that `excluded` names for each client. All its deletions remain. */
-function without(update: Update, excluded: (client: number) => readonly Range[]): Update {
-  if (update.sections.every(({ client }) => excluded(client).length === 0)) return update
-  const content = contentRanges([update])
-  if (mapRanges(content, (ranges, client) => intersect(ranges, excluded(client))).size === 0) return update
-  const remaining = mapRanges(content, (ranges, client) => subtract(ranges, excluded(client)))
-  return parseTrustedUpdate(encodePart(update, remaining, deletedRanges([update])))
+/** Throws `invalid_argument` unless the bytes are a well-formed Yjs update. */
+export function parseUpdate(bytes: Uint8Array): Update {
+  const update = checkUpdate(bytes)
+  if ('rejection' in update) throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
+  return update
+}
+
+function updateIncomplete(): SkeinError {
+  return new SkeinError('update_incomplete', 'the update depends on edits that this node does not have')
 }
 
 /** Parses trusted bytes, produced by Yjs or by this module. */

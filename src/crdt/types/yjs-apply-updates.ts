@@ -62,7 +62,6 @@ export type Flaw = 'clash' | 'costly' | 'deep' | 'failed'
 /** An update and the state of its integration into a document. */
 export class UpdateSource {
   readonly bytes: Uint8Array
-  /** What to apply. It lacks the content of `bytes` that must yield to a client id's owner (see yjs-authors.ts). */
   update: Update
   /** The reason why a struct of this update is excluded from the document, if any. */
   flaw: Flaw | undefined

@@ -5,8 +5,7 @@
  *
  * A client id is *owned* by the agent that delivered its first content. Another agent may deliver content under that
  * id too, because stock clients resend whatever a node lacks, and a node cannot tell a resend from a forgery. Such
- * content is *relayed*. Where the owner has delivered the same clock values, they are *contested*, and only the owner's
- * content counts. See docs/internals/decisions/documents.md.
+ * content is attributed to its sender, unless the owner has delivered it too.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
@@ -40,7 +39,10 @@ export class Authorship {
   /** For each client, one claim per agent, in order of precedence. The first is the owner's. */
   readonly #claims = new Map<number, readonly Claim[]>()
 
-  /** Adds a claim. Returns true if it may change whose content counts, in which case the document must be rebuilt. */
+  /**
+   * Adds a claim. Returns true if another agent has delivered some of the same clock values. The two may have sent
+   * different values, so the document must be rebuilt in an order that all replicas share.
+   */
   add(claim: Claim): boolean {
     const { client, agent, ranges } = claim
     const before = this.#claims.get(client) ?? none
@@ -48,10 +50,8 @@ export class Authorship {
     const others = before.filter((other) => other !== own)
     const first = own !== undefined && compareClaims(own, claim) < 0 ? own : claim
     const joined = { ...first, ranges: own === undefined ? ranges : union([...own.ranges, ...ranges]) }
-    const after = [...others, joined].sort(compareClaims)
-    this.#claims.set(client, after)
-    if (others.length === 0) return false
-    return after[0]?.agent !== before[0]?.agent || others.some((other) => intersect(ranges, other.ranges).length > 0)
+    this.#claims.set(client, [...others, joined].sort(compareClaims))
+    return others.some((other) => intersect(ranges, other.ranges).length > 0)
   }
 
   clients(): Iterable<number> {
@@ -70,22 +70,6 @@ export class Authorship {
       return range !== undefined && range.clock <= clock
     }
     return this.#claims.get(client)?.find(contains)?.agent
-  }
-
-  /** The clock values that only agents other than the owner have delivered. */
-  relayed(client: number): readonly Range[] {
-    return this.#ofOthers(client, subtract)
-  }
-
-  /** The clock values that both the owner and another agent have delivered. */
-  contested(client: number): readonly Range[] {
-    return this.#ofOthers(client, intersect)
-  }
-
-  #ofOthers(client: number, combine: typeof intersect): readonly Range[] {
-    const claims = this.#claims.get(client) ?? none
-    if (claims.length < 2) return none
-    return combine(union(claims.slice(1).flatMap(({ ranges }) => ranges)), (claims[0] as Claim).ranges)
   }
 
   /** Returns the parts of all claims that lie within `content`. */

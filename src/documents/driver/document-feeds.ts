@@ -10,9 +10,9 @@ import { limits } from '../../base/limits.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { documentInvalid } from '../../crdt/types/materialized-document.ts'
 import * as sync from '../../crdt/types/text-sync.ts'
-import { stateAsUpdate, text } from '../../crdt/types/text.ts'
+import { parseUpdate, stateAsUpdate, text } from '../../crdt/types/text.ts'
 import { splitUpdate } from '../../crdt/types/yjs-encode.ts'
-import { checkUpdate, type Update } from '../../crdt/types/yjs-check.ts'
+import type { Update } from '../../crdt/types/yjs-check.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
@@ -300,11 +300,6 @@ export class TextSubscription implements Disposable {
     return pieces
   }
 
-  /** @internal Reports whether an update that was written is in the document, rather than waiting for a predecessor. */
-  isIntegrated(update: Update): boolean {
-    return sync.isIntegrated(this.#feed.cells, update)
-  }
-
   /** @internal Returns the part of an update that would not wait for a predecessor. */
   completePart(update: Update): Update {
     return sync.completePartOf(this.#feed.cells, update)
@@ -322,11 +317,4 @@ export class TextSubscription implements Disposable {
   [Symbol.dispose](): void {
     this.close()
   }
-}
-
-/** Throws `invalid_argument` unless the bytes are a well-formed Yjs update. */
-export function parseUpdate(bytes: Uint8Array): Update {
-  const update = checkUpdate(bytes)
-  if ('rejection' in update) throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
-  return update
 }

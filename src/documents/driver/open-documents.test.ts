@@ -50,7 +50,7 @@ test('pinned documents beyond their budget are evicted, and lose nothing', async
   for (const key of keys) expect(node.space('docs').text(key).get().value).toBe(`xxx${'a'.repeat(10_000)}`)
 })
 
-test('an update is not reported as durable while it waits for its predecessor', async () => {
+test('an update that lacks its predecessor is rejected, and can be sent again after it', async () => {
   await using node = await openNode({ memory: true })
   const text = node.space('docs').text('note')
   const editor = new Y.Doc()
@@ -61,11 +61,8 @@ test('an update is not reported as durable while it waits for its predecessor', 
   editor.getText('text').insert(4, 'two')
   const [first, second] = updates as [Uint8Array, Uint8Array]
 
-  for (const receipt of [text.update(second), node.space('docs').transact((tx) => tx.text('note').update(second))]) {
-    expect(receipt.isPending).toBe(true)
-    await expect(receipt.durable).rejects.toMatchObject({ code: 'update_pending' })
-    await expect(receipt.reached()).rejects.toMatchObject({ code: 'update_pending' })
-  }
+  expect(() => text.update(second)).toThrow(expect.objectContaining({ code: 'update_incomplete' }))
+  expect(node.space('docs').has('note')).toBe(false)
   await text.update(first).durable
   await text.update(second).durable
   expect(text.get().value).toBe('one two')

@@ -10,7 +10,7 @@ import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
 import { authoredTextOf } from '../../crdt/types/text-authors.ts'
 import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
-import { confirmedVectorOf } from '../../crdt/types/text-sync.ts'
+import { stateVectorOf } from '../../crdt/types/text-sync.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
@@ -48,7 +48,7 @@ export class PlainTextHandle extends shared.AnyText<Embedded> {
 
   /** The Yjs state vector of the document, from which a client computes what this node lacks. */
   stateVector(): Uint8Array {
-    return confirmedVectorOf(this.access.cells(this.key, text))
+    return stateVectorOf(this.access.cells(this.key, text))
   }
 
   /** A read-only copy of the document. An edit to it throws, because it would be lost: use `bind` instead. */

@@ -3,7 +3,7 @@ import { versionsOf } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { updatePending, type Receipt } from '../../node/api/receipt.ts'
+import type { Receipt } from '../../node/api/receipt.ts'
 import { checkKey, checkName, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
@@ -162,7 +162,6 @@ export class Writes {
       }
       try {
         const [receipt, applied] = appliedTo(handle, row[0], combined?.[at] ?? run(handle, row))
-        if (receipt.isPending) throw updatePending()
         once?.session.retain(once.number + at, applied as unknown as Value)
         stored.add(receipt.durable)
         others[at] = applied
@@ -236,8 +235,6 @@ export class Writes {
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
     const [receipt, applied] = this.#inSpace(space, request.once, (handle) => write(handle.as(settings)))
-    // Do not retain a response, because the answer to a retry depends on whether the update still waits.
-    if (receipt.isPending) throw updatePending()
     once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
     // nothing has no delta, but it still waits until the state that it saw is durable.
@@ -324,7 +321,7 @@ function mayRetry(error: unknown): boolean {
   return error instanceof SkeinError && error.retryable
 }
 
-type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable' | 'isPending'>
+type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable'>
 
 /**
  * Applies all rows as one delta, which takes a fifth less time than one delta per row. Returns undefined if a row is
@@ -335,9 +332,7 @@ function applyAsOneDelta(
   rows: readonly GroupRow[],
   run: (tx: Transaction, row: GroupRow) => Receipt<unknown>,
 ): readonly Written[] | undefined {
-  // A Yjs update that turns out to be pending must not fail the other writes.
-  const needsOwnDelta = rows.some(([, type, op]) => type === 'text' && op === 'update')
-  if (rows.length < 2 || needsOwnDelta || new Set(rows.map(([key]) => key)).size < rows.length) return undefined
+  if (rows.length < 2 || new Set(rows.map(([key]) => key)).size < rows.length) return undefined
   try {
     const { result: receipts, version, durable } = handle.transact((tx) => rows.map((row) => run(tx, row)))
     return receipts.map(({ result, changed }) => ({
@@ -345,7 +340,6 @@ function applyAsOneDelta(
       changed,
       durable,
       version: changed ? version : '',
-      isPending: false,
     }))
   } catch {
     return undefined

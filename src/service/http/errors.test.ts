@@ -113,7 +113,6 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['out_of_range', 'POST', op('list'), { body: { type: 'list', op: 'remove', at: 5, count: 1 } }],
   ['invalid_argument', 'POST', op('text'), { body: { type: 'text', op: 'update', update: '////' } }],
   // The second character of the Yjs client 7, and a deletion of the second character of the client 8.
-  ['update_pending', 'POST', op('text'), { body: { type: 'text', op: 'update', update: 'AQEHAYQHAAF4AA==' } }],
   ['update_incomplete', 'POST', op('typed'), { body: { type: 'text', op: 'update', update: 'AAEIAQEB' } }],
   ['version_mismatch', 'POST', op('there'), { ...set(2), headers: { 'if-none-match': '*' } }],
   ['version_mismatch', 'POST', op('nowhere'), { ...set(2), headers: { 'if-match': '*' } }],

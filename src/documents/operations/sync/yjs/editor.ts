@@ -8,7 +8,8 @@ import type { Update } from '../../../../crdt/types/yjs-check.ts'
 import type { TextHandle } from '../../../driver/text-handle.ts'
 import type { Receipt } from '../../../../node/api/receipt.ts'
 import type { SpaceHandle } from '../../../../node/api/space-handle.ts'
-import { parseUpdate, type TextSubscription } from '../../../driver/document-feeds.ts'
+import { parseUpdate } from '../../../../crdt/types/text.ts'
+import type { TextSubscription } from '../../../driver/document-feeds.ts'
 import type { Space } from '../../../../replica/space.ts'
 import { redactError } from '../../../../service/auth/authorize.ts'
 import { queuedOverheadBytes, type ClientSocket } from '../client-socket.ts'
@@ -201,10 +202,6 @@ export class Editor {
       return
     }
     const receipt = this.#write(update, undefined)
-    if (!this.#subscription.isIntegrated(update)) {
-      // The client sends the missing edits when it reconnects.
-      throw new SkeinError('replica_behind', 'the update depends on edits that this node does not have')
-    }
     if (isCounted) this.#acknowledge(update, receipt)
   }
 
