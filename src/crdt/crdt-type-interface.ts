@@ -6,7 +6,7 @@
  * A type is pure. It reads through `Cells`, and implements an operation by telling `Change` which cells to write. It
  * never sees a store, a clock or another entry, except its own sidecar. The replica turns the requested writes into one delta.
  */
-import type { SkeinError } from '../base/errors.ts'
+import { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
 import { timeToMs } from './hybrid-clock.ts'
@@ -191,6 +191,23 @@ export interface TypeOperation {
    * throws a SkeinError, nothing is written.
    */
   run(cells: Cells, change: Change, args: Readonly<Record<string, unknown>>): Value | undefined | void
+}
+
+/**
+ * Thrown by an operation that is valid, but too large for one delta. It succeeds once each of `preparations` has been
+ * written as a delta of its own. These have no visible effect. A transaction is one delta, so there the error is final.
+ */
+export class ExceedsDelta extends SkeinError {
+  readonly preparations: readonly TypeOperation[]
+
+  constructor(preparations: readonly TypeOperation[]) {
+    super('too_large', 'the update is too large for a transaction: write it by itself')
+    this.preparations = preparations
+  }
+
+  static override [Symbol.hasInstance](value: unknown): value is ExceedsDelta {
+    return value instanceof SkeinError && 'preparations' in value
+  }
 }
 
 export interface CrdtType<T = unknown> {

@@ -583,15 +583,11 @@ function sizeOf(cells: readonly LoadedCell<CellSource>[]): number {
 }
 
 /** Reads an argument given as bytes or base64. Returns a copy, because the caller may reuse its buffer. */
-export function bytesArgument(args: Arguments, name: string): Uint8Array {
+export function bytesArgument(args: Arguments, name: string, limit: number = limits.deltaBytes): Uint8Array {
   const input = Object.hasOwn(args, name) ? args[name] : undefined
   const size = input instanceof Uint8Array ? input.length : typeof input === 'string' ? (input.length / 4) * 3 : 0
-  if (size > limits.deltaBytes) {
-    throw new SkeinError('too_large', `${name} must have at most ${limits.deltaBytes} bytes`, {
-      limit: limits.deltaBytes,
-    })
-  }
-  if (input instanceof Uint8Array) return Uint8Array.from(input)
+  if (size > limit) throw new SkeinError('too_large', `${name} must have at most ${limit} bytes`, { limit })
+  if (input instanceof Uint8Array) return new Uint8Array(input)
   try {
     if (typeof input === 'string') return Uint8Array.from(atob(input), (unit) => unit.charCodeAt(0))
   } catch {

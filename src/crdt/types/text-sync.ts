@@ -4,12 +4,12 @@ import type { Delta } from '../delta.ts'
 import { yjs } from './document-libraries.ts'
 import { materializeDocument } from './materialized-document.ts'
 import { isCompactedPath, MaterializedText, text } from './text.ts'
-import { updatesIn } from './yjs-cells.ts'
+import { cellsIn, isLoose, sourcesOf } from './yjs-cells.ts'
 import type { Update } from './yjs-check.ts'
 
 /** The effect of one delta on one text. */
 interface TextChange {
-  /** The Yjs updates that the delta added. Undefined if it also removed cells, as an expiry does. */
+  /** The Yjs updates that the delta added. Undefined if it has only a part of one, or removed cells, as an expiry does. */
   readonly updates: readonly Uint8Array[] | undefined
   readonly isDeletion: boolean
 }
@@ -19,10 +19,12 @@ export function textChangeOf({ writes, clears }: Delta, key: string): TextChange
   const cells = writes.filter((write) => write.key === key && write.type === text.id)
   const edits = cells.filter(({ path }) => !isCompactedPath(path))
   const values = edits.flatMap(({ value }) => value ?? [])
+  const parsed = cellsIn(values)
+  const isKnown = values.length === edits.length && !parsed.some(isLoose)
   const isCleared = clears.some((clear) => clear.key === key && (clear.type === 0 || clear.type === text.id))
   return {
     // Copy the bytes, because they are a view of a buffer that may be reused.
-    updates: values.length < edits.length ? undefined : updatesIn(values).map(({ bytes }) => new Uint8Array(bytes)),
+    updates: isKnown ? sourcesOf(parsed).map(({ bytes }) => new Uint8Array(bytes)) : undefined,
     // A compaction clears the entry too.
     isDeletion: isCleared && edits.length === cells.length,
   }
@@ -39,10 +41,6 @@ export function hasUnreadCells(cells: Cells): boolean {
 
 export function completePartOf(cells: Cells, update: Update): Update {
   return materializeDocument(cells, MaterializedText).completePart(cells, update)
-}
-
-export function checkApplicable(cells: Cells, update: Update): void {
-  materializeDocument(cells, MaterializedText).checkApplicable(cells, update)
 }
 
 /** Reports whether an update would leave the document unchanged. */

@@ -17,14 +17,14 @@
  */
 import type * as Y from 'yjs'
 import { assert } from '../../base/assert.ts'
-import { utf8 } from '../../base/encoding/bytes.ts'
+import { equalBytes, utf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
-import { pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
+import { noSiblings, pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
 import type { OriginId } from '../version-vector.ts'
-import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
+import { ExceedsDelta, type Cells, type Change, type CrdtType, type TypeOperation } from '../crdt-type-interface.ts'
 import {
   hasArgument,
   integerArgument,
@@ -39,7 +39,6 @@ import {
   isTooLarge,
   MaterializedDocument,
   materializeDocument,
-  maxCompactedCellBytes,
   maxDocumentSnapshotBytes,
   withDocument,
   type LoadedCell,
@@ -51,7 +50,7 @@ import { recordEdit, recordUpdate, type IncomingUpdate } from './text-recording.
 import { planUndo, type TextCellWrite } from './text-undo.ts'
 import { planReplacement } from './yjs-replace.ts'
 import { readRoots } from './yjs-text-roots.ts'
-import { checkUpdate, structKind, type Section, type Update } from './yjs-check.ts'
+import { checkUpdate, exceedsDocument, structKind, type Section, type Update } from './yjs-check.ts'
 import {
   coversUpdates,
   estimateMemory,
@@ -62,8 +61,8 @@ import {
   type Flaw,
 } from './yjs-apply-updates.ts'
 import { Authorship, claimsOf } from './yjs-authors.ts'
-import { joinFragments, parseCell, sourcesOf, tableCells, updateCells, type TextCell } from './yjs-cells.ts'
-import { contentRanges, deletedRanges, encodePart, encodeStructs, splitsPair, splitUpdate } from './yjs-encode.ts'
+import { isLoose, joinFragments, parseCell, sourcesOf, tableCells, updateCells, type TextCell } from './yjs-cells.ts'
+import { contentRanges, deletedRanges, encodePart, encodeStructs, splitsPair } from './yjs-encode.ts'
 
 /**
  * The name of the root `Y.Text` that holds the entry's value, and that `insert` and `delete` edit. Yjs clients get it
@@ -79,6 +78,8 @@ const maxUnitsPerUpdate = 60_000
  * bytes of memory per input byte, and subdocuments take 170.
  */
 const growthDivisor = 4
+/** An update in more fragments than this spans several deltas. The rest of a delta is left to the edit's record. */
+const maxFragmentsPerDelta = 4
 /** The first byte of a compacted cell's path. See `sinceOf`. */
 const arrayOfOne = '\x91'
 /**
@@ -197,7 +198,9 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
   }
 
   protected override feed(fresh: readonly LoadedCell<TextCell>[]): boolean {
-    return joinByDelta(fresh) && !this.#addClaims(fresh) && this.#tryAdd(sourcesOf(contentsOf(fresh)))
+    const contents = contentsOf(fresh)
+    if (contents.some(isLoose)) joinByOrigin([...this.all()])
+    return !this.#addClaims(fresh) && this.#tryAdd(sourcesOf(contents))
   }
 
   /** Records who delivered the content of these cells. Returns true if the document must be rebuilt as a result. */
@@ -236,7 +239,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
   }
 
   #load(all: readonly Delivery[]): void {
-    joinByDelta(all)
+    joinByOrigin(all)
     const sources = sourcesOf(contentsOf(all))
     for (let failed = 0; ; failed++) {
       this.reset()
@@ -264,20 +267,6 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     return parseTrustedUpdate(encodePart(update, content, mapRanges(deletedRanges([update]), applied)))
   }
 
-  /** Tries an update on a copy of the document. Throws if it is faulty, or would make the document too large. */
-  checkApplicable(cells: Cells, update: Update): void {
-    const trial = new MaterializedText(this.documentBytes)
-    trial.follow(cells)
-    const source = toSource(update)
-    const flaw = trial.#tryAdd([source]) ? source.flaw : 'failed'
-    // `receive` has a second way to apply a costly update.
-    if (flaw !== undefined && flaw !== 'costly') throw documentInvalid(flawMessages[flaw])
-    const limit = this.documentBytes ?? limits.documentBytes
-    if (trial.memoryBytes > limit) {
-      throw new SkeinError('too_large', `the document would take more than ${limit} bytes of memory`, { limit })
-    }
-  }
-
   /**
    * Applies an update from an external editor, and returns the updates to store. Editors may send their whole state, so
    * only the new part counts as the edit. If nothing is new, nothing is written.
@@ -289,31 +278,30 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const grownBytes = structs.reduce((sum, struct) => sum + estimateMemory(struct), 0)
     change.mayHold(this.memoryBytes, grownBytes, bytes.length / growthDivisor)
     this.begin(change, 0, 0)
-    const sources = piecesOf(update).map(toSource)
-    const emitted = this.#apply(change, sources)
+    const source = toSource(update)
+    const emitted = this.#apply(change, source)
     // Check the memory limit again, now that it is known how much of the update was new.
     change.mayHold(this.memoryBytes, 0, 0)
-    for (const { flaw } of sources) if (flaw !== undefined) throw documentInvalid(flawMessages[flaw])
+    if (source.flaw !== undefined) throw documentInvalid(flawMessages[source.flaw])
     this.#text = undefined
     // An update whose structs depend on each other in a cycle passes for complete until it is applied.
-    if (sources.some((source) => this.#feed.pending(source))) throw updateIncomplete()
+    if (this.#feed.pending(source)) throw updateIncomplete()
     // Choose what to store: the caller's update, or the updates that Yjs emitted, which hold only the new part. The
-    // emitted updates can be larger than the input, because they include any buffered updates that the input unblocked.
+    // emitted updates can be larger than the input, because they include any waiting cells that the input unblocked.
     // Store them only if they are smaller.
-    if (emitted === undefined || sources.some(({ cuts }) => cuts)) return sources
-    if (emitted.some(({ length }) => length >= update.bytes.length)) return sources
-    return emitted.flatMap((encoded) => piecesOf(parseTrustedUpdate(encoded))).map(toSource)
+    if (emitted === undefined || source.cuts || emitted.some(({ length }) => length >= bytes.length)) return [source]
+    return emitted.map(parseUpdate).map(toSource)
   }
 
-  /** Applies an editor's updates. Returns the updates that Yjs emitted, or undefined if `sources` should be stored. */
-  #apply(change: Change, sources: readonly UpdateSource[]): readonly Uint8Array[] | undefined {
+  /** Applies an editor's update. Returns the updates that Yjs emitted, or undefined if `source` should be stored. */
+  #apply(change: Change, source: UpdateSource): readonly Uint8Array[] | undefined {
     try {
-        this.#notePairs(sources)
-        const add = (): undefined => void this.#feed.add(sources)
-        // Most keystrokes are entirely new, and then Yjs need not encode them again.
-        const emitted = sources.every(({ update }) => this.#isAllNew(update)) ? add() : this.#captureUpdates(add)
-        if (!sources.some(({ flaw }) => flaw === 'costly')) return emitted
-      this.#addTogether(change, sources)
+      this.#notePairs([source])
+      const add = (): undefined => void this.#feed.add([source])
+      // Most keystrokes are entirely new, and then Yjs need not encode them again.
+      const emitted = this.#isAllNew(source.update) ? add() : this.#captureUpdates(add)
+      if (source.flaw !== 'costly') return emitted
+      this.#addTogether(change, source)
       return undefined
     } catch (cause) {
       throw isTooLarge(cause) ? cause : documentInvalid('Yjs cannot apply the update', cause)
@@ -330,9 +318,9 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
    * Rebuilds the document from all stored updates and `fresh` in one batch. An update that is too costly to apply on
    * its own may be cheap in a batch, because `Feed.add` can then choose the order.
    */
-  #addTogether(change: Change, fresh: readonly UpdateSource[]): void {
+  #addTogether(change: Change, fresh: UpdateSource): void {
     const { agent, time } = change
-    const added = fresh.flatMap(updateCells).map((source) => ({ path: '', dot: change, time, agent, source }))
+    const added = updateCells(fresh).map((source) => ({ path: '', dot: change, time, agent, source }))
     const all = [...this.all(), ...added]
     const reparse = (source: UpdateSource): void => void (source.update = parseTrustedUpdate(source.bytes))
     for (const source of sourcesOf(contentsOf(all))) {
@@ -340,7 +328,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
       source.restart(false)
     }
     this.#load(all)
-    fresh.forEach(reparse)
+    reparse(fresh)
     // The order differed from that of the paths, which matters if any cell has a flaw.
     if (all.some(({ source }) => source?.flaw !== undefined)) this.distrust()
   }
@@ -352,7 +340,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const updates = this.#captureUpdates(() => make(this.root)).map(parseTrustedUpdate)
     this.#text = undefined
     this.#feed.countLocal(updates)
-    const sources = updates.flatMap(piecesOf).map(toSource)
+    const sources = updates.map(toSource)
     this.#notePairs(sources)
     return sources
   }
@@ -394,11 +382,26 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     // Record the claims before compacting, because a snapshot contains these updates.
     const claims = claimsOf(contentRanges(sources.map(({ update }) => update)), change)
     for (const claim of claims) if (this.authors.add(claim)) this.distrust()
-    const cells = sources.flatMap(updateCells)
+    const cells = sources.flatMap((source) => (isOwn ? updateCells(source) : this.#unwrittenCells(change, source)))
     const { compacted, isWhole } = this.compact(change, cells)
     for (const cell of compacted) this.#writeAndSettle(change, [this.nextPath(change, isWhole)], cell)
     // Each edit also gets a cell of its own, even if a snapshot in the same delta contains it, so that the history can show it.
     for (const cell of cells) this.#writeAndSettle(change, this.nextPath(change, isOwn), cell)
+  }
+
+  /**
+   * Returns the cells of an update that this delta must write. Of an update that exceeds a delta, that is only the last
+   * fragment. Throws `ExceedsDelta` unless this node has written the others ahead.
+   */
+  #unwrittenCells({ origin }: Change, source: UpdateSource): readonly TextCell[] {
+    const cells = updateCells(source)
+    if (cells.length <= maxFragmentsPerDelta) return cells
+    const loose = contentsOf([...this.all()].filter(({ dot }) => dot.origin === origin)).filter(isLoose)
+    const missing = cells.slice(0, -1).filter(({ bytes }) => !loose.some((cell) => equalBytes(cell.bytes, bytes)))
+    if (missing.length > 0) throw new ExceedsDelta(missing.map(writeAhead))
+    // The rebuild joins the fragments, as it does on every other node.
+    this.distrust()
+    return cells.slice(-1)
   }
 
   #writeAndSettle(change: Change, address: readonly unknown[], cell: TextCell): void {
@@ -426,7 +429,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const tables = tableCells(this.authors.claims(contentRanges([update])))
     if (tables.reduce((sum, table) => sum + table.bytes.length, bytes.length) > maxDocumentSnapshotBytes)
       return undefined
-    return { update, cells: [...piecesOf(update).map(toSource).flatMap(updateCells), ...tables] }
+    return { update, cells: [...updateCells(toSource(update)), ...tables] }
   }
 
   /** Reports whether loading this snapshot yields the same text. */
@@ -447,14 +450,14 @@ function contentsOf(cells: readonly Delivery[]): TextCell[] {
   return cells.flatMap(({ source }) => source ?? [])
 }
 
-/**
- * Joins the fragments of each delta separately. Two agents may deliver identical bytes, and each delivery needs an
- * `UpdateSource` of its own, because only the owner's counts. Returns false if some fragments are incomplete.
- */
-function joinByDelta(cells: readonly Delivery[]): boolean {
-  const fragments = cells.filter(({ source }) => source?.fragment !== undefined)
-  const deltas = Map.groupBy(fragments, ({ dot }) => `${dot.origin} ${dot.seq}`)
-  return Array.from(deltas.values(), (group) => joinFragments(contentsOf(group))).every(Boolean)
+/** Joins the fragments of each origin separately, because two nodes may store identical bytes. */
+function joinByOrigin(cells: readonly Delivery[]): void {
+  for (const group of Map.groupBy(cells, ({ dot }) => dot.origin).values()) joinFragments(contentsOf(group))
+}
+
+/** Returns the operation that stores one fragment ahead of the delta that completes its update. */
+function writeAhead({ bytes }: TextCell): TypeOperation {
+  return { parameters: [], run: (_, change) => change.put(pathOf([change.time, change.nextIndex()]), bytes, noSiblings) }
 }
 
 /** Parses the updates of these cells again, because an `UpdateSource` drops its structs once they are in the document. */
@@ -466,11 +469,12 @@ function toSource(update: Update): UpdateSource {
   return new UpdateSource(update)
 }
 
-/** Throws `invalid_argument` unless the bytes are a well-formed Yjs update. */
+/** Parses untrusted bytes. Throws `invalid_argument` or `too_large`. */
 export function parseUpdate(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
-  if ('rejection' in update) throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
-  return update
+  if (!('rejection' in update)) return update
+  if (update.rejection === exceedsDocument) throw new SkeinError('too_large', exceedsDocument, { limit: limits.documentBytes })
+  throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
 }
 
 function updateIncomplete(): SkeinError {
@@ -482,13 +486,6 @@ function parseTrustedUpdate(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
   assert(!('rejection' in update), 'updates that Yjs encodes pass the check')
   return update
-}
-
-/** Splits a large update between its structs, and within strings. `updateCells` fragments what is still too large. */
-function piecesOf(update: Update): readonly Update[] {
-  return update.bytes.length <= maxCompactedCellBytes
-    ? [update]
-    : splitUpdate(update, maxCompactedCellBytes).map(parseTrustedUpdate)
 }
 
 const flawMessages: Readonly<Record<Flaw, string>> = {
@@ -609,7 +606,7 @@ export const text: CrdtType<string> = {
     update: {
       parameters: ['update', 'stateVector'],
       run: (cells, change, args) =>
-        applyUpdate(cells, change, { bytes: bytesArgument(args, 'update'), stateVector: stateVectorArgument(args) }),
+        applyUpdate(cells, change, { bytes: bytesArgument(args, 'update', limits.syncMessageBytes), stateVector: stateVectorArgument(args) }),
     },
     undo: {
       parameters: ['agent', 'since'],

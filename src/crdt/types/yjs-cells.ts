@@ -2,7 +2,8 @@
  * The bytes in the cells of a text. A cell holds one of three things:
  *
  * - A Yjs update.
- * - A *fragment* of an update that is too large for one cell, because one of its structs is, such as an embedded image.
+ * - A *fragment* of an update that is too large for one cell. The fragments of one update may span several deltas,
+ *   and have no effect until all are present.
  * - A *table* of authors, which a compaction writes for the cells that it replaces.
  *
  * The last two begin with an empty update. No valid update has further bytes after that, so a writer cannot submit
@@ -99,9 +100,14 @@ function readClaim(reader: BoundedReader): Claim {
   return { client, agent, time, ranges }
 }
 
-/** Gives each complete set of fragments among `cells` its update. Returns false if some fragment is left without one. */
-export function joinFragments(cells: readonly TextCell[]): boolean {
-  const loose = cells.filter(({ fragment, source }) => fragment !== undefined && source === undefined)
+/** Reports whether a cell is a fragment that has not been joined with the others of its update. */
+export function isLoose({ fragment, source }: TextCell): boolean {
+  return fragment !== undefined && source === undefined
+}
+
+/** Gives each complete set of fragments among `cells` its update. */
+export function joinFragments(cells: readonly TextCell[]): void {
+  const loose = cells.filter(isLoose)
   for (const group of Map.groupBy(loose, ({ fragment }) => fragment?.digest).values()) {
     const fragments = group.flatMap(({ fragment }) => fragment ?? [])
     const parts = new Map(fragments.map(({ index, bytes }) => [index, bytes]))
@@ -111,7 +117,6 @@ export function joinFragments(cells: readonly TextCell[]): boolean {
     const source = new UpdateSource(update)
     for (const cell of group) cell.source = source
   }
-  return loose.every(({ source }) => source !== undefined)
 }
 
 /** Returns the distinct updates of these cells. */
@@ -119,11 +124,16 @@ export function sourcesOf(cells: readonly TextCell[]): UpdateSource[] {
   return [...new Set(cells.flatMap(({ source }) => source ?? []))]
 }
 
-/** Returns the valid updates in the encoded values of some cells of one text, such as those that a delta wrote. */
-export function updatesIn(values: readonly Uint8Array[]): Update[] {
+/** Parses the encoded values of some cells of one text, such as those that a delta wrote, and omits invalid ones. */
+export function cellsIn(values: readonly Uint8Array[]): TextCell[] {
   const cells = values.flatMap((value) => parseCell(binOf(value) ?? new Uint8Array(0)) ?? [])
   joinFragments(cells)
-  return sourcesOf(cells).map(({ update }) => update)
+  return cells
+}
+
+/** Returns the complete updates in the encoded values of some cells of one text. */
+export function updatesIn(values: readonly Uint8Array[]): Update[] {
+  return sourcesOf(cellsIn(values)).map(({ update }) => update)
 }
 
 /** Returns the cells that store an update: one, or its fragments. */

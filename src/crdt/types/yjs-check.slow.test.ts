@@ -6,7 +6,6 @@ import { prng, type Prng } from '../../base/prng.ts'
 import { checkUpdate, maxUpdateDepth, type Update } from './yjs-check.ts'
 import { editing } from '../../../test/support/crdt/types/yjs-edits.test-model.ts'
 import { Feed, UpdateSource, maxTypeDepth } from './yjs-apply-updates.ts'
-import { splitUpdate } from './yjs-encode.ts'
 import { sized } from '../../../test/support/random-runs.ts'
 
 const { writeUint8, writeVarString, writeVarUint, writeVarUint8Array, writeAny } = encoding
@@ -224,15 +223,14 @@ describe('validation', () => {
 })
 
 describe('the feed', () => {
-  test('gives the same document in any order, holds back updates outside of Yjs, and accepts updates in pieces', () => {
+  test('gives the same document in any order, and holds back updates outside of Yjs', () => {
     const chance = prng(2)
     for (let run = 0; run < 40; run++) {
       const { updates, docs } = editing(chance, 3, 80)
       const [first] = docs as [Y.Doc]
       const mixed = updates.map((update) => ({ update, at: chance.uint32() })).sort((a, b) => a.at - b.at)
       const whole = Y.encodeStateAsUpdate(first)
-      const pieces = splitUpdate(checked(whole), 64)
-      for (const some of [updates, mixed.map(({ update }) => update), [whole], pieces]) {
+      for (const some of [updates, mixed.map(({ update }) => update), [whole]]) {
         const { doc, text, flaws, feed, sources } = fed(...some)
         expect(flaws.every((flaw) => flaw === undefined)).toBe(true)
         expect(sources.some((source) => feed.pending(source))).toBe(false)

@@ -103,8 +103,14 @@ export function valueMemory(value: unknown): number {
   return total
 }
 
+/** The least memory that a struct takes in a document, and that other parts of an update take when parsed. */
+const minBytes = { struct: 200, deletion: 64, value: 16, container: 64 }
+
+/** The rejection of a well-formed update that would fill a document of the default size by itself. */
+export const exceedsDocument: string = `the update would take more than ${limits.documentBytes} bytes of memory`
+
 class UpdateReader extends BoundedReader {
-  #items = 0
+  #memoryBytes = 0
 
   /** Reads a variable-length signed integer. The sign is the second-highest bit of the first byte. */
   int(): number {
@@ -123,8 +129,9 @@ class UpdateReader extends BoundedReader {
     return new DataView(bytes.buffer, bytes.byteOffset, length)
   }
 
-  item(): void {
-    if (++this.#items > limits.documentItems) rejectBytes(`more than ${limits.documentItems} items`)
+  #charge(bytes: number): void {
+    this.#memoryBytes += bytes
+    if (this.#memoryBytes > limits.documentBytes) rejectBytes(exceedsDocument)
   }
 
   id(): UnitId {
@@ -156,8 +163,8 @@ class UpdateReader extends BoundedReader {
   /** Reads any value in lib0's encoding. Large integers are rounded to the nearest number. */
   any(depth: number): Value {
     if (depth > maxUpdateDepth) rejectBytes('value nested too deep')
-    this.item()
     const head = this.byte()
+    this.#charge(head <= 118 ? minBytes.container : minBytes.value)
     switch (head) {
       case 127: // undefined
       case 126:
@@ -215,7 +222,7 @@ class UpdateReader extends BoundedReader {
     switch (kind) {
       case structKind.json:
         return Array.from({ length: this.count() }, () => {
-          this.item()
+          this.#charge(minBytes.value)
           return this.json()
         })
       case structKind.binary:
@@ -245,7 +252,7 @@ class UpdateReader extends BoundedReader {
   }
 
   struct(client: number, clock: number): Struct {
-    this.item()
+    this.#charge(minBytes.struct)
     const start = this.at
     const info = this.byte()
     const kind = info & 0x1f
@@ -333,7 +340,7 @@ class UpdateReader extends BoundedReader {
       if (clients.has(client)) rejectBytes('duplicate client')
       clients.add(client)
       for (let more = this.count(); more > 0; more--) {
-        this.item()
+        this.#charge(minBytes.deletion)
         const clock = this.uint()
         const length = this.uint()
         if (length === 0) rejectBytes('empty deletion')

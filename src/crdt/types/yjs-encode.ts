@@ -1,6 +1,6 @@
 /** Encodes parts of Yjs updates and documents as updates of their own (format V1). */
 import type * as Y from 'yjs'
-import { concatBytes, utf8, utf8Length } from '../../base/encoding/bytes.ts'
+import { concatBytes } from '../../base/encoding/bytes.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import { rangesByClient, type Range, type Ranges } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
@@ -95,89 +95,6 @@ export function oneStruct({ client, clock, start, end: stop }: Struct, bytes: Ui
 }
 
 const noDeletions = uints([0])
-
-/** Part of an update, from one client. */
-interface Part {
-  readonly client: number
-  readonly bytes: Uint8Array
-}
-
-/**
- * Groups consecutive parts into batches of about `maxBytes`. In the input, the parts of each Yjs client must be
- * adjacent. If `isOneClient` is true, each batch holds parts of a single client. If it is false, each batch holds at
- * most one part per client.
- */
-function runsOf<P extends Part>(parts: readonly P[], maxBytes: number, isOneClient: boolean): P[][] {
-  const runs: P[][] = []
-  let sizeBytes = 0
-  for (const part of parts) {
-    const run = runs.at(-1)
-    sizeBytes += part.bytes.length
-    if (run !== undefined && sizeBytes <= maxBytes && (run.at(-1)?.client === part.client) === isOneClient) {
-      run.push(part)
-    } else {
-      runs.push([part])
-      sizeBytes = part.bytes.length
-    }
-  }
-  return runs
-}
-
-/**
- * Splits an update into several valid updates of about `maxBytes` each, keeping each client's content in order. A
- * string that exceeds `maxBytes` is split too, as if it had been typed incrementally.
- */
-export function splitUpdate({ bytes, sections, deletions }: Update, maxBytes: number): Uint8Array[] {
-  const pieces = sections.flatMap(({ structs }) => structs.flatMap((struct) => splitStruct(struct, bytes, maxBytes)))
-  const written = runsOf(pieces, maxBytes, true).map((run): Part => {
-    const [{ client, clock }] = run as [Piece]
-    return { client, bytes: concatBytes([uints([run.length, client, clock]), ...run.map((piece) => piece.bytes)]) }
-  })
-  const deleted: Part[] = []
-  // A range takes up to sixteen bytes.
-  const maxRanges = maxBytes >> 4
-  for (const [client, ranges] of rangesByClient(deletions)) {
-    for (let at = 0; at < ranges.length; at += maxRanges) {
-      deleted.push({ client, bytes: encodeDeletions(client, ranges.slice(at, at + maxRanges)) })
-    }
-  }
-  return [
-    ...runsOf(written, maxBytes, false).map((run) =>
-      concatBytes([uints([run.length]), ...run.map(bytesOf), noDeletions]),
-    ),
-    ...runsOf(deleted, maxBytes, false).map((run) => concatBytes([uints([0, run.length]), ...run.map(bytesOf)])),
-  ]
-}
-
-function bytesOf(part: Part): Uint8Array {
-  return part.bytes
-}
-
-interface Piece extends Part {
-  readonly clock: number
-}
-
-function splitStruct(struct: Struct, bytes: Uint8Array, maxBytes: number): Piece[] {
-  const { client, clock, kind, start, text, right } = struct
-  const whole = bytes.subarray(start, struct.end)
-  if (kind !== structKind.string || whole.length <= maxBytes) return [{ client, clock, bytes: whole }]
-  const textBytes = utf8Length(text)
-  const pieces: Piece[] = []
-  for (let at = 0; at < text.length;) {
-    let stop = Math.min(text.length, at + (maxBytes >> 2))
-    if (splitsPair(text, stop)) stop--
-    const neighbours = [{ client, clock: clock + at - 1 }, ...(right === undefined ? [] : [right])]
-    const info = structKind.string | 0x80 | (right === undefined ? 0 : 0x40)
-    const head =
-      at === 0
-        ? whole.subarray(0, whole.length - textBytes - uints([textBytes]).length)
-        : concatBytes([Uint8Array.of(info), uints(neighbours.flatMap((id) => [id.client, id.clock]))])
-    const part = utf8(text.slice(at, stop))
-    pieces.push({ client, clock: clock + at, bytes: concatBytes([head, uints([part.length]), part]) })
-    at = stop
-  }
-  return pieces
-}
 
 /** Reports whether this position is inside a surrogate pair. */
 export function splitsPair(text: string, at: number): boolean {

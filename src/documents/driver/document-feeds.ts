@@ -6,12 +6,10 @@
  * subscriber therefore receives exactly the content that the node's own readers see, and never a faulty update.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { documentInvalid } from '../../crdt/types/materialized-document.ts'
 import * as sync from '../../crdt/types/text-sync.ts'
-import { parseUpdate, stateAsUpdate, text } from '../../crdt/types/text.ts'
-import { splitUpdate } from '../../crdt/types/yjs-encode.ts'
+import { stateAsUpdate, text } from '../../crdt/types/text.ts'
 import type { Update } from '../../crdt/types/yjs-check.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -46,9 +44,6 @@ interface FeedHost extends Pick<NodeCore, 'replica' | 'checkReadable'> {
   readonly firstCatchUp: Pick<FirstCatchUp, 'wait' | 'check' | 'checkComplete' | 'whileDialling'>
   readonly fleet: Pick<Fleet, 'fetchLatest'>
 }
-
-/** A larger update is written as several deltas. The margin is for the overhead of the cells. */
-const maxBytesPerDelta = limits.deltaBytes - 128 * 1024
 
 export class DocumentFeeds implements NodeHooks {
   readonly #node: FeedHost
@@ -144,8 +139,8 @@ class TextFeed {
   readonly #onEmpty: () => void
   readonly #unpin: () => void
   readonly #listeners = new Map<TextSubscription, TextListener>()
-  /** The subscription whose write is being applied. */
-  writer: TextSubscription | undefined
+  /** The edit that a subscription is writing. */
+  #writing: Edit | undefined
   #edits: Edit[] = []
   #isScheduled = false
   #needsDifference = false
@@ -191,9 +186,24 @@ class TextFeed {
   applied(delta: AppliedDelta['delta']): void {
     const { updates, isDeletion } = sync.textChangeOf(delta, this.#key)
     if (isDeletion) return this.end(this.#deletionError())
-    if (updates === undefined) this.#needsDifference = true
-    for (const update of updates ?? []) this.#edits.push({ update, writer: this.writer })
+    const writer = this.#writing?.writer
+    if (updates === undefined && writer === undefined) this.#needsDifference = true
+    for (const update of updates ?? []) this.#edits.push({ update, writer })
     this.#schedule()
+  }
+
+  /** Calls `write`, which writes the edit, and queues the edit for all subscribers but its writer. */
+  write(edit: Edit, write: () => Receipt<unknown>): Receipt<unknown> {
+    const { length } = this.#edits
+    this.#writing = edit
+    try {
+      const receipt = write()
+      // An update that spans several deltas is complete in none of them.
+      if (receipt.changed && this.#edits.length === length) this.#edits.push({ ...edit, update: new Uint8Array(edit.update) })
+      return receipt
+    } finally {
+      this.#writing = undefined
+    }
   }
 
   merged(): void {
@@ -273,31 +283,11 @@ export class TextSubscription implements Disposable {
     feed.add(this, listener)
   }
 
-  /**
-   * Applies a Yjs update, like `TextHandle.update`, without echoing it to this subscriber. An update that exceeds one
-   * delta is checked as a whole, and then written as several. The receipt is that of the last.
-   */
+  /** Applies a Yjs update, like `TextHandle.update`, without echoing it to this subscriber. */
   write(update: Uint8Array, options: TextWriteOptions = {}): Receipt<unknown> {
     // A late write must not bring a deleted document back.
     if (!this.#feed.has(this)) throw new SkeinError('aborted', 'the subscription has ended')
-    const pieces = update.length <= maxBytesPerDelta ? [update] : this.#split(parseUpdate(update))
-    this.#feed.writer = this
-    try {
-      const receipts = pieces.map((piece) => this.#write(piece, options))
-      return receipts.at(-1) as Receipt<unknown>
-    } finally {
-      this.#feed.writer = undefined
-    }
-  }
-
-  #split(update: Update): Uint8Array[] {
-    const pieces = splitUpdate(update, maxBytesPerDelta)
-    const limit = limits.deltaBytes
-    if (pieces.some(({ length }) => length > limit)) {
-      throw new SkeinError('too_large', `a value in the update has more than ${limit} bytes`, { limit })
-    }
-    sync.checkApplicable(this.#feed.cells, update)
-    return pieces
+    return this.#feed.write({ update, writer: this }, () => this.#write(update, options))
   }
 
   /** @internal Returns the part of an update that would not wait for a predecessor. */
