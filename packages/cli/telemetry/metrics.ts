@@ -166,7 +166,7 @@ export const metricTable = {
   ),
   sync_events_total: counter(
     ['endpoint', 'event'],
-    'Events of document clients: `connection`, `denied`, `sync`, `update`, `update_dropped` (read-only), `acknowledgement`, `ephemeral_dropped` (too large), `awareness`, `awareness_dropped` (over the rate limit) and `awareness_not_shared` (with other nodes).',
+    'Events of document clients: `connection`, `denied`, `document_closed` (an error on a shared socket), `sync`, `update`, `update_dropped` (read-only), `acknowledgement`, `ephemeral_dropped` (too large), `awareness`, `awareness_dropped` (over the rate limit) and `awareness_not_shared` (with other nodes).',
   ),
   sync_closes_total: counter(['endpoint', 'code'], 'Sockets of document clients that the node closed, by close code.'),
   watchers: gauge([], 'Open watches.'),

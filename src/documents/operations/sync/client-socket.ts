@@ -16,8 +16,8 @@ import { problemOf } from '../../../service/problem-details.ts'
 import type { Authenticate, SocketAccess } from '../../../service/websocket-endpoints.ts'
 
 /**
- * Unsent bytes for one document client. Beyond this, its socket is closed, and it syncs again when it reconnects.
- * Untuned.
+ * Unsent bytes for one document client, besides its largest message, which may be a whole document. Beyond this, its
+ * socket is closed, and it syncs again when it reconnects. Untuned.
  */
 const maxSyncBufferBytes = 16_777_216
 
@@ -99,6 +99,7 @@ export class ClientSocket implements SocketAddress {
   /** See `retain`. */
   #retainedBytes = 0
   #unsentMessages = 0
+  #largestUnsentBytes = 0
   #isEvicted = false
   #unauthenticatedBytes = 0
   #failedAttempts = 0
@@ -179,13 +180,14 @@ export class ClientSocket implements SocketAddress {
   send(message: Uint8Array): void {
     const socket = this.#socket
     if (socket.readyState !== socket.OPEN) return
-    if (this.#unsentBytes > maxSyncBufferBytes) {
+    if (this.#unsentBytes - this.#largestUnsentBytes > maxSyncBufferBytes) {
       return this.close(new SkeinError('rate_limited', 'the client reads too slowly'))
     }
     if (socket.bufferedAmount === 0 && message.length <= minTrackedBytes) return socket.send(message)
     this.#unsentMessages++
+    this.#largestUnsentBytes = Math.max(this.#largestUnsentBytes, message.length)
     socket.send(message, () => {
-      this.#unsentMessages--
+      if (--this.#unsentMessages === 0) this.#largestUnsentBytes = 0
       this.#trackBuffers()
     })
     this.#trackBuffers()

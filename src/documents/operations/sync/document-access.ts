@@ -1,6 +1,7 @@
 /** The rules that all document endpoints share: who may open and edit a document, and when an edit counts as saved. */
 import { rejectReservedKey } from '../../../base/reserved-keys.ts'
 import { SkeinError } from '../../../base/errors.ts'
+import { limits } from '../../../base/limits.ts'
 import { checkKey } from '../../../crdt/handles/write-settings.ts'
 import type { Receipt } from '../../../node/api/receipt.ts'
 import type { SpaceHandle } from '../../../node/api/space-handle.ts'
@@ -13,6 +14,11 @@ import type { SyncHost } from './endpoint-interface.ts'
 
 /** Resolves when a write to an entry may be acknowledged. Rejects if the socket closes first. */
 export type AwaitSaved = (handle: SpaceHandle, key: string, receipt: Receipt<unknown>) => Promise<void>
+
+export function checkMessageSize({ length }: Uint8Array): void {
+  const limit = limits.syncMessageBytes
+  if (length > limit) throw new SkeinError('too_large', `a message must have at most ${limit} bytes, not ${length}`, { limit })
+}
 
 export function mayWrite(caller: Caller, space: string, key: string): boolean {
   try {

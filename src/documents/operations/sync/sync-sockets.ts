@@ -34,7 +34,8 @@ export class SyncSockets implements WebSocketEndpoints {
     noServer: true,
     clientTracking: false,
     perMessageDeflate: false,
-    maxPayload: limits.syncMessageBytes,
+    // A message must be read before its sender can be told which document it was too large for.
+    maxPayload: 4 * limits.syncMessageBytes,
   })
   readonly #endpoints = new Map<string, Promise<StartSession>>()
   readonly #open = new Set<ClientSocket>()

@@ -7,7 +7,7 @@ import { limits } from '../../../../base/limits.ts'
 import { parseSyncMessage } from '../../../../crdt/types/automerge-sync.ts'
 import { automerge } from '../../../../crdt/types/document-libraries.ts'
 import type { ClientSocket, SyncSession } from '../client-socket.ts'
-import { acknowledgementOf } from '../document-access.ts'
+import { acknowledgementOf, checkMessageSize } from '../document-access.ts'
 import type { CreateEndpoint, SyncHost } from '../endpoint-interface.ts'
 import { decodeFields, encodeFields, type Encodable, type CborMap } from './cbor.ts'
 import { DocumentSync, type RepoClient } from './document-sync.ts'
@@ -39,6 +39,7 @@ class RepoSession implements SyncSession {
   }
 
   receive(bytes: Uint8Array): void | Promise<void> {
+    checkMessageSize(bytes)
     const fields = decodeFields(bytes)
     const type = fields.get('type')
     if (type === 'join') return this.#join(fields)

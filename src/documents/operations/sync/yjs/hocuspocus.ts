@@ -8,6 +8,7 @@ import { concatBytes } from '../../../../base/encoding/bytes.ts'
 import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
 import { closeFrameOf, type ClientSocket, type SyncSession } from '../client-socket.ts'
+import { checkMessageSize } from '../document-access.ts'
 import type { CreateEndpoint, SyncHost } from '../endpoint-interface.ts'
 import { Editor } from './editor.ts'
 import { decode, messageType, readMessage, type YjsMessage } from './messages.ts'
@@ -46,7 +47,16 @@ class HocuspocusSession implements SyncSession {
   receive(bytes: Uint8Array): void | Promise<void> {
     // Pings and pongs are single bytes, without a document name.
     if (bytes.length === 1) return undefined
-    const { name, message } = decode(bytes, (reader) => ({ name: readName(reader), message: readBody(reader) }))
+    const { name, body } = decode(bytes, (reader) => ({ name: readName(reader), body: reader.view(reader.end - reader.at) }))
+    try {
+      checkMessageSize(bytes)
+      return this.#receive(name, decode(body, readBody))
+    } catch (error) {
+      this.#fail(name, error)
+    }
+  }
+
+  #receive(name: string, message: Message): void | Promise<void> {
     if (message.kind === 'auth') return this.#authenticate(name, message.token)
     if (message.kind === 'close') return this.#closeDocument(name)
     // The provider also sends messages before its token, and after a denial. Its next sync repeats their edits.
@@ -108,15 +118,20 @@ class HocuspocusSession implements SyncSession {
       rejection: notSaved,
       countsUpdates: true,
       requestState: () => send(Uint8Array.of(messageType.queryAwareness)),
-      end: (error) => {
-        if (!isFinal(error)) return this.#socket.close(error)
-        this.#closeDocument(name)
-        this.#sendText(name, [extraType.close], closeFrameOf(error).reason)
-      },
+      end: (error) => this.#fail(name, error),
     })
     const document = { editor, access }
     this.#documents.set(name, document)
     return document
+  }
+
+  /** Tells the provider why its document ends. After a temporary error, only a new socket makes it try again. */
+  #fail(name: string, error: unknown): void {
+    if (!isFinal(error)) return this.#socket.close(error)
+    if (!this.#documents.has(name)) return
+    this.#closeDocument(name)
+    this.#host.count('document_closed')
+    this.#sendText(name, [extraType.close], closeFrameOf(error).reason)
   }
 
   #closeDocument(name: string): void {

@@ -1,4 +1,5 @@
 /** The endpoint for y-websocket: `/v1/yjs/{space}/{key}`, one document per socket. */
+import { checkMessageSize } from '../document-access.ts'
 import type { CreateEndpoint } from '../endpoint-interface.ts'
 import { Editor } from './editor.ts'
 import { decode, readMessage, updateMessage } from './messages.ts'
@@ -12,7 +13,10 @@ export const createYWebsocketEndpoint: CreateEndpoint = (host) => async (socket)
     end: (error) => socket.close(error),
   })
   return {
-    receive: (message) => editor.receive(decode(message, (reader) => readMessage(reader.uint(), reader))),
+    receive(message) {
+ checkMessageSize(message)
+ editor.receive(decode(message, (reader) => readMessage(reader.uint(), reader)))
+},
     heartbeat: () => editor.heartbeat(),
     end: () => editor.end(),
   }
