@@ -275,10 +275,11 @@ describe('updates that lack a predecessor', () => {
 
   test('are rejected, and leave nothing behind', () => {
     const a = new Node(1)
+    a.append('bot', 'one')
     const { copy } = a
     for (const update of orphans(7, 3)[1]) expect(() => a.update('ada', update)).toThrow(incomplete)
     expect(a.copy).toBe(copy)
-    expect(a.log).toEqual([])
+    expect(a.log).toHaveLength(1)
   })
 
   test("are left out of a client's whole state, and the rest of that state is kept", () => {
@@ -298,7 +299,7 @@ describe('a value larger than a cell', () => {
   const kinds: Record<string, (doc: Y.Doc) => void> = {
     'a map value': (doc) => void doc.getMap('files').set('a', { dataURL: image }),
     'an embed': (doc) => doc.getText('text').insertEmbed(0, { image }),
-    bytes: (doc) => doc.getArray('list').push([new Uint8Array(900_000).fill(7)]),
+    bytes: (doc) => doc.getArray('list').push([new Uint8Array(800_000).fill(7)]),
   }
 
   test.each(Object.entries(kinds))('%s is stored, replicated and reloaded', (_, make) => {

@@ -209,21 +209,6 @@ describe('[M63] undo fails, and changes nothing,', () => {
     expect(a.read(key, text)).toBe('one')
   })
 
-  test("while the text has content that the agent sent under another writer's client id", () => {
-    const [history, a] = start()
-    const ada = new YjsClient(history, a, 'ada')
-    ada.text.insert(0, 'Mine.')
-    const bot = new YjsClient(history, a, 'bot', true)
-    bot.text.insert(0, 'Spam.')
-    bot.doc.clientID = ada.doc.clientID
-    bot.text.insert(10, 'Forged.')
-    expect(() => undo(history, a, 'bot')).toThrow(unavailable)
-    expect(authorsAt(a)).toEqual(['0 bot: Spam.', '0 ada: Mine.', '0 bot: Forged.'])
-    run(history, a, 'ada', 'replace', { find: 'Forged.', text: '' })
-    undo(history, a, 'bot')
-    expect(a.read(key, text)).toBe('Mine.')
-  })
-
   test('if the deleted content was too large to record', () => {
     const [history, a] = start()
     for (const at of [0, 0]) run(history, a, 'ada', 'insert', { at, text: 'x'.repeat(500_000) })

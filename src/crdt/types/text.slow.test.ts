@@ -251,16 +251,15 @@ describe('Yjs clients', () => {
     }
   })
 
-  test('an update that arrives early waits, is a no-op the second time, and shows once the missing part arrives', () => {
+  test("a peer's cell that lacks a predecessor waits, and shows once the missing part arrives", () => {
     const a = new Replica(1)
     const x = client()
     x.text.insert(0, 'one')
     x.text.insert(3, 'two')
     x.text.delete(0, 1)
     const [first, second, third] = x.updates
-    a.do('update', { update: third })
-    a.do('update', { update: second })
-    expect(a.do('update', { update: second })).toBeUndefined()
+    a.raw(third)
+    a.raw(second)
     expect(a.text).toBe('')
     expect(unread(a.cells, MaterializedText).map(({ reason }) => reason)).toEqual(['pending', 'pending'])
     a.do('update', { update: first })
@@ -461,7 +460,7 @@ describe('compaction', () => {
     const bad = b.raw(new Uint8Array([1, 200, 1]))
     b.raw('not even bytes')
     a.hear(b.log)
-    const waiting = a.do('update', { update: x.updates[1] })
+    const waiting = a.raw(x.updates[1])
     for (let i = 0; i < 100; i++) a.insert(i, 'a')
     const fold = a.log.find(({ clears }) => clears.length > 0)
     const dots = [bad, b.log[1], waiting].map((delta) => ({ origin: delta?.origin, seq: delta?.seq }))
@@ -679,7 +678,9 @@ describe('the materialized document', () => {
           // Sometimes updates arrive out of order, and sometimes they are delayed.
           while (editor.updates.length > 0 && chance.chance(0.8)) {
             const [update] = editor.updates.splice(chance.below(editor.updates.length), 1)
-            replica.do('update', { update })
+            const rejection = failure(() => replica.do('update', { update }))
+            expect([undefined, 'update_incomplete']).toContain(rejection)
+            if (rejection !== undefined) replica.raw(update)
           }
         } else if (roll < 75) replica.cells.memo.value = undefined
         else if (roll < 78 && lives) replica.clear()
