@@ -174,6 +174,13 @@ export class SpaceConflicts {
     if (stepRules.length > 0) change.eachChanged((entry) => this.#checkSteps(change, entry, stepRules))
   }
 
+  /** Reports whether a declared rule could make `admit` reject a write to this entry. */
+  mayReject(key: string): boolean {
+    const rejects = ({ kind }: ConflictRule): boolean => kind.forbids !== undefined || kind.invariant !== undefined
+    const { declared } = this.rules.set
+    return declared.some((rule) => watches(rule, key) && (rule.safe === 'hold' || rejects(rule)))
+  }
+
   /**
    * Keeps a change from replacing the disputed values that a read of the entry does not show. Its author has not read
    * them, so their conflict stays open.

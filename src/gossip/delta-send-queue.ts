@@ -77,6 +77,11 @@ export class PeerQueue {
     return !this.#busy && this.length === 0 && !this.#behind
   }
 
+  /** Whether the link has so much to send that optional messages should be left out. */
+  get isCongested(): boolean {
+    return this.#heldBytes + this.#inFlightBytes > flushBytes
+  }
+
   push(space: SpaceId, dot: Dot, sizeBytes: number): void {
     if (this.#behind) return
     const cost = sizeBytes + itemBytes

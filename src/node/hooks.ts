@@ -112,6 +112,8 @@ export interface NodeHooks {
   checkRecordOperation?(space: Space, key: string, args: Arguments, entry: () => Entry): void
   /** A local write is about to be applied. The hook may amend it, or throw to reject it. */
   staged?(write: StagedWrite): void
+  /** Reports whether `staged` could reject some write to this entry. */
+  mayReject?(space: Space, key: string): boolean
   /** Operations of a local write have thrown these errors. The write has ended, and may have succeeded without them. */
   rejected?(space: Space, errors: readonly unknown[]): void
   /**

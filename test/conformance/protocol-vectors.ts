@@ -28,6 +28,7 @@ import type { ChainHead, Frame, NodeId } from '../../src/wire/frame-types.ts'
 import { originHashHex, spaceIdOf } from '../../src/wire/short-ids.ts'
 import { rightsChannel } from '../../src/budgets/escrow-transfer-scheduler.ts'
 import { encodeMessage } from '../../src/wire/channels.ts'
+import { keyChannel } from '../../src/documents/key-channel.ts'
 import { arbiterChannel } from '../../src/tasks/driver/arbiter/arbiter-channel.ts'
 import { ticketChannel } from '../../src/node/fleet/origin-resumption.ts'
 import { keepChannel } from '../../src/node/fleet/held-spaces.ts'
@@ -331,6 +332,14 @@ function frames(): Frame[] {
     { kind: 'snapshot-ack', space: id, session: 1, seq: 1, stop: false },
     { kind: 'snapshot-ack', space: id, session: 1, seq: 0, stop: false },
     encodeMessage(rightsChannel, { space: id, key: 'tokens', to: a, amount: 500 }),
+    encodeMessage(keyChannel, {
+      space: id,
+      entry: 'notes',
+      editor: 1,
+      agent: 'ada',
+      isPerson: true,
+      update: Uint8Array.of(0, 0),
+    }),
     {
       kind: 'name',
       step: 'grant',

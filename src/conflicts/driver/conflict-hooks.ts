@@ -146,6 +146,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
           if (version !== '*') conflicts.spareHiddenValues(change, key)
       conflicts.admit(change)
     },
+    mayReject: (space, key) => manager.of(space).mayReject(key),
     merged: () => api.merged(),
     conflictsOn: (space, key) => manager.of(space).index.idsOn(key),
     purgedWith: (space, key) => recordsAbout(node.scans, space, key),

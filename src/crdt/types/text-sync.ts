@@ -6,6 +6,7 @@ import { materializeDocument } from './materialized-document.ts'
 import { isCompactedPath, MaterializedText, text } from './text.ts'
 import { cellsIn, isLoose, sourcesOf } from './yjs-cells.ts'
 import type { Update } from './yjs-check.ts'
+import { deletedRanges } from './yjs-encode.ts'
 
 /** The effect of one delta on one text. */
 interface TextChange {
@@ -44,8 +45,17 @@ export function completePartOf(cells: Cells, update: Update): Update {
 }
 
 /** Reports whether an update would leave the document unchanged. */
-export function containsUpdate(cells: Cells, { bytes }: Update): boolean {
-  return yjs().snapshotContainsUpdate(yjs().snapshot(materializeDocument(cells, MaterializedText).doc), bytes)
+export function containsUpdate(cells: Cells, update: Update): boolean {
+  const { store } = materializeDocument(cells, MaterializedText).doc
+  const { findIndexSS, getState } = yjs()
+  const ranges = [...update.sections.flatMap(({ structs }) => structs.slice(-1)), ...update.deletions]
+  if (ranges.some(({ client, clock, length }) => clock + length > getState(store, client))) return false
+  return [...deletedRanges([update])].every(([client, deleted]) => {
+    const structs = store.clients.get(client) ?? []
+    return deleted.every(({ clock, end }) =>
+      structs.slice(findIndexSS(structs, clock), findIndexSS(structs, end - 1) + 1).every((struct) => struct.deleted),
+    )
+  })
 }
 
 /** Reports whether the state vector `later` includes everything in `earlier`. */

@@ -457,7 +457,10 @@ function joinByOrigin(cells: readonly Delivery[]): void {
 
 /** Returns the operation that stores one fragment ahead of the delta that completes its update. */
 function writeAhead({ bytes }: TextCell): TypeOperation {
-  return { parameters: [], run: (_, change) => change.put(pathOf([change.time, change.nextIndex()]), bytes, noSiblings) }
+  return {
+    parameters: [],
+    run: (_, change) => change.put(pathOf([change.time, change.nextIndex()]), bytes, noSiblings),
+  }
 }
 
 /** Parses the updates of these cells again, because an `UpdateSource` drops its structs once they are in the document. */
@@ -473,7 +476,8 @@ function toSource(update: Update): UpdateSource {
 export function parseUpdate(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
   if (!('rejection' in update)) return update
-  if (update.rejection === exceedsDocument) throw new SkeinError('too_large', exceedsDocument, { limit: limits.documentBytes })
+  if (update.rejection === exceedsDocument)
+    throw new SkeinError('too_large', exceedsDocument, { limit: limits.documentBytes })
   throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
 }
 
@@ -606,7 +610,10 @@ export const text: CrdtType<string> = {
     update: {
       parameters: ['update', 'stateVector'],
       run: (cells, change, args) =>
-        applyUpdate(cells, change, { bytes: bytesArgument(args, 'update', limits.syncMessageBytes), stateVector: stateVectorArgument(args) }),
+        applyUpdate(cells, change, {
+          bytes: bytesArgument(args, 'update', limits.syncMessageBytes),
+          stateVector: stateVectorArgument(args),
+        }),
     },
     undo: {
       parameters: ['agent', 'since'],

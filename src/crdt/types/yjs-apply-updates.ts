@@ -119,6 +119,29 @@ export function coversUpdates(covering: readonly Update[], others: readonly Upda
   })
 }
 
+/** Returns an id that an update needs, and that is neither in the update nor below the clock `stateOf` of its client. */
+export function findMissing(update: Update, stateOf: (client: number) => number): UnitId | undefined {
+  const reach = new Map<number, number>()
+  for (const { client, structs } of update.sections) {
+    let clock = stateOf(client)
+    for (const struct of structs) {
+      if (struct.kind === structKind.skip) continue
+      if (struct.clock > clock) return { client, clock }
+      clock = Math.max(clock, end(struct))
+    }
+    reach.set(client, clock)
+  }
+  const isMissing = (id: UnitId | string | undefined): id is UnitId =>
+    typeof id === 'object' && id.clock >= (reach.get(id.client) ?? stateOf(id.client))
+  for (const { structs } of update.sections) {
+    for (const { left, right, parent } of structs) {
+      const missing = [left, right, parent].find(isMissing)
+      if (missing !== undefined) return missing
+    }
+  }
+  return update.deletions.map((deletion) => ({ client: deletion.client, clock: end(deletion) - 1 })).find(isMissing)
+}
+
 export const surrogatePattern: RegExp = /[\ud800-\udfff]/
 /** The replacement character, which Yjs writes for each half of a surrogate pair that it splits. */
 const replacementCharacter = '\ufffd'
@@ -217,21 +240,7 @@ export class Feed {
 
   /** Reports, without applying an update, whether it needs content that neither it nor the document has. */
   isIncomplete(update: Update): boolean {
-    const content = contentRanges([update])
-    const reach = new Map<number, number>()
-    for (const [client, ranges] of content) {
-      const [first, second] = union([{ clock: 0, end: this.state(client) }, ...ranges])
-      if (second !== undefined) return true
-      reach.set(client, (first as Range).end)
-    }
-    const isMissing = (id: UnitId | string | undefined): boolean =>
-      typeof id === 'object' && id.clock >= (reach.get(id.client) ?? this.state(id.client))
-    return (
-      update.deletions.some((deletion) => isMissing({ client: deletion.client, clock: end(deletion) - 1 })) ||
-      update.sections.some(({ structs }) =>
-        structs.some(({ left, right, parent }) => isMissing(left) || isMissing(right) || isMissing(parent)),
-      )
-    )
+    return findMissing(update, (client) => this.state(client)) !== undefined
   }
 
   /** Whether a part of this update is not in the document yet. */

@@ -10,7 +10,6 @@ import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { documentInvalid } from '../../crdt/types/materialized-document.ts'
 import * as sync from '../../crdt/types/text-sync.ts'
 import { stateAsUpdate, text } from '../../crdt/types/text.ts'
-import type { Update } from '../../crdt/types/yjs-check.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
@@ -199,7 +198,8 @@ class TextFeed {
     try {
       const receipt = write()
       // An update that spans several deltas is complete in none of them.
-      if (receipt.changed && this.#edits.length === length) this.#edits.push({ ...edit, update: new Uint8Array(edit.update) })
+      if (receipt.changed && this.#edits.length === length)
+        this.#edits.push({ ...edit, update: new Uint8Array(edit.update) })
       return receipt
     } finally {
       this.#writing = undefined
@@ -222,7 +222,11 @@ class TextFeed {
   #schedule(): void {
     if (this.#isScheduled) return
     this.#isScheduled = true
-    queueMicrotask(() => this.#deliver())
+    queueMicrotask(() => this.flush())
+  }
+
+  flush(): void {
+    while (this.#isScheduled) this.#deliver()
   }
 
   #deliver(): void {
@@ -285,19 +289,24 @@ export class TextSubscription implements Disposable {
 
   /** Applies a Yjs update, like `TextHandle.update`, without echoing it to this subscriber. */
   write(update: Uint8Array, options: TextWriteOptions = {}): Receipt<unknown> {
+    return this.writeWith(update, () => this.#write(update, options))
+  }
+
+  /** @internal Like `write`, through a function of the caller, which may write as any agent. */
+  writeWith(update: Uint8Array, write: () => Receipt<unknown>): Receipt<unknown> {
     // A late write must not bring a deleted document back.
     if (!this.#feed.has(this)) throw new SkeinError('aborted', 'the subscription has ended')
-    return this.#feed.write({ update, writer: this }, () => this.#write(update, options))
+    return this.#feed.write({ update, writer: this }, write)
   }
 
-  /** @internal Returns the part of an update that would not wait for a predecessor. */
-  completePart(update: Update): Update {
-    return sync.completePartOf(this.#feed.cells, update)
+  /** @internal Delivers the edits that are in the document, and that the subscribers have not received yet. */
+  flush(): void {
+    this.#feed.flush()
   }
 
-  /** @internal Reports whether an update would leave the document unchanged. */
-  contains(update: Update): boolean {
-    return sync.containsUpdate(this.#feed.cells, update)
+  /** @internal */
+  get cells(): Cells {
+    return this.#feed.cells
   }
 
   close(): void {

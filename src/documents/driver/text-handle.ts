@@ -15,11 +15,14 @@ import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { DocumentFeeds, type TextListener, type TextSubscription } from './document-feeds.ts'
+import { Rooms } from './rooms.ts'
 
 declare module '../../node/node.ts' {
   interface NodeMembers {
     /** @internal */
     readonly documents: DocumentFeeds
+    /** @internal */
+    readonly rooms: Rooms
   }
 }
 
@@ -30,15 +33,20 @@ declare module '../../node/api/space-handle.ts' {
 }
 
 export function documentHooks(node: SkeinNode): readonly NodeHooks[] {
-  const { core, held, firstCatchUp, fleet } = node
+  const { core, held, firstCatchUp, fleet, driver } = node
   const documents = new DocumentFeeds({ ...core, held, firstCatchUp, fleet })
+  const rooms = new Rooms({
+    ...core,
+    driver,
+    mayReject: (space, key) => node.hooks.some((hooks) => hooks.mayReject?.(space, key) === true),
+  })
   const spaceMembers = {
     text(this: SpaceHandle, key: string, ...extra: []): TextHandle {
       rejectOptions('text', extra)
       return new TextHandle(this.access, checkKey(key), documents)
     },
   }
-  return [{ nodeMembers: { documents }, spaceMembers }, documents]
+  return [{ nodeMembers: { documents, rooms }, spaceMembers }, documents, rooms]
 }
 
 export class TextHandle extends PlainTextHandle {

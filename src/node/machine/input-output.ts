@@ -159,7 +159,11 @@ export type Input =
   /** Send a frame to a member on a best-effort basis, and dial the member if necessary. */
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: ChannelFrame | StoredRequest }
   /** Send a frame on the links of these peers that are still open. A later link to the same node does not get it. */
-  | { readonly kind: 'send-to-peers'; readonly peers: Iterable<Peer>; readonly frame: MemberKeysFrame | Joining }
+  | {
+      readonly kind: 'send-to-peers'
+      readonly peers: Iterable<Peer>
+      readonly frame: ChannelFrame | MemberKeysFrame | Joining
+    }
   /** Close the link to a peer that a key rotation has left out. */
   | { readonly kind: 'reject'; readonly peer: Peer; readonly reason: string }
   /** Retire an evicted member, and mark it as left, so that nothing waits for the failure detector. */

@@ -80,6 +80,7 @@ export class ClientSocket implements SocketAddress {
   readonly closed: Promise<void>
   readonly #host: SocketHost
   readonly #socket: WebSocket
+  readonly #raw: Duplex
   readonly #authenticate: Authenticate
   readonly #ended = new AbortController()
   /** The credentials in use. A multiplexed socket has one for each document. */
@@ -111,6 +112,7 @@ export class ClientSocket implements SocketAddress {
     this.query = address.query
     this.#host = host
     this.#socket = socket
+    this.#raw = raw
     this.#authenticate = authenticate
     raw.prependListener('data', ({ length }: Buffer) => this.#countReceived(length))
     socket.on('message', (data, isBinary) => this.#received(data as Buffer, isBinary))
@@ -191,6 +193,16 @@ export class ClientSocket implements SocketAddress {
       this.#trackBuffers()
     })
     this.#trackBuffers()
+  }
+
+  /** Calls `sendAll`, and passes the messages that it sends to the network in one system call. */
+  sendTogether(sendAll: () => void): void {
+    this.#raw.cork()
+    try {
+      sendAll()
+    } finally {
+      this.#raw.uncork()
+    }
   }
 
   get #unsentBytes(): number {

@@ -17,7 +17,8 @@ export type AwaitSaved = (handle: SpaceHandle, key: string, receipt: Receipt<unk
 
 export function checkMessageSize({ length }: Uint8Array): void {
   const limit = limits.syncMessageBytes
-  if (length > limit) throw new SkeinError('too_large', `a message must have at most ${limit} bytes, not ${length}`, { limit })
+  if (length > limit)
+    throw new SkeinError('too_large', `a message must have at most ${limit} bytes, not ${length}`, { limit })
 }
 
 export function mayWrite(caller: Caller, space: string, key: string): boolean {

@@ -3,13 +3,15 @@
  * only in their `Framing`.
  */
 import { SkeinError } from '../../../../base/errors.ts'
-import { editorReason } from '../../../../crdt/crdt-type-interface.ts'
+import { limits } from '../../../../base/limits.ts'
+import { editorReason, type Cells } from '../../../../crdt/crdt-type-interface.ts'
 import type { Update } from '../../../../crdt/types/yjs-check.ts'
 import type { TextHandle } from '../../../driver/text-handle.ts'
 import type { Receipt } from '../../../../node/api/receipt.ts'
 import type { SpaceHandle } from '../../../../node/api/space-handle.ts'
-import { parseUpdate } from '../../../../crdt/types/text.ts'
-import type { TextSubscription } from '../../../driver/document-feeds.ts'
+import { completePartOf, containsUpdate } from '../../../../crdt/types/text-sync.ts'
+import { parseUpdate, text } from '../../../../crdt/types/text.ts'
+import type { Room, RoomMember } from '../../../driver/room.ts'
 import type { Space } from '../../../../replica/space.ts'
 import { redactError } from '../../../../service/auth/authorize.ts'
 import { queuedOverheadBytes, type ClientSocket } from '../client-socket.ts'
@@ -19,8 +21,11 @@ import { joinAwareness, type RoomMembership } from './awareness.ts'
 import { awarenessMessage, syncStep1, syncStep2, updateMessage, type YjsMessage } from './messages.ts'
 import type { SocketAccess } from '../../../../service/websocket-endpoints.ts'
 
-/** Approximate bytes of acknowledgements that wait for a disk or a peer, for one client in one document. Untuned. */
-const maxSyncUnacknowledgedBytes = 1_048_576
+/**
+ * Approximate bytes of acknowledgements that wait for a disk or a peer, for one client in one document. An
+ * acknowledgement may repeat its update, so there is room for the largest one and for the keys after it.
+ */
+const maxSyncUnacknowledgedBytes = limits.syncMessageBytes + 1_048_576
 
 /** What differs between the protocols. */
 export interface Framing {
@@ -37,7 +42,13 @@ export interface Framing {
   /** See `Participant.requestState`. */
   requestState?(): void
   /** Called when the document can no longer be served. */
-  end(error: SkeinError): void
+  end(error: unknown): void
+}
+
+/** A message that may be sent only once the client's first `updates` updates are saved. */
+interface HeldMessage {
+  readonly message: Uint8Array
+  readonly updates: number
 }
 
 export class Editor {
@@ -48,7 +59,10 @@ export class Editor {
   readonly #access: SocketAccess
   readonly #space: SpaceHandle
   readonly #text: TextHandle
-  readonly #subscription: TextSubscription
+  /** Undefined for a reader. It gets only stored edits, because it could not resend a key that the node has lost. */
+  readonly #room: Room | undefined
+  readonly #member: RoomMember
+  readonly #leave: () => void
   readonly #awareness: RoomMembership
   readonly #awaitSaved: AwaitSaved
   readonly #releaseSlot: () => void
@@ -57,12 +71,14 @@ export class Editor {
   /** Whether the client has sent its first sync step 2, which holds everything that this node lacked. */
   #isSynced = false
   /** The acknowledgements that are not due yet, and the updates that could be taken for one, oldest first. */
-  #unacknowledged: Uint8Array[] = []
+  #unacknowledged: HeldMessage[] = []
   #unacknowledgedBytes = 0
   /** The bytes that were reported to `ClientSocket.retain`. */
   #retainedBytes = 0
-  /** The latest write that `#acknowledgeWhenSaved` has not waited for yet. */
-  #unsaved: Receipt<unknown> | undefined
+  /** The number of updates that were accepted from the client. */
+  #updates = 0
+  /** The latest write that `#acknowledgeWhenSaved` has not waited for yet, and the value of `#updates` that it covers. */
+  #unsaved: { readonly receipt: Receipt<unknown>; readonly updates: number } | undefined
   #isWaiting = false
   #hasEnded = false
 
@@ -100,11 +116,23 @@ export class Editor {
       throw new SkeinError('type_mismatch', `${key} is not a text`, { key })
     const evict = (): void => socket.close(new SkeinError('rate_limited', 'this caller has too many open documents'))
     this.#releaseSlot = host.documents.take(caller.id, evict)
+    const { agent, settings } = space.access
+    this.#member = {
+      typist: { editor: node.rooms.nextEditor(), agent, isPerson: settings.reason === editorReason },
+      update: (update, mayEcho) => this.#forward(updateMessage(update), mayEcho),
+      written: (receipt) => this.#written(receipt),
+      end: (error) => framing.end(redactError(caller, error)),
+    }
     try {
-      this.#subscription = this.#text.subscribe({
-        update: (update, mayEcho) => this.#forward(updateMessage(update), mayEcho),
-        end: (error) => framing.end(error),
-      })
+      if (this.mayWrite) {
+        const room = node.rooms.open(space, key)
+        room.join(this.#member)
+        this.#room = room
+        this.#leave = () => room.leave(this.#member)
+      } else {
+        const subscription = this.#text.subscribe(this.#member)
+        this.#leave = () => subscription.close()
+      }
     } catch (error) {
       this.#releaseSlot()
       throw error
@@ -125,7 +153,8 @@ export class Editor {
       case 'step2':
         return this.#receiveStep2(parseUpdate(message.update))
       case 'update':
-        return this.#receiveUpdate(parseUpdate(message.update))
+        // A key is kept until it is stored, so copy it: a view would keep the socket's buffer in memory.
+        return this.#receiveUpdate(parseUpdate(new Uint8Array(message.update)))
       case 'awareness':
         // The client answers step 1 before it sees any awareness state, so until then it has none to echo.
         return this.#awareness.receive(message.entries, !this.#isSynced)
@@ -143,7 +172,7 @@ export class Editor {
 
   end(): void {
     this.#hasEnded = true
-    this.#subscription.close()
+    this.#leave()
     this.#awareness.leave()
     this.#releaseSlot()
     this.#countMemory()
@@ -151,12 +180,18 @@ export class Editor {
 
   /** Sends an edit. To a client that takes an echo as the acknowledgement, its own edits go only once they are saved. */
   #forward(message: Uint8Array, mayEcho: boolean): void {
+    // An edit before the sync could delete the client's offline edits before it has sent them.
+    if (this.#clientState === undefined) return
     if (!mayEcho || this.#framing.countsUpdates || this.#unacknowledged.length === 0) return this.#framing.send(message)
     try {
       this.#enqueue(message)
     } catch (error) {
       this.#socket.close(error)
     }
+  }
+
+  get #cells(): Cells {
+    return this.#space.access.cells(this.#text.key, text)
   }
 
   #countMemory(): void {
@@ -168,6 +203,8 @@ export class Editor {
   }
 
   #answerStep1(step1: Extract<YjsMessage, { kind: 'step1' }>): void {
+    this.#room?.storeAll()
+    if (this.#hasEnded) return
     this.#clientState = step1
     if (this.#framing.countsUpdates) {
       this.#unacknowledged = []
@@ -185,24 +222,28 @@ export class Editor {
     const clientVector = this.#isSynced ? undefined : this.#clientState?.vector
     this.#isSynced = true
     if (!this.mayWrite) {
-      if (!this.#subscription.contains(update)) return this.#dropEdit()
+      if (!containsUpdate(this.#cells, update)) return this.#dropEdit()
       // The reader has no edits, so nothing of its own is unsaved.
       return this.#framing.send(this.#framing.acknowledgement(emptyUpdate))
     }
+    const room = this.#writableRoom()
+    room.storeAll()
     // A step 2 includes updates that wait for a predecessor in the client. They are not in its document, and are omitted.
-    this.#acknowledge(update, this.#write(this.#subscription.completePart(update), clientVector))
+    const receipt = this.#write(room, completePartOf(this.#cells, update), clientVector)
+    this.#accept(update, true)
+    this.#written(receipt)
   }
 
   #receiveUpdate(update: Update): void {
     if (!this.mayWrite) return this.#dropEdit()
     const isCounted = !this.#framing.countsUpdates || !this.#precedesStep1(update)
-    if (this.#clientState !== undefined && !this.#isSynced) {
-      // The update may depend on offline edits. The client's step 2 will contain both.
-      if (isCounted) this.#acknowledge(update, undefined)
-      return
-    }
-    const receipt = this.#write(update, undefined)
-    if (isCounted) this.#acknowledge(update, receipt)
+    // Before its step 2, the client's update may depend on offline edits. The step 2 will contain both.
+    if (this.#clientState !== undefined && !this.#isSynced) return this.#accept(update, isCounted)
+    const room = this.#writableRoom()
+    const receipt = room.relay(this.#member, update) ? undefined : this.#write(room, update, undefined)
+    this.#accept(update, isCounted)
+    if (receipt === undefined) this.#host.count('update')
+    else this.#written(receipt)
   }
 
   /** Reports whether the client made this update before its last step 1. Hocuspocus replays those after a reconnect. */
@@ -211,15 +252,18 @@ export class Editor {
     return sections.length > 0 && sections.every(({ client, clock }) => clock < (clocks?.get(client) ?? 0))
   }
 
-  #write({ bytes }: Update, clientVector: Uint8Array | undefined): Receipt<unknown> {
-    const caller = this.#access()
-    if (!mayWrite(caller, this.#space.name, this.#text.key)) throw new SkeinError('forbidden', 'write access has ended')
+  #writableRoom(): Room {
+    if (this.#room !== undefined && mayWrite(this.#access(), this.#space.name, this.#text.key)) return this.#room
+    throw new SkeinError('forbidden', 'write access has ended')
+  }
+
+  #write(room: Room, { bytes }: Update, clientVector: Uint8Array | undefined): Receipt<unknown> {
     try {
-      const receipt = this.#subscription.write(bytes, { clientVector })
+      const receipt = room.write(this.#member, bytes, clientVector)
       if (receipt.changed) this.#host.count('update')
       return receipt
     } catch (error) {
-      throw redactError(caller, error)
+      throw redactError(this.#access(), error)
     }
   }
 
@@ -228,11 +272,14 @@ export class Editor {
     if (this.#framing.rejection !== undefined) this.#framing.send(this.#framing.rejection)
   }
 
-  /** Queues an acknowledgement. Without a receipt, it is sent with that of the next write. */
-  #acknowledge({ bytes }: Update, receipt: Receipt<unknown> | undefined): void {
-    this.#enqueue(this.#framing.acknowledgement(bytes))
-    if (receipt === undefined) return
-    this.#unsaved = receipt
+  /** Counts an update, which the next write will cover, and queues its acknowledgement if the client expects one. */
+  #accept({ bytes }: Update, isCounted: boolean): void {
+    this.#updates++
+    if (isCounted) this.#enqueue(this.#framing.acknowledgement(bytes))
+  }
+
+  #written(receipt: Receipt<unknown>): void {
+    this.#unsaved = { receipt, updates: this.#updates }
     if (!this.#isWaiting)
       this.#acknowledgeWhenSaved().catch((error: unknown) => this.#hasEnded || this.#socket.close(error))
   }
@@ -241,7 +288,7 @@ export class Editor {
     if (this.#unacknowledgedBytes > maxSyncUnacknowledgedBytes) {
       throw new SkeinError('rate_limited', 'too many edits are waiting to be saved')
     }
-    this.#unacknowledged.push(message)
+    this.#unacknowledged.push({ message, updates: this.#updates })
     this.#unacknowledgedBytes += message.length + queuedOverheadBytes
     this.#countMemory()
   }
@@ -249,22 +296,23 @@ export class Editor {
   /** Waits for one write at a time. A saved write implies that the earlier ones are saved too. */
   async #acknowledgeWhenSaved(): Promise<void> {
     this.#isWaiting = true
-    for (let receipt = this.#unsaved; receipt !== undefined && !this.#hasEnded; receipt = this.#unsaved) {
+    while (this.#unsaved !== undefined && !this.#hasEnded) {
+      const { receipt, updates } = this.#unsaved
       this.#unsaved = undefined
-      const queue = this.#unacknowledged
-      const { length } = queue
       await this.#awaitSaved(this.#space, this.#text.key, receipt)
-      // A step 1 may have discarded the queue in the meantime.
-      if (queue !== this.#unacknowledged || this.#hasEnded) continue
-      const isAllSaved = this.#isSynced && this.#unsaved === undefined
-      for (const message of queue.splice(0, isAllSaved ? queue.length : length)) {
-        this.#unacknowledgedBytes -= message.length + queuedOverheadBytes
-        this.#framing.send(message)
-        this.#host.count('acknowledgement')
-      }
-      this.#countMemory()
+      if (!this.#hasEnded) this.#socket.sendTogether(() => this.#release(updates))
     }
     this.#isWaiting = false
+  }
+
+  #release(savedUpdates: number): void {
+    const due = this.#unacknowledged.findLastIndex(({ updates }) => updates <= savedUpdates) + 1
+    for (const { message } of this.#unacknowledged.splice(0, due)) {
+      this.#unacknowledgedBytes -= message.length + queuedOverheadBytes
+      this.#framing.send(message)
+      this.#host.count('acknowledgement')
+    }
+    this.#countMemory()
   }
 }
 

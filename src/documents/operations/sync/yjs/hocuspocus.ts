@@ -47,7 +47,10 @@ class HocuspocusSession implements SyncSession {
   receive(bytes: Uint8Array): void | Promise<void> {
     // Pings and pongs are single bytes, without a document name.
     if (bytes.length === 1) return undefined
-    const { name, body } = decode(bytes, (reader) => ({ name: readName(reader), body: reader.view(reader.end - reader.at) }))
+    const { name, body } = decode(bytes, (reader) => ({
+      name: readName(reader),
+      body: reader.view(reader.end - reader.at),
+    }))
     try {
       checkMessageSize(bytes)
       return this.#receive(name, decode(body, readBody))

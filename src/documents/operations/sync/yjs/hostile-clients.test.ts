@@ -66,7 +66,8 @@ test.each([
   ['a text message', 'hello', '4400 invalid_argument'],
   ['an awareness state that is not JSON', awareness(7, 1, '{'), '4400 invalid_argument'],
   ['a huge awareness state', awareness(7, 1, `"${'x'.repeat(limits.syncAwarenessBytes)}"`), '4413 too_large'],
-  ['a huge message', new Uint8Array(limits.syncMessageBytes + 1), '1009'],
+  ['a large message', new Uint8Array(limits.syncMessageBytes + 1), '4413 too_large'],
+  ['a huge message', new Uint8Array(4 * limits.syncMessageBytes + 1), '1009'],
 ])('%s closes the socket and changes nothing', async (_, data, closing) => {
   await using it = await serve()
   const before = it.text.get().version
@@ -80,7 +81,7 @@ test.each([
   expect([it.ada.text.toString(), it.ada.endings]).toEqual(['hello!', []])
 })
 
-test('an update without its predecessor is not acknowledged, and reaches the others only when it is complete', async () => {
+test('an update without its predecessor is not acknowledged, and does not reach the others', async () => {
   await using it = await serve()
   using eve = await connectBare(it.url, path)
   eve.socket.send(message(0, 2, second))
@@ -89,8 +90,6 @@ test('an update without its predecessor is not acknowledged, and reaches the oth
   it.text.insert(0, '>')
   await until(() => expect(it.ada.text.toString()).toBe('>hello'))
   expect(it.ada.doc.store.pendingStructs).toBeNull()
-  it.text.update(first)
-  await until(() => expect(it.ada.text.toString()).toContain('onetwo'))
 })
 
 test('Hocuspocus gets no acknowledgement for the offline keys that it replays, because it no longer counts them', async () => {
@@ -172,16 +171,21 @@ test('the state vectors that the node keeps count against the limit on memory', 
 
 test.each([
   ['nests types too deeply', '4400 invalid_argument', nestDeeply],
-  ['has a huge value', '4413 too_large', (map: Y.Map<unknown>) => void map.set('image', new Uint8Array(1_000_000))],
+  [
+    'needs too much memory',
+    '4413 too_large',
+    (map: Y.Map<unknown>) => void map.set('empty', Array<unknown>(1_100_000).fill([])),
+  ],
 ])('an update of several deltas changes nothing if its last part %s', async (_, closing, spoil) => {
   await using it = await serve()
   const doc = new Y.Doc()
   doc.getText('text').insert(0, 'x'.repeat(1_000_000))
   spoil(doc.getMap('shapes'))
+  const before = it.text.get().version
   using eve = await connectBare(it.url, path)
   eve.socket.send(message(0, 2, Y.encodeStateAsUpdate(doc)))
   expect(await eve.closed).toBe(closing)
-  expect(it.text.get().value.length).toBe('hello'.length)
+  expect(it.text.get().version).toBe(before)
 })
 
 function nestDeeply(map: Y.Map<unknown>): void {

@@ -2,15 +2,15 @@
 import { generateKeyPairSync, sign } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { HocuspocusProvider, HocuspocusProviderWebsocket } from '@hocuspocus/provider'
-import { cluster, type EmbeddedClusterOptions } from '@skein/testing/cluster'
+import { cluster } from '@skein/testing/cluster'
 import { describe, expect, test, vi } from 'vitest'
 import * as Y from 'yjs'
 import { serveNode, temporaryDir } from '../../../../../test/support/service/http/server.test-kit.ts'
+import { serveTwo } from '../../../../../test/support/service/two-servers.test-kit.ts'
 import { connectEditor, protocols, until } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { openNode } from '../../../../open/open.ts'
 import { revoke } from '../../../../service/auth/revocations.ts'
 import { SignedTokens } from '../../../../service/auth/signed-tokens.ts'
-import { createHttp } from '../../../../service/http/create-http-api.ts'
 
 const issuer = generateKeyPairSync('ed25519')
 const startS = 1_700_000_000
@@ -21,14 +21,6 @@ function jwt(sub: string, grant: string, lifetimeS: number = 60): string {
     .map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'))
     .join('.')
   return `${signed}.${sign(null, Buffer.from(signed), issuer.privateKey).toString('base64url')}`
-}
-
-function updateWithoutPredecessor(): Uint8Array {
-  const doc = new Y.Doc()
-  doc.getText('text').insert(0, 'one')
-  const vector = Y.encodeStateVector(doc)
-  doc.getText('text').insert(3, 'two')
-  return Y.encodeStateAsUpdate(doc, vector)
 }
 
 /** One node that requires signed tokens. */
@@ -44,16 +36,6 @@ async function serveWithTokens() {
   const socketObserver = { event: (_endpoint: string, event: string) => void events.push(event) }
   const { server } = stack.use(await serveNode(node, { signedTokens, socketObserver }))
   return Object.assign(stack.move(), { node, url: server.url, clock, events })
-}
-
-/** Two nodes with disks, each with a server that requires no token. */
-async function serveTwo(options: EmbeddedClusterOptions = {}) {
-  await using stack = new AsyncDisposableStack()
-  const fleet = stack.use(await cluster(2, options))
-  const serve = async (index: 0 | 1): Promise<string> =>
-    stack.use(await createHttp({ node: fleet.nodes[index], port: 0, auth: 'none' })).url
-  const urls = [await serve(0), await serve(1)] as const
-  return Object.assign(stack.move(), { fleet, urls })
 }
 
 test('both clients edit one document at different nodes, together with an agent', async () => {
@@ -102,31 +84,27 @@ describe.each(protocols)('%s', (protocol) => {
     await until(() => expect([moved.others(), bob.others()]).toEqual([['bob'], ['ada']]))
   })
 
-  test.each([false, true])(
-    'an edit is acknowledged only after the store has it (pending update: %s)',
-    async (hasPending) => {
-      await using dir = await temporaryDir()
-      await using it = await serveNode(await openNode({ dir: dir.dir }))
-      if (hasPending) it.node.space('docs').text('notes').update(updateWithoutPredecessor())
-      using ada = connectEditor(protocol, it.server.url)
-      using bob = connectEditor(protocol, it.server.url)
-      await until(() => expect([ada.isSynced, ada.isSaved, bob.isSynced]).toEqual([true, true, true]))
-      const disk = Promise.withResolvers<void>()
-      using _release = { [Symbol.dispose]: disk.resolve }
-      const { store } = it.node
-      const write = store.write.bind(store)
-      vi.spyOn(store, 'append').mockReturnValue(false)
-      vi.spyOn(store, 'write').mockImplementation((...args) => disk.promise.then(() => write(...args)))
-      ada.type('a')
-      await until(() => expect(bob.text.toString()).toBe('a'))
-      // Bob's cursor reaches Ada after any acknowledgement that the node has sent to her.
-      bob.awareness.setLocalState({ name: 'bob' })
-      await until(() => expect(ada.others()).toEqual(['bob']))
-      expect(ada.isSaved).toBe(false)
-      disk.resolve()
-      await until(() => expect(ada.isSaved).toBe(true))
-    },
-  )
+  test('an edit is acknowledged only after the store has it', async () => {
+    await using dir = await temporaryDir()
+    await using it = await serveNode(await openNode({ dir: dir.dir }))
+    using ada = connectEditor(protocol, it.server.url)
+    using bob = connectEditor(protocol, it.server.url)
+    await until(() => expect([ada.isSynced, ada.isSaved, bob.isSynced]).toEqual([true, true, true]))
+    const disk = Promise.withResolvers<void>()
+    using _release = { [Symbol.dispose]: disk.resolve }
+    const { store } = it.node
+    const write = store.write.bind(store)
+    vi.spyOn(store, 'append').mockReturnValue(false)
+    vi.spyOn(store, 'write').mockImplementation((...args) => disk.promise.then(() => write(...args)))
+    ada.type('a')
+    await until(() => expect(it.node.space('docs').text('notes').get().value).toBe('a'))
+    // Bob's cursor reaches Ada after any acknowledgement that the node has sent to her.
+    bob.awareness.setLocalState({ name: 'bob' })
+    await until(() => expect(ada.others()).toEqual(['bob']))
+    expect(ada.isSaved).toBe(false)
+    disk.resolve()
+    await until(() => expect(ada.isSaved).toBe(true))
+  })
 
   test('with wait=peers:1, an edit is acknowledged only after a second node has it', async () => {
     await using it = await serveTwo()

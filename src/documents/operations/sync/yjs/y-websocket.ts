@@ -14,9 +14,9 @@ export const createYWebsocketEndpoint: CreateEndpoint = (host) => async (socket)
   })
   return {
     receive(message) {
- checkMessageSize(message)
- editor.receive(decode(message, (reader) => readMessage(reader.uint(), reader)))
-},
+      checkMessageSize(message)
+      editor.receive(decode(message, (reader) => readMessage(reader.uint(), reader)))
+    },
     heartbeat: () => editor.heartbeat(),
     end: () => editor.end(),
   }

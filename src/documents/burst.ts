@@ -1,0 +1,79 @@
+/** A burst: consecutive keys of one editor, which are stored as one update. A *key* is any small Yjs update. */
+import type * as Y from 'yjs'
+import { yjs } from '../crdt/types/document-libraries.ts'
+import type { Update } from '../crdt/types/yjs-check.ts'
+import { contentRanges, deletedRanges, encodeStructs } from '../crdt/types/yjs-encode.ts'
+
+/** The bounds of one burst. Untuned: far more than a person types, and far less than a delta holds. */
+const maxKeys = 256
+const maxBytes = 65_536
+
+export class Burst {
+  #keys: Update[] = []
+  #sizeBytes = 0
+  /** For each Yjs client, the clock after its last content in this burst. */
+  readonly #clocks = new Map<number, number>()
+
+  get oldest(): Update | undefined {
+    return this.#keys[0]
+  }
+
+  get isFull(): boolean {
+    return this.#keys.length >= maxKeys || this.#sizeBytes >= maxBytes
+  }
+
+  clockOf(client: number): number {
+    return this.#clocks.get(client) ?? 0
+  }
+
+  /** Reports whether a key repeats none of the content of this burst, as `add` requires. */
+  precedes({ sections }: Update): boolean {
+    return sections.every(({ client, clock }) => clock >= this.clockOf(client))
+  }
+
+  add(key: Update): void {
+    this.#keys.push(key)
+    this.#sizeBytes += key.bytes.length
+    for (const [client, ranges] of contentRanges([key])) this.#clocks.set(client, ranges.at(-1)?.end ?? 0)
+  }
+
+  remove(isRemoved: (key: Update) => boolean): void {
+    const remaining = this.#keys.filter((key) => !isRemoved(key))
+    this.#keys = []
+    this.#sizeBytes = 0
+    this.#clocks.clear()
+    for (const key of remaining) this.add(key)
+  }
+
+  /**
+   * Returns one update with the effect of all keys. Unlike `Y.mergeUpdates`, it joins characters that were typed in a
+   * row, each of which would otherwise carry the ids of its neighbours.
+   */
+  merge(): Uint8Array {
+    const { decodeUpdate, Item, GC } = yjs()
+    const byClient = new Map<number, (Y.Item | Y.GC)[]>()
+    for (const struct of this.#keys.flatMap(({ bytes }) => decodeUpdate(bytes).structs)) {
+      if (!(struct instanceof Item || struct instanceof GC)) continue
+      const structs = byClient.get(struct.id.client) ?? []
+      const last = structs.at(-1)
+      if (last instanceof Item && struct instanceof Item && continues(last, struct)) {
+        last.content.mergeWith(struct.content)
+        last.length += struct.length
+      } else structs.push(struct)
+      byClient.set(struct.id.client, structs)
+    }
+    return encodeStructs(byClient, contentRanges(this.#keys), deletedRanges(this.#keys))
+  }
+}
+
+/** Reports whether two strings are what Yjs would make of one string by splitting it. */
+function continues(first: Y.Item, second: Y.Item): boolean {
+  const { compareIDs, ContentString } = yjs()
+  return (
+    first.content instanceof ContentString &&
+    second.content instanceof ContentString &&
+    second.id.clock === first.id.clock + first.length &&
+    compareIDs(second.origin, first.lastId) &&
+    compareIDs(second.rightOrigin, first.rightOrigin)
+  )
+}

@@ -1,0 +1,278 @@
+/**
+ * A room: the editors that write to one text at this node. A key is applied to the room's own copy of the document, the
+ * *draft*, and relayed at once. It is stored later, with the other keys of its burst. The room maintains two invariants:
+ *
+ * - A burst depends only on stored content and on itself, so it can be stored at any time.
+ * - A key that an editor has received is either stored, or in a burst, or that editor is disconnected. The room therefore
+ *   also stores the keys of another node, if that node does not. A disconnected editor resends what the node lacks.
+ *
+ * An update that the room cannot vouch for is not relayed, but written like any other, and forwarded if that succeeds.
+ * See docs/internals/decisions/editors.md.
+ */
+import { limits } from '../../base/limits.ts'
+import { yjs } from '../../crdt/types/document-libraries.ts'
+import { containsUpdate } from '../../crdt/types/text-sync.ts'
+import { materializeText, parseUpdate, stateAsUpdate } from '../../crdt/types/text.ts'
+import { Feed, findMissing, UpdateSource } from '../../crdt/types/yjs-apply-updates.ts'
+import type { UnitId, Update } from '../../crdt/types/yjs-check.ts'
+import type { Receipt } from '../../node/api/receipt.ts'
+import { Burst } from '../burst.ts'
+import type { Typist } from '../key-channel.ts'
+import type { TextListener, TextSubscription } from './document-feeds.ts'
+
+/** A larger update, such as a paste, is written at once. It must fit in a message on a channel. */
+const maxKeyBytes = 16_384
+/** How long another node has to store a key that it relayed. Untuned: a burst, a slow sync and a long round trip. */
+const adoptionMs = 3000
+/** A draft is freed after this long without a key. Untuned. */
+const idleMs = 60_000
+/** In a document above this share of its size limit, a burst might no longer fit. */
+const maxFill = 0.9
+
+export interface RoomMember extends Pick<TextListener, 'update'> {
+  readonly typist: Typist
+  /** Called when all keys that were relayed for this member so far have been written. */
+  written(receipt: Receipt<unknown>): void
+  end(error: unknown): void
+}
+
+export interface RoomHost {
+  /** The memory that remains for the drafts of all rooms. */
+  readonly budget: { freeBytes: number }
+  subscribe(listener: TextListener): TextSubscription
+  /** Reports whether the node would now accept any valid update of the text. */
+  acceptsWrites(): boolean
+  write(typist: Typist, update: Uint8Array, clientVector: Uint8Array | undefined): Receipt<unknown>
+  sendToPeers(typist: Typist, update: Uint8Array): void
+  closed(): void
+}
+
+/** A member of this room, or a name for an editor at another node. */
+type Author = RoomMember | string
+
+interface Unsaved {
+  readonly typist: Typist
+  readonly burst: Burst
+  readonly timer: NodeJS.Timeout
+}
+
+export class Room {
+  readonly #host: RoomHost
+  readonly #subscription: TextSubscription
+  readonly #members = new Set<RoomMember>()
+  readonly #unsaved = new Map<Author, Unsaved>()
+  /** The stored document with all unsaved keys. It exists whenever there are any. */
+  #draft: Feed | undefined
+  #draftBytes = 0
+  readonly #idleTimer = setTimeout(() => this.#orEnd(() => this.#freeDraft()), idleMs).unref()
+  #isClosed = false
+
+  constructor(host: RoomHost) {
+    this.#host = host
+    this.#subscription = host.subscribe({
+      update: (update, mayEcho) => this.#orEnd(() => this.#forwardStored(update, mayEcho)),
+      end: (error) => this.#end(error),
+    })
+  }
+
+  join(member: RoomMember): void {
+    this.#members.add(member)
+  }
+
+  leave(member: RoomMember): void {
+    if (!this.#members.delete(member)) return
+    this.#orEnd(() => this.#store(member))
+    if (this.#members.size === 0) this.#close()
+  }
+
+  /** Relays a member's key, and stores it within `burstMs`. Returns false if the update must go through `write` instead. */
+  relay(member: RoomMember, key: Update): boolean {
+    const outcome = this.#accept(member, member.typist, key)
+    if (outcome === 'new') {
+      this.#host.sendToPeers(member.typist, key.bytes)
+      this.#forward(key.bytes, false, member)
+    }
+    return outcome !== 'rejected'
+  }
+
+  /** Handles a key from another node. It may be dropped, since its node stores it. */
+  receive(node: string, typist: Typist, key: Update): void {
+    if (this.#accept(`${node} ${typist.editor} ${typist.agent}`, typist, key) === 'new') this.#forward(key.bytes, false)
+  }
+
+  /** Writes a member's update now, and forwards it to the others. Throws if the node rejects it. */
+  write(member: RoomMember, update: Uint8Array, clientVector?: Uint8Array): Receipt<unknown> {
+    this.storeAll()
+    const receipt = this.#write(member.typist, update, clientVector)
+    if (receipt.changed) this.#orEnd(() => this.#forwardStored(update, false, member))
+    return receipt
+  }
+
+  /** Writes all unsaved keys, so that the stored document has everything that the members have received. */
+  storeAll(): void {
+    this.#orEnd(() => {
+      this.#subscription.flush()
+      for (const author of this.#unsaved.keys()) this.#store(author)
+    })
+  }
+
+  /** Applies a key to the draft, and adds it to its author's burst. */
+  #accept(author: Author, typist: Typist, key: Update): Outcome {
+    let outcome: Outcome = 'rejected'
+    this.#orEnd(() => {
+      this.#subscription.flush()
+      if (this.#isClosed || key.bytes.length > maxKeyBytes || !this.#host.acceptsWrites()) return
+      if (!this.#fitsBurst(author, key) || !this.#storeDependencies(author, key) || !this.#prepareDraft()) return
+      outcome = this.#apply(key)
+      if (outcome !== 'rejected') this.#burstOf(author, typist).add(key)
+    })
+    return outcome
+  }
+
+  #fitsBurst(author: Author, key: Update): boolean {
+    const burst = this.#unsaved.get(author)?.burst
+    if (burst === undefined) return true
+    if (burst.isFull && typeof author === 'string') this.#forgetStored(burst)
+    return !burst.isFull && burst.precedes(key)
+  }
+
+  /** Stores the bursts of other authors on which a key depends. Returns false if it depends on unknown content. */
+  #storeDependencies(author: Author, key: Update): boolean {
+    const own = this.#unsaved.get(author)?.burst
+    for (;;) {
+      const { store } = materializeText(this.#subscription.cells).doc
+      const missing = findMissing(key, (client) => Math.max(yjs().getState(store, client), own?.clockOf(client) ?? 0))
+      if (missing === undefined) return true
+      const other = this.#authorOf(missing)
+      if (other === undefined) return false
+      this.#store(other)
+    }
+  }
+
+  #authorOf({ client, clock }: UnitId): Author | undefined {
+    return [...this.#unsaved].find(([, { burst }]) => burst.clockOf(client) > clock)?.[0]
+  }
+
+  #burstOf(author: Author, typist: Typist): Burst {
+    const existing = this.#unsaved.get(author)?.burst
+    if (existing !== undefined) return existing
+    const burst = new Burst()
+    const timer =
+      typeof author === 'string'
+        ? setInterval(() => this.#orEnd(() => this.#adoptIfOverdue(author, burst)), adoptionMs)
+        : setTimeout(() => this.#orEnd(() => this.#store(author)), limits.burstMs)
+    this.#unsaved.set(author, { typist, burst, timer })
+    return burst
+  }
+
+  /** Stores the keys from another node if none of them has arrived in a delta since the last call. */
+  #adoptIfOverdue(author: string, burst: Burst): void {
+    const { oldest } = burst
+    this.#forgetStored(burst)
+    if (burst.oldest === oldest || burst.oldest === undefined) this.#store(author)
+  }
+
+  #forgetStored(burst: Burst): void {
+    const { cells } = this.#subscription
+    burst.remove((key) => containsUpdate(cells, key))
+  }
+
+  #store(author: Author): void {
+    const unsaved = this.#unsaved.get(author)
+    if (unsaved === undefined) return
+    const { typist, burst, timer } = unsaved
+    clearTimeout(timer)
+    this.#unsaved.delete(author)
+    if (typeof author !== 'string') return author.written(this.#write(typist, burst.merge()))
+    this.#forgetStored(burst)
+    if (burst.oldest !== undefined) this.#write(typist, burst.merge())
+  }
+
+  #write(typist: Typist, update: Uint8Array, clientVector?: Uint8Array): Receipt<unknown> {
+    return this.#subscription.writeWith(update, () => this.#host.write(typist, update, clientVector))
+  }
+
+  /** Forwards a stored update, unless the members have received all of it as keys. */
+  #forwardStored(update: Uint8Array, mayEcho: boolean, writer?: RoomMember): void {
+    if (this.#apply(update) !== 'known') this.#forward(update, mayEcho, writer)
+  }
+
+  #forward(update: Uint8Array, mayEcho: boolean, writer?: RoomMember): void {
+    for (const member of this.#members) if (member !== writer) member.update(update, mayEcho)
+  }
+
+  /** Creates the draft if there is none. Returns false if there is no room for it, or for more keys. */
+  #prepareDraft(): boolean {
+    const { cells } = this.#subscription
+    const { memoryBytes } = this.#draft ?? materializeText(cells)
+    const maxBytes = maxFill * (cells.documentBytes ?? limits.documentBytes)
+    if (memoryBytes > Math.min(maxBytes, this.#draftBytes + this.#host.budget.freeBytes)) return false
+    this.#idleTimer.refresh()
+    if (this.#draft !== undefined) return true
+    this.#draft = new Feed(new (yjs().Doc)(), cells.documentBytes)
+    return this.#apply(stateAsUpdate(cells)) !== 'rejected'
+  }
+
+  /** Applies an update to the draft. If that fails, the draft may have a part of the update, and is freed. */
+  #apply(update: Update | Uint8Array): Outcome {
+    if (this.#draft === undefined) return 'rejected'
+    const outcome = tryApply(this.#draft, update)
+    this.#countDraft()
+    if (outcome !== 'rejected' && this.#host.budget.freeBytes >= 0) return outcome
+    this.#freeDraft()
+    return 'rejected'
+  }
+
+  #freeDraft(): void {
+    for (const author of this.#unsaved.keys()) this.#store(author)
+    this.#draft = undefined
+    this.#countDraft()
+  }
+
+  #countDraft(): void {
+    const bytes = this.#draft?.memoryBytes ?? 0
+    this.#host.budget.freeBytes -= bytes - this.#draftBytes
+    this.#draftBytes = bytes
+  }
+
+  /** Runs a step that may store keys. If it fails, the members have keys that the node lacks, and must sync again. */
+  #orEnd(step: () => void): void {
+    try {
+      if (!this.#isClosed) step()
+    } catch (error) {
+      this.#end(error)
+    }
+  }
+
+  #end(error: unknown): void {
+    const members = [...this.#members]
+    this.#close()
+    for (const member of members) member.end(error)
+  }
+
+  #close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#members.clear()
+    for (const { timer } of this.#unsaved.values()) clearTimeout(timer)
+    this.#unsaved.clear()
+    clearTimeout(this.#idleTimer)
+    this.#freeDraft()
+    this.#subscription.close()
+    this.#host.closed()
+  }
+}
+
+/** What an update is to a draft. */
+type Outcome = 'new' | 'known' | 'rejected'
+
+function tryApply(draft: Feed, update: Update | Uint8Array): Outcome {
+  try {
+    const source = new UpdateSource(update instanceof Uint8Array ? parseUpdate(update) : update)
+    const isNew = draft.add([source])
+    if (source.flaw !== undefined || draft.pending(source)) return 'rejected'
+    return isNew ? 'new' : 'known'
+  } catch {
+    return 'rejected'
+  }
+}
