@@ -30,7 +30,7 @@ export const signedTokenCommands: readonly Command[] = [
   },
   {
     name: 'jwt sign',
-    summary: 'issue a signed token for an agent',
+    summary: 'issue a signed token for an agent or a person',
     description:
       'No node is needed. A backend can issue the same tokens with any JWT library. Grants are written as for `key agent new`.',
     args: [{ name: 'AGENT' }],
@@ -41,22 +41,28 @@ export const signedTokenCommands: readonly Command[] = [
         repeatable: true,
         help: 'Its permissions (default: read,write for all spaces).',
       },
+      kind: {
+        placeholder: 'agent|person',
+        help: "Whose edits the holder's Yjs client makes (person). An agent's can be undone.",
+      },
       expires: { placeholder: 'TIME', help: 'The token expires after this time (1h).' },
       audience: { placeholder: 'NAME', help: 'The --jwt-audience of the nodes (skein).' },
     },
-    examples: ['skein jwt sign agent-7 --key issuer.key --grant read,write:tasks --expires 8h'],
+    examples: ['skein jwt sign agent-7 --kind agent --key issuer.key --grant read,write:tasks --expires 8h'],
     local: true,
     async run(call) {
       const [agent = ''] = call.args
       const grants = call.texts('grant')
       for (const grant of grants) parseGrantOption(grant)
+      const kind = call.text('kind') ?? 'person'
+      if (kind !== 'agent' && kind !== 'person') throw new UsageError('--kind must be agent or person')
       const lifetimeMs = parseDurationArgument(call.text('expires') ?? '1h', 's')
       const key = await readPrivateKey(call.text('key'))
       const { SignJWT } = await import('jose')
       const id = randomUUID()
       // `iat` keeps its fraction of a second, so that a token issued right after a revocation is valid.
       const issuedMs = Date.now()
-      const token = await new SignJWT({ grants: grants.length > 0 ? grants : ['read,write'] })
+      const token = await new SignJWT({ kind, grants: grants.length > 0 ? grants : ['read,write'] })
         .setProtectedHeader({ alg: 'EdDSA', typ: 'JWT' })
         .setSubject(agent)
         .setAudience(call.text('audience') ?? 'skein')

@@ -22,6 +22,8 @@ export interface Caller {
   readonly id: string
   /** The agent to which writes are attributed. If undefined, the request may name one. */
   readonly agent: string | undefined
+  /** Whether the caller's edits through a stock Yjs client count as an agent's. Otherwise they are a person's. */
+  readonly isAgent?: boolean
   /** Undefined grants all permissions. */
   readonly grants: readonly Grant[] | undefined
   /** Reports whether a space is a controller's, which restricts the grants in it. `bindCaller` sets it. */

@@ -87,7 +87,12 @@ function parseTokens(text: string, path: string): Map<string, Caller> {
     if (byHash.size === limits.agentTokens) throw invalid(`the file must have at most ${limits.agentTokens} tokens`)
     try {
       checkName(agent, 'agent name', limits.agentBytes)
-      byHash.set(hash, { id: `token:${agent}-${hash.slice(0, 12)}`, agent, grants: validateGrants(grants) })
+      byHash.set(hash, {
+        id: `token:${agent}-${hash.slice(0, 12)}`,
+        agent,
+        isAgent: true,
+        grants: validateGrants(grants),
+      })
     } catch {
       throw invalid('the agent name or a space name is invalid, or there are too many grants')
     }

@@ -163,11 +163,11 @@ export function isJwt(token: string): boolean {
 }
 
 function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'keyName'> {
-  const { sub, jti, iat = 0, exp = 0, grants } = payload
+  const { sub, jti, iat = 0, exp = 0, grants, kind } = payload
   // A token from the future would outlive a revocation of all of its agent's tokens.
   if (iat > nowMs / 1000 + clockToleranceS) throw invalidClaims('"iat" is in the future; it must be in seconds')
   if (exp > maxExpiryS) throw invalidClaims('"exp" must be in seconds')
-  const caller = callerFromClaims(sub, grants)
+  const caller = callerFromClaims(sub, grants, kind)
   try {
     return {
       caller,
@@ -180,8 +180,9 @@ function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'k
   }
 }
 
-/** Validates an agent name and its grants as an issuer states them. Throws `unauthenticated` if they are invalid. */
-export function callerFromClaims(sub: unknown, grants: unknown): VerifiedToken['caller'] {
+/** Validates a caller's name, grants and kind as an issuer states them. Throws `unauthenticated` if they are invalid. */
+export function callerFromClaims(sub: unknown, grants: unknown, kind: unknown = 'person'): VerifiedToken['caller'] {
+  if (kind !== 'agent' && kind !== 'person') throw invalidClaims('"kind" must be "agent" or "person"')
   if (!Array.isArray(grants)) throw invalidClaims('"grants" must be an array of strings such as "read,write:tasks"')
   const parsed = grants.map((text: unknown) => {
     const grant = typeof text === 'string' ? parseGrant(text) : undefined
@@ -193,7 +194,7 @@ export function callerFromClaims(sub: unknown, grants: unknown): VerifiedToken['
     // Conflict detection exempts the writes of Skein's own agents, and an issuer may take `sub` from a user's input.
     if (isPolicyAgent(agent)) throw new Error(`the agent name ${agent} is reserved`)
     // All tokens of an agent share one id, so a renewed token keeps its rate limit and its idempotency keys.
-    return { id: `jwt:${agent}`, agent, grants: validateGrants(parsed) }
+    return { id: `jwt:${agent}`, agent, isAgent: kind === 'agent', grants: validateGrants(parsed) }
   } catch (error) {
     throw invalidClaims((error as Error).message)
   }

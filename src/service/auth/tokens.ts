@@ -164,7 +164,7 @@ export class TokenStore {
     this.#byHash = new Map(
       tokens.map((stored) => [
         stored.hash,
-        { stored, caller: { id: `token:${stored.id}`, agent: stored.agent, grants: stored.grants } },
+        { stored, caller: { id: `token:${stored.id}`, agent: stored.agent, isAgent: true, grants: stored.grants } },
       ]),
     )
     this.#stamp = stamp

@@ -119,7 +119,7 @@ export function serveAgents(
     const server = createServer({ allowHalfOpen: true }, (socket) => {
       connections.add(socket)
       socket.once('close', () => connections.delete(socket))
-      accept(socket, { id: `agent:${agent}`, agent, grants })
+      accept(socket, { id: `agent:${agent}`, agent, isAgent: true, grants })
     })
     server.on('error', onError).unref().listen({ path, readableAll: true, writableAll: true })
     return { server, grants, connections }

@@ -70,3 +70,12 @@ test('signed tokens work as on the daemon, and there is no default that admits e
   await until(() => expect([ada.isSynced, eve.endings]).toEqual([true, ['4401 unauthenticated']]))
   await expect(createSyncHandler({ node: it.node })).rejects.toMatchObject({ code: 'invalid_argument' })
 })
+
+test('the application can declare a client an agent, whose edits can be undone', async () => {
+  await using it = await mount({ authenticate: () => ({ agent: 'bot', kind: 'agent', grants: ['read,write:docs'] }) })
+  using bot = connectEditor('hocuspocus', it.url)
+  bot.type('hello')
+  await until(() => expect(bot.isSaved).toBe(true))
+  it.node.space('docs').text('notes').undo({ agent: 'bot' })
+  await until(() => expect(bot.text.toString()).toBe(''))
+})

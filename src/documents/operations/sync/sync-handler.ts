@@ -19,6 +19,8 @@ import type { SocketAccess } from '../../../service/websocket-endpoints.ts'
 export interface SyncIdentity {
   /** The agent to which the client's edits are attributed. */
   readonly agent: string
+  /** The edits of an `agent` can be undone, and conflict with edits that had not seen them. The default is `person`. */
+  readonly kind?: 'agent' | 'person'
   /** Grants in the syntax of signed tokens, such as `read,write:docs/team-1/`. */
   readonly grants: readonly string[]
   /** When the socket is closed, in milliseconds since the epoch. */
@@ -119,8 +121,8 @@ function identifierOf({ node, authenticate, jwt }: SyncHandlerOptions): Identify
   return async (request, token) => {
     const identity = await authenticate({ request, token })
     if (identity === undefined) throw new SkeinError('unauthenticated', 'the application rejected the credentials')
-    const { agent, grants, expiresMs = Infinity } = identity
-    const caller = callerFromClaims(agent, grants)
+    const { agent, grants, kind, expiresMs = Infinity } = identity
+    const caller = callerFromClaims(agent, grants, kind)
     return () => {
       if (Date.now() >= expiresMs) throw new SkeinError('unauthenticated', 'the credentials have expired')
       return caller

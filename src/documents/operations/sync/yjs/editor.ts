@@ -74,7 +74,7 @@ export class Editor {
     framing: Framing,
   ): Promise<Editor> {
     const space = await openDocument(host, socket, access(), key)
-    return new Editor(host, socket, access, space.as({ reason: editorReason }), key, framing)
+    return new Editor(host, socket, access, access().isAgent ? space : space.as({ reason: editorReason }), key, framing)
   }
 
   private constructor(
