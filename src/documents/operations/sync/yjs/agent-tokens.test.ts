@@ -68,7 +68,5 @@ test('a signed token without a kind is for a person, and one with an unknown kin
   using bot = connectEditor('yjs', it.url, { token: await it.sign('bot', 'robot') })
   ada.type('hello')
   await until(() => expect([ada.isSaved, bot.endings]).toEqual([true, ['4401 unauthenticated']]))
-  expect(await Array.fromAsync(it.node.space('docs').history('notes'))).toMatchObject([
-    { agent: 'ada', reason: 'editor' },
-  ])
+  expect(await it.node.space('docs').text('notes').history()).toMatchObject([{ agent: 'ada', reason: 'editor' }])
 })
