@@ -8,8 +8,8 @@
  * - Yjs requires that a client id never uses one of its clock values twice. The client id for local edits is therefore
  *   a hash of the origin, the entry key, and the sequence number of the delta that first used the id. If a crash,
  *   deletion or rollback loses some of the client's edits, the node starts a new client id. Each agent has its own.
- * - A client id belongs to the agent that first wrote under it. Content that another agent delivers under that id yields
- *   to the owner's; see yjs-authors.ts.
+ * - An update that depends on content that the document lacks is rejected. A peer's cell can still lack a predecessor,
+ *   if the entry was deleted concurrently. It then waits outside the document.
  *
  * A Yjs document can have several named top-level objects, called roots. The entry's value is the plain text of the
  * root `rootName`, without formatting or embeds. A read returns the content of the other roots in `roots`, and `ydoc`
@@ -22,9 +22,9 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
-import { pathOf, pathValue, sameDot, type Path } from '../cell-model-and-merge.ts'
+import { noSiblings, pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
 import type { OriginId } from '../version-vector.ts'
-import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
+import { ExceedsDelta, type Cells, type Change, type CrdtType, type TypeOperation } from '../crdt-type-interface.ts'
 import {
   hasArgument,
   integerArgument,
@@ -39,19 +39,18 @@ import {
   isTooLarge,
   MaterializedDocument,
   materializeDocument,
-  maxCompactedCellBytes,
   maxDocumentSnapshotBytes,
   withDocument,
   type LoadedCell,
 } from './materialized-document.ts'
-import { intersect, mapRanges, subtract, union, type Range, type Ranges } from './clock-ranges.ts'
+import { intersect, mapRanges, type Range } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
 import { journalKey, journalType } from './text-journal.ts'
 import { recordEdit, recordUpdate, type IncomingUpdate } from './text-recording.ts'
 import { planUndo, type TextCellWrite } from './text-undo.ts'
 import { planReplacement } from './yjs-replace.ts'
 import { readRoots } from './yjs-text-roots.ts'
-import { checkUpdate, structKind, type Section, type Update } from './yjs-check.ts'
+import { checkUpdate, exceedsDocument, structKind, type Section, type Update } from './yjs-check.ts'
 import {
   coversUpdates,
   estimateMemory,
@@ -62,8 +61,8 @@ import {
   type Flaw,
 } from './yjs-apply-updates.ts'
 import { Authorship, claimsOf } from './yjs-authors.ts'
-import { joinFragments, parseCell, sourcesOf, tableCells, updateCells, type TextCell } from './yjs-cells.ts'
-import { contentRanges, deletedRanges, encodePart, encodeStructs, splitsPair, splitUpdate } from './yjs-encode.ts'
+import { isLoose, joinFragments, parseCell, sourcesOf, tableCells, updateCells, type TextCell } from './yjs-cells.ts'
+import { contentRanges, deletedRanges, encodePart, encodeStructs, splitsPair } from './yjs-encode.ts'
 
 /**
  * The name of the root `Y.Text` that holds the entry's value, and that `insert` and `delete` edit. Yjs clients get it
@@ -79,6 +78,8 @@ const maxUnitsPerUpdate = 60_000
  * bytes of memory per input byte, and subdocuments take 170.
  */
 const growthDivisor = 4
+/** An update in more fragments than this spans several deltas. The rest of a delta is left to the edit's record. */
+const maxFragmentsPerDelta = 4
 /** The first byte of a compacted cell's path. See `sinceOf`. */
 const arrayOfOne = '\x91'
 /**
@@ -197,20 +198,22 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
   }
 
   protected override feed(fresh: readonly LoadedCell<TextCell>[]): boolean {
-    return joinByDelta(fresh) && !this.#addClaims(fresh) && this.#tryAdd(sourcesOf(contentsOf(fresh)))
+    const contents = contentsOf(fresh)
+    if (contents.some(isLoose)) joinByOrigin([...this.all()])
+    return !this.#addClaims(fresh) && this.#tryAdd(sourcesOf(contents))
   }
 
   /** Records who delivered the content of these cells. Returns true if the document must be rebuilt as a result. */
   #addClaims(cells: readonly Delivery[]): boolean {
-    let isContested = false
+    let isAmbiguous = false
     for (const cell of cells) {
       const { table, source } = cell.source ?? {}
       const isEdit = source !== undefined && !this.isCompacted(cell.path)
       for (const claim of isEdit ? claimsOf(contentRanges([source.update]), cell) : (table ?? none)) {
-        if (this.authors.add(claim)) isContested = true
+        if (this.authors.add(claim)) isAmbiguous = true
       }
     }
-    return isContested
+    return isAmbiguous
   }
 
   /** Applies updates, and returns false if Yjs threw. */
@@ -236,13 +239,12 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
   }
 
   #load(all: readonly Delivery[]): void {
-    joinByDelta(all)
+    joinByOrigin(all)
     const sources = sourcesOf(contentsOf(all))
     for (let failed = 0; ; failed++) {
       this.reset()
       for (const source of sources) if (failed > 0) source.update = parseTrustedUpdate(source.bytes)
       this.#addClaims(all)
-      this.#dropOverruled(all)
       if (this.#tryAdd(sources)) return
       // Yjs threw, so exclude the update that caused the error and try again. After `maxFailures` attempts, exclude all
       // updates.
@@ -251,50 +253,12 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     }
   }
 
-  /** Removes contested content from the updates of these cells, except where the client id's owner delivered it. */
-  #dropOverruled(all: readonly Delivery[]): void {
-    const contested = this.#contested(this.authors.clients())
-    if (contested.size === 0) return
-    const tables = all.filter(({ source }) => source?.table !== undefined)
-    for (const { path, dot, agent, source: cell } of all) {
-      if (cell?.source === undefined) continue
-      const { update } = cell.source
-      // The tables of a compaction say who delivered the content of its other cells.
-      const claims = this.isCompacted(path)
-        ? tables.flatMap((table) => (sameDot(table.dot, dot) ? (table.source?.table ?? none) : none))
-        : claimsOf(contentRanges([update]), { agent, time: 0 })
-      const ownersClaims = claims.filter((claim) => claim.agent === this.authors.ownerOf(claim.client))
-      const byClient = Map.groupBy(ownersClaims, ({ client }) => client)
-      cell.source.update = without(update, (client) => {
-        const fromOwner = union((byClient.get(client) ?? none).flatMap(({ ranges }) => ranges))
-        return subtract(contested.get(client) ?? none, fromOwner)
-      })
-    }
-  }
-
-  #contested(clients: Iterable<number>): Ranges {
-    const all = Array.from(clients, (client) => [client, this.authors.contested(client)] as const)
-    return new Map(all.filter(([, ranges]) => ranges.length > 0))
-  }
-
-  /**
-   * The state vector to send to a Yjs client. It ends before the first relayed content of each client id, so that the
-   * id's owner sends its own version of that content.
-   */
-  stateVector(): Uint8Array {
-    const clocks = new Map<number, number>()
-    for (const client of this.doc.store.clients.keys()) {
-      clocks.set(client, Math.min(this.#feed.state(client), this.authors.relayed(client)[0]?.clock ?? Infinity))
-    }
-    return yjs().encodeStateVector(clocks)
-  }
-
   /** Returns an update without the content and deletions that would have to wait for a predecessor. */
   completePart(cells: Cells, update: Update): Update {
     if (!this.#feed.isIncomplete(update)) return update
     const trial = new MaterializedText(this.documentBytes)
     trial.follow(cells)
-    const source = toSource(without(update, (client) => this.authors.contested(client)))
+    const source = toSource(update)
     // Leave a faulty update as it is, so that writing it fails.
     if (!trial.#tryAdd([source]) || source.flaw !== undefined) return update
     const applied = (ranges: readonly Range[], client: number): Range[] =>
@@ -303,80 +267,41 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     return parseTrustedUpdate(encodePart(update, content, mapRanges(deletedRanges([update]), applied)))
   }
 
-  /** Tries an update on a copy of the document. Throws if it is faulty, or would make the document too large. */
-  checkApplicable(cells: Cells, update: Update): void {
-    const trial = new MaterializedText(this.documentBytes)
-    trial.follow(cells)
-    // The owner of a client id may overrule what others have delivered under it, so that content cannot clash.
-    const mayDiffer = (client: number): readonly Range[] =>
-      union([...this.authors.contested(client), ...this.authors.relayed(client)])
-    const source = toSource(without(update, mayDiffer))
-    const flaw = trial.#tryAdd([source]) ? source.flaw : 'failed'
-    // `receive` has a second way to apply a costly update.
-    if (flaw !== undefined && flaw !== 'costly') throw documentInvalid(flawMessages[flaw])
-    const limit = this.documentBytes ?? limits.documentBytes
-    if (trial.memoryBytes > limit) {
-      throw new SkeinError('too_large', `the document would take more than ${limit} bytes of memory`, { limit })
-    }
-  }
-
   /**
    * Applies an update from an external editor, and returns the updates to store. Editors may send their whole state, so
    * only the new part counts as the edit. If nothing is new, nothing is written.
    */
   receive(change: Change, bytes: Uint8Array): readonly UpdateSource[] {
-    const sent = checkUpdate(bytes)
-    if ('rejection' in sent) throw documentInvalid(`not a Yjs update in format V1: ${sent.rejection}`)
-    const isOwner = (client: number): boolean => this.authors.ownerOf(client) === change.agent
-    // An editor that received overruled content resends it innocently, so that content is ignored rather than rejected.
-    const update = without(sent, (client) => (isOwner(client) ? none : this.authors.contested(client)))
+    const update = parseUpdate(bytes)
+    if (this.#feed.isIncomplete(update)) throw updateIncomplete()
     const structs = update.sections.flatMap((section) => section.structs)
     const grownBytes = structs.reduce((sum, struct) => sum + estimateMemory(struct), 0)
     change.mayHold(this.memoryBytes, grownBytes, bytes.length / growthDivisor)
-    const pieces = piecesOf(update)
-    if (this.#feed.isIncomplete(update)) {
-      if (pieces.every((piece) => this.#isWaiting(piece))) {
-        change.markPending()
-        return none
-      }
-      this.#admitIncomplete(change, update, pieces.length)
-    }
-
     this.begin(change, 0, 0)
-    const isOverruling = update.sections.some(
-      (section) => isOwner(section.client) && this.#isRelayed(section.client, update),
-    )
-    const sources = (isOverruling ? piecesOf(this.#unconfirmedPart(update, isOwner)) : pieces).map(toSource)
-    const emitted = this.#apply(change, sources, isOverruling)
+    const source = toSource(update)
+    const emitted = this.#apply(change, source)
     // Check the memory limit again, now that it is known how much of the update was new.
     change.mayHold(this.memoryBytes, 0, 0)
-    for (const { flaw } of sources) if (flaw !== undefined) throw documentInvalid(flawMessages[flaw])
+    if (source.flaw !== undefined) throw documentInvalid(flawMessages[source.flaw])
     this.#text = undefined
-    if (sources.some((source) => this.#feed.pending(source))) {
-      // An update whose structs depend on each other in a cycle passes for complete until it is applied.
-      this.#admitIncomplete(change, update, pieces.length)
-      change.markPending()
-      return sources
-    }
+    // An update whose structs depend on each other in a cycle passes for complete until it is applied.
+    if (this.#feed.pending(source)) throw updateIncomplete()
     // Choose what to store: the caller's update, or the updates that Yjs emitted, which hold only the new part. The
-    // emitted updates can be larger than the input, because they include any buffered updates that the input unblocked.
+    // emitted updates can be larger than the input, because they include any waiting cells that the input unblocked.
     // Store them only if they are smaller.
-    if (emitted === undefined || sources.some(({ cuts }) => cuts)) return sources
-    if (emitted.some(({ length }) => length >= update.bytes.length)) return sources
-    return emitted.flatMap((encoded) => piecesOf(parseTrustedUpdate(encoded))).map(toSource)
+    if (emitted === undefined || source.cuts || emitted.some(({ length }) => length >= bytes.length)) return [source]
+    return emitted.map(parseUpdate).map(toSource)
   }
 
-  /** Applies an editor's updates. Returns the updates that Yjs emitted, or undefined if `sources` should be stored. */
-  #apply(change: Change, sources: readonly UpdateSource[], isOverruling: boolean): readonly Uint8Array[] | undefined {
+  /** Applies an editor's update. Returns the updates that Yjs emitted, or undefined if `source` should be stored. */
+  #apply(change: Change, source: UpdateSource): readonly Uint8Array[] | undefined {
     try {
-      if (!isOverruling) {
-        this.#notePairs(sources)
-        const add = (): undefined => void this.#feed.add(sources)
-        // Most keystrokes are entirely new, and then Yjs need not encode them again.
-        const emitted = sources.every(({ update }) => this.#isAllNew(update)) ? add() : this.#captureUpdates(add)
-        if (!sources.some(({ flaw }) => flaw === 'costly')) return emitted
-      }
-      this.#addTogether(change, sources)
+      this.#notePairs([source])
+      const add = (): undefined => void this.#feed.add([source])
+      // Most keystrokes are entirely new, and then Yjs need not encode them again.
+      const emitted = this.#isAllNew(source.update) ? add() : this.#captureUpdates(add)
+      if (source.flaw !== 'costly') return emitted
+      this.#addTogether(change, source)
       return undefined
     } catch (cause) {
       throw isTooLarge(cause) ? cause : documentInvalid('Yjs cannot apply the update', cause)
@@ -389,57 +314,13 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     return deletions.length === 0 && sections.length > 0 && sections.every(isNew)
   }
 
-  /** Reports whether an update has content for clock values that so far only others than the owner have delivered. */
-  #isRelayed(client: number, update: Update): boolean {
-    const relayed = this.authors.relayed(client)
-    return relayed.length > 0 && intersect(contentRanges([update]).get(client) ?? none, relayed).length > 0
-  }
-
-  /** Returns the part of an update that is new, or that its sender owns and the document has only as relayed content. */
-  #unconfirmedPart(update: Update, isOwner: (client: number) => boolean): Update {
-    const content = mapRanges(contentRanges([update]), (ranges, client) => {
-      const known = [{ clock: 0, end: this.#feed.state(client) }]
-      return subtract(ranges, subtract(known, isOwner(client) ? this.authors.relayed(client) : none))
-    })
-    const { clients } = yjs().createDeleteSetFromStructStore(this.doc.store)
-    const deleted = mapRanges(deletedRanges([update]), (ranges, client) =>
-      subtract(
-        ranges,
-        (clients.get(client) ?? none).map(({ clock, len }) => ({ clock, end: clock + len })),
-      ),
-    )
-    return parseTrustedUpdate(encodePart(update, content, deleted))
-  }
-
-  /** Throws `update_incomplete` unless an update that lacks a predecessor may be stored to wait for it. */
-  #admitIncomplete({ agent }: Change, update: Update, cellCount: number): void {
-    for (const [client, ranges] of [...contentRanges([update]), ...deletedRanges([update])]) {
-      const owner = this.authors.ownerOf(client)
-      // Such an update could lie in wait, unseen by the owner, and erase or contest whatever the owner types next.
-      if (owner !== undefined && owner !== agent && (ranges.at(-1) as Range).end > this.#feed.state(client)) {
-        const problem = 'the update depends on edits that this node does not have'
-        throw new SkeinError('update_incomplete', `${problem}, and cannot wait under a client id of ${owner}`)
-      }
-    }
-    const waiting = [...this.all()].filter((cell) => this.unreadReason(cell) === 'pending')
-    const own = waiting.filter((cell) => cell.agent === agent)
-    const isAgentFull = own.length + cellCount > limits.agentPendingUpdates
-    if (!isAgentFull && waiting.length + cellCount <= limits.documentPendingUpdates) return
-    const subject = isAgentFull ? `${own.length} updates of ${agent}` : `${waiting.length} updates`
-    throw new SkeinError(
-      'update_incomplete',
-      `the update depends on edits that this node does not have, and ${subject} already wait in this document`,
-      { limit: isAgentFull ? limits.agentPendingUpdates : limits.documentPendingUpdates },
-    )
-  }
-
   /**
    * Rebuilds the document from all stored updates and `fresh` in one batch. An update that is too costly to apply on
    * its own may be cheap in a batch, because `Feed.add` can then choose the order.
    */
-  #addTogether(change: Change, fresh: readonly UpdateSource[]): void {
+  #addTogether(change: Change, fresh: UpdateSource): void {
     const { agent, time } = change
-    const added = fresh.flatMap(updateCells).map((source) => ({ path: '', dot: change, time, agent, source }))
+    const added = updateCells(fresh).map((source) => ({ path: '', dot: change, time, agent, source }))
     const all = [...this.all(), ...added]
     const reparse = (source: UpdateSource): void => void (source.update = parseTrustedUpdate(source.bytes))
     for (const source of sourcesOf(contentsOf(all))) {
@@ -447,15 +328,9 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
       source.restart(false)
     }
     this.#load(all)
-    fresh.forEach(reparse)
+    reparse(fresh)
     // The order differed from that of the paths, which matters if any cell has a flaw.
     if (all.some(({ source }) => source?.flaw !== undefined)) this.distrust()
-  }
-
-  /** Reports whether exactly this update is already stored and waiting for its dependencies. */
-  #isWaiting({ bytes }: Update): boolean {
-    const sources = sourcesOf(contentsOf([...this.all()]))
-    return sources.some((source) => this.#feed.pending(source) && equalBytes(source.bytes, bytes))
   }
 
   /** Applies a local edit under the client id of the writing agent, and returns the updates to store. */
@@ -465,7 +340,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const updates = this.#captureUpdates(() => make(this.root)).map(parseTrustedUpdate)
     this.#text = undefined
     this.#feed.countLocal(updates)
-    const sources = updates.flatMap(piecesOf).map(toSource)
+    const sources = updates.map(toSource)
     this.#notePairs(sources)
     return sources
   }
@@ -507,11 +382,26 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     // Record the claims before compacting, because a snapshot contains these updates.
     const claims = claimsOf(contentRanges(sources.map(({ update }) => update)), change)
     for (const claim of claims) if (this.authors.add(claim)) this.distrust()
-    const cells = sources.flatMap(updateCells)
+    const cells = sources.flatMap((source) => (isOwn ? updateCells(source) : this.#unwrittenCells(change, source)))
     const { compacted, isWhole } = this.compact(change, cells)
     for (const cell of compacted) this.#writeAndSettle(change, [this.nextPath(change, isWhole)], cell)
     // Each edit also gets a cell of its own, even if a snapshot in the same delta contains it, so that the history can show it.
     for (const cell of cells) this.#writeAndSettle(change, this.nextPath(change, isOwn), cell)
+  }
+
+  /**
+   * Returns the cells of an update that this delta must write. Of an update that exceeds a delta, that is only the last
+   * fragment. Throws `ExceedsDelta` unless this node has written the others ahead.
+   */
+  #unwrittenCells({ origin }: Change, source: UpdateSource): readonly TextCell[] {
+    const cells = updateCells(source)
+    if (cells.length <= maxFragmentsPerDelta) return cells
+    const loose = contentsOf([...this.all()].filter(({ dot }) => dot.origin === origin)).filter(isLoose)
+    const missing = cells.slice(0, -1).filter(({ bytes }) => !loose.some((cell) => equalBytes(cell.bytes, bytes)))
+    if (missing.length > 0) throw new ExceedsDelta(missing.map(writeAhead))
+    // The rebuild joins the fragments, as it does on every other node.
+    this.distrust()
+    return cells.slice(-1)
   }
 
   #writeAndSettle(change: Change, address: readonly unknown[], cell: TextCell): void {
@@ -539,7 +429,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const tables = tableCells(this.authors.claims(contentRanges([update])))
     if (tables.reduce((sum, table) => sum + table.bytes.length, bytes.length) > maxDocumentSnapshotBytes)
       return undefined
-    return { update, cells: [...piecesOf(update).map(toSource).flatMap(updateCells), ...tables] }
+    return { update, cells: [...updateCells(toSource(update)), ...tables] }
   }
 
   /** Reports whether loading this snapshot yields the same text. */
@@ -560,14 +450,17 @@ function contentsOf(cells: readonly Delivery[]): TextCell[] {
   return cells.flatMap(({ source }) => source ?? [])
 }
 
-/**
- * Joins the fragments of each delta separately. Two agents may deliver identical bytes, and each delivery needs an
- * `UpdateSource` of its own, because only the owner's counts. Returns false if some fragments are incomplete.
- */
-function joinByDelta(cells: readonly Delivery[]): boolean {
-  const fragments = cells.filter(({ source }) => source?.fragment !== undefined)
-  const deltas = Map.groupBy(fragments, ({ dot }) => `${dot.origin} ${dot.seq}`)
-  return Array.from(deltas.values(), (group) => joinFragments(contentsOf(group))).every(Boolean)
+/** Joins the fragments of each origin separately, because two nodes may store identical bytes. */
+function joinByOrigin(cells: readonly Delivery[]): void {
+  for (const group of Map.groupBy(cells, ({ dot }) => dot.origin).values()) joinFragments(contentsOf(group))
+}
+
+/** Returns the operation that stores one fragment ahead of the delta that completes its update. */
+function writeAhead({ bytes }: TextCell): TypeOperation {
+  return {
+    parameters: [],
+    run: (_, change) => change.put(pathOf([change.time, change.nextIndex()]), bytes, noSiblings),
+  }
 }
 
 /** Parses the updates of these cells again, because an `UpdateSource` drops its structs once they are in the document. */
@@ -579,13 +472,17 @@ function toSource(update: Update): UpdateSource {
   return new UpdateSource(update)
 }
 
-/** Returns an update without the content that `excluded` names for each client. All its deletions remain. */
-function without(update: Update, excluded: (client: number) => readonly Range[]): Update {
-  if (update.sections.every(({ client }) => excluded(client).length === 0)) return update
-  const content = contentRanges([update])
-  if (mapRanges(content, (ranges, client) => intersect(ranges, excluded(client))).size === 0) return update
-  const remaining = mapRanges(content, (ranges, client) => subtract(ranges, excluded(client)))
-  return parseTrustedUpdate(encodePart(update, remaining, deletedRanges([update])))
+/** Parses untrusted bytes. Throws `invalid_argument` or `too_large`. */
+export function parseUpdate(bytes: Uint8Array): Update {
+  const update = checkUpdate(bytes)
+  if (!('rejection' in update)) return update
+  if (update.rejection === exceedsDocument)
+    throw new SkeinError('too_large', exceedsDocument, { limit: limits.documentBytes })
+  throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
+}
+
+function updateIncomplete(): SkeinError {
+  return new SkeinError('update_incomplete', 'the update depends on edits that this node does not have')
 }
 
 /** Parses trusted bytes, produced by Yjs or by this module. */
@@ -593,13 +490,6 @@ function parseTrustedUpdate(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
   assert(!('rejection' in update), 'updates that Yjs encodes pass the check')
   return update
-}
-
-/** Splits a large update between its structs, and within strings. `updateCells` fragments what is still too large. */
-function piecesOf(update: Update): readonly Update[] {
-  return update.bytes.length <= maxCompactedCellBytes
-    ? [update]
-    : splitUpdate(update, maxCompactedCellBytes).map(parseTrustedUpdate)
 }
 
 const flawMessages: Readonly<Record<Flaw, string>> = {
@@ -720,7 +610,10 @@ export const text: CrdtType<string> = {
     update: {
       parameters: ['update', 'stateVector'],
       run: (cells, change, args) =>
-        applyUpdate(cells, change, { bytes: bytesArgument(args, 'update'), stateVector: stateVectorArgument(args) }),
+        applyUpdate(cells, change, {
+          bytes: bytesArgument(args, 'update', limits.syncMessageBytes),
+          stateVector: stateVectorArgument(args),
+        }),
     },
     undo: {
       parameters: ['agent', 'since'],
