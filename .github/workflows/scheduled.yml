@@ -28,6 +28,7 @@ jobs:
           - test:suite -- fuzz --seconds 600
           - test:suite -- cluster --minutes 20
           - test:suite -- crash
+          - test:suite -- editors --seeds 50
           - test:suite -- abuse
           - test:suite -- abuse --steps
           - test:suite -- reconcilers

@@ -58,6 +58,12 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/fault/crash/run.ts',
     explore: (seed) => [`--points 20 --cuts 500 --flips 100 --full 0 --tasks 40 --refunds 0 --seed ${seed}`],
   },
+  editors: {
+    purpose: 'people and agents edit documents through partitions and kills: no saved insertion vanishes',
+    minutes: 4,
+    file: 'test/fault/editors/run.ts',
+    explore: (seed) => [`--seeds 1 --seed ${seed}`],
+  },
   abuse: {
     purpose: 'one token attacks a node while other agents use it',
     minutes: 3,
