@@ -287,8 +287,8 @@ describe('rules', () => {
     await expect(`${scenarios.map(play).join('\n\n')}\n`).toMatchFileSnapshot('conflicts.scenarios.txt')
   })
 
-  // Edits that arrive in a snapshot are not compared.
-  test.each(scenarios.filter(({ rule: { rule } }) => rule !== 'text' && rule !== 'document'))(
+  // The `document` rule does not compare edits that arrive in a snapshot.
+  test.each(scenarios.filter(({ rule: { rule } }) => rule !== 'document'))(
     '[M11] $title: the conflict is the same however the replicas meet',
     (scenario) => {
       const outcomes = syncMethods.map(([, synchronize]) => {

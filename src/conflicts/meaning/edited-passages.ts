@@ -219,9 +219,10 @@ export class EditedPassage<Edit extends TextEdit> {
       edit.writer !== writer && written.some((each) => this.#areApart(each, edit)) ? 'rejected' : 'kept',
     )
     const { restored, crossed } = this.#text.reverted
-    const [own, others] = [unionOf(kept), unionOf([...rejected, crossed])]
-    // A client may have resent what the writer inserted.
-    const unwanted = new UnitRanges(others.inserted.all().flatMap((range) => own.inserted.without(range)))
+    const others = unionOf([...rejected, crossed])
+    // Clients resend each other's edits, so the same ids may be among the kept and the rejected ones.
+    const own = unionOf([...written, withoutIds(unionOf(kept), unionOf(rejected))])
+    const unwanted = withoutIds(others, own).inserted
     const returning = new Set<Run>()
     for (const run of this.#runs) {
       const { range, isLive, parent } = run
@@ -288,6 +289,11 @@ export function unionOf(edits: readonly EditRanges[]): EditRanges {
     inserted: new UnitRanges(edits.flatMap(({ inserted }) => inserted.all())),
     deleted: new UnitRanges(edits.flatMap(({ deleted }) => deleted.all())),
   }
+}
+
+function withoutIds(these: EditRanges, those: EditRanges): EditRanges {
+  const rest = (ids: keyof EditRanges): UnitRanges => new UnitRanges(these[ids].all().flatMap((range) => those[ids].without(range)))
+  return { inserted: rest('inserted'), deleted: rest('deleted') }
 }
 
 /** Joins the characters of runs. Nested types begin a new line. */

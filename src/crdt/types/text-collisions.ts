@@ -139,7 +139,10 @@ export class TextCollisions {
   #hadReceived(writer: EditRecord, edit: EditRecord): boolean {
     const field = edit.inserted.length > 0 ? 'inserted' : 'deleted'
     if (String(writer.inserted) === String(edit.inserted) && String(writer[field]) === String(edit[field])) return true
-    const received = this.#deliveries(writer, edit).flatMap((record) => record[field])
+    // Removing a block deletes all its text, but a join brings that text back as a copy.
+    const repeats = ({ agent, removed }: EditRecord): boolean =>
+      field === 'inserted' || agent === edit.agent || edit.removed.length > 0 || !intersects(removed, edit.changed)
+    const received = this.#deliveries(writer, edit).filter(repeats).flatMap((record) => record[field])
     return subtractRanges(edit[field], received).length === 0
   }
 

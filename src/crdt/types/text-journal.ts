@@ -247,7 +247,7 @@ function prune({ cells, change }: OpenSidecar): void {
   const newestByAgent = new Map<string, number>()
   for (const record of expired.slice(0, maxStagedCells / 2)) {
     for (const [path, sibling] of cellsOfRecord(cells, record)) change.remove(path, [sibling])
-    if (!record.isEditor)
+    
       newestByAgent.set(record.agent, Math.max(newestByAgent.get(record.agent) ?? 0, timeToMs(record.time)))
   }
   for (const [agent, atMs] of newestByAgent) noteUnrecorded({ cells, change }, agent, atMs)

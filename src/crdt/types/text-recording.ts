@@ -39,7 +39,7 @@ import {
 } from './yjs-deleted-content.ts'
 import { countUnits, editedRanges, subtractRanges, UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
 
-/** A person's typing is noted as not undoable at most this often. */
+/** A person's edits that need no record are noted at most this often. */
 const typingNoteMs = 60_000
 /** An update without a state vector may have missed this many of the newest records of each origin. Untuned. */
 const recentRecords = 64
@@ -315,14 +315,10 @@ function record(
   const { changed, removed, enclosing } = effect.blocks
   const revert = incoming?.revert
   const isEditor = change.reason === editorReason && revert === undefined
-  if (isEditor) noteUnrecorded(sidecar, change.agent, timeToMs(change.time), typingNoteMs)
-  // Such an edit, as of a person who drags a shape, can collide with no other.
-  if (
-    isEditor &&
-    changed.length + removed.length + enclosing.length + lost.length === 0 &&
-    !itemsIn(doc, inserted).some(isListItem)
-  )
-    return
+  const isInBlock = changed.length + removed.length + enclosing.length + lost.length > 0
+  // A person who only sets the keys of maps, as by dragging a shape, can collide with no edit of a text.
+  if (isEditor && !isInBlock && !itemsIn(doc, inserted).some(isListItem))
+    return noteUnrecorded(sidecar, change.agent, timeToMs(change.time), typingNoteMs)
   const journal = Journal.of(cells)
   const own: RecordFields = {
     isEditor,
@@ -341,6 +337,9 @@ function record(
   const last = journal.lastOf(change)
   const continued = last !== undefined && continues(journal, last, own) ? last : undefined
   const fields = continued === undefined ? own : extend(continued, own, change)
+  // Ordinary typing is saved as it came, which spares encoding it again.
+  const isTyped = isEditor && erased.length === 0 && incoming !== undefined && incoming.bytes.length <= smallUnits
+  if (isTyped && writeRecord(sidecar, fields, incoming.bytes)) return
   // An insertion is saved because another node may be deleting its block.
   const savesInsertion = enclosing.length > 0 || countUnits(fields.inserted) <= smallUnits
   const added = savesInsertion ? fields.inserted.flatMap((range) => copyStructs(doc, range)) : none

@@ -95,7 +95,8 @@ function checkRecorded(
     isCompacted ? 'compactions' : 'edits',
   )
   const unrecorded = edits.filter((edit) => edit.agent === agent && !recorded.has(`${edit.origin} ${edit.seq}`))
-  let untilMs = Math.max(notedMs, newestMs(unrecorded))
+  const typed = records.filter((record) => record.isEditor && record.agent === agent)
+  let untilMs = Math.max(notedMs, newestMs(unrecorded), newestMs(typed))
   if (notedMs === 0 && hasUnrecordedContent(source, records, gone, agent)) {
     // Compaction drops the times of edits. Assume that they precede the agent's first record.
     const first = records.find((record) => record.agent === agent)
