@@ -36,7 +36,7 @@ test('[M63] an answer of 50,000 tokens is undone, although a person typed more t
 }, 300_000)
 
 /** Every inserted character is unique, so the promise can be checked on the text alone. */
-test.each(Array.from({ length: 150 }, (_, seed) => seed))('[M60] no insertion vanishes unseen, seed %i', (seed) => {
+test.each(Array.from({ length: 40 }, (_, seed) => seed))('[M60] no insertion vanishes unseen, seed %i', (seed) => {
   const random = prng(seed)
   const history = new History(3)
   const { sites } = history

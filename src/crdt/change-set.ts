@@ -394,7 +394,7 @@ export class ChangeSet {
     if (sidecar === undefined || entry === undefined) return undefined
     const staged = this.#stage(entry)
     const change = new EntryChange(this, this.#stamp, staged, sidecar.type, 0)
-    return { cells: this.#cells(staged, sidecar.type.id), change }
+    return { ownerKey: key, cells: this.#cells(staged, sidecar.type.id), change }
   }
 
   /**

@@ -132,6 +132,8 @@ export interface Change {
 }
 
 export interface OpenSidecar {
+  /** The key of the entry to which the sidecar belongs. */
+  readonly ownerKey: string
   /** The cells of the sidecar, without the writes of the current operation. */
   readonly cells: Cells
   readonly change: Change

@@ -6,18 +6,18 @@ import { none } from '../../base/collections/short-lists.ts'
 import { isReservedKey, isSystemKey, taskPrefix } from '../../base/reserved-keys.ts'
 import { hasPremises } from '../../crdt/based-on.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
-import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite, Delta } from '../../crdt/delta.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
-import { text } from '../../crdt/types/text.ts'
-import { journalType } from '../../crdt/types/text-journal.ts'
+import { journalType, textKeyOf } from '../../crdt/types/text-journal.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId } from '../record/subject.ts'
 import type { ConflictRecord } from '../record/conflict-record.ts'
 import { ifDisputed, mayBeContested } from '../rules/entry-state.ts'
+import { isUserKey } from '../rules/finding.ts'
 import { mayEscalate } from '../rules/task-escalation.ts'
 import type { ConflictRows } from './conflict-rows.ts'
 
@@ -25,16 +25,22 @@ import type { ConflictRows } from './conflict-rows.ts'
 export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: Delta): void {
   for (const { key } of clears) markCell(rows, space.entry(key), undefined)
   for (const write of writes) markCell(rows, space.entry(write.key), write)
-  if (writes.some(({ key, type }) => type === journalType.id && ifDisputed(space.entry(key)) !== undefined))
-    for (const { key, type } of writes) if (type === text.id && !isReservedKey(key)) rows.mark(['entry', key])
+  for (const { key, type, value } of writes) {
+    const journal = type === journalType.id && value !== undefined ? ifDisputed(space.entry(key)) : undefined
+    if (journal !== undefined) markText(rows, journal)
+  }
+}
+
+function markText(rows: ConflictRows, journal: Cells): void {
+  const key = textKeyOf(journal)
+  if (isUserKey(key)) rows.mark(['entry', key])
 }
 
 /** Call this after a snapshot has changed an entry. It reads no other entry. */
 export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   const { key } = entry
   markCell(rows, entry, undefined)
-  if (isSystemKey(key)) return
-  if (!isReservedKey(key) && entry.types().includes(text.id)) rows.mark(['entry', key])
+  if (isSystemKey(key)) return markText(rows, entry.cells(journalType.id))
   for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
     const cells = entry.cells(type)
     for (const [path, siblings] of cells.empty ? none : cells.all())

@@ -1,5 +1,6 @@
 /** Shows the versions of the passages in a conflict about a text, and keeps one of them. */
 import { none } from '../../base/collections/short-lists.ts'
+import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
@@ -163,7 +164,8 @@ class TextDispute {
       const all = [...new Set(blocks.flatMap(({ edits }) => edits))].sort(byTime)
       const candidates = all.filter((edit) => this.#colliding.has(edit))
       const colliding = candidates.filter((edit) => candidates.some((other) => collide(edit, other)))
-      const edits = all.filter((edit) => colliding.some((other) => areApart(edit, other)))
+      // What a client sent on connecting, and that collides with nothing, may only repeat the other side's edits.
+      const edits = all.filter((edit) => edit.record.isSync ? colliding.includes(edit) : colliding.some((other) => areApart(edit, other)))
       return edits.length === 0 ? none : [new EditedPassage(this.text, blocks, edits, areApart)]
     })
   }
@@ -213,7 +215,7 @@ class TextDispute {
         const characters = charactersIn(structsWithin(structs, new UnitRanges(ranges)))
         return { agent, characters: characters.slice(0, maxPassageLength).toWellFormed() }
       },
-    ).filter(({ characters }) => characters !== '')
+    ).filter(({ characters }) => characters !== '').sort((a, b) => compareUtf8(a.agent, b.agent))
   }
 }
 

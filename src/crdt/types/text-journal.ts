@@ -8,6 +8,7 @@
  * - `[time, index]`: a record (text-records.ts).
  * - `[time, index, n]`: part n of the content that the record saved, if that is large.
  * - `'unrecorded AGENT'`: a wall-clock time up to which the agent has made edits that cannot be undone.
+ * - `'key'`: the key of the text.
  * - `'settled'`: the last decision on a conflict, with the records that it covered, and those settled before it.
  */
 import { none } from '../../base/collections/short-lists.ts'
@@ -15,7 +16,7 @@ import { concatBytes } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { asList } from '../../base/encoding/value.ts'
+import { asList, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { systemPrefix } from '../../base/reserved-keys.ts'
 import { noSiblings, pathOf, sameDot, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
@@ -48,6 +49,7 @@ export function journalKey(key: string): string {
   return journalPrefix + digestOf(key)
 }
 
+const keyPath = pathOf('key')
 const settledPath = pathOf('settled')
 /** The first byte of a record's path. */
 const arrayOfTwo = '\x92'
@@ -58,6 +60,7 @@ const rangeWeight = 80
 /** The parsed records of a journal. They are cached with the entry, and follow its changes cell by cell. */
 export class Journal implements MemoValue {
   readonly collisions: TextCollisions
+  readonly hasKey: boolean
   weight = 0
   sizeBytes = 0
   /** The value of `sizeBytes` when the journal was last checked against its limits. */
@@ -67,6 +70,7 @@ export class Journal implements MemoValue {
   #version: number | undefined
 
   private constructor(cells: Cells) {
+    this.hasKey = cells.get(keyPath).length > 0
     this.collisions = new TextCollisions(settledVectors(cells))
     this.#add(Array.from(cells.all()).flatMap(([path, siblings]) => recordsIn(path, siblings)))
   }
@@ -93,7 +97,7 @@ export class Journal implements MemoValue {
     if (this.#version === undefined) return false
     if (this.#version === cells.version) return true
     const paths = cells.changedSince?.(this.#version)
-    if (paths === undefined || paths.includes(settledPath)) return false
+    if (paths === undefined || paths.includes(settledPath) || paths.includes(keyPath)) return false
     const added: EditRecord[] = []
     // If reading a cell throws, the records are incomplete.
     this.#version = undefined
@@ -131,6 +135,12 @@ export class Journal implements MemoValue {
 
 function recordsIn(path: Path, siblings: Siblings): readonly EditRecord[] {
   return path.startsWith(arrayOfTwo) ? siblings.map((sibling) => parseRecord(path, sibling)) : none
+}
+
+/** Returns the key of the text to which a journal belongs. */
+export function textKeyOf(journal: Cells): Value | undefined {
+  const [sibling] = journal.get(keyPath)
+  return sibling && tryDecodeValue(sibling.value)
 }
 
 /** Concurrent decisions that differ settle nothing. */
@@ -205,18 +215,21 @@ const maxInlineBytes = 16 * 1024
  * nothing, if the delta has no room.
  */
 export function writeRecord(
-  { cells, change }: OpenSidecar,
+  sidecar: OpenSidecar,
   fields: RecordFields,
   saved: Uint8Array,
   replaced?: EditRecord,
 ): boolean {
+  const { cells, change } = sidecar
   const partBytes = saved.length > maxInlineBytes ? saved.length : 0
   const head = encodeValue(recordValue(fields, partBytes > 0 ? partBytes : saved))
   const hasRoom =
     change.stagedBytes + head.length + partBytes + (saved.length > 0 ? reservedBytes : reservedBytes / 4) <=
     limits.deltaBytes
   if (!hasRoom || head.length > limits.valueBytes || change.stagedCells > maxStagedCells) return false
-  if (replaced === undefined) prune({ cells, change })
+  const journal = Journal.of(cells)
+  if (!journal.hasKey) change.put(keyPath, sidecar.ownerKey)
+  if (replaced === undefined) prune(sidecar, journal)
   const path = replaced?.path ?? pathOf([change.time, change.nextIndex()])
   change.putBytes(path, head, replaced ? cells.get(path).filter((each) => sameDot(each, replaced)) : noSiblings)
   for (let part = 0; part * maxCompactedCellBytes < partBytes; part++) {
@@ -230,8 +243,8 @@ export function writeRecord(
  * Removes the oldest records that exceed the limits, and notes whose edits they described. The limits apply separately
  * to agents' edits, to people's typing and to the edits in an open conflict, so that none displaces another.
  */
-function prune({ cells, change }: OpenSidecar): void {
-  const journal = Journal.of(cells)
+function prune(sidecar: OpenSidecar, journal: Journal): void {
+  const { cells, change } = sidecar
   journal.checkedBytes = Math.min(journal.checkedBytes, journal.sizeBytes)
   if (journal.sizeBytes < journal.checkedBytes + pruneIntervalBytes) return
   journal.checkedBytes = journal.sizeBytes
@@ -250,5 +263,5 @@ function prune({ cells, change }: OpenSidecar): void {
     
       newestByAgent.set(record.agent, Math.max(newestByAgent.get(record.agent) ?? 0, timeToMs(record.time)))
   }
-  for (const [agent, atMs] of newestByAgent) noteUnrecorded({ cells, change }, agent, atMs)
+  for (const [agent, atMs] of newestByAgent) noteUnrecorded(sidecar, agent, atMs)
 }
