@@ -59,7 +59,8 @@ test('an editor opens a document that is larger than the buffer of its socket', 
 test('a large update honours basedOn, and one that is rejected leaves nothing', async () => {
   await using node = await openNode({ memory: true })
   const docs = node.space('docs')
-  const stale = docs.text('notes').insert(0, 'a').version
+  docs.text('notes').insert(0, 'a')
+  const stale = docs.text('notes').get().version
   docs.text('notes').insert(0, 'b')
   const { version } = docs.text('notes').get()
   const update = imageUpdate('logo', 2_000_000)
