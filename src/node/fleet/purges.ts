@@ -64,6 +64,8 @@ export class Purges implements NodeHooks {
   /** Continues purges that an earlier run did not finish. */
   async start(): Promise<void> {
     for (const space of this.#node.replica.spaces) {
+      // A scan would wait for the merge, which continues only after the start. `merged` follows it.
+      if (space.snapshotMerge !== undefined) continue
       await this.#scanRecords(space).catch((error: unknown) => {
         // The node may already be linked to a peer, and learn from it that the space was deleted.
         if (!space.deleted) throw error
