@@ -71,6 +71,8 @@ async function typeRound({ pids }: Deployment, pairs: readonly Pair[], { keys, p
       }
     }),
   )
+  // Count the work of storing the last keys too.
+  await until(() => pairs.every(({ typist }) => !typist.hasUnsyncedChanges))
   const processorMs = (1000 * (usageOf(pids).cpuSeconds - before)) / latencies.length
   return { medianMs: percentile(latencies, 0.5), p99Ms: percentile(latencies, 0.99), processorMs }
 }
@@ -93,7 +95,7 @@ async function compare(deployments: readonly Deployment[], load: Load, { quick, 
     for (const { deployment, pairs, rounds } of sides) rounds.push(await typeRound(deployment, pairs, load))
   }
   const [ours = [], theirs = []] = sides.map(({ rounds }) => rounds)
-  const figuresOf = (label: string, field: keyof Round, hasGoal: boolean): Figure[] => [
+  const figuresOf = (label: string, field: keyof Round, atMost?: number): Figure[] => [
     ...sides.map(({ deployment, rounds }): Figure => {
       const value = spread(rounds.map((round) => round[field]))
       return { name: `${load.name}: ${label}, ${deployment.name}`, unit: 'ms', value }
@@ -102,13 +104,13 @@ async function compare(deployments: readonly Deployment[], load: Load, { quick, 
       name: `${load.name}: ${label}, Skein / Hocuspocus`,
       unit: 'x',
       value: spread(ours.map((round, at) => round[field] / (theirs[at]?.[field] ?? NaN))),
-      ...(hasGoal && { goal: { atMost: 1 } }),
+      ...(atMost !== undefined && { goal: { atMost } }),
     },
   ]
   return [
-    ...figuresOf('median latency', 'medianMs', true),
-    ...figuresOf('p99 latency', 'p99Ms', false),
-    ...figuresOf('processor time per key', 'processorMs', true),
+    ...figuresOf('median latency', 'medianMs', 0.7),
+    ...figuresOf('p99 latency', 'p99Ms'),
+    ...figuresOf('processor time per key', 'processorMs', 1),
   ]
 }
 
@@ -160,7 +162,7 @@ export const keyScenarios: readonly Scenario[] = [
         },
         [
           'Each typist has a document of its own. Processor time covers all server processes, and needs Linux.',
-          'Skein syncs every key to disk before it acknowledges it. Hocuspocus saves 2 to 10 s later, without a sync.',
+          'Skein syncs a burst to disk before it acknowledges its keys. Hocuspocus saves 2 to 10 s later, without a sync.',
         ],
       ),
   },

@@ -5,6 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import * as Y from 'yjs'
 import { assert } from '../../src/base/assert.ts'
+import { limits } from '../../src/base/limits.ts'
+import { parseUpdate } from '../../src/crdt/types/text.ts'
+import { Burst } from '../../src/documents/burst.ts'
 import { openNode, SkeinError, type SkeinNode, type TextHandle } from '../../src/index.ts'
 import { directoryBytes } from '../../src/node/storage/data-dir-files.ts'
 import { parseSession, type Edit } from '../convergence/edits.ts'
@@ -65,19 +68,18 @@ async function replayTrace({ quick }: Plan): Promise<Outcome> {
   if (bytes === undefined) return { figures: [], notes: [`Not measured: download ${trace.url} to ${trace.path}.`] }
   const edits = parseSession(bytes).edits.slice(0, quick ? 50_000 : undefined)
   const figures: Figure[] = []
-  for (const keysPerUpdate of [1, 10]) figures.push(...(await inFolder((dir) => replay(edits, keysPerUpdate, dir))))
+  for (const keysPerSecond of [10, 5]) figures.push(...(await inFolder((dir) => replay(edits, keysPerSecond, dir))))
   const notes = [
-    `${edits.length} keys, with ${keysPerCommit} in a commit. Each update is a delta, and the disk holds the history of all.`,
+    `${edits.length} keys, with ${keysPerCommit} in a commit. They are merged as a room would at that typing rate. Each burst is a delta, and the disk holds the history of all.`,
     'The aim is 100 ms for 1,000 keys. It is not checked, because it depends on the machine.',
   ]
   return { figures, notes }
 }
 
-async function replay(edits: readonly Edit[], keysPerUpdate: number, dir: string): Promise<Figure[]> {
+async function replay(edits: readonly Edit[], keysPerSecond: number, dir: string): Promise<Figure[]> {
   const editor = new Y.Doc()
-  const updates = Array.from({ length: Math.ceil(edits.length / keysPerUpdate) }, (_, at) =>
-    type(editor, ...edits.slice(at * keysPerUpdate, (at + 1) * keysPerUpdate)),
-  )
+  const updates = edits.map((edit) => type(editor, edit))
+  const keysPerBurst = Math.ceil((keysPerSecond * limits.burstMs) / 1000)
   const plainMs = await processorMsOf(() => {
     const plain = new Y.Doc()
     for (const update of updates) Y.applyUpdate(plain, update)
@@ -87,9 +89,11 @@ async function replay(edits: readonly Edit[], keysPerUpdate: number, dir: string
   const skeinMs = await processorMsOf(async () => {
     const text = editorText(writer, 'paper')
     text.pin()
-    for (const [at, update] of updates.entries()) {
-      const receipt = text.update(update)
-      if ((at * keysPerUpdate) % keysPerCommit === 0) await receipt.durable
+    for (let at = 0; at < updates.length; at += keysPerBurst) {
+      const burst = new Burst()
+      for (const update of updates.slice(at, at + keysPerBurst)) burst.add(parseUpdate(update))
+      const receipt = text.update(burst.merge())
+      if (at % keysPerCommit < keysPerBurst) await receipt.durable
     }
     await writer.close()
   })
@@ -106,7 +110,7 @@ async function replay(edits: readonly Edit[], keysPerUpdate: number, dir: string
     { name: 'processor time to load', unit: 'ms', value: exactly(loadMs) },
     { name: 'disk after a restart', unit: 'MB', value: exactly(diskBytes / 1e6), goal: { atMost: 10 } },
   ]
-  return figures.map((figure) => ({ ...figure, name: `${keysPerUpdate} per update: ${figure.name}` }))
+  return figures.map((figure) => ({ ...figure, name: `${keysPerSecond} keys a second: ${figure.name}` }))
 }
 
 async function typeIntoOpenDocuments({ quick }: Plan): Promise<Outcome> {
@@ -167,7 +171,8 @@ async function moveOneShape({ quick, progress }: Plan): Promise<Outcome> {
 export const storageScenarios: readonly Scenario[] = [
   {
     name: 'trace',
-    measures: 'a recorded session of 259,778 keys, written to one node key by key, and ten keys at a time',
+    measures:
+      'a recorded session of 259,778 keys, written to one node in the bursts of a fast and of an ordinary typist',
     run: replayTrace,
   },
   { name: 'open documents', measures: 'rebuilds while editors type into 1,000 documents', run: typeIntoOpenDocuments },
