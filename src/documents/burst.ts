@@ -1,16 +1,22 @@
 /** A burst: consecutive keys of one editor, which are stored as one update. A *key* is any small Yjs update. */
 import type * as Y from 'yjs'
 import { yjs } from '../crdt/types/document-libraries.ts'
-import type { Update } from '../crdt/types/yjs-check.ts'
+import { estimateMemory } from '../crdt/types/yjs-apply-updates.ts'
+import type { UnitId, Update } from '../crdt/types/yjs-check.ts'
 import { contentRanges, deletedRanges, encodeStructs } from '../crdt/types/yjs-encode.ts'
 
-/** The bounds of one burst. Untuned: far more than a person types, and far less than a delta holds. */
+/** The bounds of one burst. Untuned: far more than a person types, and far less than one write may add to a document. */
 const maxKeys = 256
-const maxBytes = 65_536
+const maxWeight = 262_144
+
+/** The bytes of a key, and of the memory that it adds to a document. */
+function weightOf({ bytes, sections }: Update): number {
+  return sections.flatMap(({ structs }) => structs).reduce((sum, struct) => sum + estimateMemory(struct), bytes.length)
+}
 
 export class Burst {
   #keys: Update[] = []
-  #sizeBytes = 0
+  #weight = 0
   /** For each Yjs client, the clock after its last content in this burst. */
   readonly #clocks = new Map<number, number>()
 
@@ -18,29 +24,32 @@ export class Burst {
     return this.#keys[0]
   }
 
-  get isFull(): boolean {
-    return this.#keys.length >= maxKeys || this.#sizeBytes >= maxBytes
+  /** The Yjs client of the latest insertion, and its clock after it. The clock is 0 if there is no insertion. */
+  get lastInsertion(): UnitId {
+    const { client = 0 } = this.#keys.findLast(({ sections }) => sections.length > 0)?.sections[0] ?? {}
+    return { client, clock: this.clockOf(client) }
   }
 
   clockOf(client: number): number {
     return this.#clocks.get(client) ?? 0
   }
 
-  /** Reports whether a key repeats none of the content of this burst, as `add` requires. */
-  precedes({ sections }: Update): boolean {
-    return sections.every(({ client, clock }) => clock >= this.clockOf(client))
+  /** Reports whether a key may be added: there must be room for it, and it must repeat no content of this burst. */
+  accepts(key: Update): boolean {
+    const hasRoom = this.#keys.length < maxKeys && this.#weight + weightOf(key) <= maxWeight
+    return hasRoom && key.sections.every(({ client, clock }) => clock >= this.clockOf(client))
   }
 
   add(key: Update): void {
     this.#keys.push(key)
-    this.#sizeBytes += key.bytes.length
+    this.#weight += weightOf(key)
     for (const [client, ranges] of contentRanges([key])) this.#clocks.set(client, ranges.at(-1)?.end ?? 0)
   }
 
   remove(isRemoved: (key: Update) => boolean): void {
     const remaining = this.#keys.filter((key) => !isRemoved(key))
     this.#keys = []
-    this.#sizeBytes = 0
+    this.#weight = 0
     this.#clocks.clear()
     for (const key of remaining) this.add(key)
   }

@@ -110,6 +110,8 @@ export interface NodeHooks {
   defined?(space: Space, definition: object): void
   /** An operation on a record is about to be staged. The hook may throw to reject it. */
   checkRecordOperation?(space: Space, key: string, args: Arguments, entry: () => Entry): void
+  /** An operation on a text is about to run outside a transaction. The hook may write first. */
+  beforeTextOperation?(space: Space, key: string, operation: string): void
   /** A local write is about to be applied. The hook may amend it, or throw to reject it. */
   staged?(write: StagedWrite): void
   /** Reports whether `staged` could reject some write to this entry. */

@@ -338,6 +338,7 @@ function frames(): Frame[] {
       editor: 1,
       agent: 'ada',
       isPerson: true,
+      after: { client: 7, clock: 3 },
       update: Uint8Array.of(0, 0),
     }),
     {

@@ -295,13 +295,18 @@ export class TextSubscription implements Disposable {
   /** @internal Like `write`, through a function of the caller, which may write as any agent. */
   writeWith(update: Uint8Array, write: () => Receipt<unknown>): Receipt<unknown> {
     // A late write must not bring a deleted document back.
-    if (!this.#feed.has(this)) throw new SkeinError('aborted', 'the subscription has ended')
+    if (!this.isActive) throw new SkeinError('aborted', 'the subscription has ended')
     return this.#feed.write({ update, writer: this }, write)
   }
 
   /** @internal Delivers the edits that are in the document, and that the subscribers have not received yet. */
   flush(): void {
     this.#feed.flush()
+  }
+
+  /** @internal */
+  get isActive(): boolean {
+    return this.#feed.has(this)
   }
 
   /** @internal */

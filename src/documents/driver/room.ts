@@ -9,6 +9,7 @@
  * An update that the room cannot vouch for is not relayed, but written like any other, and forwarded if that succeeds.
  * See docs/internals/decisions/editors.md.
  */
+import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { yjs } from '../../crdt/types/document-libraries.ts'
 import { containsUpdate } from '../../crdt/types/text-sync.ts'
@@ -28,6 +29,8 @@ const adoptionMs = 3000
 const idleMs = 60_000
 /** In a document above this share of its size limit, a burst might no longer fit. */
 const maxFill = 0.9
+/** Copying a document blocks the node, so one with more structs gets no draft. A paper of 260,000 keys has 11,000. */
+const maxDraftStructs = 50_000
 
 export interface RoomMember extends Pick<TextListener, 'update'> {
   readonly typist: Typist
@@ -43,7 +46,7 @@ export interface RoomHost {
   /** Reports whether the node would now accept any valid update of the text. */
   acceptsWrites(): boolean
   write(typist: Typist, update: Uint8Array, clientVector: Uint8Array | undefined): Receipt<unknown>
-  sendToPeers(typist: Typist, update: Uint8Array): void
+  sendToPeers(typist: Typist, update: Uint8Array, after: UnitId): void
   closed(): void
 }
 
@@ -87,17 +90,23 @@ export class Room {
 
   /** Relays a member's key, and stores it within `burstMs`. Returns false if the update must go through `write` instead. */
   relay(member: RoomMember, key: Update): boolean {
+    const after = this.#unsaved.get(member)?.burst.lastInsertion ?? { client: 0, clock: 0 }
     const outcome = this.#accept(member, member.typist, key)
     if (outcome === 'new') {
-      this.#host.sendToPeers(member.typist, key.bytes)
+      this.#host.sendToPeers(member.typist, key.bytes, after)
       this.#forward(key.bytes, false, member)
     }
     return outcome !== 'rejected'
   }
 
   /** Handles a key from another node. It may be dropped, since its node stores it. */
-  receive(node: string, typist: Typist, key: Update): void {
-    if (this.#accept(`${node} ${typist.editor} ${typist.agent}`, typist, key) === 'new') this.#forward(key.bytes, false)
+  receive(node: string, typist: Typist, key: Update, after: UnitId): void {
+    const author = `${node} ${typist.editor} ${typist.agent}`
+    this.#orEnd(() => {
+      // A deletion does not depend on what its author typed before, but must not be stored without it.
+      if (this.#clockFor(author, after.client) < after.clock) return
+      if (this.#accept(author, typist, key) === 'new') this.#forward(key.bytes, false)
+    })
   }
 
   /** Writes a member's update now, and forwards it to the others. Throws if the node rejects it. */
@@ -130,18 +139,22 @@ export class Room {
   }
 
   #fitsBurst(author: Author, key: Update): boolean {
-    const burst = this.#unsaved.get(author)?.burst
-    if (burst === undefined) return true
-    if (burst.isFull && typeof author === 'string') this.#forgetStored(burst)
-    return !burst.isFull && burst.precedes(key)
+    const burst = this.#unsaved.get(author)?.burst ?? new Burst()
+    if (burst.accepts(key)) return true
+    if (typeof author === 'string') this.#forgetStored(burst)
+    return burst.accepts(key)
+  }
+
+  /** Returns the clock that a Yjs client will have in the stored document once the author's burst is in it. */
+  #clockFor(author: Author, client: number): number {
+    const { store } = materializeText(this.#subscription.cells).doc
+    return Math.max(yjs().getState(store, client), this.#unsaved.get(author)?.burst.clockOf(client) ?? 0)
   }
 
   /** Stores the bursts of other authors on which a key depends. Returns false if it depends on unknown content. */
   #storeDependencies(author: Author, key: Update): boolean {
-    const own = this.#unsaved.get(author)?.burst
     for (;;) {
-      const { store } = materializeText(this.#subscription.cells).doc
-      const missing = findMissing(key, (client) => Math.max(yjs().getState(store, client), own?.clockOf(client) ?? 0))
+      const missing = findMissing(key, (client) => this.#clockFor(author, client))
       if (missing === undefined) return true
       const other = this.#authorOf(missing)
       if (other === undefined) return false
@@ -209,6 +222,8 @@ export class Room {
     if (memoryBytes > Math.min(maxBytes, this.#draftBytes + this.#host.budget.freeBytes)) return false
     this.#idleTimer.refresh()
     if (this.#draft !== undefined) return true
+    const { clients } = materializeText(cells).doc.store
+    if (clients.values().reduce((sum, { length }) => sum + length, 0) > maxDraftStructs) return false
     this.#draft = new Feed(new (yjs().Doc)(), cells.documentBytes)
     return this.#apply(stateAsUpdate(cells)) !== 'rejected'
   }
@@ -235,12 +250,26 @@ export class Room {
     this.#draftBytes = bytes
   }
 
-  /** Runs a step that may store keys. If it fails, the members have keys that the node lacks, and must sync again. */
+  /**
+   * Runs a step that may store keys. If it fails, the members have keys that the node lacks. They get a temporary error,
+   * so that they sync again, and each then learns whether its own state is accepted.
+   */
   #orEnd(step: () => void): void {
     try {
       if (!this.#isClosed) step()
-    } catch (error) {
-      this.#end(error)
+    } catch (cause) {
+      // The feed has ended, and is about to report why.
+      if (!this.#subscription.isActive) return
+      for (const author of this.#unsaved.keys()) this.#tryStore(author)
+      this.#end(new SkeinError('aborted', 'the node could not store some edits: sync again', {}, cause))
+    }
+  }
+
+  #tryStore(author: Author): void {
+    try {
+      this.#store(author)
+    } catch {
+      // The room is ending, and its members will resend these keys.
     }
   }
 

@@ -18,6 +18,9 @@ interface RoomsHost extends Pick<NodeCore, 'machine' | 'checkWritable'> {
   mayReject(space: Space, key: string): boolean
 }
 
+/** These operations name positions or ids in the text as their caller has read it, which must not change under them. */
+const positionalOperations: ReadonlySet<string> = new Set(['insert', 'delete', 'update'])
+
 export class Rooms implements NodeHooks {
   readonly #node: RoomsHost
   /** By space id and entry key. */
@@ -53,11 +56,16 @@ export class Rooms implements NodeHooks {
             .withOnly({ agent, ...(isPerson && { reason: editorReason }) })
             .text(entry)
             .update(update, clientVector),
-        sendToPeers: (typist, update) => this.#send({ space: space.id, entry, update, ...typist }),
+        sendToPeers: (typist, update, after) => this.#send({ space: space.id, entry, update, after, ...typist }),
         closed: () => this.#rooms.delete(name),
       })
     this.#rooms.set(name, room)
     return room
+  }
+
+  /** An operation such as `replace` or `undo` applies to the text that people see. */
+  beforeTextOperation(space: Space, key: string, operation: string): void {
+    if (!positionalOperations.has(operation)) this.#rooms.get(space.id + key)?.storeAll()
   }
 
   closing(): void {
@@ -80,11 +88,11 @@ export class Rooms implements NodeHooks {
     if (peers.length > 0) driver.feed({ kind: 'send-to-peers', peers, frame: encodeMessage(keyChannel, key) })
   }
 
-  #receive({ node }: Peer, { space, entry, update, editor, agent, isPerson }: RelayedKey): void {
+  #receive({ node }: Peer, { space, entry, update, after, ...typist }: RelayedKey): void {
     const room = this.#rooms.get(space + entry)
     if (room === undefined) return
     // Copy the bytes, because they are a view of the packet. The room may write, so it runs after the machine's step.
     const key = checkUpdate(new Uint8Array(update))
-    if (!('rejection' in key)) queueMicrotask(() => room.receive(node, { editor, agent, isPerson }, key))
+    if (!('rejection' in key)) queueMicrotask(() => room.receive(node, typist, key, after))
   }
 }

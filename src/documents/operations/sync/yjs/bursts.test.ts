@@ -7,6 +7,7 @@ import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
 import { maxTypeDepth } from '../../../../crdt/types/yjs-apply-updates.ts'
 import { defineSpace } from '../../../../index.ts'
+import { Room } from '../../../driver/room.ts'
 
 /** Ada edits at the first node and Bob at the second. A burst lasts until the test calls `endBursts`. */
 async function start() {
@@ -108,7 +109,7 @@ test('if a burst cannot be written, the editors that have seen it sync again, wh
     throw new SkeinError('busy', 'too many uncommitted writes')
   })
   it.ada.unplug()
-  await until(() => expect([cy.endings, it.texts[0].get().value]).toEqual([['1013 busy'], '>a']))
+  await until(() => expect([cy.endings, it.texts[0].get().value]).toEqual([['1013 aborted'], '>a']))
 })
 
 test('a small update that the node would reject reaches no other editor', async () => {
@@ -132,4 +133,35 @@ test('under a rule that can reject a write, each key is stored before others see
   await it.fleet.nodes[0].flush()
   it.ada.type('a')
   await until(() => expect(it.ada.isSaved).toBe(true))
+})
+
+test('keys that would exceed the limits of one write together are stored apart', async () => {
+  await using it = await start()
+  for (let key = 0; key < 5; key++) it.ada.doc.getArray('list').push([Array<unknown>(7000).fill(new Uint8Array(0))])
+  await until(() => expect(it.bob.doc.getArray('list').length).toBe(5))
+  it.endBursts()
+  await until(() => expect(it.ada.isSaved).toBe(true))
+  expect([it.ada.endings, it.bob.endings]).toEqual([[], []])
+})
+
+test('a node that has missed an insertion does not take the deletion that followed it', async () => {
+  await using it = await start()
+  const receive = vi.spyOn(Room.prototype, 'receive').mockReturnValueOnce()
+  it.ada.type('>')
+  it.ada.text.delete(0, 1)
+  await until(() => expect(receive).toHaveBeenCalledTimes(2))
+  receive.mockRestore()
+  it.fleet.nodes[1].rooms.closing()
+  expect(it.texts[1].get().value).toBe('>')
+})
+
+test("an agent's replace applies to the keys that people see", async () => {
+  await using it = await start()
+  const { version } = it.texts[1].get()
+  it.ada.type('7 days')
+  await until(() => expect(it.bob.text.toString()).toBe('>7 days'))
+  const stale = it.fleet.nodes[1].space('docs').as({ basedOn: version }).text('notes')
+  expect(() => stale.replace('>', '')).toThrow(SkeinError)
+  it.texts[0].replace('7', '30')
+  await until(() => expect(it.bob.text.toString()).toBe('>30 days'))
 })

@@ -121,7 +121,7 @@ export class Editor {
       typist: { editor: node.rooms.nextEditor(), agent, isPerson: settings.reason === editorReason },
       update: (update, mayEcho) => this.#forward(updateMessage(update), mayEcho),
       written: (receipt) => this.#written(receipt),
-      end: (error) => framing.end(redactError(caller, error)),
+      end: (error) => framing.end(error),
     }
     try {
       if (this.mayWrite) {

@@ -145,6 +145,8 @@ describe.each(protocols)('%s', (protocol) => {
     await until(() => expect(it.events).toContain('update_dropped'))
     ada.type('!')
     await until(() => expect(reader.text.toString()).toBe('ello!'))
+    // A reader could not resend a key that the node lost, so it gets only stored ones.
+    expect(it.node.space('docs').text('notes').get().value).toBe('hello!')
     expect(reader.isSaved).toBe(false)
     expect(it.node.space('docs').text('notes').get()).toMatchObject({ value: 'hello!', by: { agent: 'ada' } })
   })
