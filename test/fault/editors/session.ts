@@ -121,9 +121,10 @@ export class Session implements Stage {
   }
 
   #describeDifference(name: string, text: string, expected: string): string {
-    const [marker] = new Set(markersIn(text)).symmetricDifference(new Set(markersIn(expected)))
+    const [own, others] = [markersIn(text), markersIn(expected)]
+    const marker = [...own, ...others].find((each) => own.includes(each) !== others.includes(each))
     if (marker === undefined) return `${name} has ${JSON.stringify(text)}, but node 0 ${JSON.stringify(expected)}`
-    const verb = markersIn(text).includes(marker) ? 'has' : 'lacks'
+    const verb = own.includes(marker) ? 'has' : 'lacks'
     return [`${name} ${verb} ${marker}, unlike node 0`, ...explain(this.history, marker)].join('\n')
   }
 }
