@@ -9,6 +9,8 @@ export interface Edit {
 
 export interface Alteration {
   readonly description: string
+  /** The suite that must detect the bug, if that is not `cluster`. */
+  readonly suite?: 'editors'
   readonly edits: readonly Edit[]
 }
 
@@ -97,5 +99,21 @@ export const alterations: Readonly<Record<string, Alteration>> = {
         to: 'edit.account = { ...edit.account, spent:',
       },
     ],
+  },
+  'early-saved': {
+    description: 'tells an editor that a key is saved as soon as it is relayed',
+    suite: 'editors',
+    edits: [
+      {
+        file: 'src/documents/operations/sync/yjs/editor.ts',
+        from: "if (receipt === undefined) this.#host.count('update')",
+        to: 'if (receipt === undefined) this.#release(this.#updates)',
+      },
+    ],
+  },
+  'orphan-keys': {
+    description: 'never stores the keys that another node has relayed and then failed to store',
+    suite: 'editors',
+    edits: [{ file: 'src/documents/driver/room.ts', from: 'const adoptionMs = ', to: 'const adoptionMs = 1000 * ' }],
   },
 }

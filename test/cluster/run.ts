@@ -15,7 +15,9 @@ import type { TransportKind, NetworkKind } from './cluster.ts'
 import { namespacesUnavailableReason } from './namespaces.ts'
 import { runOperationsScenario } from './scenario.ts'
 
-const injectableBugs = Object.keys(alterations).filter((name) => name !== 'later-version')
+const injectableBugs = Object.keys(alterations).filter(
+  (name) => name !== 'later-version' && alterations[name]?.suite === undefined,
+)
 
 const help = `npm run test:suite -- cluster [options]
 

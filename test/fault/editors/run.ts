@@ -6,18 +6,21 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { SignJWT } from 'jose'
 import { prng } from '../../../src/base/prng.ts'
+import { alterations } from '../../cluster/alterations.ts'
 import { TestCluster } from '../../cluster/cluster.ts'
 import { describe, explain, judge, outcomes } from './checker.ts'
 import { retentionBytes, scenarios, type Scenario } from './scenarios.ts'
 import { nodes, Session } from './session.ts'
 import type { Role } from './writers.ts'
 
+const bugs = Object.keys(alterations).filter((name) => alterations[name]?.suite === 'editors')
+
 const help = `npm run test:suite -- editors [options]
 
   --seed S      the first seed (1). It fixes the choices, but not their timing
   --seeds N     the number of seeds, each of which plays every scenario (5)
   --only LIST   some of the scenarios, with commas between them
-  --inject BUG  a fault in every node, which must be detected: early-saved or orphan-keys
+  --inject BUG  a fault in every node, which must be detected: ${bugs.join(', ')}
   --help
 
 ${Object.entries(scenarios)
@@ -41,6 +44,7 @@ function parseSettings() {
     if (!/^\d+$/.test(seed) || !/^[1-9]\d*$/.test(seeds)) throw new Error('--seed and --seeds must be whole numbers')
     const names = only?.split(',') ?? Object.keys(scenarios)
     if (!names.every((name) => Object.hasOwn(scenarios, name))) throw new Error('--only must list scenarios')
+    if (inject !== undefined && !bugs.includes(inject)) throw new Error(`--inject must be one of ${bugs.join(', ')}`)
     return { firstSeed: Number(seed), seeds: Number(seeds), names, inject }
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n\n${help}`)

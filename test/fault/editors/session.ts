@@ -67,8 +67,9 @@ export class Session implements Stage {
     await fleet.heal()
     await fleet.delay(0)
     await Promise.all(nodes.filter((node) => !fleet.member(node).isRunning).map((node) => fleet.restart(node)))
-    // Connected clients stay connected, because a new sync would repair what the nodes must repair by themselves.
     for (const writer of this.writers) if (writer.node === undefined) await writer.connect(this.random.pick(nodes))
+    // Compare before new clients join, because their sync could repair what the nodes must repair by themselves.
+    await this.#untilEqual()
     for (const node of nodes) await this.#join({ name: `reader-${node}`, kind: 'person', client: 'hocuspocus' }, node)
     await this.#untilEqual()
     // y-websocket has no notion of saving, so its users take a synced document for a saved one.

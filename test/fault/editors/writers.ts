@@ -5,8 +5,8 @@ import * as Y from 'yjs'
 import type { Prng } from '../../../src/base/prng.ts'
 import type { TestCluster } from '../../cluster/cluster.ts'
 import { connectEditor, type Protocol } from '../../support/service/yjs-clients.test-kit.ts'
-import type { Event } from './checker.ts'
-import { bodyOf, editByQuote, editDoc, revisions, textsIn, type EditKind } from './edits.ts'
+import { markersIn, type Event } from './checker.ts'
+import { bodyOf, editByQuote, editDoc, plainText, revisions, textsIn, type EditKind } from './edits.ts'
 
 export const key = 'draft'
 
@@ -67,6 +67,9 @@ export class Writer {
   disconnect(): void {
     if (this.#connection === undefined) return
     if (this.isSaved) this.acknowledge()
+    // Yjs discards deleted content. The writer cannot resend it, so no later acknowledgement covers it.
+    const present = markersIn(plainText(bodyOf(this.doc)))
+    this.#unsaved = this.#unsaved.filter((marker) => present.includes(marker))
     this.#record({ action: 'disconnects' })
     this.#connection.drop()
     this.#connection = undefined
