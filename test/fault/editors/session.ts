@@ -67,8 +67,9 @@ export class Session implements Stage {
     await fleet.heal()
     await fleet.delay(0)
     await Promise.all(nodes.filter((node) => !fleet.member(node).isRunning).map((node) => fleet.restart(node)))
-    // Connected clients stay connected, because a new sync would repair what the nodes must repair by themselves.
     for (const writer of this.writers) if (writer.node === undefined) await writer.connect(this.random.pick(nodes))
+    // Compare before new clients join, because their sync could repair what the nodes must repair by themselves.
+    await this.#untilEqual()
     for (const node of nodes) await this.#join({ name: `reader-${node}`, kind: 'person', client: 'hocuspocus' }, node)
     await this.#untilEqual()
     // y-websocket has no notion of saving, so its users take a synced document for a saved one.
@@ -121,9 +122,10 @@ export class Session implements Stage {
   }
 
   #describeDifference(name: string, text: string, expected: string): string {
-    const [marker] = new Set(markersIn(text)).symmetricDifference(new Set(markersIn(expected)))
+    const [own, others] = [markersIn(text), markersIn(expected)]
+    const marker = [...own, ...others].find((each) => own.includes(each) !== others.includes(each))
     if (marker === undefined) return `${name} has ${JSON.stringify(text)}, but node 0 ${JSON.stringify(expected)}`
-    const verb = markersIn(text).includes(marker) ? 'has' : 'lacks'
+    const verb = own.includes(marker) ? 'has' : 'lacks'
     return [`${name} ${verb} ${marker}, unlike node 0`, ...explain(this.history, marker)].join('\n')
   }
 }
