@@ -292,7 +292,8 @@ export function unionOf(edits: readonly EditRanges[]): EditRanges {
 }
 
 function withoutIds(these: EditRanges, those: EditRanges): EditRanges {
-  const rest = (ids: keyof EditRanges): UnitRanges => new UnitRanges(these[ids].all().flatMap((range) => those[ids].without(range)))
+  const rest = (ids: keyof EditRanges): UnitRanges =>
+    new UnitRanges(these[ids].all().flatMap((range) => those[ids].without(range)))
   return { inserted: rest('inserted'), deleted: rest('deleted') }
 }
 

@@ -118,7 +118,9 @@ class TextDispute {
     const isApart = (record: EditRecord): boolean =>
       record.lost.length > 0 || disputed.some((other) => this.#areApart(record, other))
     this.edits = records
-      .filter((record) => agents.has(record.agent) && isApart(record))
+      .filter(
+        (record) => collisions.disputed.has(record) || (!record.isSync && agents.has(record.agent) && isApart(record)),
+      )
       .flatMap((record) => {
         const edits = writesOf(record)
           .filter(isApart)
@@ -165,7 +167,9 @@ class TextDispute {
       const candidates = all.filter((edit) => this.#colliding.has(edit))
       const colliding = candidates.filter((edit) => candidates.some((other) => collide(edit, other)))
       // What a client sent on connecting, and that collides with nothing, may only repeat the other side's edits.
-      const edits = all.filter((edit) => edit.record.isSync ? colliding.includes(edit) : colliding.some((other) => areApart(edit, other)))
+      const edits = all.filter((edit) =>
+        edit.record.isSync ? colliding.includes(edit) : colliding.some((other) => areApart(edit, other)),
+      )
       return edits.length === 0 ? none : [new EditedPassage(this.text, blocks, edits, areApart)]
     })
   }
@@ -215,7 +219,9 @@ class TextDispute {
         const characters = charactersIn(structsWithin(structs, new UnitRanges(ranges)))
         return { agent, characters: characters.slice(0, maxPassageLength).toWellFormed() }
       },
-    ).filter(({ characters }) => characters !== '').sort((a, b) => compareUtf8(a.agent, b.agent))
+    )
+      .filter(({ characters }) => characters !== '')
+      .sort((a, b) => compareUtf8(a.agent, b.agent))
   }
 }
 

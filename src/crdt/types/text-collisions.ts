@@ -6,13 +6,11 @@
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
+import type { Path } from '../cell-model-and-merge.ts'
 import { timeToMs } from '../hybrid-clock.ts'
 import { isInSpans, seqIn, type EditRecord, type ShortVector } from './text-records.ts'
 import { intersects, type EditedBlocks } from './yjs-blocks.ts'
-import { subtractRanges, type UnitRange } from './yjs-id-ranges.ts'
-
-/** Records of each origin that are searched for a second delivery of an edit. Untuned. */
-const maxSearchedDeliveries = 256
+import { subtractRanges, UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
 
 function hadSeen(writer: EditRecord, other: EditRecord): boolean {
   const seq = writer.source === other.source ? writer.seq : seqIn(writer.seen, other.source)
@@ -43,6 +41,40 @@ interface Slot {
   readonly writes: number
   readonly needs: number
   isDisputed: boolean
+  /** The ranges of the record, once they have been searched. */
+  inserted?: UnitRanges
+  deleted?: UnitRanges
+}
+
+/** The ids by which an edit is recognized in another record. */
+function identityOf({ inserted }: EditRecord): 'inserted' | 'deleted' {
+  return inserted.length > 0 ? 'inserted' : 'deleted'
+}
+
+/**
+ * Returns the ids of an edit that a concurrent record repeats. Two nodes may store one burst of typing, and a client
+ * that moves to another node resends whatever that node lacks.
+ */
+function repeatedIds({ record: edit }: Slot, other: Slot): readonly UnitRange[] {
+  const field = identityOf(edit)
+  const { record } = other
+  const ids = (other[field] ??= new UnitRanges(record[field]))
+  if (
+    !edit[field].some((range) => ids.overlaps(range)) ||
+    isInSpans(edit.missed, record) ||
+    !areConcurrent(edit, record)
+  )
+    return none
+  // Removing a block deletes all its text, but a join brings that text back as a copy.
+  const mayBeJoin = field === 'deleted' && edit.removed.length === 0 && intersects(record.removed, edit.changed)
+  return mayBeJoin && record.agent !== edit.agent ? none : edit[field].flatMap((range) => ids.within(range))
+}
+
+interface Repeat {
+  /** The origin of the edit that is repeated. */
+  readonly source: number
+  readonly by: EditRecord
+  readonly ids: readonly UnitRange[]
 }
 
 function filterOf(names: readonly number[]): number {
@@ -54,6 +86,8 @@ export class TextCollisions {
   readonly disputed: Set<EditRecord> = new Set()
   /** The records of each origin, in order. */
   readonly #bySource = new Map<number, Slot[]>()
+  /** By the path of the record that is repeated. */
+  readonly #repeats = new Map<Path, readonly Repeat[]>()
   readonly #settled: readonly ShortVector[]
 
   /** `settled` lists the records that each decision in force had before it. */
@@ -77,6 +111,7 @@ export class TextCollisions {
   add(record: EditRecord): void {
     const writes = filterOf(record.changed) | filterOf(record.removed)
     const own = { record, writes, needs: filterOf(record.enclosing), isDisputed: false }
+    this.#findRepeats(own)
     if (record.lost.length > 0 && !this.isSettled(record, record)) this.#dispute(own)
     for (const slots of this.#bySource.values()) {
       for (let at = firstUnseen(slots, record); at < slots.length; at++) {
@@ -92,6 +127,25 @@ export class TextCollisions {
     this.#bySource.set(record.source, slots)
   }
 
+  #findRepeats(own: Slot): void {
+    const { record } = own
+    const note = (edit: Slot, other: Slot): void => {
+      const ids = repeatedIds(edit, other)
+      const { path, source } = edit.record
+      if (ids.length > 0)
+        this.#repeats.set(path, [...(this.#repeats.get(path) ?? none), { source, by: other.record, ids }])
+    }
+    for (const [source, slots] of this.#bySource) {
+      if (source === record.source) continue
+      for (let at = firstUnseen(slots, record); at < slots.length; at++) {
+        const other = slots[at] as Slot
+        if (!record.isSync && !other.record.isSync && other.record.agent !== record.agent) continue
+        note(own, other)
+        note(other, own)
+      }
+    }
+  }
+
   /** Removes a record. Those with which it collided stay disputed. */
   remove(record: EditRecord): void {
     const slots = this.#bySource.get(record.source) as Slot[]
@@ -100,6 +154,9 @@ export class TextCollisions {
     slots.splice(at, 1)
     if (slots.length === 0) this.#bySource.delete(record.source)
     this.disputed.delete(record)
+    const others = this.#repeats.get(record.path)?.filter(({ source }) => source !== record.source) ?? none
+    if (others.length === 0) this.#repeats.delete(record.path)
+    else this.#repeats.set(record.path, others)
   }
 
   #dispute(slot: Slot): void {
@@ -111,12 +168,12 @@ export class TextCollisions {
     return this.#settled.some((vector) => a.seq <= seqIn(vector, a.source) && b.seq <= seqIn(vector, b.source))
   }
 
-  /** Returns the records that were added after this one, or that its writer had missed: up to `count` of each origin. */
-  unseenBy(record: EditRecord, count: number): EditRecord[] {
+  /** Returns the records that were added after this one, or that its writer had missed. */
+  unseenBy(record: EditRecord): EditRecord[] {
     const unseen: EditRecord[] = []
     for (const slots of this.#bySource.values()) {
       const first = firstUnseen(slots, record)
-      for (const slot of slots.slice(first, first + count)) if (slot.record !== record) unseen.push(slot.record)
+      for (const slot of slots.slice(first)) if (slot.record !== record) unseen.push(slot.record)
     }
     return unseen
   }
@@ -131,34 +188,33 @@ export class TextCollisions {
   /** Returns what `edit` inserted and the writer of `removal` had not seen, if the latter deleted a block around it. */
   vanished(edit: EditRecord, removal: EditRecord): readonly UnitRange[] {
     if (!intersects(edit.enclosing, removal.removed) || !areConcurrent(edit, removal)) return none
-    const received = this.#deliveries(removal, edit).flatMap(({ inserted }) => inserted)
+    const received = this.#received(removal, edit)
     return subtractRanges(edit.inserted, [...edit.deleted, ...removal.deleted, ...received])
   }
 
   /** Reports whether a writer had an edit from another record, or made the same edit. */
   #hadReceived(writer: EditRecord, edit: EditRecord): boolean {
-    const field = edit.inserted.length > 0 ? 'inserted' : 'deleted'
-    if (String(writer.inserted) === String(edit.inserted) && String(writer[field]) === String(edit[field])) return true
-    // Removing a block deletes all its text, but a join brings that text back as a copy.
-    const repeats = ({ agent, removed }: EditRecord): boolean =>
-      field === 'inserted' || agent === edit.agent || edit.removed.length > 0 || !intersects(removed, edit.changed)
-    const received = this.#deliveries(writer, edit).filter(repeats).flatMap((record) => record[field])
+    const field = identityOf(edit)
+    const received = this.#received(writer, edit)
+    if (areEqual(edit[field], received) || (identityOf(writer) === field && areEqual(edit[field], writer[field])))
+      return true
     return subtractRanges(edit[field], received).length === 0
   }
 
-  /**
-   * Returns the records known to a writer that may repeat an edit. Two nodes may store one burst of typing, and a client
-   * that moves to another node resends whatever that node lacks.
-   */
-  #deliveries(writer: EditRecord, edit: EditRecord): EditRecord[] {
-    return [writer, ...this.unseenBy(edit, maxSearchedDeliveries)].filter(
-      (other) =>
-        other.source !== edit.source &&
-        (other.isSync || edit.isSync || other.agent === edit.agent) &&
-        !isInSpans(edit.missed, other) &&
-        hadSeen(writer, other),
-    )
+  /** Returns the ids of an edit that a writer had from the records that repeat it. */
+  #received(writer: EditRecord, edit: EditRecord): readonly UnitRange[] {
+    let received: readonly UnitRange[] = none
+    for (const { source, by, ids } of this.#repeats.get(edit.path) ?? none)
+      if (source === edit.source && hadSeen(writer, by)) received = received.length === 0 ? ids : received.concat(ids)
+    return received
   }
+}
+
+function areEqual(these: readonly UnitRange[], those: readonly UnitRange[]): boolean {
+  return (
+    these.length === those.length &&
+    these.every((range, at) => range.every((part, index) => part === those[at]?.[index]))
+  )
 }
 
 function firstAfter(slots: readonly Slot[], seq: number): number {

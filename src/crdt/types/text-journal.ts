@@ -260,8 +260,8 @@ function prune(sidecar: OpenSidecar, journal: Journal): void {
   const newestByAgent = new Map<string, number>()
   for (const record of expired.slice(0, maxStagedCells / 2)) {
     for (const [path, sibling] of cellsOfRecord(cells, record)) change.remove(path, [sibling])
-    
-      newestByAgent.set(record.agent, Math.max(newestByAgent.get(record.agent) ?? 0, timeToMs(record.time)))
+
+    newestByAgent.set(record.agent, Math.max(newestByAgent.get(record.agent) ?? 0, timeToMs(record.time)))
   }
   for (const [agent, atMs] of newestByAgent) noteUnrecorded(sidecar, agent, atMs)
 }

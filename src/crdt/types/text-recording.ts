@@ -380,7 +380,7 @@ function continues({ collisions }: Journal, last: EditRecord, next: RecordFields
     last.sizeBytes <= 4 * smallUnits &&
     last.changed.every((name) => next.changed.includes(name)) &&
     last.enclosing.every((name) => next.enclosing.includes(name)) &&
-    !collisions.unseenBy(last, Infinity).some((other) => shareBlock(other, next))
+    !collisions.unseenBy(last).some((other) => shareBlock(other, next))
   )
 }
 

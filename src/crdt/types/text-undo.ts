@@ -68,7 +68,7 @@ export function planUndo(
   // A block returns with what others had typed into it unseen.
   const vanished = own
     .filter(({ removed }) => removed.length > 0)
-    .flatMap((removal) => collisions.unseenBy(removal, Infinity).flatMap((edit) => collisions.vanished(edit, removal)))
+    .flatMap((removal) => collisions.unseenBy(removal).flatMap((edit) => collisions.vanished(edit, removal)))
   const erased = [...own.flatMap((edit) => [...edit.deleted, ...edit.lost]), ...vanished]
   const deleted = new UnitRanges(erased.flatMap((range) => staysDeleted.without(range)))
   // An agent's copy may resend other writers' content that a node has lost. That content is not the agent's.
