@@ -23,13 +23,15 @@ import type { TextListener, TextSubscription } from './document-feeds.ts'
 
 /** A larger update, such as a paste, is written at once. It must fit in a message on a channel. */
 const maxKeyBytes = 16_384
+/** Bursts end at multiples of this time, so that those of many editors share a sync and a packet. */
+const gridMs = 100
 /** How long another node has to store a key that it relayed. Untuned: a burst, a slow sync and a long round trip. */
 const adoptionMs = 3000
 /** A draft is freed after this long without a key. Untuned. */
 const idleMs = 60_000
 /** In a document above this share of its size limit, a burst might no longer fit. */
 const maxFill = 0.9
-/** Copying a document blocks the node, so one with more structs gets no draft. A paper of 260,000 keys has 11,000. */
+/** Copying a document blocks the node, so one with more structs gets no draft. Untuned. */
 const maxDraftStructs = 50_000
 
 export interface RoomMember extends Pick<TextListener, 'update'> {
@@ -173,7 +175,7 @@ export class Room {
     const timer =
       typeof author === 'string'
         ? setInterval(() => this.#orEnd(() => this.#adoptIfOverdue(author, burst)), adoptionMs)
-        : setTimeout(() => this.#orEnd(() => this.#store(author)), limits.burstMs)
+        : setTimeout(() => this.#orEnd(() => this.#store(author)), limits.burstMs - (performance.now() % gridMs))
     this.#unsaved.set(author, { typist, burst, timer })
     return burst
   }
