@@ -10,6 +10,7 @@ import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { text } from '../../crdt/types/text.ts'
+import type { TextCollisions } from '../../crdt/types/text-collisions.ts'
 import { Journal, savedContent } from '../../crdt/types/text-journal.ts'
 import type { EditRecord } from '../../crdt/types/text-records.ts'
 import type { Update } from '../../crdt/types/yjs-check.ts'
@@ -33,30 +34,31 @@ export const textOverlap = defineRule({
 })
 
 /** An open conflict is evaluated after every write to its text, and describing a record means decoding its content. */
-const described = new WeakMap<EditRecord, Witness>()
+const described = new WeakMap<TextCollisions, { readonly revision: number; readonly witnesses: Witness[] }>()
 
 function disputedWrites(key: string, journal: Cells): Witness[] {
+  const { collisions } = Journal.of(journal)
+  const known = described.get(collisions)
+  if (known?.revision === collisions.revision) return known.witnesses
   const describe = (records: readonly EditRecord[]): Witness => {
     const last = records.at(-1) as EditRecord
-    const known = records.length === 1 ? described.get(last) : undefined
-    if (known !== undefined) return known
     const inserted = records.flatMap((record) => record.inserted)
     const saved = records.flatMap((record) => decodeStructs(savedContent(journal, record)))
     const deleted = subtractRanges(
       records.flatMap((record) => record.deleted),
       inserted,
     )
-    const witness = editWitness(key, last, charactersIn(structsWithin(saved, new UnitRanges(inserted))), deleted)
-    if (records.length === 1) described.set(last, witness)
-    return witness
+    return editWitness(key, last, charactersIn(structsWithin(saved, new UnitRanges(inserted))), deleted)
   }
-  const byWriter = Map.groupBy(Journal.of(journal).collisions.disputed, ({ source, agent }) => `${source} ${agent}`)
-  return [...byWriter.values()]
+  const byWriter = Map.groupBy(collisions.disputed, ({ source, agent }) => `${source} ${agent}`)
+  const witnesses = [...byWriter.values()]
     .flatMap((records) => {
       const writes = [...Map.groupBy(records.sort(byTime), ({ seq }) => seq).values()]
       return writes.filter((_, at) => at < listedWrites || at >= writes.length - listedWrites).map(describe)
     })
     .sort(byTime)
+  described.set(collisions, { revision: collisions.revision, witnesses })
+  return witnesses
 }
 
 /** Returns the edits that a delta made to a text. */

@@ -84,6 +84,8 @@ function filterOf(names: readonly number[]): number {
 export class TextCollisions {
   /** The records that collide with another, or that lost content, and that no decision has settled. */
   readonly disputed: Set<EditRecord> = new Set()
+  /** Counts the changes of `disputed`. */
+  revision = 0
   /** The records of each origin, in order. */
   readonly #bySource = new Map<number, Slot[]>()
   /** By the path of the record that is repeated. */
@@ -113,8 +115,10 @@ export class TextCollisions {
     const own = { record, writes, needs: filterOf(record.enclosing), isDisputed: false }
     this.#findRepeats(own)
     if (record.lost.length > 0 && !this.isSettled(record, record)) this.#dispute(own)
-    for (const slots of this.#bySource.values()) {
-      for (let at = firstUnseen(slots, record); at < slots.length; at++) {
+    const settled = this.#settled.find((vector) => record.seq <= seqIn(vector, record.source)) ?? none
+    for (const [source, slots] of this.#bySource) {
+      const first = Math.max(firstUnseen(slots, record), firstAfter(slots, seqIn(settled, source)))
+      for (let at = first; at < slots.length; at++) {
         const other = slots[at] as Slot
         const mayShare = (writes & (other.writes | other.needs)) !== 0 || (own.needs & other.writes) !== 0
         if (!mayShare || (own.isDisputed && other.isDisputed) || !this.collide(record, other.record)) continue
@@ -153,13 +157,14 @@ export class TextCollisions {
     while ((slots[at] as Slot).record !== record) at--
     slots.splice(at, 1)
     if (slots.length === 0) this.#bySource.delete(record.source)
-    this.disputed.delete(record)
+    if (this.disputed.delete(record)) this.revision++
     const others = this.#repeats.get(record.path)?.filter(({ source }) => source !== record.source) ?? none
     if (others.length === 0) this.#repeats.delete(record.path)
     else this.#repeats.set(record.path, others)
   }
 
   #dispute(slot: Slot): void {
+    this.revision++
     slot.isDisputed = true
     this.disputed.add(slot.record)
   }
