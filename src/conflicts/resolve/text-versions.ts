@@ -7,8 +7,8 @@ import type { ChangeSet } from '../../crdt/change-set.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
 import { applyUpdate, materializeText, text } from '../../crdt/types/text.ts'
 import { areConcurrent, isDecision, type TextCollisions } from '../../crdt/types/text-collisions.ts'
-import { Journal, journalKey, journalType, savedContentOf, settleCollisions } from '../../crdt/types/text-journal.ts'
-import { restorationsOf, writesOf, type EditRecord } from '../../crdt/types/text-records.ts'
+import { EditJournal, journalKey, journalType, savedContentOf, settleCollisions } from '../../crdt/types/text-journal.ts'
+import { restorationsOf, splitRecord, type EditRecord } from '../../crdt/types/text-records.ts'
 import { charactersIn, decodeStructs, deletedIds, structsWithin } from '../../crdt/types/yjs-deleted-content.ts'
 import { subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
 import { contentLost, revertEdits, type Restoration } from '../../crdt/types/yjs-revert.ts'
@@ -106,7 +106,7 @@ class TextDispute {
   readonly #colliding = new Set<RecordedEdit>()
 
   constructor(space: SpaceView, conflict: DerivedConflict, key: string) {
-    const { records, collisions } = Journal.of(space.entry(journalKey(key)).cells(journalType.id))
+    const { records, collisions } = EditJournal.of(space.entry(journalKey(key)).cells(journalType.id))
     this.#space = space
     this.#conflict = conflict
     this.#collisions = collisions
@@ -122,7 +122,7 @@ class TextDispute {
         (record) => collisions.disputed.has(record) || (!record.isSync && agents.has(record.agent) && isApart(record)),
       )
       .flatMap((record) => {
-        const edits = writesOf(record)
+        const edits = splitRecord(record)
           .filter(isApart)
           .map((write) => editOfRecord(write, writerOf(write)))
         if (collisions.disputed.has(record)) for (const edit of edits) this.#colliding.add(edit)
@@ -205,7 +205,7 @@ class TextDispute {
     )
     // A client that resends the deletion of a block also names the text that vanished with it.
     const isDeliberate = (record: EditRecord): boolean => !record.isSync || record.removed.length === 0
-    const { records } = Journal.of(this.#space.entry(journalKey(this.text.key)).cells(journalType.id))
+    const { records } = EditJournal.of(this.#space.entry(journalKey(this.text.key)).cells(journalType.id))
     const deleted = records.filter(isDeliberate).flatMap((record) => record.deleted)
     const { doc, authors } = materializeText(this.#space.entry(this.text.key).cells(text.id))
     const gone = deletedIds(doc)

@@ -12,7 +12,7 @@ import { typeOf } from '../../crdt/types/all-types.ts'
 import { contestedCells, hasNestedFields, isUncontested, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { text } from '../../crdt/types/text.ts'
-import { Journal, journalKey, journalType } from '../../crdt/types/text-journal.ts'
+import { EditJournal, journalKey, journalType } from '../../crdt/types/text-journal.ts'
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
@@ -61,7 +61,7 @@ export class EntryState {
 /** Returns the cells of an edit journal if some of its edits collide. */
 export function ifDisputed(journal: Entry): Cells | undefined {
   const cells = journal.cells(journalType.id)
-  return !cells.empty && Journal.of(cells).collisions.disputed.size > 0 ? cells : undefined
+  return !cells.empty && EditJournal.of(cells).collisions.disputed.size > 0 ? cells : undefined
 }
 
 /**

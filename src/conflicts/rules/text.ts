@@ -11,7 +11,7 @@ import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { text } from '../../crdt/types/text.ts'
 import type { TextCollisions } from '../../crdt/types/text-collisions.ts'
-import { Journal, savedContent } from '../../crdt/types/text-journal.ts'
+import { EditJournal, savedContent } from '../../crdt/types/text-journal.ts'
 import type { EditRecord } from '../../crdt/types/text-records.ts'
 import type { Update } from '../../crdt/types/yjs-check.ts'
 import { charactersIn, decodeStructs, structsWithin } from '../../crdt/types/yjs-deleted-content.ts'
@@ -37,7 +37,7 @@ export const textOverlap = defineRule({
 const described = new WeakMap<TextCollisions, { readonly revision: number; readonly witnesses: Witness[] }>()
 
 function disputedWrites(key: string, journal: Cells): Witness[] {
-  const { collisions } = Journal.of(journal)
+  const { collisions } = EditJournal.of(journal)
   const known = described.get(collisions)
   if (known?.revision === collisions.revision) return known.witnesses
   const describe = (records: readonly EditRecord[]): Witness => {

@@ -4,7 +4,7 @@ import { firstIndex } from '../../base/collections/binary-search.ts'
 import type { AuthoredText, Cells } from '../crdt-type-interface.ts'
 import { yjs } from './document-libraries.ts'
 import { materializeText } from './text.ts'
-import { Journal } from './text-journal.ts'
+import { EditJournal } from './text-journal.ts'
 import { restorationsOf } from './text-records.ts'
 import { listItems, idsOf, typeIn } from './yjs-deleted-content.ts'
 import { Copies } from './yjs-revert.ts'
@@ -16,7 +16,7 @@ import type { SharedType } from './yjs-text-roots.ts'
  */
 export function authoredTextOf(cells: Cells, journal: Cells): AuthoredText[] {
   const { doc, authors } = materializeText(cells)
-  const originals = Copies.reversed(restorationsOf(Journal.of(journal).records))
+  const originals = Copies.reversed(restorationsOf(EditJournal.of(journal).records))
   const runs: { -readonly [Field in keyof AuthoredText]: AuthoredText[Field] }[] = []
   const spansByClient = new Map<number, ReturnType<typeof authors.spans>>()
   let root = ''

@@ -58,7 +58,7 @@ const recordWeight = 600
 const rangeWeight = 80
 
 /** The parsed records of a journal. They are cached with the entry, and follow its changes cell by cell. */
-export class Journal implements MemoValue {
+export class EditJournal implements MemoValue {
   readonly collisions: TextCollisions
   readonly hasKey: boolean
   weight = 0
@@ -75,9 +75,9 @@ export class Journal implements MemoValue {
     this.#add(Array.from(cells.all()).flatMap(([path, siblings]) => recordsIn(path, siblings)))
   }
 
-  static of(cells: Cells): Journal {
+  static of(cells: Cells): EditJournal {
     const cached = cells.memo.value
-    const journal = cached instanceof Journal && cached.#follow(cells) ? cached : new Journal(cells)
+    const journal = cached instanceof EditJournal && cached.#follow(cells) ? cached : new EditJournal(cells)
     journal.#version = cells.version
     cells.memo.value = journal
     return journal
@@ -155,7 +155,7 @@ function settledVectors(cells: Cells): ShortVector[] {
 
 /** Ends the collisions among the present records. `choice` identifies what was decided. */
 export function settleCollisions({ cells, change }: OpenSidecar, choice: string): void {
-  change.put(settledPath, [choice, Journal.of(cells).collisions.heads(), settledVectors(cells)])
+  change.put(settledPath, [choice, EditJournal.of(cells).collisions.heads(), settledVectors(cells)])
 }
 
 /** Returns the cell of a record, followed by those of its saved content. */
@@ -181,7 +181,7 @@ export function savedContent(journal: Cells, record: EditRecord): Uint8Array {
 
 /** Returns the saved content of the records that inserted or deleted some of the ids in `gone`. */
 export function savedContentOf(journal: Cells, gone: UnitRanges): Uint8Array[] {
-  return Journal.of(journal)
+  return EditJournal.of(journal)
     .records.filter(({ inserted, deleted }) => [...inserted, ...deleted].some((range) => gone.overlaps(range)))
     .map((record) => savedContent(journal, record))
 }
@@ -227,7 +227,7 @@ export function writeRecord(
     change.stagedBytes + head.length + partBytes + (saved.length > 0 ? reservedBytes : reservedBytes / 4) <=
     limits.deltaBytes
   if (!hasRoom || head.length > limits.valueBytes || change.stagedCells > maxStagedCells) return false
-  const journal = Journal.of(cells)
+  const journal = EditJournal.of(cells)
   if (!journal.hasKey) change.put(keyPath, sidecar.ownerKey)
   if (replaced === undefined) prune(sidecar, journal)
   const path = replaced?.path ?? pathOf([change.time, change.nextIndex()])
@@ -243,7 +243,7 @@ export function writeRecord(
  * Removes the oldest records that exceed the limits, and notes whose edits they described. The limits apply separately
  * to agents' edits, to people's typing and to the edits in an open conflict, so that none displaces another.
  */
-function prune(sidecar: OpenSidecar, journal: Journal): void {
+function prune(sidecar: OpenSidecar, journal: EditJournal): void {
   const { cells, change } = sidecar
   journal.checkedBytes = Math.min(journal.checkedBytes, journal.sizeBytes)
   if (journal.sizeBytes < journal.checkedBytes + pruneIntervalBytes) return

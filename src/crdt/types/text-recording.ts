@@ -11,10 +11,10 @@ import { editorReason, type Change, type OpenSidecar } from '../crdt-type-interf
 import { timeToMs } from '../hybrid-clock.ts'
 import { yjs } from './document-libraries.ts'
 import { shareBlock } from './text-collisions.ts'
-import { Journal, noteUnrecorded, savedContentOf, writeRecord } from './text-journal.ts'
+import { EditJournal, noteUnrecorded, savedContentOf, writeRecord } from './text-journal.ts'
 import {
   maxWritesPerRecord,
-  writesOf,
+  splitRecord,
   type DotSpan,
   type EditRecord,
   type RecordFields,
@@ -104,7 +104,7 @@ export function recordUpdate(copy: Document, change: Change, incoming: IncomingU
   const count =
     stateVector !== undefined || effect.lost.length + discarded.length > 0 ? Infinity : lacks && recentRecords
   const candidates =
-    count === undefined || revert !== undefined ? none : Journal.of(sidecar.cells).collisions.newest(count)
+    count === undefined || revert !== undefined ? none : EditJournal.of(sidecar.cells).collisions.newest(count)
   const { spans, deleted } = findMissed(candidates, isMissed)
   // If the writer deleted something that a missed edit had deleted too, only the update shows it.
   const repeated = deleted.flatMap((range) => named.within(range))
@@ -288,7 +288,7 @@ function findMissed(
   for (const records of byOrigin) {
     let isInSpan = false
     for (const each of records) {
-      const first = isMissed(each) ? writesOf(each).find(isMissed) : undefined
+      const first = isMissed(each) ? splitRecord(each).find(isMissed) : undefined
       if (first !== undefined)
         spans.push({
           origin: each.origin,
@@ -319,7 +319,7 @@ function record(
   // A person who only sets the keys of maps, as by dragging a shape, can collide with no edit of a text.
   if (isEditor && !isInBlock && !itemsIn(doc, inserted).some(isListItem))
     return noteUnrecorded(sidecar, change.agent, timeToMs(change.time), typingNoteMs)
-  const journal = Journal.of(cells)
+  const journal = EditJournal.of(cells)
   const own: RecordFields = {
     isEditor,
     isSync: incoming?.stateVector !== undefined,
@@ -364,7 +364,7 @@ function withoutData(struct: YjsStruct): YjsStruct {
 }
 
 /** Reports whether an agent only continues its last insertion, in a block that no other edit has touched since. */
-function continues({ collisions }: Journal, last: EditRecord, next: RecordFields): boolean {
+function continues({ collisions }: EditJournal, last: EditRecord, next: RecordFields): boolean {
   const isInsertion = ({ isEditor, isSync, inserted, deleted, lost, missed, revert }: RecordFields): boolean =>
     !isEditor &&
     !isSync &&

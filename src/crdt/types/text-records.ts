@@ -86,7 +86,7 @@ export function restorationsOf(records: readonly EditRecord[]): Restoration[] {
 }
 
 /** Splits a record into one for each of its writes, oldest first. */
-export function writesOf(record: EditRecord): EditRecord[] {
+export function splitRecord(record: EditRecord): EditRecord[] {
   const { earlier, inserted } = record
   if (earlier.length === 0 || inserted[0] === undefined) return [record]
   const [client, start, end] = inserted[0]

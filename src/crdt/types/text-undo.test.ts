@@ -17,7 +17,7 @@ import { cellKey } from '../change-set.ts'
 import { timeToMs } from '../hybrid-clock.ts'
 import { text } from './text.ts'
 import { authoredTextOf } from './text-authors.ts'
-import { Journal, journalKey, journalType } from './text-journal.ts'
+import { EditJournal, journalKey, journalType } from './text-journal.ts'
 
 function start(): [History, Site, Site] {
   const history = new History(2)
@@ -136,7 +136,7 @@ test('[M63] `since` divides the writes that share a record', () => {
     run(history, a, 'bot', 'replace', { find: '', text: word })
     return history.nowMs
   })
-  expect(Journal.of(journalAt(a)).records).toHaveLength(1)
+  expect(EditJournal.of(journalAt(a)).records).toHaveLength(1)
   expect([undo(history, a, 'bot', times[2]), a.read(key, text)]).toEqual([{ edits: 2 }, 'one two'])
   expect([undo(history, a, 'bot'), a.read(key, text)]).toEqual([{ edits: 2 }, ''])
 })
@@ -208,7 +208,7 @@ describe('[M63] undo fails, and changes nothing,', () => {
   test.each([false, true])('if an edit has no record; compacted: %s', (isCompacted) => {
     const [history, a] = start()
     for (const word of ['one', 'two']) run(history, a, 'bot', 'replace', { find: '', text: word.repeat(200) })
-    const [{ path }] = Journal.of(journalAt(a)).records as unknown as [{ path: string }]
+    const [{ path }] = EditJournal.of(journalAt(a)).records as unknown as [{ path: string }]
     const entry = a.space.entry(journalKey(key))
     a.change('test', (change) =>
       change.repair(entry, cellKey(journalType.id, path), journalAt(a).get(path), undefined, 0),
@@ -216,7 +216,7 @@ describe('[M63] undo fails, and changes nothing,', () => {
     if (isCompacted) compact(history, a)
     expect(() => undo(history, a, 'bot')).toThrow(unavailable)
     expect(a.read(key, text)).toBe('one'.repeat(200) + 'two'.repeat(200))
-    expect(undo(history, a, 'bot', timeToMs(Journal.of(journalAt(a)).records[0]?.time ?? 0))).toEqual({ edits: 1 })
+    expect(undo(history, a, 'bot', timeToMs(EditJournal.of(journalAt(a)).records[0]?.time ?? 0))).toEqual({ edits: 1 })
     expect(a.read(key, text)).toBe('one'.repeat(200))
   })
 

@@ -5,8 +5,8 @@ import type { Cells } from '../crdt-type-interface.ts'
 import { timeToMs } from '../hybrid-clock.ts'
 import type { Sibling } from '../cell-model-and-merge.ts'
 import { yjs } from './document-libraries.ts'
-import { Journal, savedContentOf, unrecordedUntil } from './text-journal.ts'
-import { isInSpans, restorationsOf, spansOf, writesOf, type EditRecord, type Revert } from './text-records.ts'
+import { EditJournal, savedContentOf, unrecordedUntil } from './text-journal.ts'
+import { isInSpans, restorationsOf, spansOf, splitRecord, type EditRecord, type Revert } from './text-records.ts'
 import type { Authorship } from './yjs-authors.ts'
 import { deletedIds, withDeletedContent } from './yjs-deleted-content.ts'
 import { UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
@@ -40,8 +40,8 @@ export function planUndo(
   sinceMs: number,
 ): (RevertUpdate & { readonly edits: number }) | undefined {
   const { doc, journal } = source
-  const { records: stored, collisions } = Journal.of(journal)
-  const records = stored.flatMap(writesOf)
+  const { records: stored, collisions } = EditJournal.of(journal)
+  const records = stored.flatMap(splitRecord)
   const gone = deletedIds(doc)
   checkRecorded(source, records, gone, agent, sinceMs)
   const reverts = records.flatMap(({ revert }) => revert ?? [])
