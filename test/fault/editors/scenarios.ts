@@ -115,6 +115,14 @@ export const scenarios: Readonly<Record<string, Scenario>> = {
       session.note(`confirms that node ${node} received a snapshot`)
     },
   },
+  medley: {
+    description: 'several of the above in one document, which lives long enough to be compacted',
+    roles: everyone,
+    async play(session) {
+      for (const name of ['offline', 'snapshot', 'connected', 'partition', 'failover'])
+        await scenarios[name]?.play(session)
+    },
+  },
 }
 
 const pause = ({ random }: Session): Promise<void> => sleep(400 + random.below(600))

@@ -10,6 +10,9 @@ import { bodyOf, editByQuote, editDoc, plainText, revisions, textsIn, type EditK
 
 export const key = 'draft'
 
+/** A writer who sees fewer paragraphs splits one, so that a long session does not empty the document. */
+const minParagraphs = 10
+
 export interface Role {
   readonly name: string
   readonly kind: 'person' | 'agent'
@@ -106,7 +109,9 @@ export class Writer {
     if (texts.length === 0) return
     const caret = texts.find((text) => text === this.#caret) ?? this.#random.pick(texts)
     this.#caret = caret
-    const edit = this.doc.transact(() => editDoc(caret, kind, marker, this.#random))
+    const edit = this.doc.transact(() =>
+      editDoc(caret, texts.length < minParagraphs ? 'split' : kind, marker, this.#random),
+    )
     if (edit !== undefined) this.#record(edit)
     if (edit?.inserted !== undefined) this.#unsaved.push(marker)
   }
