@@ -1,5 +1,6 @@
 /** Shows the versions of the passages in a conflict about a text, and keeps one of them. */
 import { none } from '../../base/collections/short-lists.ts'
+import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
@@ -117,7 +118,9 @@ class TextDispute {
     const isApart = (record: EditRecord): boolean =>
       record.lost.length > 0 || disputed.some((other) => this.#areApart(record, other))
     this.edits = records
-      .filter((record) => agents.has(record.agent) && isApart(record))
+      .filter(
+        (record) => collisions.disputed.has(record) || (!record.isSync && agents.has(record.agent) && isApart(record)),
+      )
       .flatMap((record) => {
         const edits = writesOf(record)
           .filter(isApart)
@@ -163,7 +166,10 @@ class TextDispute {
       const all = [...new Set(blocks.flatMap(({ edits }) => edits))].sort(byTime)
       const candidates = all.filter((edit) => this.#colliding.has(edit))
       const colliding = candidates.filter((edit) => candidates.some((other) => collide(edit, other)))
-      const edits = all.filter((edit) => colliding.some((other) => areApart(edit, other)))
+      // What a client sent on connecting, and that collides with nothing, may only repeat the other side's edits.
+      const edits = all.filter((edit) =>
+        edit.record.isSync ? colliding.includes(edit) : colliding.some((other) => areApart(edit, other)),
+      )
       return edits.length === 0 ? none : [new EditedPassage(this.text, blocks, edits, areApart)]
     })
   }
@@ -213,7 +219,9 @@ class TextDispute {
         const characters = charactersIn(structsWithin(structs, new UnitRanges(ranges)))
         return { agent, characters: characters.slice(0, maxPassageLength).toWellFormed() }
       },
-    ).filter(({ characters }) => characters !== '')
+    )
+      .filter(({ characters }) => characters !== '')
+      .sort((a, b) => compareUtf8(a.agent, b.agent))
   }
 }
 

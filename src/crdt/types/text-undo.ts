@@ -68,7 +68,7 @@ export function planUndo(
   // A block returns with what others had typed into it unseen.
   const vanished = own
     .filter(({ removed }) => removed.length > 0)
-    .flatMap((removal) => collisions.unseenBy(removal, Infinity).flatMap((edit) => collisions.vanished(edit, removal)))
+    .flatMap((removal) => collisions.unseenBy(removal).flatMap((edit) => collisions.vanished(edit, removal)))
   const erased = [...own.flatMap((edit) => [...edit.deleted, ...edit.lost]), ...vanished]
   const deleted = new UnitRanges(erased.flatMap((range) => staysDeleted.without(range)))
   // An agent's copy may resend other writers' content that a node has lost. That content is not the agent's.
@@ -95,7 +95,8 @@ function checkRecorded(
     isCompacted ? 'compactions' : 'edits',
   )
   const unrecorded = edits.filter((edit) => edit.agent === agent && !recorded.has(`${edit.origin} ${edit.seq}`))
-  let untilMs = Math.max(notedMs, newestMs(unrecorded))
+  const typed = records.filter((record) => record.isEditor && record.agent === agent)
+  let untilMs = Math.max(notedMs, newestMs(unrecorded), newestMs(typed))
   if (notedMs === 0 && hasUnrecordedContent(source, records, gone, agent)) {
     // Compaction drops the times of edits. Assume that they precede the agent's first record.
     const first = records.find((record) => record.agent === agent)
