@@ -162,8 +162,11 @@ async function overflowLog(session: Session, node: number): Promise<void> {
   for (let count = 0; count < 40; count++) {
     await filler.set(randomBytes(retentionBytes / 8).toString('base64')).reached({ peers: 1 })
   }
-  // Logs are pruned at the next checkpoint, within a second.
-  await sleep(1500)
+  await until(async () => {
+    const spaces = await Promise.all(session.fleet.nodes.map((each) => each.spaces()))
+    const isOver = spaces.flat().some(({ name, logBytes }) => name === session.space && logBytes > 4 * retentionBytes)
+    return isOver ? 'a node has not pruned its log' : undefined
+  })
 }
 
 async function snapshotsReceived({ fleet }: Session, node: number): Promise<number> {
