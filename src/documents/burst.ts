@@ -2,7 +2,7 @@
 import type * as Y from 'yjs'
 import { yjs } from '../crdt/types/document-libraries.ts'
 import { estimateMemory } from '../crdt/types/yjs-apply-updates.ts'
-import type { UnitId, Update } from '../crdt/types/yjs-check.ts'
+import type { Update } from '../crdt/types/yjs-check.ts'
 import { contentRanges, deletedRanges, encodeStructs } from '../crdt/types/yjs-encode.ts'
 
 /** The bounds of one burst. Untuned: far more than a person types, and far less than one write may add to a document. */
@@ -22,12 +22,6 @@ export class Burst {
 
   get oldest(): Update | undefined {
     return this.#keys[0]
-  }
-
-  /** The Yjs client of the latest insertion, and its clock after it. The clock is 0 if there is no insertion. */
-  get lastInsertion(): UnitId {
-    const { client = 0 } = this.#keys.findLast(({ sections }) => sections.length > 0)?.sections[0] ?? {}
-    return { client, clock: this.clockOf(client) }
   }
 
   clockOf(client: number): number {

@@ -66,6 +66,8 @@ export class Room {
   readonly #subscription: TextSubscription
   readonly #members = new Set<RoomMember>()
   readonly #unsaved = new Map<Author, Unsaved>()
+  /** The Yjs client of each member's latest insertion, and its clock after it. */
+  readonly #lastInsertions = new WeakMap<RoomMember, UnitId>()
   /** The stored document with all unsaved keys. It exists whenever there are any. */
   #draft: Feed | undefined
   #draftBytes = 0
@@ -92,10 +94,10 @@ export class Room {
 
   /** Relays a member's key, and stores it within `burstMs`. Returns false if the update must go through `write` instead. */
   relay(member: RoomMember, key: Update): boolean {
-    const after = this.#unsaved.get(member)?.burst.lastInsertion ?? { client: 0, clock: 0 }
     const outcome = this.#accept(member, member.typist, key)
     if (outcome === 'new') {
-      this.#host.sendToPeers(member.typist, key.bytes, after)
+      this.#host.sendToPeers(member.typist, key.bytes, this.#lastInsertions.get(member) ?? { client: 0, clock: 0 })
+      this.#noteInsertion(member, key)
       this.#forward(key.bytes, false, member)
     }
     return outcome !== 'rejected'
@@ -112,10 +114,11 @@ export class Room {
   }
 
   /** Writes a member's update now, and forwards it to the others. Throws if the node rejects it. */
-  write(member: RoomMember, update: Uint8Array, clientVector?: Uint8Array): Receipt<unknown> {
+  write(member: RoomMember, update: Update, clientVector?: Uint8Array): Receipt<unknown> {
     this.storeAll()
-    const receipt = this.#write(member.typist, update, clientVector)
-    if (receipt.changed) this.#orEnd(() => this.#forwardStored(update, false, member))
+    const receipt = this.#write(member.typist, update.bytes, clientVector)
+    this.#noteInsertion(member, update)
+    if (receipt.changed) this.#orEnd(() => this.#forwardStored(update.bytes, false, member))
     return receipt
   }
 
@@ -125,6 +128,11 @@ export class Room {
       this.#subscription.flush()
       for (const author of this.#unsaved.keys()) this.#store(author)
     })
+  }
+
+  #noteInsertion(member: RoomMember, { sections }: Update): void {
+    const last = sections[0]?.structs.at(-1)
+    if (last !== undefined) this.#lastInsertions.set(member, { client: last.client, clock: last.clock + last.length })
   }
 
   /** Applies a key to the draft, and adds it to its author's burst. */

@@ -257,9 +257,9 @@ export class Editor {
     throw new SkeinError('forbidden', 'write access has ended')
   }
 
-  #write(room: Room, { bytes }: Update, clientVector: Uint8Array | undefined): Receipt<unknown> {
+  #write(room: Room, update: Update, clientVector: Uint8Array | undefined): Receipt<unknown> {
     try {
-      const receipt = room.write(this.#member, bytes, clientVector)
+      const receipt = room.write(this.#member, update, clientVector)
       if (receipt.changed) this.#host.count('update')
       return receipt
     } catch (error) {
