@@ -46,9 +46,10 @@ interface Load {
   readonly pauseMs: number
 }
 
+/** A round lasts just over 10 s, which is the longest that Hocuspocus delays a save. Both systems thus store in it. */
 const loads: readonly Load[] = [
-  { name: 'one typist', documents: 1, keys: 100, pauseMs: 20 },
-  { name: '50 typists', documents: 50, keys: 20, pauseMs: 100 },
+  { name: 'one typist', documents: 1, keys: 500, pauseMs: 20 },
+  { name: '50 typists', documents: 50, keys: 105, pauseMs: 100 },
 ]
 const crashKeys = 100
 
