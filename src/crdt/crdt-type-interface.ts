@@ -20,6 +20,8 @@ export const notesTypeId: TypeId = 213
 export interface MemoValue {
   /** The approximate size in bytes, which counts against the cache's size limit. */
   readonly weight: number
+  /** Set if every write to a document needs the value, and rebuilding it is slow. It is then cached like an open document. */
+  readonly isCostly?: boolean
   /** Frees memory outside the JavaScript heap, such as that of a WebAssembly module. The memo is not used afterwards. */
   release?(): void
 }

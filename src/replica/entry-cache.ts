@@ -9,7 +9,8 @@
  * passed stays for another round.
  *
  * Pinned entries, which are the documents that editors have open, are in a third ring with a budget of its own. Other
- * entries therefore never displace them. If they exceed that budget, the same second-chance eviction applies.
+ * entries therefore never displace them. If they exceed that budget, the same second-chance eviction applies. Long
+ * edit journals are in that ring too.
  *
  * Eviction happens only in `trim`, which is called between operations, so an entry in use is never removed.
  */
@@ -137,6 +138,7 @@ export class EntryCache {
   weigh(entry: StoredEntry): void {
     const { ring } = entry
     if (ring === undefined) return
+    if (ring !== this.#pinned && entry.hasCostlyMemo) return this.add(entry, true)
     const weight = ring.weightOf(entry)
     ring.weight += weight - entry.weighed
     entry.weighed = weight

@@ -63,6 +63,10 @@ export class Memos {
     return weight
   }
 
+  get isCostly(): boolean {
+    return this.#memos.some(({ value }) => (value as MemoValue | undefined)?.isCostly === true)
+  }
+
   of(type: TypeId): { value: unknown } {
     let memo = this.#memos.find((other) => other.type === type)
     if (memo === undefined) this.#memos.push((memo = new Memo(type, this.#weigh)))

@@ -126,6 +126,11 @@ export class StoredEntry extends CellPage implements Entry {
     return entryWeight + this.sizeBytes + (this.#chunks?.weight ?? 0) + (this.#memos?.weight ?? 0)
   }
 
+  /** See `MemoValue.isCostly`. */
+  get hasCostlyMemo(): boolean {
+    return this.#memos?.isCostly === true
+  }
+
   forget(): void {
     this.#owner.forget(this)
     this.release()

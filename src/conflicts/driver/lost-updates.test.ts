@@ -175,7 +175,7 @@ async function loseUpdates(pair: Pair): Promise<void> {
     space.record('field').set({ owner: agent, city: agent })
     space.claim('claimed').acquire(60_000)
     space.text('passage').replace('Monday', agent)
-    space.text('appended').replace('', agent)
+    space.text('appended').replace('', `\n${agent}`)
     space.record('apart').set({ [agent]: true, same: 1 })
     space.counter('count').incr(1)
     space.as({ allowReserved: true }).record('.skein/seen/internal').set({ by: agent })

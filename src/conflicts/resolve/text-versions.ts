@@ -7,7 +7,13 @@ import type { ChangeSet } from '../../crdt/change-set.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
 import { applyUpdate, materializeText, text } from '../../crdt/types/text.ts'
 import { areConcurrent, isDecision, type TextCollisions } from '../../crdt/types/text-collisions.ts'
-import { EditJournal, journalKey, journalType, savedContentOf, settleCollisions } from '../../crdt/types/text-journal.ts'
+import {
+  EditJournal,
+  journalKey,
+  journalType,
+  savedContentOf,
+  settleCollisions,
+} from '../../crdt/types/text-journal.ts'
 import { restorationsOf, splitRecord, type EditRecord } from '../../crdt/types/text-records.ts'
 import { charactersIn, decodeStructs, deletedIds, structsWithin } from '../../crdt/types/yjs-deleted-content.ts'
 import { subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'

@@ -56,6 +56,8 @@ const arrayOfTwo = '\x92'
 /** Roughly the memory of a parsed record, and of each range in it. */
 const recordWeight = 600
 const rangeWeight = 80
+/** Parsing this many records takes about a millisecond. */
+const maxCheapRecords = 100
 
 /** The parsed records of a journal. They are cached with the entry, and follow its changes cell by cell. */
 export class EditJournal implements MemoValue {
@@ -81,6 +83,10 @@ export class EditJournal implements MemoValue {
     journal.#version = cells.version
     cells.memo.value = journal
     return journal
+  }
+
+  get isCostly(): boolean {
+    return this.#byPath.size > maxCheapRecords
   }
 
   /** The records, each after those that its node had. */

@@ -247,6 +247,16 @@ describe('[M63] undo fails, and changes nothing,', () => {
   })
 })
 
+test('a journal that outweighs the entry cache is not parsed again for each edit', () => {
+  const [history, a] = start()
+  const parsed = new Set<EditJournal>()
+  for (let count = 0; count < 1500 && parsed.size < 2; count++) {
+    run(history, a, 'bot', 'insert', { at: 0, text: 'x\n' })
+    parsed.add(EditJournal.of(journalAt(a)))
+  }
+  expect(parsed.size).toBe(1)
+})
+
 test('[M64] deleting a text deletes its journal', () => {
   const [history, a, b] = start()
   run(history, a, 'bot', 'insert', { at: 0, text: 'secret' })
