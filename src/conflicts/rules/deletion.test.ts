@@ -120,7 +120,7 @@ test.each<[string, Work, Work, Work]>([
   ['the expiry of a field', both(set('k', { a: 1 }), setExpiring('k', { b: 1 })), expire, set('k', { a: 2 })],
   ['the expiry of the entry', setExpiring('k', { a: 1 }), expire, set('k', { b: 2 })],
   ['the expiry of a renewed entry', setExpiring('k', { a: 1 }), expire, setExpiring('k', { a: 2 })],
-  ['a compaction', updates[1][1], compact, updates[1][2]],
+  ['a compaction', updates[1][1], compact, run(text, 'insert', { at: 3, text: '\ntwo' })],
   [
     'the deletion of an entry that was created twice',
     nothing,
