@@ -60,7 +60,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   },
   editors: {
     purpose: 'people and agents edit documents through partitions and kills: no saved insertion vanishes',
-    minutes: 4,
+    minutes: 7,
     file: 'test/fault/editors/run.ts',
     explore: (seed) => [`--seeds 1 --seed ${seed}`],
   },
