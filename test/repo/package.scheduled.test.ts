@@ -314,7 +314,7 @@ describe('the bundle', () => {
     expect(loaded).toContain('skein/dist/daemon')
     // Each file costs half a millisecond. See `daemonEntries` in scripts/build/chunks.mjs.
     expect(loaded.filter((file) => file.startsWith('skein/dist/')).length).toBeLessThanOrEqual(25)
-    const onFirstUse = /yjs|y-protocols|lib0|automerge|mcp|dist\/server|prometheus|jose|yaml|ajv|libp2p/
+    const onFirstUse = /yjs|y-protocols|lib0|automerge|mcp|dist\/server|prometheus|jose|markdown-it|yaml|ajv|libp2p/
     expect(loaded.filter((file) => onFirstUse.test(file))).toEqual([])
     // Nor does a shared chunk bring managed agents with it.
     const code = (await Promise.all(urls.map((url) => readFile(new URL(url), 'utf8')))).join('')

@@ -86,7 +86,11 @@ export function planReplacement(doc: Y.Doc, main: string, { find, text, fragment
   return () => editor.apply(hunks.map((hunk) => ({ ...hunk, from: at + hunk.from, to: at + hunk.to })))
 }
 
-function locate(flows: readonly Flow[], passage: string): { readonly flow: Flow; readonly at: number } {
+/** Throws unless the passage occurs exactly once. */
+export function locate<F extends Pick<Flow, 'text'>>(
+  flows: readonly F[],
+  passage: string,
+): { readonly flow: F; readonly at: number } {
   const [flow, other] = flows.filter(({ text }) => text.includes(passage))
   if (flow === undefined) throw rejection('the passage does not occur: read the document again, and quote its text')
   const at = flow.text.indexOf(passage)
