@@ -105,6 +105,9 @@ export type {
   HistoryChange,
   HistoryItem,
   Read,
+  TextFormat,
+  TextReadOptions,
+  TextReplaceOptions,
   TextUndoOptions,
   WatchOptions,
 } from './crdt/handles/access-interface.ts'
@@ -193,4 +196,4 @@ export { backup, restore, type BackupReport, type RestoreOptions } from './open/
 
 // Errors
 export { errorTable, SkeinError, type ErrorCode } from './base/errors.ts'
-export { editorReason, type AuthoredText } from './crdt/crdt-type-interface.ts'
+export { editorReason, type AuthoredText, type NamedVersion } from './crdt/crdt-type-interface.ts'

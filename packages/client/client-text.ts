@@ -11,7 +11,7 @@ import {
 } from '@skein/core/handles'
 import { LinkWatch } from './reconnecting-watch.ts'
 import type { Remote } from './remote-handles.ts'
-import { base64Of, type RemoteSpaceAccess } from './space-access.ts'
+import { base64Of, bytesOf, type RemoteSpaceAccess } from './space-access.ts'
 
 /** An event of `watchText`. Only the first one on each connection has the node's state vector. */
 interface TextEvent {
@@ -113,10 +113,6 @@ class StreamChannel extends LinkWatch<TextEvent> implements TextChannel {
       this.#listener.end(error as Error)
     }
   }
-}
-
-function bytesOf(base64: string): Uint8Array {
-  return Uint8Array.from(atob(base64), (unit) => unit.charCodeAt(0))
 }
 
 async function loadYjs(): Promise<Parameters<typeof TextBinding.open>[0]> {

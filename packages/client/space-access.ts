@@ -15,8 +15,10 @@ import type {
   AuthoredText,
   CellSibling,
   HistoryItem,
+  NamedVersion,
   Read,
   SpaceSchemas,
+  TextReadOptions,
   WatchOptions,
   WriteSettings,
 } from '@skein/core'
@@ -165,6 +167,22 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return (await this.request('authors', { key, ...this.#local }, signal))?.runs ?? []
   }
 
+  async readText(key: string, query: TextReadOptions, options: CallOptions = {}): Promise<string | Uint8Array> {
+    const { signal } = checkOptions(options, ['signal'])
+    const { content } = await call(
+      this.session,
+      'readText',
+      { space: this.space, key, ...query, ...this.#local },
+      signal,
+    )
+    return query.format === 'yjs' ? bytesOf(content) : content
+  }
+
+  async versions(key: string, options: CallOptions = {}): Promise<readonly NamedVersion[]> {
+    const { signal } = checkOptions(options, ['signal'])
+    return (await this.request('versions', { key, ...this.#local }, signal))?.versions ?? []
+  }
+
   async history(key: string, options: CallOptions = {}): Promise<readonly HistoryItem[]> {
     const { signal } = checkOptions(options, ['signal'])
     const all: HistoryItem[] = []
@@ -182,7 +200,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     if (this.schemas !== undefined) checkOperation(this.schemas, key, type, op, args)
     // A write cannot join a group if it has a signal or `basedOn`, because all writes of a group share the same
     // settings. Nor can one that depends on the absence of its entry, which is retried on its own after `catching_up`.
-    const dependsOnAbsence = type === 'claim' || op === 'grantOnce'
+    const dependsOnAbsence = type === 'claim' || op === 'grantOnce' || op.endsWith('Version')
     if (!dependsOnAbsence && this.settings.signal === undefined && this.settings.basedOn === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
       const { session } = this
@@ -274,6 +292,10 @@ type ArgumentsWithoutSpace<Name extends CallName> = Omit<CallInput<Name>, 'space
 
 function isMissing(error: unknown): boolean {
   return error instanceof SkeinError && error.code === 'not_found'
+}
+
+export function bytesOf(base64: string): Uint8Array {
+  return Uint8Array.from(atob(base64), (unit) => unit.charCodeAt(0))
 }
 
 export function base64Of(bytes: Uint8Array): string {

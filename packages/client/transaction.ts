@@ -74,6 +74,8 @@ class StagedAccess implements Access<Remote> {
   readonly update = (): never => unsupported('update')
   readonly newest = (): never => unsupported('reading')
   readonly siblings = (): never => unsupported('reading')
+  readonly readText = (): never => unsupported('read')
+  readonly versions = (): never => unsupported('versions')
   readonly authors = (): never => unsupported('authors')
   readonly history = (): never => unsupported('history')
   readonly watchKey = (): never => unsupported('watch')

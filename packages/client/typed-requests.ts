@@ -11,7 +11,7 @@ import type { RequestKind } from './request-queue.ts'
 /** The operations that change nothing. */
 const reads: ReadonlySet<string> = new Set(
   `spaces space schemas find list prefixes get docChanges history authors changes query count indexes purged listPresence
-  listTasks task taskCounts conflicts conflictStats conflictActions conflict conflictHistory audit verifyAudit
+  readText versions listTasks task taskCounts conflicts conflictStats conflictActions conflict conflictHistory audit verifyAudit
   me status peers replication verify visibility synced barrier roster joinTokenStatus health timeline budgets budget
   memories searchMemories drift driftResource activity agents agent explainAgent agentHistory customers benchProgress`.split(
     /\s+/,

@@ -8,14 +8,16 @@
  * The system entries among them hold metadata about a space, and no API accepts their keys. Their types have ids from
  * 200 up and are not in the type registry. 200 to 202 and 214 belong to conflicts (`src/conflicts/system-keys.ts`), 203 to purges
  * (`src/replica/purge-record.ts`), 204 to the arbiter (`src/tasks/exclusive/arbiter-record.ts`), 209 to values rescued from a
- * deleted space, and 210 to the edit journals of texts (`src/crdt/types/text-journal.ts`).
+ * deleted space, 210 to the edit journals of texts (`src/crdt/types/text-journal.ts`), and 216 to their named versions.
  */
 import { SkeinError } from './errors.ts'
 
 export const reservedPrefix = '.skein/'
 export const systemPrefix: string = `${reservedPrefix}system/`
-/** What is declared for the name of a space. Only these system entries move with its content to a newer generation. */
+/** What is declared for the name of a space. These system entries move with its content to a newer generation. */
 export const declarationPrefix: string = `${systemPrefix}declared/`
+/** The named versions of texts. They are the only other system entries that move. */
+export const versionsPrefix: string = `${systemPrefix}versions/`
 /** Values that were rescued from a deleted space. They can be neither moved to another generation nor discarded. */
 export const rescuedPrefix: string = `${systemPrefix}rescued/`
 /** The record of the task `NAME/KEY` is the entry `.skein/task/NAME/KEY`. */

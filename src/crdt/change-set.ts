@@ -388,8 +388,9 @@ export class ChangeSet {
     return this.#valueBytes
   }
 
-  /** Opens the sidecar of the entry `key`. See `CrdtType.sidecar`. */
-  sidecar(key: string, { sidecar }: CrdtType): OpenSidecar | undefined {
+  /** Opens a sidecar of the entry `key`. See `CrdtType.sidecars`. */
+  sidecar(key: string, { sidecars }: CrdtType, wanted?: CrdtType): OpenSidecar | undefined {
+    const sidecar = sidecars?.find(({ type }) => type === (wanted ?? type))
     const entry = sidecar && this.#stamp.entry?.(sidecar.keyOf(key))
     if (sidecar === undefined || entry === undefined) return undefined
     const staged = this.#stage(entry)
@@ -452,9 +453,10 @@ export class ChangeSet {
   delete(entry: Entry, typeOf: (id: TypeId) => CrdtType | undefined): void {
     const staged = this.#stage(entry)
     for (const id of staged.types()) {
-      const key = typeOf(id)?.sidecar?.keyOf(entry.key)
-      const sidecar = key === undefined ? undefined : this.#stamp.entry?.(key)
-      if (sidecar !== undefined) this.#delete(this.#stage(sidecar), typeOf)
+      for (const sidecar of typeOf(id)?.sidecars ?? none) {
+        const stored = this.#stamp.entry?.(sidecar.keyOf(entry.key))
+        if (stored !== undefined) this.#delete(this.#stage(stored), typeOf)
+      }
     }
     this.#delete(staged, typeOf)
   }
@@ -733,8 +735,8 @@ class EntryChange implements Change {
     return this.#set.stagedBytes
   }
 
-  sidecar(): OpenSidecar | undefined {
-    return this.#set.sidecar(this.#staged.name, this.#type)
+  sidecar(type?: CrdtType): OpenSidecar | undefined {
+    return this.#set.sidecar(this.#staged.name, this.#type, type)
   }
 
   nextIndex(): number {

@@ -4,7 +4,7 @@
  * docs are derived from that list.
  *
  * A type is pure. It reads through `Cells`, and implements an operation by telling `Change` which cells to write. It
- * never sees a store, a clock or another entry, except its own sidecar. The replica turns the requested writes into one delta.
+ * never sees a store, a clock or another entry, except its own sidecars. The replica turns the requested writes into one delta.
  */
 import { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/encoding/value.ts'
@@ -127,8 +127,8 @@ export interface Change {
    * proportion to the input, or if all documents of this transaction together would take too much memory.
    */
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void
-  /** Opens the entry's sidecar; see `CrdtType.sidecar`. Undefined if there is none, as for an entry outside a space. */
-  sidecar(): OpenSidecar | undefined
+  /** Opens one of `CrdtType.sidecars`, by default the first. Undefined for an entry outside a space. */
+  sidecar(type?: CrdtType): OpenSidecar | undefined
 }
 
 export interface OpenSidecar {
@@ -154,6 +154,17 @@ export interface AuthoredText {
   readonly text: string
   /** Absent if the author is unknown. */
   readonly agent?: string
+}
+
+/** A saved state of a text. */
+export interface NamedVersion {
+  readonly name: string
+  /** Who saved it, and when, in milliseconds since the epoch. */
+  readonly agent: string
+  readonly at: number
+  readonly bytes: number
+  /** Set if this node has only a part of a large version: the rest is on its way, or the save failed. */
+  readonly isIncomplete?: boolean
 }
 
 export interface Reading<T> {
@@ -250,10 +261,10 @@ export interface CrdtType<T = unknown> {
    */
   readonly countsByOrigin?: true
   /**
-   * Describes a system entry in which the type keeps metadata about an entry, apart from the entry's own cells. It is
+   * Describes system entries in which the type keeps metadata about an entry, apart from the entry's own cells. Each is
    * written in the same delta as the entry, and is deleted with it.
    */
-  readonly sidecar?: { readonly type: CrdtType; keyOf(key: string): string }
+  readonly sidecars?: readonly { readonly type: CrdtType; keyOf(key: string): string }[]
   /**
    * Reports whether an operation is conditional on the entry's absence. A node must not run it while the entry may be
    * missing only because it has not arrived yet.

@@ -13,7 +13,7 @@ import { nodeOf } from '../crdt/version-vector.ts'
 import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
 import type { StoredSibling } from './cell-page.ts'
-import { declarationPrefix, isSystemKey, rescuedPrefix } from '../base/reserved-keys.ts'
+import { declarationPrefix, isSystemKey, rescuedPrefix, versionsPrefix } from '../base/reserved-keys.ts'
 
 /**
  * Limits on the size of a migration, which runs in one synchronous step. Untuned; a migration of this size takes a few
@@ -46,7 +46,7 @@ export function migrateToGeneration(replica: Replica, space: Space, generation: 
   let remainingBytes = maxBytes
   for (const key of keys) {
     if (key.startsWith(rescuedPrefix)) return false
-    if (isSystemKey(key) && !key.startsWith(declarationPrefix)) continue
+    if (isSystemKey(key) && !key.startsWith(declarationPrefix) && !key.startsWith(versionsPrefix)) continue
     for (const sibling of space.entry(key).siblings()) {
       // Notes refer to the dots of the old generation. The writes below note the existence of their entries anew.
       if (sibling.name.charCodeAt(0) === notesTypeId) continue

@@ -10,6 +10,7 @@
 import { decodeDelta, encodeDelta, type Delta } from '../crdt/delta.ts'
 import type { Dot } from '../crdt/version-vector.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
+import { versionsKey } from '../crdt/types/named-versions.ts'
 import { journalKey } from '../crdt/types/text-journal.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
 import type { Committed, Replica, WriteOptions } from './replica.ts'
@@ -34,8 +35,8 @@ export function beginPurge(
   options: WriteOptions,
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {
-    // A text may have been deleted earlier, while the log still has its journal.
-    const keys = isSystemKey(key) ? [key, ...others] : [key, journalKey(key), ...others]
+    // A text may have been deleted earlier, while the log still has its journal and its versions.
+    const keys = isSystemKey(key) ? [key, ...others] : [key, journalKey(key), versionsKey(key), ...others]
     for (const entryKey of keys) change.delete(space.entry(entryKey), typeOf)
     const args = { keys, upTo: space.vector }
     change.run(space.entry(purgeKey(key)), purgeType, purgeType.operations['begin'] as Operation, args)

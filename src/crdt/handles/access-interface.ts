@@ -5,7 +5,7 @@
 import type { Arguments } from '../types/argument-validators.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Dot } from '../version-vector.ts'
-import type { AuthoredText, Written } from '../crdt-type-interface.ts'
+import type { AuthoredText, NamedVersion, Written } from '../crdt-type-interface.ts'
 import type { TypeName } from '../types/all-types.ts'
 
 /**
@@ -33,6 +33,12 @@ export interface Access<Kind extends HandleResults> {
   newest(key: string, count: number, ...options: Kind['readOptions']): HandleResult<Kind, 'read', readonly unknown[]>
   siblings(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', CellSibling[]>
   authors(key: string, ...options: Kind['historyOptions']): HandleResult<Kind, 'read', readonly AuthoredText[]>
+  readText(
+    key: string,
+    query: TextReadOptions,
+    ...options: Kind['historyOptions']
+  ): HandleResult<Kind, 'read', string | Uint8Array>
+  versions(key: string, ...options: Kind['historyOptions']): HandleResult<Kind, 'read', readonly NamedVersion[]>
   history(key: string, ...options: Kind['historyOptions']): Promise<readonly HistoryItem[]>
   watchKey(key: string, options: WatchOptions): Kind['watch']
   run(key: string, type: string, operation: string, args: Arguments): HandleResult<Kind, 'receipt', unknown>
@@ -77,6 +83,26 @@ export interface CellSibling extends Written<Value> {
   readonly path: Value
   /** When the value expires, as wall-clock time in milliseconds, or 0 for never. */
   readonly expires: number
+}
+
+export type TextFormat = 'text' | 'markdown' | 'yjs'
+
+export interface TextReadOptions<Format extends TextFormat = TextFormat> {
+  /** The default is `text`. `yjs` is the whole document as an update. */
+  readonly format?: Format
+  /** The name of the root, if several have text. */
+  readonly fragment?: string
+  /** Reads this named version instead of the current content. */
+  readonly versionName?: string
+}
+
+export interface TextReplaceOptions {
+  /** The format of both the passage and its replacement. The default is `text`. */
+  readonly format?: 'text' | 'markdown'
+  /** Restricts the edit to the rich text under this root name, and creates it if necessary. Tiptap uses `default`. */
+  readonly fragment?: string
+  /** For Markdown: the editor and its extensions, where the document does not show them yet. */
+  readonly schema?: readonly ('tiptap' | 'blocknote' | 'prosemirror' | 'table' | 'image' | 'taskList' | 'strike')[]
 }
 
 export interface TextUndoOptions {

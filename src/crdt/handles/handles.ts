@@ -9,7 +9,7 @@
 import type { Arguments } from '../types/argument-validators.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import type { AuthoredText } from '../crdt-type-interface.ts'
+import type { AuthoredText, NamedVersion } from '../crdt-type-interface.ts'
 import type { BudgetState, BudgetValue } from '../types/budget.ts'
 import type { ClaimState } from '../types/claim.ts'
 import type { TypeName } from '../types/all-types.ts'
@@ -22,6 +22,9 @@ import type {
   CellSibling,
   HistoryItem,
   Read,
+  TextFormat,
+  TextReadOptions,
+  TextReplaceOptions,
   TextUndoOptions,
   WatchOptions,
 } from './access-interface.ts'
@@ -407,12 +410,54 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
    * searched, including those that an editor stores under its own root name. An empty `find` matches the end of the
    * text. Formatting is kept, and in rich text a newline separates paragraphs.
    *
-   * `fragment` restricts the edit to the rich text under that root name, and creates it in an empty document. Tiptap
-   * uses the name `default`.
+   * With the format `markdown`, `find` quotes what `read` returns in that format. A string in place of the options is
+   * the `fragment`.
    */
-  replace(find: string, text: string, fragment?: string, ...extra: []): HandleResult<Kind, 'receipt'> {
+  replace(
+    find: string,
+    text: string,
+    options: string | TextReplaceOptions = {},
+    ...extra: []
+  ): HandleResult<Kind, 'receipt'> {
     rejectOptions('replace', extra)
-    return this.run('replace', { find, text, ...(fragment !== undefined && { fragment }) })
+    const given =
+      typeof options === 'string' ? { fragment: options } : checkOptions(options, ['format', 'fragment', 'schema'])
+    const defined = Object.entries(given).filter(([, value]) => value !== undefined)
+    return this.run('replace', { find, text, ...Object.fromEntries(defined) })
+  }
+
+  /** Returns the content, whichever editor wrote it. Throws `not_found` if the text or the version does not exist. */
+  read<Format extends TextFormat = 'text'>(
+    query: TextReadOptions<Format> = {},
+    ...options: Kind['historyOptions']
+  ): HandleResult<Kind, 'read', Format extends 'yjs' ? Uint8Array : string> {
+    return this.access.readText(
+      this.key,
+      checkOptions(query, ['format', 'fragment', 'versionName']),
+      ...options,
+    ) as never
+  }
+
+  /** Lists the named versions, oldest first. */
+  versions(...options: Kind['historyOptions']): HandleResult<Kind, 'read', readonly NamedVersion[]> {
+    return this.access.versions(this.key, ...options)
+  }
+
+  /** Saves the whole document under a name. Throws `invalid_operation` if another state has that name. */
+  saveVersion(name: string, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('saveVersion', extra)
+    return this.run('saveVersion', { name })
+  }
+
+  /** Gives the document the content of a version, by an ordinary edit of only what differs. */
+  restoreVersion(name: string, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('restoreVersion', extra)
+    return this.run('restoreVersion', { name })
+  }
+
+  deleteVersion(name: string, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('deleteVersion', extra)
+    return this.run('deleteVersion', { name })
   }
 
   /**

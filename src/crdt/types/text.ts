@@ -26,10 +26,12 @@ import { noSiblings, pathOf, pathValue, type Path } from '../cell-model-and-merg
 import type { OriginId } from '../version-vector.ts'
 import { ExceedsDelta, type Cells, type Change, type CrdtType, type TypeOperation } from '../crdt-type-interface.ts'
 import {
+  choiceArgument,
   hasArgument,
   integerArgument,
   invalidArgument,
   keyArgument,
+  listArgument,
   textArgument,
   type Arguments,
 } from './argument-validators.ts'
@@ -45,6 +47,8 @@ import {
 } from './materialized-document.ts'
 import { intersect, mapRanges, type Range } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
+import { deleteVersion, planRestore, saveVersion, versionsKey, versionsType } from './named-versions.ts'
+import { planMarkdownReplacement } from './text-formats.ts'
 import { journalKey, journalType } from './text-journal.ts'
 import { recordEdit, recordUpdate, type IncomingUpdate } from './text-recording.ts'
 import { planUndo, type TextCellWrite } from './text-undo.ts'
@@ -569,7 +573,11 @@ export const text: CrdtType<string> = {
   merge: 'as in Yjs: all edits are kept, and the runs of different writers do not interleave',
   isDocument: true,
   notesExistence: true,
-  sidecar: { type: journalType, keyOf: journalKey },
+  dependsOnAbsence: (operation) => operation.endsWith('Version'),
+  sidecars: [
+    { type: journalType, keyOf: journalKey },
+    { type: versionsType, keyOf: versionsKey },
+  ],
   operations: {
     insert: {
       parameters: ['at', 'text'],
@@ -594,14 +602,21 @@ export const text: CrdtType<string> = {
         }),
     },
     replace: {
-      parameters: ['find', 'text', 'fragment'],
+      parameters: ['find', 'text'],
+      options: ['fragment', 'format', 'schema'],
       run: (cells, change, args) =>
         editDirectly(cells, change, (copy) => {
-          const replace = planReplacement(copy.doc, rootName, {
+          const replacement = {
             find: textArgument(args, 'find'),
             text: textArgument(args, 'text'),
             fragment: hasArgument(args, 'fragment') ? keyArgument(args, 'fragment') : undefined,
-          })
+          }
+          const isMarkdown = choiceArgument(args, 'format', ['text', 'markdown'], 'text') === 'markdown'
+          const schema = hasArgument(args, 'schema') ? listArgument(args, 'schema') : none
+          if (!isMarkdown && schema.length > 0) throw invalidArgument('format', 'markdown if there is a schema', 'text')
+          const replace = isMarkdown
+            ? planMarkdownReplacement(copy.doc, rootName, replacement, schema, `${change.origin} ${change.time}`)
+            : planReplacement(copy.doc, rootName, replacement)
           const sources = copy.edit(change, () => copy.doc.transact(replace))
           const hasInserted = sources.some(({ update }) => update.sections.length > 0)
           copy.put(change, sources, hasInserted)
@@ -627,6 +642,25 @@ export const text: CrdtType<string> = {
         if (undo !== undefined) applyUpdate(cells, change, undo)
         return { edits: undo?.edits ?? 0 }
       },
+    },
+    saveVersion: {
+      parameters: ['name'],
+      run(cells, change, args) {
+        const name = textArgument(args, 'name')
+        if (cells.empty) throw new SkeinError('not_found', `there is no text ${cells.key}`, { key: cells.key })
+        saveVersion(materializeText(cells).doc, change, name)
+      },
+    },
+    restoreVersion: {
+      parameters: ['name'],
+      run(cells, change, args) {
+        const bytes = planRestore(ydoc(cells), change, textArgument(args, 'name'))
+        if (bytes !== undefined) applyUpdate(cells, change, { bytes, stateVector: undefined })
+      },
+    },
+    deleteVersion: {
+      parameters: ['name'],
+      run: (_cells, change, args) => deleteVersion(change, textArgument(args, 'name')),
     },
   },
   read: (cells) => {

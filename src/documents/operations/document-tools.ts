@@ -3,10 +3,11 @@
  * because models count poorly. The quote is also the edit's precondition, so typing elsewhere in the document does not
  * reject it. An agent whose edit depends on the whole document passes `ifUnchanged`.
  */
-import { boolean, invalid, object, string } from '../../base/schema.ts'
-import { showEntry, tool, type Tool } from '../../service/mcp/tool.ts'
+import { boolean, invalid, listOf, object, oneOf, string } from '../../base/schema.ts'
+import { pickFields, showEntry, tool, type Tool } from '../../service/mcp/tool.ts'
 
 const defaultSpace = 'docs'
+const format = oneOf(['text', 'markdown'])
 
 export const documentTools: readonly Tool[] = [
   tool({
@@ -14,8 +15,12 @@ export const documentTools: readonly Tool[] = [
     access: 'read',
     description:
       'Read a document that agents and people edit together. `roots` holds what an editor stores under other names, one line per paragraph.',
-    input: object({ key: string, 'space?': string }),
-    run: (context, { key, space = defaultSpace }) => showEntry(context, { space, key }),
+    input: object({ key: string, 'format?': format, 'fragment?': string, 'versionName?': string, 'space?': string }),
+    async run(context, { key, space = defaultSpace, ...query }) {
+      if (Object.keys(query).length === 0) return showEntry(context, { space, key })
+      const { content, version } = await context.read('readText', { space, key, ...query })
+      return { key, content, ...(version !== undefined && context.markRead({ space, key }, version)) }
+    },
   }),
   tool({
     name: 'edit_document',
@@ -28,17 +33,19 @@ export const documentTools: readonly Tool[] = [
       key: string,
       'find?': string,
       replace: string,
+      'format?': { ...format, description: 'In Markdown, keep `skein:` images and `data-keep` spans' },
+      'schema?': { ...listOf(string), description: 'The editor and its extensions. Never guess' },
       'fragment?': string,
       'ifUnchanged?': { ...boolean, description: 'Fail if anything has changed since your read' },
       'space?': string,
     }),
-    async run(context, { key, find = '', replace, fragment, ifUnchanged = false, space = defaultSpace, ...rest }) {
+    async run(context, { key, find = '', replace, ifUnchanged = false, space = defaultSpace, ...rest }) {
       const operation = {
         type: 'text',
         op: 'replace',
         find,
         text: replace,
-        ...(fragment !== undefined && { fragment }),
+        ...pickFields(['fragment', 'format', 'schema'], rest),
       }
       const write = { space, key, operation, idempotencyKey: crypto.randomUUID() }
       // The server adds the argument `basedOn` for an agent whose reads it cannot remember.
@@ -49,6 +56,25 @@ export const documentTools: readonly Tool[] = [
       const { version } = await context.write('op', { ...write, basedOn: context.lastRead({ space, key }) })
       // Only this edit counts as a read. The version after any other could cover changes that the agent has not seen.
       return { edited: true, ...context.markRead({ space, key }, version) }
+    },
+  }),
+  tool({
+    name: 'document_versions',
+    access: 'delete',
+    isIdempotent: false,
+    description: 'List the named versions of a document, or save, restore or delete one.',
+    input: object({
+      key: string,
+      action: oneOf(['list', 'save', 'restore', 'delete']),
+      'name?': string,
+      'space?': string,
+    }),
+    async run(context, { key, action, name, space = defaultSpace }) {
+      if (action === 'list') return context.read('versions', { space, key })
+      if (name === undefined) throw invalid('name', `is required to ${action} a version`)
+      const operation = { type: 'text', op: `${action}Version`, name }
+      const { changed } = await context.write('op', { space, key, operation, idempotencyKey: crypto.randomUUID() })
+      return { changed }
     },
   }),
   tool({

@@ -1,18 +1,29 @@
 /** Handles for an embedded node. Their reads are synchronous. */
-import type { Arguments } from '../../crdt/types/argument-validators.ts'
+import { choiceArgument, type Arguments } from '../../crdt/types/argument-validators.ts'
+import { SkeinError } from '../../base/errors.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
-import type { AuthoredText, Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
+import type { AuthoredText, Cells, CrdtType, NamedVersion } from '../../crdt/crdt-type-interface.ts'
 import type { ChangeFunction, DocRoot } from '../../crdt/types/automerge-change.ts'
 import { automergeDoc, doc } from '../../crdt/types/doc.ts'
 import { log } from '../../crdt/types/log.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
-import { stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
+import { yjs } from '../../crdt/types/document-libraries.ts'
+import { listVersions, loadVersion, versionsKey, versionsType } from '../../crdt/types/named-versions.ts'
+import { readText } from '../../crdt/types/text-formats.ts'
+import { materializeText, stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
 import { authoredTextOf } from '../../crdt/types/text-authors.ts'
 import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
 import { stateVectorOf } from '../../crdt/types/text-sync.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../crdt/handles/access-interface.ts'
+import type {
+  Access,
+  CellSibling,
+  HistoryItem,
+  Read,
+  TextReadOptions,
+  WatchOptions,
+} from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
 import type { AnyFields, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
 import { checkKey, invalidOption, rejectOptions } from '../../crdt/handles/write-settings.ts'
@@ -186,6 +197,22 @@ export abstract class EntryAccess implements Access<Embedded> {
   authors(key: string, ...options: readonly unknown[]): readonly AuthoredText[] {
     rejectReadOptions('authors', options)
     return authoredTextOf(this.cells(key, text), this.cells(journalKey(key), journalType))
+  }
+
+  readText(key: string, query: TextReadOptions, ...options: readonly unknown[]): string | Uint8Array {
+    rejectReadOptions('read', options)
+    const { fragment, versionName } = query
+    const format = choiceArgument({ ...query }, 'format', ['text', 'markdown', 'yjs'], 'text')
+    checkType(key, this.entry(key).types(), text)
+    const cells = versionName === undefined ? this.cells(key, text) : this.cells(versionsKey(key), versionsType)
+    if (versionName === undefined && cells.empty) throw new SkeinError('not_found', `there is no text ${key}`, { key })
+    const content = versionName === undefined ? materializeText(cells).doc : loadVersion(cells, versionName)
+    return format === 'yjs' ? yjs().encodeStateAsUpdate(content) : readText(content, format, fragment)
+  }
+
+  versions(key: string, ...options: readonly unknown[]): readonly NamedVersion[] {
+    rejectReadOptions('versions', options)
+    return listVersions(this.cells(versionsKey(key), versionsType))
   }
 
   /** Ids of open conflicts that involve the entry. An empty object if there are none. */

@@ -65,6 +65,8 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   },
   'GET /v1/spaces/{space}/entries/{key}/history': { path: '/v1/spaces/s/entries/r/history?limit=1' },
   'GET /v1/spaces/{space}/entries/{key}/authors': { path: '/v1/spaces/s/entries/text/authors' },
+  'GET /v1/spaces/{space}/entries/{key}/text': { path: '/v1/spaces/s/entries/text/text?format=markdown' },
+  'GET /v1/spaces/{space}/entries/{key}/versions': { path: '/v1/spaces/s/entries/text/versions' },
   'GET /v1/spaces/{space}/changes': { path: '/v1/spaces/s/changes?since=w0' },
   'GET /v1/watch': { path: '/v1/watch?space=s' },
   'GET /v1/conflicts': { path: '/v1/conflicts?space=s&prefix=t&rule=field&state=all&limit=1&sort=due' },
