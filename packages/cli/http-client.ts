@@ -60,6 +60,7 @@ const readOperations: ReadonlySet<string> = new Set<CallName>([
   'peers',
   'purged',
   'query',
+  'readText',
   'replication',
   'roster',
   'searchMemories',
@@ -72,6 +73,7 @@ const readOperations: ReadonlySet<string> = new Set<CallName>([
   'verify',
   'verifyAudit',
   'verifyTask',
+  'versions',
 ])
 
 export interface ClientConfig {

@@ -222,7 +222,12 @@ class AsyncText:
         self._blocking = blocking
         self.key = blocking.key
 
+    read = awaited(Text.read)
     replace = awaited(Text.replace)
+    versions = awaited(Text.versions)
+    save_version = awaited(Text.save_version)
+    restore_version = awaited(Text.restore_version)
+    delete_version = awaited(Text.delete_version)
 
 
 class AsyncBudget:

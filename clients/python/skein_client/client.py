@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from typing import Any, TypedDict
+from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 from uuid import uuid4
 
@@ -21,6 +21,8 @@ SCAN_WAIT_MS = 300_000
 """How long a query without an index may take. Untuned."""
 MAX_WAIT_MS = 60_000
 """The longest that a node waits for a write concern, as in `limits.waitMs`."""
+
+TextFormat = Literal["text", "markdown"]
 
 BasedOn = str | Mapping[str, str]
 """The version that a write is based on, or such versions by key."""
@@ -396,15 +398,52 @@ class AppendLog:
 
 
 class Text:
-    """A text that several agents edit. `space.get` reads it."""
+    """A text that several agents and people edit."""
 
     def __init__(self, space: Space, key: str) -> None:
         self._space = space
         self.key = key
 
-    def replace(self, find: str, text: str) -> WriteResult:
-        """Replaces a passage that occurs exactly once. An empty passage matches the end."""
-        return self._space.write(self.key, {"type": "text", "op": "replace", "find": find, "text": text})
+    def read(self, *, format: TextFormat = "text", fragment: str | None = None, version_name: str | None = None) -> str:
+        """Returns the content, or that of a named version. Fails with `not_found` if there is none."""
+        query = omit_none(format=format, fragment=fragment, versionName=version_name)
+        return str(self._space._nodes.get(self._space.name, self._path("text"), query)["content"])
+
+    def replace(
+        self,
+        find: str,
+        text: str,
+        *,
+        format: TextFormat = "text",
+        fragment: str | None = None,
+        schema: Sequence[str] | None = None,
+    ) -> WriteResult:
+        """
+        Replaces a passage that occurs exactly once in what `read` returns for this format. An empty passage matches the
+        end. For Markdown, `schema` names the editor and its extensions, such as `["tiptap", "table"]`.
+        """
+        return self._write("replace", find=find, text=text, format=format, fragment=fragment, schema=schema)
+
+    def versions(self) -> list[dict[str, Any]]:
+        """Lists the named versions, oldest first."""
+        response = self._space._nodes.find(self._space.name, self._path("versions"))
+        return list(response["versions"]) if response else []
+
+    def save_version(self, name: str) -> WriteResult:
+        return self._write("saveVersion", name=name)
+
+    def restore_version(self, name: str) -> WriteResult:
+        """Gives the text the content of a version, by an ordinary edit of only what differs."""
+        return self._write("restoreVersion", name=name)
+
+    def delete_version(self, name: str) -> WriteResult:
+        return self._write("deleteVersion", name=name)
+
+    def _path(self, resource: str) -> str:
+        return path("spaces", self._space.name, "entries", self.key, resource)
+
+    def _write(self, op: str, **arguments: Any) -> WriteResult:
+        return self._space.write(self.key, omit_none(type="text", op=op, **arguments))
 
 
 class Budget:

@@ -76,11 +76,21 @@ export const entryCommands: readonly Command[] = [
       siblings: { help: 'Include all siblings (with --json).' },
       newest: { placeholder: 'COUNT', help: 'Read only the newest items of a log.' },
       after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
+      markdown: { help: 'Print a text as Markdown.' },
+      fragment: { placeholder: 'ROOT', help: 'Print only this root of a text.' },
+      'version-name': { placeholder: 'NAME', help: 'Print this named version of a text.' },
       ...localOption,
     },
     examples: ['skein get tasks t-42', 'skein get tasks t-42 --json', 'skein get runs notes --newest 20'],
     async run(call) {
       const query = { ...entryOf(call), type: call.text('type'), after: call.text('after'), local: call.has('local') }
+      const [fragment, versionName] = [call.text('fragment'), call.text('version-name')]
+      if (call.has('markdown') || fragment !== undefined || versionName !== undefined) {
+        const { type: _type, ...target } = query
+        const format = call.has('markdown') ? 'markdown' : 'text'
+        const data = await call.client().call('readText', { ...target, format, fragment, versionName })
+        return { data, text: data.content }
+      }
       const [siblings, newest] = [call.has('siblings'), integerOption(call, 'newest')]
       const request = call.client().call('get', { ...query, siblings, newest })
       const entry = await ifFound(
