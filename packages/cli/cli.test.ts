@@ -838,6 +838,16 @@ test('the help of every command has an example, and names all of its options', a
   }
 })
 
+test('a text is written and read as Markdown, and restored from a named version', async () => {
+  await succeed(['replace', 'docs', 'memo', '--markdown', '--schema', 'tiptap', '--', '', '- Pay **now**'])
+  await succeed(['versions', 'docs', 'memo', '--save', 'first'])
+  await succeed(['replace', 'docs', 'memo', 'now', 'later'])
+  expect(await succeed(['versions', 'docs', 'memo'])).toMatch(/first\s+operator/)
+  expect(await succeed(['get', 'docs', 'memo', '--version-name', 'first'])).toBe('Pay now\n')
+  await succeed(['versions', 'docs', 'memo', '--restore', 'first'])
+  expect(await succeed(['get', 'docs', 'memo', '--markdown'])).toBe('- Pay **now**\n')
+})
+
 test("authors shows who wrote a text, and undo reverts one agent's edits", async () => {
   await using client = await connect({ node: node.ready.http })
   const edit = (agent: string, find: string, text: string): Promise<void> =>

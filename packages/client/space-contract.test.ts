@@ -310,6 +310,9 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
       [ada.text('t'), 'delete', 0, 0],
       [ada.text('t'), 'replace', '', 'x'],
       [ada.text('t'), 'authors'],
+      [ada.text('t'), 'read'],
+      [ada.text('t'), 'versions'],
+      [ada.text('t'), 'saveVersion', 'v'],
       [ada.doc('d'), 'set', ['a'], 1],
       [ada.doc('d'), 'unset', ['a']],
     ]

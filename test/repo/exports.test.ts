@@ -116,6 +116,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'MemberComparison',
     'MemberState',
     'MissingEndpoint',
+    'NamedVersion',
     'NewTask',
     'NextOptions',
     'NodeConflicts',

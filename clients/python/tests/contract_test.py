@@ -64,6 +64,18 @@ class Contract:
         self.assertEqual((await self.do(ada.get("plan")))["value"], "Design: done")
         await self.rejection(lambda: ada.log("plan").newest(1), "type_mismatch")
 
+    async def test_a_text_has_markdown_and_named_versions(self):
+        memo = self.open("ada").text("team/memo")
+        await self.do(memo.replace("", "# Pay **now**", format="markdown", schema=["tiptap"]))
+        await self.do(memo.save_version("first draft"))
+        await self.do(memo.replace("now", "later"))
+        self.assertEqual([version["name"] for version in await self.do(memo.versions())], ["first draft"])
+        self.assertEqual(await self.do(memo.read(version_name="first draft")), "Pay now")
+        await self.do(memo.restore_version("first draft"))
+        self.assertEqual(await self.do(memo.read(format="markdown")), "# Pay **now**")
+        await self.do(memo.delete_version("first draft"))
+        await self.rejection(lambda: memo.restore_version("first draft"), "not_found")
+
     async def test_get_query_rows_and_live_events_carry_one_version_and_each_can_be_updated(self):
         ada, bob = self.open("ada"), self.open("bob")
 

@@ -17,6 +17,7 @@ import {
 export const maxParsedCharacters = 200_000
 const maxLevel = 20
 const maxTokens = 30_000
+const charactersPerToken = 50
 
 const marksByTag: ReadonlyMap<string, Mark['kind']> = new Map([
   ['strong', 'bold'],
@@ -45,6 +46,7 @@ class BlockReader {
   readonly #tokens: readonly Token[]
   readonly #lines: readonly string[]
   #at = 0
+  #inlineCost = 0
 
   constructor(tokens: readonly Token[], lines: readonly string[]) {
     this.#tokens = tokens
@@ -66,7 +68,7 @@ class BlockReader {
   #read(token: Token): Block | readonly Block[] {
     switch (token.type) {
       case 'inline':
-        return blockOf('paragraph', { inlines: token.content === emptyParagraph ? [] : parseInlines(token.content) })
+        return blockOf('paragraph', { inlines: token.content === emptyParagraph ? [] : this.#readInlines(token.content) })
       case 'heading_open':
         return blockOf('heading', { setting: Number(token.tag[1]), inlines: this.readBlocks()[0]?.inlines ?? [] })
       case 'fence':
@@ -99,6 +101,16 @@ class BlockReader {
       default:
         return this.readBlocks()
     }
+  }
+
+  #readInlines(markdown: string): readonly Inline[] {
+    const inlines = parseInlines(markdown)
+    this.#inlineCost += inlines.length
+    // One long link can span very many runs.
+    for (const { target = '', title = '' } of inlines.flatMap((inline) => (inline.kind === 'text' ? inline.marks : [])))
+      this.#inlineCost += (target.length + title.length) / charactersPerToken
+    if (this.#inlineCost > maxTokens) throw tooLong()
+    return inlines
   }
 
   #readItem({ markup }: Token): Block {

@@ -188,6 +188,7 @@ test.each([
   ['a cell that the parser would drop', '| a |\n| - |\n| b | c |', 'more cells'],
   ['nesting that the parser would drop', `${'> '.repeat(200)}a`, 'too deeply'],
   ['a huge table', `${'|a'.repeat(200)}\n${'|-'.repeat(200)}${'\n|b'.repeat(300)}`, 'too long'],
+  ['a long link around many runs', `[${'*a* '.repeat(500)}](${'x'.repeat(10_000)})`, 'too long'],
   ['an invented mark', '<span data-keep="x">a</span>', 'no mark'],
 ])('[M81] %s is rejected', (_, markdown, message) => {
   const it = new Document(p('Mine.'))

@@ -45,6 +45,7 @@ export class Patcher {
 
   /** `current` must have been read from a type of the transaction's document. */
   patch(current: Tree, target: Tree): void {
+    if (current.key === target.key) return
     const parent = current.type as SharedType
     for (const name of current.fields.keys())
       if (!target.fields.has(name)) parent._map.get(name)?.delete(this.#transaction)
@@ -150,7 +151,7 @@ export class Patcher {
     item.integrate(this.#transaction, 0)
     if (content instanceof ContentType) {
       const tree = pieces[0] as Tree
-      this.patch({ ...tree, type: content.type, fields: new Map(), pieces: [] }, tree)
+      this.patch({ ...tree, key: '', type: content.type, fields: new Map(), pieces: [] }, tree)
     }
     return item
   }
