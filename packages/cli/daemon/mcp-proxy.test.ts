@@ -83,10 +83,16 @@ test('an agent writes Markdown, and reads and restores a named version', async (
   await ada.call('edit_document', { ...plan, replace: '# Plan', schema: ['tiptap'] })
   await ada.call('document_versions', { key: 'plan', action: 'save', name: 'first' })
   await ada.call('read_document', plan)
-  expect(await ada.call('edit_document', { ...plan, find: '# ', replace: '- ', ifUnchanged: true })).toEqual({ edited: true })
+  expect(await ada.call('edit_document', { ...plan, find: '# ', replace: '- ', ifUnchanged: true })).toEqual({
+    edited: true,
+  })
   expect(await ada.call('read_document', { ...plan, versionName: 'first' })).toMatchObject({ content: '# Plan' })
-  expect(await ada.call('document_versions', { key: 'plan', action: 'list' })).toMatchObject({ versions: [{ name: 'first' }] })
-  expect(await ada.call('document_versions', { key: 'plan', action: 'restore', name: 'first' })).toEqual({ changed: true })
+  expect(await ada.call('document_versions', { key: 'plan', action: 'list' })).toMatchObject({
+    versions: [{ name: 'first' }],
+  })
+  expect(await ada.call('document_versions', { key: 'plan', action: 'restore', name: 'first' })).toEqual({
+    changed: true,
+  })
 })
 
 test('[M75] two sessions do not share their reads, even under one name', async () => {

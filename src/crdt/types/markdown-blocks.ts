@@ -19,7 +19,7 @@ export type BlockKind =
 
 export interface Block {
   readonly kind: BlockKind
-  /** The one attribute that Markdown shows for this kind; see `settingNames`. */
+  /** The one attribute that Markdown shows for this kind; see `shownAttributes`. */
   readonly setting?: string | number | boolean | undefined
   readonly children: readonly Block[]
   readonly inlines: readonly Inline[]
@@ -29,7 +29,7 @@ export interface Block {
   readonly source?: Tree
 }
 
-export const settingNames: Readonly<Partial<Record<BlockKind, string>>> = {
+export const shownAttributes: Readonly<Partial<Record<BlockKind, string>>> = {
   heading: 'level',
   codeBlock: 'language',
   orderedList: 'start',

@@ -68,7 +68,9 @@ class BlockReader {
   #read(token: Token): Block | readonly Block[] {
     switch (token.type) {
       case 'inline':
-        return blockOf('paragraph', { inlines: token.content === emptyParagraph ? [] : this.#readInlines(token.content) })
+        return blockOf('paragraph', {
+          inlines: token.content === emptyParagraph ? [] : this.#readInlines(token.content),
+        })
       case 'heading_open':
         return blockOf('heading', { setting: Number(token.tag[1]), inlines: this.readBlocks()[0]?.inlines ?? [] })
       case 'fence':

@@ -5,7 +5,7 @@ import { markdownParser, yjs } from './document-libraries.ts'
 import type { EditorSchema } from './editor-schemas.ts'
 import { addText, blockOf, markKinds, placeholderScheme, runsOf } from './markdown-blocks.ts'
 import type { Block, BlockKind, Image, Inline, Mark } from './markdown-blocks.ts'
-import { attributeOf, childrenOf, hashOf, textOf, xmlTextName, type Leaf, type Tree } from './yjs-tree.ts'
+import { attributeOf, childrenOf, hashOf, charactersIn, xmlTextName, type Leaf, type Tree } from './yjs-tree.ts'
 
 /** The element behind an image or a placeholder. */
 export interface Embed {
@@ -112,14 +112,14 @@ export class RichTextReader {
     return runsOf(childrenOf(group), listKindOf).flatMap(([kind, stored]) => {
       if (kind === undefined)
         return stored.map((tree) =>
-          this.#storedAs(tree, tree.pieces.length === 1 ? this.#read(contentOf(tree)) : undefined, place),
+          this.#storedAs(tree, tree.pieces.length === 1 ? this.#read(unwrapBlock(tree)) : undefined, place),
         )
       const items = stored.map((source) => {
         const [content, nested] = childrenOf(source) as readonly [Tree, Tree?]
         const below = nested === undefined ? [] : this.readBlocks(nested, 'listItem')
         return this.#storedAs(source, itemOf(kind, content, [{ ...this.#readLine(content), source }, ...below]), kind)
       })
-      return { ...this.#listOf(kind, contentOf(stored[0] as Tree), items), stored }
+      return { ...this.#listOf(kind, unwrapBlock(stored[0] as Tree), items), stored }
     })
   }
 
@@ -199,13 +199,13 @@ export class RichTextReader {
   }
 
   #embed(tree: Tree, place: Embed['place']): Image {
-    const content = contentOf(tree)
+    const content = unwrapBlock(tree)
     const [src, alt = '', title = '', label] = ['src', 'alt', 'title', 'label'].map((name) =>
       textAttribute(content, this.#schema.nameOf(name)),
     )
     const isImage =
       content.name === 'image' && content.pieces.length === 0 && tree.pieces.length <= 1 && isShownUrl(src)
-    const summary = `${content.name}: ${label || alt} ${textOf(tree)}`.replaceAll(/\s+/g, ' ').replace(/:? $/, '')
+    const summary = `${content.name}: ${label || alt} ${charactersIn(tree)}`.replaceAll(/\s+/g, ' ').replace(/:? $/, '')
     const image: Image = isImage
       ? { kind: 'image', src, alt, title }
       : { kind: 'image', src: placeholderScheme + tree.key.slice(0, 8), alt: summary, title: '' }
@@ -215,7 +215,7 @@ export class RichTextReader {
 }
 
 /** Returns the content of a BlockNote container, and any other element as it is. */
-export function contentOf(tree: Tree): Tree {
+export function unwrapBlock(tree: Tree): Tree {
   return tree.name === 'blockContainer' ? (childrenOf(tree)[0] ?? tree) : tree
 }
 

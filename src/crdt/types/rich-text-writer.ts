@@ -4,9 +4,9 @@
  */
 import type * as Y from 'yjs'
 import type { EditorSchema } from './editor-schemas.ts'
-import { blockKey, blockText, markdownError, placeholderScheme, runsOf, settingNames } from './markdown-blocks.ts'
+import { blockKey, blockText, markdownError, placeholderScheme, runsOf, shownAttributes } from './markdown-blocks.ts'
 import type { Block, Image, Inline, Mark } from './markdown-blocks.ts'
-import { blockNoteItems, contentOf, type Embed, type Place, type RichTextReader } from './rich-text-reader.ts'
+import { blockNoteItems, unwrapBlock, type Embed, type Place, type RichTextReader } from './rich-text-reader.ts'
 import { Aligner } from './sequence-alignment.ts'
 import { characters, formatLeaf, hashOf, treeOf, valueLeaf, xmlTextName } from './yjs-tree.ts'
 import type { Leaf, Piece, Tree } from './yjs-tree.ts'
@@ -148,7 +148,7 @@ export class RichTextWriter {
     const attributes = { start: start === 1 ? undefined : start, checked: item.setting }
     const [stored] = this.#storedOf(item) ?? []
     if (stored !== undefined)
-      return this.#contain(stored.pieces.with(0, withAttributes(contentOf(stored), attributes)), stored)
+      return this.#contain(stored.pieces.with(0, withAttributes(unwrapBlock(stored), attributes)), stored)
     const [line, ...below] = item.children as readonly [Block, ...Block[]]
     const content = withAttributes(this.#element(line, name, this.#writeLine(line)), attributes)
     const nested =
@@ -171,9 +171,9 @@ export class RichTextWriter {
 
   #element(block: Block, name: string, pieces: readonly Piece[]): Tree {
     const old = this.#predecessors.get(block)
-    const element = treeOf(name, pieces, old?.source && contentOf(old.source).fields)
+    const element = treeOf(name, pieces, old?.source && unwrapBlock(old.source).fields)
     if (old?.kind === block.kind && old.setting === block.setting) return element
-    const [removed, added] = [old && settingNames[old.kind], settingNames[block.kind]]
+    const [removed, added] = [old && shownAttributes[old.kind], shownAttributes[block.kind]]
     return withAttributes(element, {
       ...(removed && { [removed]: undefined }),
       ...(added && { [this.#schema.nameOf(added)]: block.setting }),
@@ -249,7 +249,7 @@ export class RichTextWriter {
       ([name, value]) => [this.#schema.nameOf(name), value || undefined] as const,
     )
     const element = withAttributes(
-      embed ? contentOf(embed.tree) : treeOf(this.#schema.require('image'), []),
+      embed ? unwrapBlock(embed.tree) : treeOf(this.#schema.require('image'), []),
       Object.fromEntries(attributes),
     )
     return this.#isBlockNote && place !== 'inline' ? this.#contain([element], embed?.tree) : element

@@ -11,7 +11,7 @@ import { Replica } from '../../../test/support/crdt/types/documents.test-model.t
 import { seeds } from '../../../test/support/random-runs.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { prng } from '../../base/prng.ts'
-import { readText } from './text-formats.ts'
+import { readInFormat } from './text-formats.ts'
 import { stateAsUpdate, text } from './text.ts'
 
 const tiptap = getSchema([
@@ -44,7 +44,7 @@ class Document extends Replica<string> {
   }
 
   get markdown(): string {
-    return readText(this.load(), 'markdown', undefined)
+    return readInFormat(this.load(), 'markdown', undefined)
   }
 
   /** The document as Tiptap shows it. Throws if it is invalid, or if the binding deletes a part of it. */

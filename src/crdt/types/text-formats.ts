@@ -19,7 +19,7 @@ import { childrenOf, readTree, treeOf, type Tree } from './yjs-tree.ts'
 const separator = '\n\n'
 
 /** Reads the root `fragment`, or else the only root with text. */
-export function readText(doc: Y.Doc, format: 'text' | 'markdown', fragment: string | undefined): string {
+export function readInFormat(doc: Y.Doc, format: 'text' | 'markdown', fragment: string | undefined): string {
   const name = fragment ?? onlyTextRoot(doc)
   if (name === undefined) {
     if ([...doc.share.values()].every((root) => sharedKindOf(root) === 'empty')) return ''

@@ -90,10 +90,10 @@ export function childrenOf(tree: Tree): readonly Tree[] {
 }
 
 /** Returns the characters in a piece, with a space after each type. It may stop once it has `enough` of them. */
-export function textOf(piece: Piece, enough: number = Infinity): string {
+export function charactersIn(piece: Piece, enough: number = Infinity): string {
   if (piece.kind !== 'tree') return piece.kind === 'characters' ? piece.text : ''
   let text = ''
-  for (const inner of piece.pieces) if (text.length < enough) text += textOf(inner, enough - text.length)
+  for (const inner of piece.pieces) if (text.length < enough) text += charactersIn(inner, enough - text.length)
   return `${text} `
 }
 

@@ -10,7 +10,7 @@ import { log } from '../../crdt/types/log.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { yjs } from '../../crdt/types/document-libraries.ts'
 import { listVersions, loadVersion, versionsKey, versionsType } from '../../crdt/types/named-versions.ts'
-import { readText } from '../../crdt/types/text-formats.ts'
+import { readInFormat } from '../../crdt/types/text-formats.ts'
 import { materializeText, stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
 import { authoredTextOf } from '../../crdt/types/text-authors.ts'
 import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
@@ -207,7 +207,7 @@ export abstract class EntryAccess implements Access<Embedded> {
     const cells = versionName === undefined ? this.cells(key, text) : this.cells(versionsKey(key), versionsType)
     if (versionName === undefined && cells.empty) throw new SkeinError('not_found', `there is no text ${key}`, { key })
     const content = versionName === undefined ? materializeText(cells).doc : loadVersion(cells, versionName)
-    return format === 'yjs' ? yjs().encodeStateAsUpdate(content) : readText(content, format, fragment)
+    return format === 'yjs' ? yjs().encodeStateAsUpdate(content) : readInFormat(content, format, fragment)
   }
 
   versions(key: string, ...options: readonly unknown[]): readonly NamedVersion[] {
