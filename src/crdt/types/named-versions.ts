@@ -141,7 +141,7 @@ function partsOf(doc: Y.Doc, versions: readonly StoredVersion[], name: string, s
 function storedVersions(cells: Cells): readonly StoredVersion[] {
   const all = [...cells.all()].flatMap(([path, siblings]) => {
     const address = valueOfPath(path)
-    const [name, state, digest, count]: readonly unknown[] = Array.isArray(address) ? address : []
+    const [name, state, digest, count] = Array.isArray(address) ? (address as readonly unknown[]) : []
     const { agent, time, value } = siblings[0] as Sibling
     const bytes = binOf(value)
     const isValid = typeof name === 'string' && typeof digest === 'string' && bytes !== undefined

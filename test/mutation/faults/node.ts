@@ -124,8 +124,8 @@ export const nodeFaults: readonly Fault[] = [
   {
     name: 'http: the socket of an agent has all permissions',
     file: 'src/service/http/agent-sockets.ts',
-    find: 'agent, grants })\n    })',
-    replace: 'agent, grants: undefined })\n    })',
+    find: 'agent, isAgent: true, grants })\n    })',
+    replace: 'agent, isAgent: true, grants: undefined })\n    })',
     tests: ['src/service/http/agent-sockets.test.ts'],
   },
 ]
