@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { originId } from '../crdt/version-vector.ts'
 import { purgeKey, purgeType } from './purge-record.ts'
+import { versionsKey } from '../crdt/types/named-versions.ts'
 import { journalKey } from '../crdt/types/text-journal.ts'
 import { beginPurge } from './purge.ts'
 import { MapRows, openReplica } from '../../test/support/replica/rows.test-kit.ts'
@@ -19,7 +20,7 @@ test('a purge names everything that was seen, however many origins a space has, 
     beginPurge(replica, space, 'k', [], { nowMs: 1_800_000_000_000, agent: 'a', reason: undefined })
     const { purges } = purgeType.read(space.entry(purgeKey('k')).cells(purgeType.id)).value
     expect(purges).toHaveLength(1)
-    expect(purges[0]?.keys).toEqual(['k', journalKey('k')])
+    expect(purges[0]?.keys).toEqual(['k', journalKey('k'), versionsKey('k')])
     expect(purges[0]?.upTo).toEqual(seen)
   }
   purge()
