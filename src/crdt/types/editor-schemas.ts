@@ -4,7 +4,7 @@
  */
 import { markdownError } from './markdown-blocks.ts'
 import { yjs } from './document-libraries.ts'
-import { childrenOf, type Tree } from './yjs-tree.ts'
+import { subtreesOf, type Tree } from './yjs-tree.ts'
 
 interface Editor {
   /** The root that the editor's documentation uses. */
@@ -66,7 +66,7 @@ export class EditorSchema {
     let hasInlineImages = false
     const visit = (tree: Tree): void => {
       this.#known.add(tree.name)
-      if (tree.name === 'paragraph') hasInlineImages ||= childrenOf(tree).some(({ name }) => name === 'image')
+      if (tree.name === 'paragraph') hasInlineImages ||= subtreesOf(tree).some(({ name }) => name === 'image')
       for (const piece of tree.pieces) {
         if (piece.kind === 'tree') visit(piece)
         else if (piece.kind === 'leaf' && piece.content instanceof yjs().ContentFormat)

@@ -5,7 +5,7 @@ import { markdownParser, yjs } from './document-libraries.ts'
 import type { EditorSchema } from './editor-schemas.ts'
 import { addText, blockOf, markKinds, placeholderScheme, runsOf } from './markdown-blocks.ts'
 import type { Block, BlockKind, Image, Inline, Mark } from './markdown-blocks.ts'
-import { attributeOf, childrenOf, hashOf, charactersIn, xmlTextName, type Leaf, type Tree } from './yjs-tree.ts'
+import { attributeOf, subtreesOf, hashOf, pieceText, xmlTextName, type Leaf, type Tree } from './yjs-tree.ts'
 
 /** The element behind an image or a placeholder. */
 export interface Embed {
@@ -43,12 +43,12 @@ export class RichTextReader {
   }
 
   readBlocks(parent: Tree, place: Place): readonly Block[] {
-    if (this.#depth === maxDepth) return childrenOf(parent).map((tree) => this.#storedAs(tree, undefined, place))
+    if (this.#depth === maxDepth) return subtreesOf(parent).map((tree) => this.#storedAs(tree, undefined, place))
     this.#depth++
     const blocks =
       this.#schema.editor === 'blocknote'
         ? this.#readGroup(parent, place)
-        : childrenOf(parent).map((tree) => this.#storedAs(tree, this.#read(tree), place))
+        : subtreesOf(parent).map((tree) => this.#storedAs(tree, this.#read(tree), place))
     this.#depth--
     return blocks
   }
@@ -89,7 +89,7 @@ export class RichTextReader {
       case 'taskList': {
         const itemKind = kind === 'taskList' ? 'taskItem' : 'listItem'
         if (!this.#hasOnly(tree, itemKind)) return undefined
-        const children = childrenOf(tree).map((item) =>
+        const children = subtreesOf(tree).map((item) =>
           this.#storedAs(item, itemOf(kind, item, this.readBlocks(item, itemKind)), kind),
         )
         return this.#listOf(kind, tree, children)
@@ -105,17 +105,17 @@ export class RichTextReader {
   /** In BlockNote, each block is a container with its content and, optionally, a group of nested blocks. */
   #readGroup(group: Tree, place: Place): readonly Block[] {
     const listKindOf = (container: Tree) => {
-      const [content, nested, extra] = childrenOf(container)
+      const [content, nested, extra] = subtreesOf(container)
       const isRegular = extra === undefined && (nested === undefined || nested.name === 'blockGroup')
       return listKinds.find((kind) => isRegular && blockNoteItems[kind] === content?.name && hasOnlyChildren(content))
     }
-    return runsOf(childrenOf(group), listKindOf).flatMap(([kind, stored]) => {
+    return runsOf(subtreesOf(group), listKindOf).flatMap(([kind, stored]) => {
       if (kind === undefined)
         return stored.map((tree) =>
           this.#storedAs(tree, tree.pieces.length === 1 ? this.#read(unwrapBlock(tree)) : undefined, place),
         )
       const items = stored.map((source) => {
-        const [content, nested] = childrenOf(source) as readonly [Tree, Tree?]
+        const [content, nested] = subtreesOf(source) as readonly [Tree, Tree?]
         const below = nested === undefined ? [] : this.readBlocks(nested, 'listItem')
         return this.#storedAs(source, itemOf(kind, content, [{ ...this.#readLine(content), source }, ...below]), kind)
       })
@@ -126,8 +126,8 @@ export class RichTextReader {
   /** A table in Markdown is a grid with one line in each cell. */
   #readTable(table: Tree): Block | undefined {
     if (!this.#hasOnly(table, 'tableRow')) return undefined
-    const rows = childrenOf(table)
-    const alignments = childrenOf(rows[0] as Tree).map(
+    const rows = subtreesOf(table)
+    const alignments = subtreesOf(rows[0] as Tree).map(
       (cell) => /^(?:left|center|right)$/.exec(textAttribute(cell, 'align'))?.[0],
     )
     const isSimple = (cell: Tree): boolean =>
@@ -138,15 +138,15 @@ export class RichTextReader {
       (row) =>
         row.pieces.length === alignments.length &&
         this.#hasOnly(row, 'tableCell', 'tableHeader') &&
-        childrenOf(row).every(isSimple),
+        subtreesOf(row).every(isSimple),
     )
     if (!isGrid) return undefined
     const readCell = (cell: Tree, at: number): Block => {
-      const children = childrenOf(cell).map((line) => this.#storedAs(line, this.#readLine(line), 'tableCell'))
+      const children = subtreesOf(cell).map((line) => this.#storedAs(line, this.#readLine(line), 'tableCell'))
       return this.#storedAs(cell, blockOf('tableCell', { setting: alignments[at], children }), 'tableRow')
     }
     const children = rows.map((row) =>
-      this.#storedAs(row, blockOf('tableRow', { children: childrenOf(row).map(readCell) }), 'table'),
+      this.#storedAs(row, blockOf('tableRow', { children: subtreesOf(row).map(readCell) }), 'table'),
     )
     return blockOf('table', { children })
   }
@@ -161,7 +161,7 @@ export class RichTextReader {
 
   #readLine(tree: Tree): Block {
     const inlines: Inline[] = []
-    for (const child of childrenOf(tree)) {
+    for (const child of subtreesOf(tree)) {
       if (child.name === this.#schema.nameOf('hardBreak')) inlines.push({ kind: 'break' })
       else if (isText(child)) this.#readText(child, inlines)
       else inlines.push(this.#embed(child, 'inline'))
@@ -205,7 +205,7 @@ export class RichTextReader {
     )
     const isImage =
       content.name === 'image' && content.pieces.length === 0 && tree.pieces.length <= 1 && isShownUrl(src)
-    const summary = `${content.name}: ${label || alt} ${charactersIn(tree)}`.replaceAll(/\s+/g, ' ').replace(/:? $/, '')
+    const summary = `${content.name}: ${label || alt} ${pieceText(tree)}`.replaceAll(/\s+/g, ' ').replace(/:? $/, '')
     const image: Image = isImage
       ? { kind: 'image', src, alt, title }
       : { kind: 'image', src: placeholderScheme + tree.key.slice(0, 8), alt: summary, title: '' }
@@ -216,7 +216,7 @@ export class RichTextReader {
 
 /** Returns the content of a BlockNote container, and any other element as it is. */
 export function unwrapBlock(tree: Tree): Tree {
-  return tree.name === 'blockContainer' ? (childrenOf(tree)[0] ?? tree) : tree
+  return tree.name === 'blockContainer' ? (subtreesOf(tree)[0] ?? tree) : tree
 }
 
 export function hasOnlyChildren({ pieces }: Tree): boolean {

@@ -14,7 +14,7 @@ import { RichTextWriter } from './rich-text-writer.ts'
 import { Patcher } from './yjs-patch.ts'
 import { locate, planReplacement, type Replacement } from './yjs-replace.ts'
 import { listFlows, sharedKindOf } from './yjs-text-roots.ts'
-import { childrenOf, readTree, treeOf, type Tree } from './yjs-tree.ts'
+import { subtreesOf, readTree, treeOf, type Tree } from './yjs-tree.ts'
 
 const separator = '\n\n'
 
@@ -69,13 +69,13 @@ class MarkdownView {
     this.#schema = new EditorSchema(name, root, declared)
     const isBlockNote = this.#schema.editor === 'blocknote'
     const isElement = (child: Tree): boolean => !child.name.startsWith('(') && hasOnlyChildren(child)
-    const isKnown = root.fields.size === 0 && hasOnlyChildren(root) && childrenOf(root).every(isElement)
-    if (!isKnown || (isBlockNote && childrenOf(root).some((child, at) => at > 0 || child.name !== 'blockGroup')))
+    const isKnown = root.fields.size === 0 && hasOnlyChildren(root) && subtreesOf(root).every(isElement)
+    if (!isKnown || (isBlockNote && subtreesOf(root).some((child, at) => at > 0 || child.name !== 'blockGroup')))
       throw markdownError(
         `the root "${name}" is not a document of Tiptap, BlockNote or ProseMirror in Yjs 13: use plain text`,
       )
     this.#reader = new RichTextReader(this.#schema)
-    this.#blocks = this.#reader.readBlocks(isBlockNote ? (childrenOf(root)[0] ?? root) : root, 'root')
+    this.#blocks = this.#reader.readBlocks(isBlockNote ? (subtreesOf(root)[0] ?? root) : root, 'root')
     const last = this.#blocks.at(-1)
     this.parts = printMarkdown(
       last?.kind === 'paragraph' && last.inlines.length === 0 ? this.#blocks.slice(0, -1) : this.#blocks,
@@ -100,7 +100,7 @@ class MarkdownView {
     const isBlockNote = this.#schema.editor === 'blocknote'
     return treeOf(
       this.#root.name,
-      isBlockNote ? [treeOf('blockGroup', pieces, childrenOf(this.#root)[0]?.fields)] : pieces,
+      isBlockNote ? [treeOf('blockGroup', pieces, subtreesOf(this.#root)[0]?.fields)] : pieces,
     )
   }
 

@@ -10,7 +10,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { yjs } from './document-libraries.ts'
 import { Aligner, sampleLength, type Pair } from './sequence-alignment.ts'
 import type { SharedType } from './yjs-text-roots.ts'
-import { characters, charactersIn, xmlTextName, type Content, type Piece, type Tree } from './yjs-tree.ts'
+import { characters, pieceText, xmlTextName, type Content, type Piece, type Tree } from './yjs-tree.ts'
 
 /** What differs at one granularity is compared again at the next. */
 const granularities = [/[^\n]+|\n/g, /[\p{L}\p{N}\p{M}]+|[^]/gu]
@@ -96,7 +96,7 @@ export class Patcher {
   #similarTrees(a: readonly Piece[], b: readonly Piece[]): readonly Pair[] {
     const treesOf = (pieces: readonly Piece[]) =>
       pieces.flatMap((piece, at) =>
-        piece.kind === 'tree' ? { at, label: piece.name, text: charactersIn(piece, sampleLength) } : [],
+        piece.kind === 'tree' ? { at, label: piece.name, text: pieceText(piece, sampleLength) } : [],
       )
     const [x, y] = [treesOf(a), treesOf(b)]
     return this.#aligner.similar(x, y).map(([i, j]) => [x[i]?.at as number, y[j]?.at as number])
@@ -173,7 +173,7 @@ function shareItem(a: Piece, b: Piece | undefined): boolean {
 function contentOf(pieces: readonly Piece[]): Content {
   const { ContentAny, ContentString, ContentType, XmlElement, XmlText } = yjs()
   const first = pieces[0] as Piece
-  if (first.kind === 'characters') return new ContentString(pieces.map((piece) => charactersIn(piece)).join(''))
+  if (first.kind === 'characters') return new ContentString(pieces.map((piece) => pieceText(piece)).join(''))
   if (first.kind === 'tree')
     return new ContentType(
       first.type?._copy() ?? (first.name === xmlTextName ? new XmlText() : new XmlElement(first.name)),

@@ -85,15 +85,15 @@ export function attributeOf(tree: Tree, name: string): unknown {
   return field?.kind === 'leaf' ? field.content.getContent()[0] : undefined
 }
 
-export function childrenOf(tree: Tree): readonly Tree[] {
+export function subtreesOf(tree: Tree): readonly Tree[] {
   return tree.pieces.filter((piece) => piece.kind === 'tree')
 }
 
 /** Returns the characters in a piece, with a space after each type. It may stop once it has `enough` of them. */
-export function charactersIn(piece: Piece, enough: number = Infinity): string {
+export function pieceText(piece: Piece, enough: number = Infinity): string {
   if (piece.kind !== 'tree') return piece.kind === 'characters' ? piece.text : ''
   let text = ''
-  for (const inner of piece.pieces) if (text.length < enough) text += charactersIn(inner, enough - text.length)
+  for (const inner of piece.pieces) if (text.length < enough) text += pieceText(inner, enough - text.length)
   return `${text} `
 }
 
