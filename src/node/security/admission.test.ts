@@ -9,7 +9,7 @@ import type { MemberKeysFrame, Rotation, NodeId } from '../../wire/frame-types.t
 import { Admission } from './admission.ts'
 import { ephemeralIdentity } from './identity.ts'
 import { newJoinToken, parseJoinToken, type JoinToken } from './join-token.ts'
-import { nodeOfKey, rotationStatement, vouch } from './member-keys.ts'
+import { MemberKeys, nodeOfKey, rotationStatement, vouch } from './member-keys.ts'
 
 const createToken = (): JoinToken => parseJoinToken(newJoinToken())
 const keyOf = (node: Admission): string => toHex(node.identity.publicKey)
@@ -316,6 +316,41 @@ test('[K18] an evicted node cannot rotate with a voucher from a concurrent rotat
   const [author] = b.keys.vouchersOf(keyOf(evicted))
   deceive(a, evicted, { token: createToken().publicKey, replaces: tokens, author: author! }, b.keys.frame)
   expect(a.keys.tokens).toEqual(tokens)
+})
+
+test('[K16] a member cannot plant a token that becomes current when the member is evicted', () => {
+  const [a, hostile] = createFleet(2) as [Admission, Admission]
+  let token = firstToken
+  for (let round = 0; round < limits.missedRotations; round++) token = rotate(a)
+  const planted = createToken()
+  const generation = limits.missedRotations
+  // The second rotation hides the planted token, and is so old that the next rotation makes the fleet forget it.
+  deceive(a, createNode(token), { token: planted.publicKey, generation, replaces: [firstToken.publicKey] }, {})
+  deceive(a, hostile, { token: createToken().publicKey, generation: 1, replaces: [planted.publicKey] }, {})
+  const { publicKey } = rotate(a, [hostile])
+  for (const keys of [a.keys, new MemberKeys(a.keys.frame)]) expect(keys.tokens).toEqual([publicKey])
+  expect(link(a, createNode(planted))).toBe(false)
+})
+
+test('[K18] a void token stays void when the eviction of its author is forgotten', () => {
+  const [a, b, evicted] = createFleet(3) as Fleet3
+  rotate(a, [evicted])
+  rotate(evicted)
+  const known = rotate(evicted)
+  link(b, evicted)
+  link(a, b)
+  while (b.keys.generation <= limits.missedRotations) rotate(b)
+  expect(b.keys.tokens).not.toContain(known.publicKey)
+})
+
+test('[K16] a replay of the rotation that created a replaced token does not let that token rotate', () => {
+  const [before, evicted] = createFleet(2) as [Admission, Admission]
+  const old = rotate(before)
+  // The node has lost its file, as in a restore, so it does not know how its token came about.
+  const a = new Admission(old, before.identity)
+  const replaces = [rotate(a, [evicted]).publicKey]
+  deceive(a, createNode(old), { token: createToken().publicKey, replaces }, before.keys.frame)
+  expect([a.keys.tokens, a.exclusion]).toEqual([replaces, undefined])
 })
 
 test('[K16] a fleet that starts again with a new token ignores a replay of its earlier rotations', () => {

@@ -27,8 +27,6 @@ export interface RotationRequest {
 }
 
 export class MemberKeys {
-  /** The join token of a fleet that has had no rotation. */
-  readonly #firstToken: PublicKey
   readonly #rotations = new Map<PublicKey, Rotation>()
   /** Each current token, with the nodes that it cannot admit, because its author did not know of their eviction. */
   #tokens = new Map<PublicKey, ReadonlySet<NodeId>>()
@@ -37,9 +35,8 @@ export class MemberKeys {
 
   /** Trusts the state, which must be this node's own or that of a peer which it has verified. */
   constructor({ tokens, rotations, members }: Omit<MemberKeysFrame, 'kind'>) {
-    this.#firstToken = tokens[0] ?? ''
     for (const rotation of rotations) this.#rotations.set(rotation.token, rotation)
-    this.#deriveTokens()
+    this.#deriveTokens(tokens)
     for (const member of members) if (this.#tokens.has(member.token)) this.#put(member)
   }
 
@@ -164,10 +161,10 @@ export class MemberKeys {
       for (const old of this.rotations) {
         if (old.generation <= generation - limits.missedRotations) this.#rotations.delete(old.token)
       }
-      trusted.set(token, this.#barredFrom(token))
+      if (!this.#isReplaced(token)) trusted.set(token, this.#barredFrom(token))
       accepted.push(rotation)
     }
-    if (accepted.length > 0) this.#deriveTokens()
+    if (accepted.length > 0) this.#deriveTokens([...this.tokens, ...accepted.map(({ token }) => token)])
     return accepted
   }
 
@@ -180,11 +177,14 @@ export class MemberKeys {
     return isRecent && fitInFrame([...this.rotations, rotation])
   }
 
-  /** A token is current unless a rotation has replaced it, or its author was evicted at the same time and knows it. */
-  #deriveTokens(): void {
-    this.#tokens = new Map(this.#rotations.size === 0 ? [[this.#firstToken, new Set()]] : [])
+  /**
+   * A candidate is current unless a rotation has replaced it, or its author was evicted at the same time and knows it. A
+   * token that has ended must never be a candidate again, because the rotation that ended it may be forgotten first.
+   */
+  #deriveTokens(candidates: readonly PublicKey[]): void {
+    this.#tokens = new Map(this.#rotations.size === 0 ? [[candidates[0] ?? '', new Set()]] : [])
     for (const { token, author } of this.rotations) {
-      if (this.#isReplaced(token)) continue
+      if (!candidates.includes(token) || this.#isReplaced(token)) continue
       const barred = this.#barredFrom(token)
       if (!barred.has(nodeOfKey(author.key))) this.#tokens.set(token, barred)
     }

@@ -49,6 +49,20 @@ export const keyFaults: readonly Fault[] = [
     tests: rules,
   },
   {
+    name: 'keys: a token returns when the rotation that ended it is forgotten',
+    file: 'src/node/security/member-keys.ts',
+    find: '!candidates.includes(token) || ',
+    replace: '',
+    tests: rules,
+  },
+  {
+    name: 'keys: a replayed rotation lets a replaced token rotate',
+    file: 'src/node/security/member-keys.ts',
+    find: 'if (!this.#isReplaced(token)) trusted.set',
+    replace: 'trusted.set',
+    tests: rules,
+  },
+  {
     name: 'keys: a deceived member stays linked',
     file: 'src/node/security/admission.ts',
     find: 'theirs !== undefined && keys.disagreesWith(theirs)',
