@@ -417,14 +417,13 @@ export class AntiEntropy {
         for (const { origin, seq } of frame.vector) {
           if (vector.has(origin) || vector.size < limits.frameOrigins) vector.set(origin, seq)
         }
-        const unstored = peer.unstored.get(space.id) ?? []
+        const unstored = peer.unstored.get(space.id)
         const report = { kind: 'stored', space, peer: peer.node, vector, updates: frame.vector, unstored } as const
         this.outputs.push({ kind: 'report', report })
         return
       }
       case 'unstored':
-        if (frame.vector.length > 0) peer.unstored.set(space.id, frame.vector)
-        else peer.unstored.delete(space.id)
+        peer.unstored.set(space.id, frame.vector)
         return
       case 'stored-request':
         return this.durability.onRequest(peer, space, frame)

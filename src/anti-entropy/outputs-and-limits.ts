@@ -39,8 +39,11 @@ export type AntiEntropyReport =
       readonly peer: NodeId
       readonly vector: ReadonlyVector
       readonly updates: readonly Dot[]
-      /** What the peer had beyond its disk, when it last answered a request for its whole vector. */
-      readonly unstored: readonly Dot[]
+      /**
+       * What the peer had beyond its disk, when it last answered a request for its whole vector. Undefined if it has
+       * answered none on this link, so that `vector` may lack origins.
+       */
+      readonly unstored: readonly Dot[] | undefined
     }
   | SessionReport
 

@@ -8,6 +8,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { BudgetState } from '../../crdt/types/budget.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { Replica } from '../../replica/replica.ts'
 import { spaceRange, table } from '../../replica/row-keys.ts'
 import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
@@ -312,6 +313,25 @@ test('[FL13] a new node has all earlier data after `synced`, which fails if no p
   expect(b.space('tasks').record('t-1').get().value).toEqual({ status: 'doing' })
   const c = await open(ws(), ['ws://127.0.0.1:1'])
   await expect(c.synced({ timeoutMs: 100 })).rejects.toThrow('could not join the fleet within 100 ms')
+})
+
+test('[FL13] a join and `synced` complete on a node that stays behind a peer which keeps writing', async () => {
+  const a = await open(ws())
+  const counter = a.space('s').counter('n')
+  await counter.incr()
+  // The new node gets a delta only once it has been told of a later one.
+  const { receive } = Replica.prototype
+  using _lag = vi.spyOn(Replica.prototype, 'receive').mockImplementation(function (this: Replica, space, dot, ...rest) {
+    const isLatest = dot.seq >= this.frontier.storedBy(space.id, a.id as NodeId, dot.origin)
+    return isLatest ? 'full' : receive.call(this, space, dot, ...rest)
+  })
+  using _writer = setInterval(() => void counter.incr(), 50)
+  const b = await open(ws(), a.status().addresses)
+  await b.firstCatchUp.whenJoined(60_000)
+  await counter.incr()
+  const { value } = counter.get()
+  await b.synced({ timeoutMs: 60_000 })
+  expect(b.space('s').counter('n').get().value).toBeGreaterThanOrEqual(value)
 })
 
 test('[FL13] `synced` queries only deltas that peers are not known to have, even with many writers', async () => {

@@ -601,31 +601,40 @@ export class Fleet {
       dots: direction === 'both' ? dotsOf(space) : [],
       /** What members have reported having since this call began. */
       reported: new Map<string, ReadonlyVector>(),
+      /**
+       * The first whole vector of each member after it answered the round. To reach it is enough: while writes continue,
+       * this node may never have all of the latest report.
+       */
+      targets: new Map<string, ReadonlyVector>(),
     }))
     // A report may cover only some origins, for example if it answers a request about specific dots. The reports of a
     // member add up to its whole version vector once it has answered a ping that followed the request for that vector.
     // The round therefore begins only after the first request for every space.
     let round: number | undefined
+    const hasAnswered = (node: NodeId): boolean => round !== undefined && this.#rollCall.hasAnswered(node, round)
     /** The stages for which requests have been sent. */
     const bySpace = new Map<Space, (typeof stages)[number]>()
     const listener = (event: MachineEvent): void => {
       if (event.kind !== 'peer-report') return
       const { report } = event
       const stage = bySpace.get(report.space)
-      if (report.kind === 'stored') stage?.reported.set(report.peer, withDots(report.vector, report.unstored))
-      else if (report.found === 'equal' && report.durable)
-        stage?.reported.set(report.peer, new Map(report.space.vector))
+      if (stage === undefined) return
+      const { peer } = report
+      if (report.kind === 'stored') {
+        const vector = withDots(report.vector, report.unstored ?? [])
+        stage.reported.set(peer, vector)
+        if (report.unstored !== undefined && hasAnswered(peer) && !stage.targets.has(peer))
+          stage.targets.set(peer, vector)
+      } else if (report.found === 'equal' && report.durable) stage.reported.set(peer, new Map(report.space.vector))
     }
-    const isInSync = ({ space, dots, reported }: (typeof stages)[number], node: NodeId): boolean => {
-      const theirs = reported.get(node)
+    const isInSync = ({ space, dots, reported, targets }: (typeof stages)[number], node: NodeId): boolean => {
+      const has = (theirs?: ReadonlyVector): boolean => theirs !== undefined && countMissing(theirs, space.vector) === 0
       // During a snapshot transfer (`catchingUp`), the local version vector advances before all entries are readable,
       // so the vector alone does not prove that this node is in sync.
       return (
-        theirs !== undefined &&
-        round !== undefined &&
-        this.#rollCall.hasAnswered(node, round) &&
+        hasAnswered(node) &&
         !space.catchingUp &&
-        countMissing(theirs, space.vector) === 0 &&
+        (has(targets.get(node)) || has(reported.get(node))) &&
         this.#hasStored(space, node, dots)
       )
     }
