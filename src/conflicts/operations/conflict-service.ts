@@ -124,6 +124,7 @@ export class ConflictService {
   }
 
   #checkListing(caller: Caller, { space, prefix = '' }: ConflictOptions): void {
+    this.#node.checkNotEvicted()
     if (space === undefined) return this.#node.firstCatchUp.checkDiscovered()
     requirePermission(caller, 'read', space, prefix, true)
     this.#checkSpace(space)
@@ -309,6 +310,7 @@ export class ConflictService {
   }
 
   async stats(options: StatsOptions): Promise<readonly ConflictStats[]> {
+    this.#node.checkNotEvicted()
     this.#checkSpace(options.space)
     if (options.space === undefined) this.#node.firstCatchUp.checkDiscovered()
     else this.#node.firstCatchUp.check(options.space)
@@ -388,6 +390,7 @@ export class ConflictService {
    * existing.
    */
   #find(caller: Caller, id: string, space: string | undefined): Conflict {
+    this.#node.checkNotEvicted()
     if (space !== undefined) requireSpaceVisible(caller, space)
     this.#checkSpace(space)
     const conflict = this.#node.conflicts.get(id, space === undefined ? {} : { space })

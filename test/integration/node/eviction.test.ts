@@ -128,7 +128,8 @@ test('[K23] an evicted node ends what follows its data, and answers no query on 
   for (const call of [space.tasks.next(['ship']), space.tasks.list()])
     await expect(call).rejects.toMatchObject({ code: 'evicted' })
   const environment = { SKEIN_NODE: `unix:${socketPath}` }
-  expect(await skein(['query', 's'], { environment })).toMatchObject({ code: 3, out: '' })
+  for (const command of [['query', 's'], ['conflicts']])
+    expect(await skein(command, { environment })).toMatchObject({ code: 3, out: '' })
   expect(await skein(['export', '--local'], { environment })).toMatchObject({
     code: 0,
     out: expect.stringContaining('todo') as string,
