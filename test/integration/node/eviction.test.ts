@@ -137,6 +137,15 @@ test('[K23] an evicted node ends what follows its data, and answers no query on 
   await expect(node.joinToken.rotate()).rejects.toMatchObject({ code: 'evicted' })
 })
 
+test('an evicted node cannot leave, and says so without waiting for a peer', async () => {
+  const joinToken = newJoinToken()
+  await using host = await open({ memory: true, joinToken })
+  await using node = await open({ memory: true, joinToken, join: addressOf(host), joinTimeoutMs: 60_000 })
+  await host.peers.evict(node.id, wait)
+  await until(() => expect(node.status().membership.state).toBe('evicted'))
+  await expect(node.leave()).rejects.toMatchObject({ code: 'evicted' })
+})
+
 test('`skein health` on an evicted node reports the eviction, and not the peers that it has lost', async () => {
   await using folder = await temporaryDir()
   const joinToken = newJoinToken()
