@@ -26,7 +26,7 @@ const everyApplication = {
   },
   catching_up: {
     meaning:
-      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. The message says which, and why.',
+      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code. The message says which, and why.',
     retry: true,
     action:
       'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. Pass `local` to accept the incomplete local state.',

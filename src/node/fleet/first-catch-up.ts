@@ -61,6 +61,8 @@ interface CatchUpHost extends Pick<
 > {
   readonly seeds: () => readonly string[]
   checkNotEvicted(): void
+  /** Returns why the fleet does not admit this node, if the node knows that it does not. */
+  refusal(): string | undefined
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
   readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders'>
   readonly peers: Pick<Peers, 'hasKnownHosts'>
@@ -284,8 +286,16 @@ export class FirstCatchUp {
     if (this.isUnderWay(name) || (space !== undefined && this.#incomplete.has(space))) throw this.#unknown(name, key)
   }
 
-  /** Throws `catching_up` if the node has not found its fleet, which a write to the space might then never reach. */
+  /** Throws `catching_up` if a write might never reach the fleet, because the node has not found it or is refused. */
   checkWritable(name: string): void {
+    const refusal = this.#node.refusal()
+    if (refusal !== undefined) {
+      this.#node.checkNotEvicted()
+      throw new SkeinError('catching_up', `cannot write to space ${name}, because ${refusal}`, {
+        space: name,
+        retryAfterMs,
+      })
+    }
     if (this.#isUndiscovered(name)) throw this.#catchingUp(`cannot write to space ${name}`, { space: name })
   }
 

@@ -146,6 +146,29 @@ test('an evicted node cannot leave, and says so without waiting for a peer', asy
   await expect(node.leave()).rejects.toMatchObject({ code: 'evicted' })
 })
 
+test('a node that a rotation has left out accepts only `local` writes until it is readmitted', async () => {
+  await using folder = await temporaryDir()
+  const joinToken = newJoinToken()
+  await using host = await open({ dir: folder.path('a'), joinToken })
+  const options = { dir: folder.path('b'), joinToken, join: addressOf(host) }
+  await using before = await open({ ...options, joinTimeoutMs: 60_000 })
+  await before.leave(wait)
+  await until(() => expect(host.joinToken.status().departed).toHaveLength(1))
+  await host.joinToken.rotate(wait)
+  await using refused = await open({ ...options, joinTimeoutMs: 0 })
+  await until(() => expect(refused.status().membership.state).toBe('refused'))
+  expect(() => refused.space('s').counter('n').incr()).toThrow('has been replaced')
+  await refused.space('s').as({ local: true }).counter('n').incr()
+  await refused.close()
+  await using readmitted = await open({ ...options, joinToken: host.joinToken.export() })
+  await readmitted
+    .space('s')
+    .counter('n')
+    .incr()
+    .reached({ peers: 1, ...wait })
+  expect(host.space('s').counter('n').get().value).toBe(2)
+})
+
 test('`skein health` on an evicted node reports the eviction, and not the peers that it has lost', async () => {
   await using folder = await temporaryDir()
   const joinToken = newJoinToken()
