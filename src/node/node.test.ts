@@ -3,7 +3,9 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { z } from 'zod'
-import { restore } from '../open/backup.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { backup, restore } from '../open/backup.ts'
+import { openNode } from '../open/open.ts'
 import { limits } from '../base/limits.ts'
 import { SkeinError } from '../base/errors.ts'
 import { tablesOfSpace } from '../replica/row-keys.ts'
@@ -177,6 +179,39 @@ describe('a full disk', () => {
     await expect.poll(() => node.status().state).toBe('open')
     expect(codes).toEqual(['store_full', undefined])
     await counter.incr().durable
+  })
+
+  test('a backup after a restart on a full disk has the writes that only the redo log holds', async () => {
+    await using folder = await temporaryDir()
+    const disk = openCrashableStore()
+    const killed = await open(disk, { durability: 'disk' })
+    const keys = ['kept', 'changed', 'deleted', 'added']
+    for (const key of keys.slice(0, 3)) killed.space('s').counter(key).incr()
+    await killed.flush()
+    killed.space('s').counter('changed').incr()
+    killed.space('s').delete('deleted')
+    await killed.space('s').counter('added').incr()
+    const store = new FaultyStore(disk.crashProcess())
+    store.failWrites(Infinity)
+    await using node = await open(store)
+    await backup(node, folder.path('backup'))
+    await restore(folder.path('backup'), folder.path('restored'))
+    await using restored = await openNode({ dir: folder.path('restored') })
+    expect(keys.map((key) => restored.space('s').counter(key).get().value)).toEqual([1, 2, 0, 1])
+  })
+
+  test('a backup on a full disk fails if it would lack a write', async () => {
+    const store = faulty()
+    await using node = await open(store)
+    store.holdWrites()
+    store.failWrites(Infinity)
+    node.space('s').counter('n').incr()
+    await nextTurn()
+    node.space('s').counter('n').incr()
+    store.release()
+    await expect.poll(() => node.status().state).toBe('full')
+    await expect(node.rows()).rejects.toMatchObject({ code: 'store_full' })
+    store.failWrites(0)
   })
 
   test('[N5] closing reports the writes that did not become durable', async () => {

@@ -49,6 +49,11 @@ export class RedoBuffer {
     return this.#blockedAt > this.#taken
   }
 
+  /** Whether checkpoints have taken every local delta. */
+  get areOwnTaken(): boolean {
+    return this.lastOwn <= this.#taken
+  }
+
   add(item: RedoItem): void {
     this.count++
     if (!this.needsCheckpoint) this.#items.push(item)

@@ -7,7 +7,7 @@ import { SkeinError } from '../base/errors.ts'
 import { checksum32, checksumView, hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import type { Level } from 'level'
 import { assertUserKey } from './memory-store.ts'
-import type { Batch } from './store-interface.ts'
+import type { Batch, BatchOperation } from './store-interface.ts'
 
 export type Database = Level<Uint8Array, Uint8Array>
 
@@ -171,17 +171,28 @@ export class LevelBatch implements Batch {
   }
 
   #refill(database: Database): NativeBatch {
-    const { bytes, table } = this.#arena
     const native = emptyBatch(this.#arena, database)
+    for (const [key, stored] of this.#storedRows()) {
+      if (stored === undefined) native._del(key)
+      else native._put(key, stored)
+    }
+    return native
+  }
+
+  get operations(): BatchOperation[] {
+    assert(!this.spent, 'a batch that was written is not read')
+    return Array.from(this.#storedRows(), ([key, stored]) => [key.slice(), stored?.slice(0, -CHECKSUM_BYTES)])
+  }
+
+  /** Yields views of the buffer, in which each value ends with its checksum. */
+  *#storedRows(): Generator<BatchOperation> {
+    const { bytes, table } = this.#arena
     for (let row = 0, stop = 4 * this.count; row < stop; row += 4) {
       const start = table[row] as number
       const from = start + (table[row + 1] as number)
       const stored = table[row + 2] as number
-      const key = bytes.subarray(start, from)
-      if (stored === -1) native._del(key)
-      else native._put(key, bytes.subarray(from, from + stored))
+      yield [bytes.subarray(start, from), stored === -1 ? undefined : bytes.subarray(from, from + stored)]
     }
-    return native
   }
 
   /**

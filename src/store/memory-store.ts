@@ -4,12 +4,12 @@ import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import { SortedRows } from '../base/collections/sorted-rows.ts'
-import { reservedByte } from './store-interface.ts'
+import { allRows, reservedByte } from './store-interface.ts'
 import type {
   Batch,
+  BatchOperation,
   OpeningReport,
   Row,
-  RowRange,
   ScrubReport,
   Store,
   StoreSnapshot,
@@ -17,14 +17,9 @@ import type {
   StoreSupport,
 } from './store-interface.ts'
 
-const allRows: RowRange = { gte: Uint8Array.of(), lt: Uint8Array.of(reservedByte) }
-
 export function assertUserKey(key: Uint8Array): void {
   assert(key.length > 0 && key[0] !== reservedByte, 'row keys are non-empty and do not start with the reserved byte')
 }
-
-/** One operation of a batch. Without a value it is a deletion. */
-export type BatchOperation = readonly [key: Uint8Array, value: Uint8Array | undefined]
 
 /** A batch that keeps copies of its operations in a list. Used by the memory store and the stores that extend it. */
 export class ListBatch implements Batch {

@@ -30,6 +30,8 @@ export function satisfiesDurability(have: Durability, want: Durability): boolean
  */
 export const reservedByte = 0xff
 
+export const allRows: RowRange = { gte: Uint8Array.of(0), lt: Uint8Array.of(reservedByte) }
+
 /** What an adapter can do, and the reason for what it cannot. */
 export interface StoreSupport {
   /** The durability of a batch, and of a synced record. */
@@ -79,12 +81,17 @@ export interface OpeningReport {
   readonly warnings: readonly string[]
 }
 
+/** One operation of a batch. Without a value it is a deletion. */
+export type BatchOperation = readonly [key: Uint8Array, value: Uint8Array | undefined]
+
 /**
  * The rows of one checkpoint. Created by `Store.batch`, filled by the replica, written by the driver. Of several
  * operations on one key, the last one wins. `put` and `del` copy their arguments. A batch whose write was rejected
  * keeps its rows: it can be written again, also after adding more. A batch that was written cannot be used again.
  */
 export interface Batch extends RowSink {
+  /** The operations in order. Read it only until the batch is written. The list stays valid afterwards. */
+  readonly operations: readonly BatchOperation[]
   readonly count: number
   /** The total size of the keys and values. */
   readonly sizeBytes: number

@@ -10,7 +10,7 @@ import { SkeinError } from '../../base/errors.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import type { RedoBuffer } from '../../replica/redo-buffer.ts'
 import type { Replica } from '../../replica/replica.ts'
-import type { Batch, Store } from '../../store/store-interface.ts'
+import type { Batch, BatchOperation, Store } from '../../store/store-interface.ts'
 
 /** An append or a checkpoint that the store has accepted. */
 export interface Commit {
@@ -76,6 +76,8 @@ export class GroupCommit {
   #state: 'open' | 'closing' | 'closed' = 'open'
   /** Why the store is rejecting the batch in flight. This may be temporary, as with a full disk. */
   #transientError: SkeinError | undefined
+  /** The operations of that batch. */
+  #rejected: readonly BatchOperation[] | undefined
   /** Called when the store rejects a write, so that `begin` can stop waiting. */
   #onRejected: (() => void) | undefined
   /** The error that has permanently stopped writing. */
@@ -104,6 +106,11 @@ export class GroupCommit {
   /** Why writes are rejected, temporarily or permanently. */
   get rejection(): SkeinError | undefined {
     return this.#fatalError ?? this.#transientError
+  }
+
+  /** The operations of the checkpoint that a full disk has rejected, until the store has them. */
+  get rejectedOperations(): readonly BatchOperation[] | undefined {
+    return this.#rejected
   }
 
   /** Stops all writing permanently, because the in-memory state or the disk can no longer be trusted. */
@@ -275,11 +282,13 @@ export class GroupCommit {
     for (let waitMs = retryFirstMs; ; waitMs = Math.min(2 * waitMs, retryMaxMs)) {
       try {
         await this.#store.write(batch)
+        this.#rejected = undefined
         this.#setTransientError(undefined)
         return true
       } catch (error) {
         const failure =
           error instanceof SkeinError ? error : new SkeinError('store_failed', 'the store failed', {}, error)
+        if (failure.code === 'store_full') this.#rejected ??= batch.operations
         this.#setTransientError(failure)
         if (this.#state !== 'open') return false
         if (!failure.retryable) {

@@ -5,7 +5,7 @@
  * then a trailer of two zero lengths, the record count and a 128-bit hash chained over all records.
  */
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
-import type { RowScanner } from '../../base/row-interfaces.ts'
+import type { Row } from '../../base/row-interfaces.ts'
 import { formatVersion } from '../../store/format-version.ts'
 
 export const backupHeader: Uint8Array = new TextEncoder().encode(`skein-backup ${formatVersion}\n`)
@@ -13,7 +13,7 @@ export const trailerBytes = 32
 /** Records are hashed and read back in chunks. A chunk ends with the record that brings it to at least this size. */
 export const backupChunkBytes = 1_048_576
 
-export async function* backupBytes(rows: RowScanner): AsyncGenerator<Uint8Array, void, void> {
+export async function* backupBytes(pages: AsyncIterable<readonly Row[]>): AsyncGenerator<Uint8Array, void, void> {
   const chain = new Uint32Array(4)
   let count = 0
   let pieces: Uint8Array[] = []
@@ -26,7 +26,7 @@ export async function* backupBytes(rows: RowScanner): AsyncGenerator<Uint8Array,
     return bytes
   }
   yield backupHeader
-  for await (const page of rows.range({ gte: Uint8Array.of(0), lt: Uint8Array.of(0xff) })) {
+  for await (const page of pages) {
     for (const [key, value] of page) {
       const lengths = new DataView(new ArrayBuffer(8))
       lengths.setUint32(0, key.length)

@@ -25,7 +25,7 @@ function open(store: Store, nowMs: number): Promise<SkeinNode> {
 async function copyRows(node: SkeinNode): Promise<Store> {
   const copy = openMemoryStore()
   const batch = copy.batch()
-  for await (const page of (await node.rows()).range({ gte: Uint8Array.of(0), lt: Uint8Array.of(0xff) })) {
+  for await (const page of await node.rows()) {
     for (const [key, value] of page) batch.put(key, value)
   }
   await copy.write(batch)

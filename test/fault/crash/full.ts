@@ -3,13 +3,13 @@
  * acknowledged writes must survive, and the node must recover once space is freed.
  *
  * The redo log needs no new space, so it acknowledges writes until a checkpoint fails. In two rounds of three, the node
- * is then killed or closed, and must serve those writes after a start on the disk that is still full.
+ * is then killed or closed, and must serve and back up those writes after a start on the disk that is still full.
  */
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { openNode, SkeinError, type SkeinNode } from '../../../src/index.ts'
+import { backup, openNode, restore, SkeinError, type SkeinNode } from '../../../src/index.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Findings } from './findings.ts'
@@ -154,6 +154,11 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
         node = await openNode({ dir })
         findings.addAll(await settlement.model.compare(node))
         findings.addAll(await checkResponses(node, ledger, settlement))
+        const file = join(job.dir, `backup-${round}`)
+        await backup(node, file)
+        await restore(file, `${file}.restored`)
+        await using restored = await openNode({ dir: `${file}.restored` })
+        findings.addAll(await settlement.model.compare(restored))
         findings.addAll(readWhileFull(node))
         sessions = await Sessions.open(node)
       } catch (error) {

@@ -10,8 +10,7 @@ import { Model, sessionOf } from './workload.ts'
 /** Reads a consistent snapshot of all rows. */
 export async function rowsOf(node: SkeinNode): Promise<Row[]> {
   const rows: Row[] = []
-  for await (const page of (await node.rows()).range({ gte: Uint8Array.of(0), lt: Uint8Array.of(0xff) }))
-    rows.push(...page)
+  for await (const page of await node.rows()) rows.push(...page)
   return rows
 }
 

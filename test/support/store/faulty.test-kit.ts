@@ -6,9 +6,10 @@ import { assert } from '../../../src/base/assert.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
 import type { Prng } from '../../../src/base/prng.ts'
 import type { Row, RowRange } from '../../../src/base/row-interfaces.ts'
-import { ListBatch, MemoryStore, type BatchOperation } from '../../../src/store/memory-store.ts'
+import { ListBatch, MemoryStore } from '../../../src/store/memory-store.ts'
 import type {
   Batch,
+  BatchOperation,
   OpeningReport,
   ScrubOptions,
   ScrubReport,

@@ -94,6 +94,20 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
       expect(store.lastBatch).toBe(1)
     })
 
+    test('a batch lists its operations, and later batches do not change that list', async () => {
+      const store = await freshStore()
+      const batch = store.batch()
+      batch.put(bytes(1), bytes(10))
+      batch.del(bytes(2))
+      const { operations } = batch
+      await store.write(batch)
+      await commit(store, [[bytes(3), bytes(30)]])
+      expect(operations).toEqual([
+        [bytes(1), bytes(10)],
+        [bytes(2), undefined],
+      ])
+    })
+
     test('of several operations on one key in a batch, the last one wins', async () => {
       const store = await freshStore()
       await commit(store, [
