@@ -16,6 +16,8 @@ export class SnapshotApplier {
   readonly #scans: Scans
   readonly #merge: SnapshotMerge
   #scan = 0
+  /** The batch that has the entries of the previous step. */
+  #batch = 0
   #isPageRequested = false
 
   constructor(shared: SyncContext, scans: Scans, space: Space, snapshotMerge: SnapshotMerge) {
@@ -47,7 +49,7 @@ export class SnapshotApplier {
 
   /**
    * Applies the next entries once the previous ones are stored, so that memory use is bounded by the step size rather
-   * than the snapshot size.
+   * than the snapshot size. It must not wait until the whole space is stored, which under steady writes it never is.
    */
   step(): void {
     const { replica, limits } = this.#context
@@ -56,7 +58,7 @@ export class SnapshotApplier {
       this.#scans.end(this.#scan)
       this.done = true
     }
-    if (this.done || this.#scan === 0 || !replica.isStored(space)) return
+    if (this.done || this.#scan === 0 || replica.storedBatch < this.#batch) return
     if (this.#merge.wantsKeys) {
       if (!this.#isPageRequested) this.#scans.more(this.#scan)
       this.#isPageRequested = true
@@ -66,6 +68,7 @@ export class SnapshotApplier {
     replica.read(space)
     if (!isComplete) {
       if (replica.isStored(space)) this.step()
+      else this.#batch = replica.requestBatch()
       return
     }
     this.done = true

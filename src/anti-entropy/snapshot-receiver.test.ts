@@ -154,6 +154,27 @@ describe('snapshot transfer', () => {
     for (const offer of maxSnapshotSenders) expect(encodePacket([offer]).length).toBeLessThanOrEqual(limits.packetBytes)
   })
 
+  test('[AE7] a snapshot is merged, one step for each batch, although a write arrives during every batch', () => {
+    const [fleet, a, b] = pair({ ...tiny, applyEntries: 10 })
+    fill(a, 0, 200)
+    fleet.sendDigest(a, b)
+    while (b.space.snapshotMerge === undefined && fleet.step());
+    fleet.commits = false
+    let batches = 0
+    for (; b.space.catchingUp && batches < 100; batches++) {
+      b.commit()
+      b.write(`k${199 - batches}`, register, 'set', { value: 'meanwhile' })
+      b.sync.stored(fleet.nowMs)
+      b.sync.timer(fleet.nowMs)
+      fleet.collect(b)
+      fleet.settle()
+    }
+    expect(batches).toBe(20)
+    fleet.commits = true
+    fleet.pass(5000)
+    expect([differences(fleet), b.events]).toEqual([[], []])
+  })
+
   test('[AE6] a member that fell behind the log keeps its unsent deltas, and only differing leaf ranges are sent', () => {
     const [fleet, a, b] = pair({ cellBytes: 900, windowBytes: 3000 })
     fill(a, 0, 1000)
