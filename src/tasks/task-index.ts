@@ -221,6 +221,13 @@ export class TaskIndex {
     if (row?.awaited?.id === awaited.id) this.#schedule(row, monotonicMs + postponedMs)
   }
 
+  /** Extends the lease of every running attempt by `ms`, but to no more than a full lease from now. */
+  extendLeases(ms: number, { monotonicMs }: Clocks): void {
+    for (const row of this.#rows.values()) {
+      if (row.awaited !== undefined) row.changedMs = Math.min(row.changedMs + ms, monotonicMs)
+    }
+  }
+
   #lostMs({ key, changedMs }: Row, leaseMs: number): number {
     return changedMs + leaseMs + lossStaggerMs * this.#host.rank(key)
   }

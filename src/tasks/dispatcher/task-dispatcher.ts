@@ -54,6 +54,13 @@ function isNodeWide({ code, details }: SkeinError): boolean {
  */
 const stallThresholdMs = 1_500
 /**
+ * A scan follows every tick, unless the node is stalled or catching up. It then records no heartbeat either, so the time
+ * between two scans counts against a lease only up to this limit, which is two ticks.
+ */
+const maxScanGapMs = 500
+/** A gap of this length counts in full: the host was suspended, and its attempts must not continue. Untuned. */
+const suspendedMs = 10_000
+/**
  * How long a node may wait between beginning an attempt and handing the task to its worker. Another node may have begun
  * an attempt at the same task, and the wait gives that attempt time to replicate here. Untuned: several one-way network
  * delays.
@@ -123,6 +130,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   #isServing = false
   #isScanning = false
   #lastMs: number
+  #scannedMs: number
   /**
    * Counts the periods in which this node was out of touch with its peers: one for startup, and one for each later
    * stall of its process. Other nodes may have done this node's tasks during such a period, so the dispatcher waits
@@ -134,7 +142,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   constructor(host: DispatcherHost<Tx>) {
     this.#host = host
     this.#node = nodeOf(host.run)
-    this.#lastMs = host.clocks().monotonicMs
+    this.#lastMs = this.#scannedMs = host.clocks().monotonicMs
     this.exclusive = new ExclusiveTasks(host)
     this.#settlement = new Settlement(host)
     this.index = new TaskIndex(host, this.#node)
@@ -397,6 +405,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       this.#isScanning = false
     }
     if (this.#isEnded) return
+    const gapMs = this.#lastMs - this.#scannedMs
+    this.#scannedMs = this.#lastMs
+    if (gapMs > maxScanGapMs && gapMs < suspendedMs) this.index.extendLeases(gapMs - maxScanGapMs, this.#clocks)
     for (const loss of this.index.due(this.#clocks)) {
       const attempt = this.#host.read(loss.key)?.attempts.find(({ id }) => id === loss.attempt.id)
       const isElsewhere = attempt?.node !== undefined && attempt.node !== this.#node

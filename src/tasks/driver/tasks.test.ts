@@ -1,6 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import type { SkeinError } from '../../base/errors.ts'
 import { openNode } from '../../open/open.ts'
+import { TaskIndex } from '../task-index.ts'
 import { createWorker } from '../../../packages/worker/index.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
@@ -61,6 +62,20 @@ test('[TA16] a node whose process stalled catches up with a peer before it write
   for (const endMs = performance.now() + 2_000; performance.now() < endMs;);
   await tasks.heartbeat('review/40', taken?.attempt ?? '')
   expect(asked).toHaveBeenCalledOnce()
+})
+
+test.each([
+  ['a short stall of the node does not count', 5_000, 'running'],
+  ['a suspension of the host counts', 3_600_000, 'waiting'],
+])('[TA5] %s against a lease', async (_, stallMs, state) => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const { tasks } = node.space('fleet')
+  await tasks.add('review/40', { input: 1 })
+  await tasks.next(['review'], { leaseMs: 4_000 })
+  using due = vi.spyOn(TaskIndex.prototype, 'due')
+  clock.passedMs += stallMs
+  await expect.poll(() => due).toHaveBeenCalled()
+  expect(await tasks.get('review/40')).toMatchObject({ state })
 })
 
 test('a waiting request ends when its space is deleted or its node closes, without affecting other writes', async () => {
