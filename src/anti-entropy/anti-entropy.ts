@@ -571,7 +571,7 @@ export class AntiEntropy {
       if (durable) peer.receivedReports.set(space.id, new Map(space.vector))
       if (durable) peer.equalStates.set(space.id, spaceFingerprint(space))
     } else if (found === 'unequal') this.#onRootMismatch(peer, space, nowMs)
-    if (found !== 'lagging' || this.#isAvoided(peer, space, nowMs)) return
+    if (found !== 'lagging') return
     const { backoff, limits } = this.#context
     // If this replica is empty and the peer's is large, request a snapshot, which is cheaper than replaying all deltas.
     // If the peer has timed out before, request deltas instead.
@@ -595,8 +595,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Reports whether to avoid requesting data from the given peer. That is the case if the peer timed out recently and
-   * an alternative exists: another responsive peer that has recently sent a digest of the space.
+   * Reports whether to avoid requesting a snapshot from the given peer. That is the case if the peer timed out recently
+   * and an alternative exists: another responsive peer that has recently sent a digest of the space. Deltas are still
+   * requested, because that blocks nothing, and the alternative may lack them too.
    */
   #isAvoided({ node }: SyncPeer, { id }: Space, nowMs: number): boolean {
     const { backoff, limits } = this.#context

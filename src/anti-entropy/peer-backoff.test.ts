@@ -117,6 +117,26 @@ describe('an unresponsive peer', () => {
     expect(a.read('s', register)).toBe(4)
   })
 
+  test('[AE14] is asked for deltas as soon as it responds again, although each side has a peer that it prefers', () => {
+    const fleet = new Fleet({ members: 4 })
+    const [a, b, c] = fleet.members as readonly [Member, Member, Member]
+    const isLeft = (member: NodeId): boolean => member === a.node || member === b.node
+    fleet.linkAll()
+    for (const member of [a, c]) member.write(member.node, register, 'set', { value: 1 })
+    // A pending `synced` makes all nodes send digests.
+    const compareFor = (seconds: number): void => {
+      for (let left = seconds; left > 0; left--) {
+        for (const from of fleet.members) for (const to of fleet.members) fleet.sendDigest(from, to)
+        fleet.pass(1000)
+      }
+    }
+    fleet.filter = ({ from, to, frame }) => frame.kind === 'digest' || isLeft(from) === isLeft(to)
+    compareFor(100)
+    fleet.filter = () => true
+    compareFor(15)
+    expect(differences(fleet)).toEqual([])
+  })
+
   test('[AE16] is retried if there is no other peer, and its response is accepted', () => {
     const [fleet, a, honest, silent] = besideSilent(['snapshot-begin', 'snapshot-chunk', 'snapshot-ack'])
     fleet.unlink(a, honest)

@@ -1,7 +1,8 @@
 /**
  * Tracks, per space, the peers whose requests timed out. A timeout has two effects:
  * - The peer gets a longer timeout next time, since it may only be slow.
- * - The peer is avoided for a while if other peers replicate the space, since it may be dead or stalling deliberately.
+ * - For a while, a request to the peer delays none to other peers, and snapshots come from those. The peer may be dead
+ *   or stalling deliberately.
  *
  * Both periods grow with each consecutive failure. The avoidance period grows faster, so a stalling peer blocks a space
  * for an ever smaller share of the time.
