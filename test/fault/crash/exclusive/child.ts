@@ -1,7 +1,7 @@
 /** A process that embeds a node and makes refunds as exclusive tasks. */
 import { openNode, SkeinError } from '../../../../src/index.ts'
 import { createWorker, type TaskView } from '../../../../packages/worker/index.ts'
-import { serveCommands } from '../tasks/commands.ts'
+import { serveCommands, syncWithPeer } from '../tasks/commands.ts'
 import type { VerifiedArbiter } from '../../../../src/tasks/driver/arbiter/verified-arbiter.ts'
 import { names } from './provider.ts'
 
@@ -96,7 +96,7 @@ async function serve(config: ChildConfig): Promise<Commands> {
         }
       }).durable
     },
-    synced: () => node.synced({ peers: 1, timeoutMs: 30_000 }),
+    synced: () => syncWithPeer(node, 30_000),
     tasks: (ids) => Promise.all(ids.map((id) => space.tasks.get(id))),
     decide: (id, choice) => space.tasks.decide(id, choice),
     spent: async () => space.budget('refunds').get().value.spent,

@@ -4,7 +4,7 @@ import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
 import { openNode } from '../../../../src/index.ts'
 import { RejectedError, createWorker, type TaskView } from '../../../../packages/worker/index.ts'
 import { apart, visibilityDelayMs, killed, kinds, struck, type Case } from './cases.ts'
-import { serveCommands } from './commands.ts'
+import { serveCommands, syncWithPeer } from './commands.ts'
 
 export interface ChildConfig {
   readonly dir: string
@@ -35,7 +35,9 @@ export interface Commands {
 
 const leaseMs = 2_000
 /** The timeout of a call to the provider. A timeout escalates some tasks, so it is generous enough for a busy host. */
-const callTimeoutOf = (id: string): number => (id.endsWith('/hangs') ? 1_000 : 15_000)
+const providerTimeoutMs = 15_000
+/** Only a call hangs, never a query. */
+const callTimeoutOf = (id: string): number => (id.endsWith('/hangs') ? 1_000 : providerTimeoutMs)
 /** A task that has not finished within this time is stuck. */
 const overMs = 30_000
 /** The time allowed for all cases to reach their step. */
@@ -98,7 +100,7 @@ async function serve({ dir, agent, advertise, join, provider }: ChildConfig): Pr
   }
   const find = async ({ id }: Input): Promise<Input | undefined> => {
     await at('confirmed', id)
-    const response = await fetch(provider + id, { signal: AbortSignal.timeout(callTimeoutOf(id)) })
+    const response = await fetch(provider + id, { signal: AbortSignal.timeout(providerTimeoutMs) })
     const found = (await response.json()) as Input | null
     await at('looked', id)
     return found ?? undefined
@@ -142,7 +144,7 @@ async function serve({ dir, agent, advertise, join, provider }: ChildConfig): Pr
         for (const id of ids) effectOf(id).addTo(tx, { id }, options)
       }).durable
     },
-    synced: () => node.synced({ peers: 1, timeoutMs: 15_000 }),
+    synced: () => syncWithPeer(node, 15_000),
     async steps(ids) {
       for (const testCase of killed) if (ids.includes(testCase.id)) steps.set(testCase.id, testCase.step)
       const others = [...steps].filter(([, step]) => step !== 'added' && step !== 'begun').map(([id]) => id)

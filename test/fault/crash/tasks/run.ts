@@ -35,7 +35,7 @@ export async function runTasks(job: Job, progress: Progress): Promise<Report> {
   await using provider = new Provider(prng(job.seed))
   await using link = new Link()
   const run = new Run(job, provider, link, await provider.open(), await link.open())
-  const report = await run.run()
+  const report = await run.run().finally(() => run.killAll())
   progress({ tasks: job.points })
   if (report.violations.length === 0) rmSync(job.dir, { recursive: true, force: true })
   return report
@@ -50,6 +50,7 @@ class Run {
   readonly #follower: Follower
   readonly #cases: readonly Case[]
   readonly #decided = new Set<string>()
+  readonly #children: Child[] = []
   readonly #figures: Counters = {}
   readonly #violations: Violation[] = []
 
@@ -84,15 +85,24 @@ class Run {
       await restarted.call('over', idsOf(this.#cases))
       await this.#race(restarted, second)
     }
-    await this.#decide(restarted, cases, await this.#compare(restarted, cases, 'after all nodes were back'))
-    await this.#compare(restarted, cases, 'after its escalations were decided', true)
-    await Promise.all([restarted.kill(), second?.kill()])
+    const tasks = await this.#compare(restarted, cases, 'after all nodes were back')
+    // An unexpected escalation may offer other choices, and the error of deciding it would hide the violations.
+    if (this.#violations.length === 0) {
+      await this.#decide(restarted, cases, tasks)
+      await this.#compare(restarted, cases, 'after its escalations were decided', true)
+    }
     return { figures: this.#figures, violations: this.#violations }
+  }
+
+  async killAll(): Promise<void> {
+    await Promise.all(this.#children.map((child) => child.kill()))
   }
 
   #start(agent: string, dir: string, addresses: { readonly join: string } | { readonly advertise: string }): Child {
     const config: ChildConfig = { dir: join(this.#job.dir, dir), agent, provider: this.#url, ...addresses }
-    return new Worker(program, config)
+    const child: Child = new Worker(program, config)
+    this.#children.push(child)
+    return child
   }
 
   async #startFirst(): Promise<Child> {
