@@ -1,5 +1,6 @@
 /** A worker process. It takes one job at a time from its parent, and responds with a report. */
 import { mkdirSync } from 'node:fs'
+import { flushCompileCache } from 'node:module'
 import type { Counters, Job, Phase, Report, RunPhase } from './jobs.ts'
 import { runClients } from './clients.ts'
 import { runCuts } from './cuts.ts'
@@ -26,6 +27,8 @@ const run: Readonly<Record<Phase, RunPhase>> = {
 }
 
 function send(message: WorkerMessage): void {
+  // Node writes its compile cache at exit. The processes under test are killed, so each would compile the node again.
+  flushCompileCache()
   process.send?.(message)
 }
 
