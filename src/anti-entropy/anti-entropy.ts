@@ -417,14 +417,13 @@ export class AntiEntropy {
         for (const { origin, seq } of frame.vector) {
           if (vector.has(origin) || vector.size < limits.frameOrigins) vector.set(origin, seq)
         }
-        const unstored = peer.unstored.get(space.id) ?? []
+        const unstored = peer.unstored.get(space.id)
         const report = { kind: 'stored', space, peer: peer.node, vector, updates: frame.vector, unstored } as const
         this.outputs.push({ kind: 'report', report })
         return
       }
       case 'unstored':
-        if (frame.vector.length > 0) peer.unstored.set(space.id, frame.vector)
-        else peer.unstored.delete(space.id)
+        peer.unstored.set(space.id, frame.vector)
         return
       case 'stored-request':
         return this.durability.onRequest(peer, space, frame)
@@ -572,7 +571,7 @@ export class AntiEntropy {
       if (durable) peer.receivedReports.set(space.id, new Map(space.vector))
       if (durable) peer.equalStates.set(space.id, spaceFingerprint(space))
     } else if (found === 'unequal') this.#onRootMismatch(peer, space, nowMs)
-    if (found !== 'lagging' || this.#isAvoided(peer, space, nowMs)) return
+    if (found !== 'lagging') return
     const { backoff, limits } = this.#context
     // If this replica is empty and the peer's is large, request a snapshot, which is cheaper than replaying all deltas.
     // If the peer has timed out before, request deltas instead.
@@ -596,8 +595,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Reports whether to avoid requesting data from the given peer. That is the case if the peer timed out recently and
-   * an alternative exists: another responsive peer that has recently sent a digest of the space.
+   * Reports whether to avoid requesting a snapshot from the given peer. That is the case if the peer timed out recently
+   * and an alternative exists: another responsive peer that has recently sent a digest of the space. Deltas are still
+   * requested, because that blocks nothing, and the alternative may lack them too.
    */
   #isAvoided({ node }: SyncPeer, { id }: Space, nowMs: number): boolean {
     const { backoff, limits } = this.#context
