@@ -17,7 +17,7 @@ import { materializeText, parseUpdate, stateAsUpdate } from '../../crdt/types/te
 import { Feed, findMissing, UpdateSource } from '../../crdt/types/yjs-apply-updates.ts'
 import type { UnitId, Update } from '../../crdt/types/yjs-check.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
-import { Burst } from '../burst.ts'
+import { Burst } from '../../crdt/types/yjs-burst.ts'
 import type { Typist } from '../key-channel.ts'
 import type { TextListener, TextSubscription } from './document-feeds.ts'
 
@@ -233,7 +233,7 @@ export class Room {
     this.#idleTimer.refresh()
     if (this.#draft !== undefined) return true
     const { clients } = materializeText(cells).doc.store
-    if (clients.values().reduce((sum, { length }) => sum + length, 0) > maxDraftStructs) return false
+    if ([...clients.values()].reduce((sum, { length }) => sum + length, 0) > maxDraftStructs) return false
     this.#draft = new Feed(new (yjs().Doc)(), cells.documentBytes)
     return this.#apply(stateAsUpdate(cells)) !== 'rejected'
   }
