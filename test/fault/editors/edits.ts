@@ -45,7 +45,7 @@ function pickOffset(line: string, random: Prng): number {
 export function editDoc(text: Y.XmlText, kind: EditKind, marker: string, random: Prng): Edit | undefined {
   const block = text.parent as Y.XmlElement
   const parent = block.parent as Y.XmlFragment
-  const line: string = text.toString()
+  const line = String(text.toString())
   const offset = pickOffset(line, random)
   const [word] = markersIn(line.slice(offset))
   const saw = plainText(block)
@@ -78,9 +78,9 @@ export function editDoc(text: Y.XmlText, kind: EditKind, marker: string, random:
   }
 }
 
-function remove(block: Y.XmlElement): void {
+function remove(block: Y.XmlFragment): void {
   const parent = block.parent as Y.XmlFragment
-  parent.delete(parent.toArray().indexOf(block))
+  parent.delete(parent.toArray().findIndex((child) => child === block))
 }
 
 /** Returns the same kinds of edit for `replace`. The quotation is `saw`. */
