@@ -478,6 +478,16 @@ test('[M61] opposite picks reopen the conflict with both versions, and a settled
   expectEverywhere(history, 'Rules\nPay within 7 weeks.\nSigned')
 })
 
+test("[M61] a pick restores a third writer's vanished text, about which it decides nothing", () => {
+  const [history, a, b, ada] = startRich('One.', 'Two.', 'Three.')
+  textOfParagraph(ada, 0).insert(4, ' Ada.')
+  textOfParagraph(new YjsClient(history, b, 'bob'), 2).insert(6, ' Bob.')
+  const bot = new YjsClient(history, a, 'bot', true)
+  for (const index of [2, 0]) bot.fragment.delete(index, 1)
+  keep(a, onlyConflict(history), 'ada')
+  expectParagraphs(history, 'One. Ada.\nTwo.\nThree. Bob.')
+})
+
 /** Makes agents' edits until the journal has dropped all earlier ones that it may drop. */
 function overflowJournal(history: History, site: Site): void {
   const size = 200_000

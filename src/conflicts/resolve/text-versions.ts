@@ -67,9 +67,18 @@ export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Deriv
   const dispute = new TextDispute(space, conflict, key)
   const winner = dispute.edits.findLast((edit) => hasDot(picked.values, edit))
   if (winner === undefined) return
-  const changes = dispute.passages
-    .filter(({ edits }) => edits.some(({ writer }) => writer === winner.writer))
-    .map((passage) => passage.changesToKeep(winner.writer))
+  const changes = dispute.passages.flatMap((passage) => {
+    const byWriter = Map.groupBy(passage.edits, ({ writer }) => writer)
+    if (byWriter.has(winner.writer)) return passage.changesToKeep(winner.writer)
+    // The pick chooses no version of this passage, but closes the conflict that shows its vanished text.
+    return [...byWriter].flatMap(([writer, edits]) => {
+      const version = passage.changesToKeep(writer)
+      const hasVanished = unionOf(edits)
+        .inserted.all()
+        .some((range) => version.deleted.overlaps(range))
+      return hasVanished ? { ...version, inserted: new UnitRanges(none), upheld: none } : none
+    })
+  })
   const isStranded = dispute.stranded().some(({ agent }) => agent === winner.agent)
   if (isStranded || !changes.every(({ isKnown }) => isKnown)) throw contentLost()
   const { update, restored } = revertEdits(dispute.text.doc, unionOf(changes), dispute.restored)

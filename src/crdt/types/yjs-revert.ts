@@ -229,6 +229,6 @@ class Reversal {
 export function contentLost(): SkeinError {
   return new SkeinError(
     'invalid_operation',
-    'text that would have to be restored is no longer stored; edit the document instead',
+    'text that would have to be restored is no longer stored, or has lost its place; edit the document instead',
   )
 }
