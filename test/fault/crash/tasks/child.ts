@@ -73,6 +73,10 @@ async function serve({ dir, agent, advertise, join, provider }: ChildConfig): Pr
     arrived.add(id)
     await never
   }
+  // An effect must stay at its step, even if its lease expires while `die` blocks the disk. A retry might be stored but
+  // not sent before the kill, which the other node cannot tell from a partition.
+  const next = tasks.next.bind(tasks)
+  tasks.next = (names, options) => (arrived.has(options?.id ?? '') ? never : next(names, options))
   const finish = tasks.finish.bind(tasks)
   tasks.finish = async (id, ...rest) => {
     if (steps.get(id) !== 'ended') return finish(id, ...rest)
