@@ -558,8 +558,11 @@ function stateVectorArgument(args: Arguments): ReadonlyMap<number, number> | und
   }
 }
 
+/** A large update counts once, by its last fragment. The deltas that wrote the others ahead are not edits. */
 function cellWritesOf(copy: MaterializedText): TextCellWrite[] {
-  return Array.from(copy.all(), ({ dot, time, agent, path }) => ({
+  const isLeading = ({ fragment }: TextCell): boolean => fragment !== undefined && fragment.index < fragment.count - 1
+  const writes = [...copy.all()].filter((cell) => !contentsOf([cell]).some(isLeading))
+  return writes.map(({ dot, time, agent, path }) => ({
     ...dot,
     time,
     agent,
