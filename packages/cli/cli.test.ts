@@ -841,7 +841,8 @@ test('the help of every command has an example, and names all of its options', a
 test('a text is written and read as Markdown, and restored from a named version', async () => {
   await succeed(['replace', 'docs', 'memo', '--markdown', '--schema', 'tiptap', '--', '', '- Pay **now**'])
   await succeed(['versions', 'docs', 'memo', '--save', 'first'])
-  await succeed(['replace', 'docs', 'memo', 'now', 'later'])
+  await succeed(['replace', 'docs', 'memo', 'now', 'soon'])
+  await succeed(['replace', 'docs', 'memo', '- Pay **soon**', '- Pay **later**', '--markdown'])
   expect(await succeed(['versions', 'docs', 'memo'])).toMatch(/first\s+operator/)
   expect(await succeed(['get', 'docs', 'memo', '--version-name', 'first'])).toBe('Pay now\n')
   await succeed(['versions', 'docs', 'memo', '--restore', 'first'])

@@ -76,7 +76,7 @@ export function parse(command: Command, words: readonly string[]): ParsedArgumen
       const before = options.get(name)
       if (before !== undefined && option.repeatable !== true) throw new UsageError(`--${name} must not be repeated`)
       options.set(name, [...(before ?? []), value])
-    } else if (/^-\D/.test(word)) throw new UsageError(`unknown option ${word}; options begin with --`)
+    } else if (/^-[^\d ]/.test(word)) throw new UsageError(`unknown option ${word}; options begin with --`)
     else args.push(word)
   }
   if (!options.has('help')) checkCount(command, args)

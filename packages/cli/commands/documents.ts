@@ -16,7 +16,7 @@ export const documentCommands: readonly Command[] = [
     name: 'replace',
     summary: 'replace a passage of a text, or append to it',
     description:
-      'FIND must occur exactly once in what `get` prints. An empty FIND appends. Write -- before arguments that begin with a dash.',
+      'FIND must occur exactly once in what `get` prints. An empty FIND appends. Write -- before arguments that look like options.',
     args: [...entry, { name: 'FIND' }, { name: 'TEXT' }],
     options: {
       markdown: { help: 'FIND and TEXT are Markdown, as `get --markdown` prints it.' },
