@@ -175,6 +175,11 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   protected abstract snapshot(): readonly S[] | undefined
   /** Encodes the content of these readable cells in as few cells as possible. Returns none if it cannot. */
   protected abstract merged(segment: readonly LoadedCell<S>[]): readonly S[]
+  /** Returns those of these large cells whose content has since been deleted or overwritten, such as an old image. */
+  protected hollow(_large: readonly LoadedCell<S>[]): readonly LoadedCell<S>[] {
+    return []
+  }
+
   /** The compaction threshold. With this many cells or fewer, compaction costs more than it saves. */
   protected get minCells(): number {
     return minCellsToCompact
@@ -407,7 +412,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     }
     if (plan === undefined || plan.segment.length === 0) return { compacted: [], isWhole: false }
     const compacted = this.merged(plan.segment)
-    if (compacted.length === 0) return { compacted, isWhole: false }
+    const sizeBytes = [...compacted, ...written].reduce((sum, { bytes }) => sum + bytes.length, change.stagedBytes)
+    if (compacted.length === 0 || sizeBytes > limits.deltaBytes - segmentBytes) return { compacted: [], isWhole: false }
     const segment = new Set(plan.segment)
     this.#supersede(change, (cell) => segment.has(cell))
     return { compacted, isWhole: false }
@@ -419,6 +425,7 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
    *   last snapshot are numerous, and together larger than that snapshot.
    * - If the document is too large for a snapshot, small cells are merged into larger cells (segments) instead. A
    *   snapshot is tried again whenever the number of segments has doubled.
+   * - A large write also merges the large cells of which little is left, so that replaced images do not pile up.
    * - If several writers compacted at once, each would write the whole document. The writer that compacted last
    *   therefore has the lowest threshold, and the others compact only if that writer appears to be gone.
    */
@@ -426,6 +433,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     // Compact at most once per delta. A delta carries its edits as well as its compaction, so a second compaction would
     // only repeat those edits.
     if (this.#lastCompaction !== undefined && sameDot(this.#lastCompaction, change)) return undefined
+    const hollow = written.some(({ bytes }) => bytes.length >= segmentBytes) ? this.#hollowDeltas(change) : []
+    if (hollow.length > 0) return { whole: false, segment: hollow }
     const count = this.#count + written.length
     if (this.#needsRebuild || count <= this.minCells || count < this.#nextCompactionAt) return undefined
     const added = written.reduce((sum, { bytes }) => sum + bytes.length + cellOverhead, 0)
@@ -470,6 +479,17 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     const segment = [...fitting].filter(({ dot }) => !hasDot(kept, dot))
     const isWorthIt = sizeOf(segment) + added >= segmentBytes
     return { whole: !isLarge || (segments & (segments - 1)) === 0, segment: isWorthIt ? segment : [] }
+  }
+
+  /** Returns the hollow cells, with the small cells of their deltas, since cells can be superseded only by their dot. */
+  #hollowDeltas(change: Dot): readonly LoadedCell<S>[] {
+    const earlier = [...this.all()].filter(({ dot }) => !sameDot(dot, change))
+    const isReadable = (cell: LoadedCell<S>): boolean => this.unreadReason(cell) === undefined
+    const hollow = this.hollow(earlier.filter((cell) => cell.value.length >= segmentBytes && isReadable(cell)))
+    const dots = hollow.map(({ dot }) => dot)
+    const others = earlier.filter((cell) => hasDot(dots, cell.dot) && !hollow.includes(cell))
+    const kept = others.flatMap((cell) => (isReadable(cell) && cell.value.length < segmentBytes / 4 ? [] : cell.dot))
+    return [...hollow, ...others].filter(({ dot }) => !hasDot(kept, dot))
   }
 
   /** Supersedes the compacted cells, preserving everything that this delta wrote. */

@@ -84,6 +84,8 @@ const maxUnitsPerUpdate = 60_000
 const growthDivisor = 4
 /** An update in more fragments than this spans several deltas. The rest of a delta is left to the edit's record. */
 const maxFragmentsPerDelta = 4
+/** A large update is compacted once no more than this is left of it. Untuned. */
+const maxHollowBytes = 4096
 /** The first byte of a compacted cell's path. See `sinceOf`. */
 const arrayOfOne = '\x91'
 /**
@@ -204,7 +206,13 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
   protected override feed(fresh: readonly LoadedCell<TextCell>[]): boolean {
     const contents = contentsOf(fresh)
     if (contents.some(isLoose)) joinByOrigin([...this.all()])
-    return !this.#addClaims(fresh) && this.#tryAdd(sourcesOf(contents))
+    try {
+      return !this.#addClaims(fresh) && this.#tryAdd(sourcesOf(contents))
+    } catch (error) {
+      // A rebuild may need less memory; see `reload`.
+      if (isTooLarge(error)) return false
+      throw error
+    }
   }
 
   /** Records who delivered the content of these cells. Returns true if the document must be rebuilt as a result. */
@@ -238,18 +246,28 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     for (const source of sources) if (source.flaw === undefined && !this.#feed.pending(source)) source.settle()
   }
 
-  protected override reload(all: readonly LoadedCell<TextCell>[]): void {
-    this.#load(all)
+  /**
+   * Applies all updates together, which lets `Feed` choose the fastest order. Overwritten values then take memory until
+   * the end. If that is too much, applies the updates one by one, as their writers did.
+   */
+  protected override reload(all: readonly Delivery[]): void {
+    try {
+      this.#load(all, (sources) => this.#tryAdd(sources))
+    } catch (error) {
+      if (!isTooLarge(error)) throw error
+      sourcesOf(contentsOf(all)).forEach(restart)
+      this.#load(all, (sources) => sources.every((source) => this.#tryAdd([source])))
+    }
   }
 
-  #load(all: readonly Delivery[]): void {
+  #load(all: readonly Delivery[], tryAdd: (sources: readonly UpdateSource[]) => boolean): void {
     joinByOrigin(all)
     const sources = sourcesOf(contentsOf(all))
     for (let failed = 0; ; failed++) {
       this.reset()
       for (const source of sources) if (failed > 0) source.update = parseTrustedUpdate(source.bytes)
       this.#addClaims(all)
-      if (this.#tryAdd(sources)) return
+      if (tryAdd(sources)) return
       // Yjs threw, so exclude the update that caused the error and try again. After `maxFailures` attempts, exclude all
       // updates.
       const culprit = this.#feed.current
@@ -326,13 +344,9 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const { agent, time } = change
     const added = updateCells(fresh).map((source) => ({ path: '', dot: change, time, agent, source }))
     const all = [...this.all(), ...added]
-    const reparse = (source: UpdateSource): void => void (source.update = parseTrustedUpdate(source.bytes))
-    for (const source of sourcesOf(contentsOf(all))) {
-      reparse(source)
-      source.restart(false)
-    }
-    this.#load(all)
-    reparse(fresh)
+    sourcesOf(contentsOf(all)).forEach(restart)
+    this.reload(all)
+    fresh.update = parseTrustedUpdate(fresh.bytes)
     // The order differed from that of the paths, which matters if any cell has a flaw.
     if (all.some(({ source }) => source?.flaw !== undefined)) this.distrust()
   }
@@ -419,6 +433,13 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     return this.#roundTrips(compacted.update) ? compacted.cells : undefined
   }
 
+  protected override hollow(large: readonly LoadedCell<TextCell>[]): readonly LoadedCell<TextCell>[] {
+    const isHollow = (cells: readonly Delivery[]): boolean =>
+      encodeStructs(this.doc.store.clients, contentRanges(updatesOf(cells)), new Map()).length <= maxHollowBytes
+    const edits = large.filter(({ path }) => !isCompactedPath(path))
+    return [...Map.groupBy(edits, ({ source }) => source?.source).values()].filter(isHollow).flat()
+  }
+
   /** Takes the content from the document rather than from the cells, so that overwritten values are dropped. */
   protected override merged(segment: readonly LoadedCell<TextCell>[]): readonly TextCell[] {
     const updates = updatesOf(segment)
@@ -470,6 +491,12 @@ function writeAhead({ bytes }: TextCell): TypeOperation {
 /** Parses the updates of these cells again, because an `UpdateSource` drops its structs once they are in the document. */
 function updatesOf(cells: readonly Delivery[]): Update[] {
   return sourcesOf(contentsOf(cells)).map(({ bytes }) => parseTrustedUpdate(bytes))
+}
+
+/** Prepares an update for another rebuild. */
+function restart(source: UpdateSource): void {
+  source.update = parseTrustedUpdate(source.bytes)
+  source.restart(false)
 }
 
 function toSource(update: Update): UpdateSource {

@@ -1,11 +1,13 @@
 /** Images and imports that exceed a delta. */
 import { HocuspocusProvider, HocuspocusProviderWebsocket } from '@hocuspocus/provider'
+import { cluster } from '@skein/testing/cluster'
 import { expect, test } from 'vitest'
 import * as Y from 'yjs'
 import { serveNode } from '../../../../../test/support/service/http/server.test-kit.ts'
 import { serveTwo } from '../../../../../test/support/service/two-servers.test-kit.ts'
 import { connectEditor, protocols, until } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { limits } from '../../../../base/limits.ts'
+import { text } from '../../../../crdt/types/text.ts'
 import { openNode } from '../../../../open/open.ts'
 
 const imageSize = (doc: Y.Doc): number | undefined => doc.getMap<string>('images').get('logo')?.length
@@ -97,3 +99,33 @@ test.each([
   expect([...closes]).toEqual([['page', expect.stringMatching(reason)]])
   expect([page.hasUnsyncedChanges, it.node.space('docs').has('page')]).toEqual([true, false])
 })
+
+test.each([
+  ['alone', 1_000_000, 0, 2_500_000],
+  ['in one cell', 200_000, 0, 1_000_000],
+  ['together with text that stays', 500_000, 5000, Infinity],
+])(
+  'a document stays readable after an image was replaced many times, %s',
+  async (_, imageBytes, textBytes, maxBytes) => {
+    await using fleet = await cluster(2, { node: { documentBytes: 2 ** 22 } })
+    const [editor, notes] = [new Y.Doc(), fleet.nodes[0].space('docs').text('notes')]
+    editor.on('update', (update: Uint8Array) => void notes.update(update))
+    for (let round = 0; round < 14; round++) {
+      editor.transact(() => {
+        editor.getMap('images').set('logo', new Uint8Array(imageBytes + round))
+        editor.getText('text').insert(0, `${round}`.padEnd(textBytes))
+      })
+      await fleet.nodes[0].flush()
+    }
+    await fleet.converged()
+    for (const node of fleet.nodes) {
+      const loaded = node.space('docs').text('notes').asDoc()
+      expect([imageSize(loaded), loaded.getText('text').toJSON()]).toEqual([
+        imageBytes + 13,
+        editor.getText('text').toJSON(),
+      ])
+      const cells = [...node.space('docs').access.cells('notes', text).all()].flatMap(([, siblings]) => siblings)
+      expect(cells.reduce((sum, { value }) => sum + value.length, 0)).toBeLessThan(maxBytes)
+    }
+  },
+)
