@@ -332,7 +332,10 @@ function applyAsOneDelta(
   rows: readonly GroupRow[],
   run: (tx: Transaction, row: GroupRow) => Receipt<unknown>,
 ): readonly Written[] | undefined {
-  if (rows.length < 2 || new Set(rows.map(([key]) => key)).size < rows.length) return undefined
+  if (rows.length < 2) return undefined
+  // A transaction would not see the keys that editors have just typed; see `NodeHooks.beforeTextOperation`.
+  if (rows.some(([, type]) => type === 'text')) return undefined
+  if (new Set(rows.map(([key]) => key)).size < rows.length) return undefined
   try {
     const { result: receipts, version, durable } = handle.transact((tx) => rows.map((row) => run(tx, row)))
     return receipts.map(({ result, changed }) => ({
