@@ -175,8 +175,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   protected abstract snapshot(): readonly S[] | undefined
   /** Encodes the content of these readable cells in as few cells as possible. Returns none if it cannot. */
   protected abstract merged(segment: readonly LoadedCell<S>[]): readonly S[]
-  /** Returns those of these large cells whose content has since been deleted or overwritten, such as an old image. */
-  protected hollow(_large: readonly LoadedCell<S>[]): readonly LoadedCell<S>[] {
+  /** Returns the cells of each large update whose content has since been deleted or overwritten, such as an old image. */
+  protected hollow(_large: readonly LoadedCell<S>[]): LoadedCell<S>[][] {
     return []
   }
 
@@ -486,10 +486,11 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     const earlier = [...this.all()].filter(({ dot }) => !sameDot(dot, change))
     const isReadable = (cell: LoadedCell<S>): boolean => this.unreadReason(cell) === undefined
     const hollow = this.hollow(earlier.filter((cell) => cell.value.length >= segmentBytes && isReadable(cell)))
-    const dots = hollow.map(({ dot }) => dot)
-    const others = earlier.filter((cell) => hasDot(dots, cell.dot) && !hollow.includes(cell))
-    const kept = others.flatMap((cell) => (isReadable(cell) && cell.value.length < segmentBytes / 4 ? [] : cell.dot))
-    return [...hollow, ...others].filter(({ dot }) => !hasDot(kept, dot))
+    return hollow.flatMap((cells) => {
+      const dots = cells.map(({ dot }) => dot)
+      const others = earlier.filter((cell) => hasDot(dots, cell.dot) && !cells.includes(cell))
+      return others.every(isReadable) && sizeOf(others) < segmentBytes / 4 ? [...cells, ...others] : []
+    })
   }
 
   /** Supersedes the compacted cells, preserving everything that this delta wrote. */

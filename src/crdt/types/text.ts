@@ -433,11 +433,11 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     return this.#roundTrips(compacted.update) ? compacted.cells : undefined
   }
 
-  protected override hollow(large: readonly LoadedCell<TextCell>[]): readonly LoadedCell<TextCell>[] {
+  protected override hollow(large: readonly LoadedCell<TextCell>[]): LoadedCell<TextCell>[][] {
     const isHollow = (cells: readonly Delivery[]): boolean =>
       encodeStructs(this.doc.store.clients, contentRanges(updatesOf(cells)), new Map()).length <= maxHollowBytes
     const edits = large.filter(({ path }) => !isCompactedPath(path))
-    return [...Map.groupBy(edits, ({ source }) => source?.source).values()].filter(isHollow).flat()
+    return [...Map.groupBy(edits, ({ source }) => source?.source).values()].filter(isHollow)
   }
 
   /** Takes the content from the document rather than from the cells, so that overwritten values are dropped. */
