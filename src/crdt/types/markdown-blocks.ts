@@ -65,6 +65,10 @@ export const emptyParagraph = '<p></p>'
 /** Far more marks than editors put on one character. */
 const maxMarks = 32
 
+export function checkMarkCount(count: number): void {
+  if (count > maxMarks) throw markdownError(`a character must have at most ${maxMarks} marks`)
+}
+
 export function blockOf(kind: BlockKind, fields: Partial<Block> = {}): Block {
   return { kind, children: [], inlines: [], ...fields }
 }
@@ -72,7 +76,7 @@ export function blockOf(kind: BlockKind, fields: Partial<Block> = {}): Block {
 /** Appends characters in canonical form: marks are sorted, and adjacent runs differ in their marks. */
 export function addText(inlines: Inline[], text: string, unsorted: readonly Mark[]): void {
   if (text === '') return
-  if (unsorted.length > maxMarks) throw markdownError(`a character must have at most ${maxMarks} marks`)
+  checkMarkCount(unsorted.length)
   const marks = unsorted
     .toSorted(
       (a, b) => markKinds.indexOf(a.kind) - markKinds.indexOf(b.kind) || ((a.target ?? '') < (b.target ?? '') ? -1 : 1),

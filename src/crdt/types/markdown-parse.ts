@@ -5,6 +5,7 @@ import { markdownParser } from './document-libraries.ts'
 import {
   addText,
   blockOf,
+  checkMarkCount,
   emptyParagraph,
   markdownError,
   runsOf,
@@ -147,6 +148,7 @@ export function parseInlines(markdown: string): readonly Inline[] {
   const toggle = (tag: string, isClosing: boolean, details?: Omit<Mark, 'kind'>): boolean => {
     const kind = marksByTag.get(tag)
     if (kind === undefined) return false
+    checkMarkCount(marks.length)
     if (!isClosing) return marks.push({ kind, ...details }) > 0
     const at = marks.findLastIndex((mark) => mark.kind === kind)
     return at >= 0 && marks.splice(at, 1).length > 0
