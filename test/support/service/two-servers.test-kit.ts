@@ -1,8 +1,14 @@
-import { cluster, type EmbeddedClusterOptions } from '@skein/testing/cluster'
+import { cluster, type SizedCluster, type EmbeddedClusterOptions } from '@skein/testing/cluster'
+import type { SkeinNode } from '../../../src/node/node.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 
+interface TwoServers extends AsyncDisposable {
+  readonly fleet: SizedCluster<SkeinNode, 2>
+  readonly urls: readonly [string, string]
+}
+
 /** Two nodes with disks, each with a server that requires no token. */
-export async function serveTwo(options: EmbeddedClusterOptions = {}) {
+export async function serveTwo(options: EmbeddedClusterOptions = {}): Promise<TwoServers> {
   await using stack = new AsyncDisposableStack()
   const fleet = stack.use(await cluster(2, options))
   const serve = async (index: 0 | 1): Promise<string> =>
