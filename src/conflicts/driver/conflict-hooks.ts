@@ -87,6 +87,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
   const api = new NodeConflicts({
     ...node.core,
     scans: node.scans,
+    firstCatchUp: node.firstCatchUp,
     history: (space, key) => node.history(space, key),
     whenReached: (space, dots, options) => node.whenReached(space, dots, options),
   })

@@ -42,6 +42,7 @@ import { nextTurn } from '../../node/driver/group-commit.ts'
 import { Receipt, type ReceiptHost } from '../../node/api/receipt.ts'
 import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
+import type { FirstCatchUp } from '../../node/fleet/first-catch-up.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { HistoryPage } from '../../node/api/entry-history.ts'
 import { byDueTime, filterOf, needsHumanDecision, requestedState, type ConflictOptions } from './conflict-filter.ts'
@@ -247,6 +248,7 @@ interface ConflictsHost
       | 'yieldToScheduler'
     > {
   readonly scans: Pick<EntryScans, 'entries'>
+  readonly firstCatchUp: Pick<FirstCatchUp, 'checkWritable'>
   history(space: Space, key: string): Promise<HistoryPage>
 }
 
@@ -385,6 +387,7 @@ export class NodeConflicts {
     const [space] = this.#spaces(name) as [Space]
     const node = this.#node
     const { agent, durability } = this.#writer(settings)
+    node.firstCatchUp.checkWritable(space.name)
     const rule = { ...plainRule(raised), severity: severity ?? raised.severity }
     const report = { rule, keys, dots, agent, verdict: { reason: settings.reason } }
     return this.#receipt(space, raiseConflict(node.replica, node.replica.read(space), report, node.now()), durability)
@@ -533,6 +536,7 @@ export class NodeConflicts {
       this.#conflicts.of(node.replica.read(candidate)).index.read(checkId(id)),
     )
     if (target === undefined) throw conflictNotFound(id)
+    node.firstCatchUp.checkWritable(target.name)
     return this.#receipt(target, write(this.#conflicts.of(target), { agent, reason, nowMs: node.now() }), durability)
   }
 

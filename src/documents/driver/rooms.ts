@@ -5,6 +5,7 @@ import { checkUpdate } from '../../crdt/types/yjs-check.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Driver } from '../../node/driver/driver.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
+import type { FirstCatchUp } from '../../node/fleet/first-catch-up.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { Peer } from '../../node/machine/links.ts'
 import type { Space } from '../../replica/space.ts'
@@ -14,6 +15,7 @@ import { Room } from './room.ts'
 
 interface RoomsHost extends Pick<NodeCore, 'machine' | 'checkWritable'> {
   readonly driver: Pick<Driver, 'feed'>
+  readonly firstCatchUp: Pick<FirstCatchUp, 'checkWritable'>
   /** See `NodeHooks.mayReject`. */
   mayReject(space: Space, key: string): boolean
 }
@@ -50,7 +52,7 @@ export class Rooms implements NodeHooks {
       new Room({
         budget: this.#budget,
         subscribe: (listener) => handle.text(entry).subscribe(listener),
-        acceptsWrites: () => this.#isWritable() && !space.isDropping && !this.#node.mayReject(space, entry),
+        acceptsWrites: () => this.#isWritable(space) && !space.isDropping && !this.#node.mayReject(space, entry),
         write: ({ agent, isPerson }, update, clientVector) =>
           handle
             .withOnly({ agent, ...(isPerson && { reason: editorReason }) })
@@ -72,9 +74,10 @@ export class Rooms implements NodeHooks {
     for (const room of this.#rooms.values()) room.storeAll()
   }
 
-  #isWritable(): boolean {
+  #isWritable({ name }: Space): boolean {
     try {
       this.#node.checkWritable()
+      this.#node.firstCatchUp.checkWritable(name)
       return true
     } catch {
       return false

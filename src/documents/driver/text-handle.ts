@@ -38,6 +38,7 @@ export function documentHooks(node: SkeinNode): readonly NodeHooks[] {
   const rooms = new Rooms({
     ...core,
     driver,
+    firstCatchUp,
     mayReject: (space, key) => node.hooks.some((hooks) => hooks.mayReject?.(space, key) === true),
   })
   const spaceMembers = {

@@ -159,6 +159,7 @@ test('a node that a rotation has left out accepts only `local` writes until it i
   await until(() => expect(refused.status().membership.state).toBe('refused'))
   expect(() => refused.space('s').counter('n').incr()).toThrow('has been replaced')
   await refused.space('s').as({ local: true }).counter('n').incr()
+  await expect(refused.space('s').purge('n')).rejects.toThrow('has been replaced')
   await refused.close()
   await using readmitted = await open({ ...options, joinToken: host.joinToken.export() })
   await readmitted
