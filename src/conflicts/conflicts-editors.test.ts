@@ -1,5 +1,6 @@
 /** Conflicts between agents and people who edit one text. */
 import { describe, expect, test } from 'vitest'
+import * as Y from 'yjs'
 import { History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import {
   compact,
@@ -501,4 +502,29 @@ test.each([
   ada.connect(a)
   if (when === 'after') overflowJournal(history, a)
   expect(versionsOf(onlyConflict(history))).toEqual([versions])
+})
+
+test("[M61] a pick does not discard a third writer's vanished text in another passage", () => {
+  const [history, a, b, ada] = startRich('One.', 'Two.', 'Three.', 'Four.')
+  const bob = new YjsClient(history, b, 'bob')
+  for (const client of [ada, bob]) client.disconnect()
+  for (const line of ['\nTwo.', '\nFour.']) replace(history, a, line, '')
+  textOfParagraph(ada, 1).insert(4, ' Hers.')
+  textOfParagraph(bob, 3).insert(5, ' His.')
+  for (const client of [ada, bob]) client.connect(a)
+  keep(a, onlyConflict(history), 'ada')
+  expectParagraphs(history, 'One.\nTwo. Hers.\nThree.\nFour. His.')
+})
+
+test('[M61] a version is not picked if its image would return empty', () => {
+  const [history, a, , ada] = startRich('One.', 'Two.')
+  const image = new Y.XmlElement('image')
+  image.setAttribute('src', 'x'.repeat(600_000))
+  ada.disconnect()
+  replace(history, a, '\nTwo.', '')
+  textOfParagraph(ada, 1).insert(4, ' Mine.')
+  ;(ada.fragment.get(1) as Y.XmlElement).push([image])
+  ada.connect(a)
+  expect(JSON.stringify(versionsOf(onlyConflict(history)))).toContain('Two. Mine.')
+  expect(() => keep(a, onlyConflict(history), 'ada')).toThrow('no longer stored')
 })

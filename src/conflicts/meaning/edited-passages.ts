@@ -249,6 +249,19 @@ export class EditedPassage<Edit extends TextEdit> {
     }
   }
 
+  /** Returns the writers whose insertions have vanished with a block that another writer deleted. */
+  get writersOfVanished(): string[] {
+    const byWriter = Map.groupBy(this.edits, ({ writer }) => writer)
+    return [...byWriter].flatMap(([writer, edits]) => {
+      const { inserted } = unionOf(edits)
+      return this.changesToKeep(writer)
+        .deleted.all()
+        .some((range) => inserted.overlaps(range))
+        ? [writer]
+        : []
+    })
+  }
+
   /** `isListed` selects the edits that appear in the `dots` of a side. */
   describe(isListed: (edit: Edit) => boolean): Passage {
     const runs = this.#runs
@@ -341,7 +354,9 @@ function changedBlocks<Edit extends TextEdit>(doc: YjsDocument, changed: UnitRan
         if (!isOneBlock && !isInline) endBlock()
       } else if (item.parentSub !== null) {
         // The values of map keys are left to the `document` rule, unless their map as a whole is among the changes.
-        if (parent !== undefined && content.isCountable()) runs.push(run)
+        if (parent === undefined) continue
+        if (content.isCountable()) runs.push(run)
+        else if (run.isChanged && item.right === null) runs.push({ ...run, text: undefined })
       } else if (run.isChanged) {
         const characters = content instanceof ContentString ? content.str : ''
         runs.push({ ...run, text: content instanceof ContentDeleted ? undefined : characters })

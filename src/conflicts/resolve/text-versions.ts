@@ -67,11 +67,14 @@ export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Deriv
   const dispute = new TextDispute(space, conflict, key)
   const winner = dispute.edits.findLast((edit) => hasDot(picked.values, edit))
   if (winner === undefined) return
-  const changes = dispute.passages
-    .filter(({ edits }) => edits.some(({ writer }) => writer === winner.writer))
-    .map((passage) => passage.changesToKeep(winner.writer))
-  const isStranded = dispute.stranded().some(({ agent }) => agent === winner.agent)
-  if (isStranded || !changes.every(({ isKnown }) => isKnown)) throw contentLost()
+  const changes = dispute.passages.flatMap((passage) =>
+    writersToKeep(passage, winner.writer).map((writer) => passage.changesToKeep(writer)),
+  )
+  if (!changes.every(({ isKnown }) => isKnown)) throw contentLost()
+  // With only two sides, picking one is a decision against the other's text.
+  const isDecided = ({ agent }: { readonly agent: string }): boolean =>
+    agent !== winner.agent && conflict.sides.length === 2
+  if (!dispute.stranded().every(isDecided)) throw wouldDiscard()
   const { update, restored } = revertEdits(dispute.text.doc, unionOf(changes), dispute.restored)
   const revert = { restored, agent: winner.agent, undone: [], upheld: changes.flatMap(({ upheld }) => upheld) }
   change.run(
@@ -79,6 +82,22 @@ export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Deriv
     text,
     { parameters: [], run: (cells, own) => applyUpdate(cells, own, { bytes: update, revert }) },
     {},
+  )
+}
+
+/** A pick closes the whole conflict, so in a passage without the picked side, vanished text must return. */
+function writersToKeep(passage: EditedPassage<RecordedEdit>, picked: string): readonly string[] {
+  if (passage.edits.some(({ writer }) => writer === picked)) return [picked]
+  const writers = passage.writersOfVanished
+  if (writers.length > 1) throw wouldDiscard()
+  return writers
+}
+
+function wouldDiscard(): SkeinError {
+  const problem = 'the conflict shows vanished text that this pick cannot put back'
+  return new SkeinError(
+    'invalid_operation',
+    `${problem}: copy what you need into the document, and dismiss the conflict`,
   )
 }
 
