@@ -249,9 +249,11 @@ describe('[M63] undo fails, and changes nothing,', () => {
 
 test('a journal that outweighs the entry cache is not parsed again for each edit', () => {
   const [history, a] = start()
+  run(history, a, 'bot', 'insert', { at: 0, text: 'x'.repeat(200_000) })
   const parsed = new Set<EditJournal>()
   for (let count = 0; count < 1500 && parsed.size < 2; count++) {
     run(history, a, 'bot', 'insert', { at: 0, text: 'x\n' })
+    if (count % 100 === 0) a.commit()
     parsed.add(EditJournal.of(journalAt(a)))
   }
   expect(parsed.size).toBe(1)
