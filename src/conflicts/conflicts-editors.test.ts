@@ -479,6 +479,16 @@ test('[M61] opposite picks reopen the conflict with both versions, and a settled
   expectEverywhere(history, 'Rules\nPay within 7 weeks.\nSigned')
 })
 
+test("[M61] a pick restores a third writer's vanished text, about which it decides nothing", () => {
+  const [history, a, b, ada] = startRich('One.', 'Two.', 'Three.')
+  textOfParagraph(ada, 0).insert(4, ' Ada.')
+  textOfParagraph(new YjsClient(history, b, 'bob'), 2).insert(6, ' Bob.')
+  const bot = new YjsClient(history, a, 'bot', true)
+  for (const index of [2, 0]) bot.fragment.delete(index, 1)
+  keep(a, onlyConflict(history), 'ada')
+  expectParagraphs(history, 'One. Ada.\nTwo.\nThree. Bob.')
+})
+
 /** Makes agents' edits until the journal has dropped all earlier ones that it may drop. */
 function overflowJournal(history: History, site: Site): void {
   const size = 200_000
@@ -502,18 +512,6 @@ test.each([
   ada.connect(a)
   if (when === 'after') overflowJournal(history, a)
   expect(versionsOf(onlyConflict(history))).toEqual([versions])
-})
-
-test("[M61] a pick does not discard a third writer's vanished text in another passage", () => {
-  const [history, a, b, ada] = startRich('One.', 'Two.', 'Three.', 'Four.')
-  const bob = new YjsClient(history, b, 'bob')
-  for (const client of [ada, bob]) client.disconnect()
-  for (const line of ['\nTwo.', '\nFour.']) replace(history, a, line, '')
-  textOfParagraph(ada, 1).insert(4, ' Hers.')
-  textOfParagraph(bob, 3).insert(5, ' His.')
-  for (const client of [ada, bob]) client.connect(a)
-  keep(a, onlyConflict(history), 'ada')
-  expectParagraphs(history, 'One.\nTwo. Hers.\nThree.\nFour. His.')
 })
 
 test('[M61] a version is not picked if its image would return empty', () => {
