@@ -250,7 +250,11 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
    * Applies all updates together, which lets `Feed` choose the fastest order. Overwritten values then take memory until
    * the end. If that is too much, applies the updates one by one, as their writers did.
    */
-  protected override reload(all: readonly Delivery[]): void {
+  protected override reload(all: readonly LoadedCell<TextCell>[]): void {
+    this.#load(all)
+  }
+
+  #load(all: readonly Delivery[]): void {
     try {
       this.#load(all, (sources) => this.#tryAdd(sources))
     } catch (error) {
@@ -345,7 +349,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const added = updateCells(fresh).map((source) => ({ path: '', dot: change, time, agent, source }))
     const all = [...this.all(), ...added]
     sourcesOf(contentsOf(all)).forEach(restart)
-    this.reload(all)
+    this.#load(all)
     fresh.update = parseTrustedUpdate(fresh.bytes)
     // The order differed from that of the paths, which matters if any cell has a flaw.
     if (all.some(({ source }) => source?.flaw !== undefined)) this.distrust()
