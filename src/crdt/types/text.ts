@@ -251,10 +251,10 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
    * the end. If that is too much, applies the updates one by one, as their writers did.
    */
   protected override reload(all: readonly LoadedCell<TextCell>[]): void {
-    this.#load(all)
+    this.#loadDeliveries(all)
   }
 
-  #load(all: readonly Delivery[]): void {
+  #loadDeliveries(all: readonly Delivery[]): void {
     try {
       this.#load(all, (sources) => this.#tryAdd(sources))
     } catch (error) {
@@ -349,7 +349,7 @@ export class MaterializedText extends MaterializedDocument<TextCell> {
     const added = updateCells(fresh).map((source) => ({ path: '', dot: change, time, agent, source }))
     const all = [...this.all(), ...added]
     sourcesOf(contentsOf(all)).forEach(restart)
-    this.#load(all)
+    this.#loadDeliveries(all)
     fresh.update = parseTrustedUpdate(fresh.bytes)
     // The order differed from that of the paths, which matters if any cell has a flaw.
     if (all.some(({ source }) => source?.flaw !== undefined)) this.distrust()
