@@ -63,7 +63,9 @@ async function runJob({ number, join, joinToken, killedAfter, hasOwnProcess }: J
   }
   // The process reports, and is killed with its node still open.
   if (hasOwnProcess) return report
-  await (node !== undefined && killedAfter !== undefined ? halt(node) : node?.close())
+  await (node !== undefined && killedAfter !== undefined ? halt(node) : node?.close())?.catch((error: unknown) => {
+    report.error ??= String(error)
+  })
   return report
 }
 
