@@ -184,6 +184,16 @@ test('`skein health` on an evicted node reports the eviction, and not the peers 
   expect(JSON.parse(out)).toMatchObject({ problems: [{ summary: expect.stringContaining('was evicted') as string }] })
 })
 
+test('[K23] a member closes the link of an evicted node that ignores its eviction', async () => {
+  const joinToken = newJoinToken()
+  await using node = await open({ memory: true, joinToken })
+  await using hostile = await dialAsRawPeer(addressOf(node), joinToken)
+  hostile.hello()
+  await until(() => expect(isLinked(node, hostile.node)).toBe(true))
+  await node.peers.evict(hostile.node, { timeoutMs: 0 })
+  expect(isLinked(node, hostile.node)).toBe(false)
+})
+
 test('[K7] a member cannot say hello as another node', async () => {
   const joinToken = newJoinToken()
   await using node = await open({ memory: true, joinToken })
