@@ -320,7 +320,7 @@ test('[FL13] a join and `synced` complete on a node that stays behind a peer whi
   const counter = a.space('s').counter('n')
   await counter.incr()
   // The new node gets a delta only once it has been told of a later one.
-  const { receive } = Replica.prototype
+  const receive = Reflect.get(Replica.prototype, 'receive')
   using _lag = vi.spyOn(Replica.prototype, 'receive').mockImplementation(function (this: Replica, space, dot, ...rest) {
     const isLatest = dot.seq >= this.frontier.storedBy(space.id, a.id as NodeId, dot.origin)
     return isLatest ? 'full' : receive.call(this, space, dot, ...rest)

@@ -55,7 +55,7 @@ test('a backup that fails midway is truncated, and the cause is logged', async (
   await using it = await serveNode(node, { logger: { error: (error) => logged.push(error) } })
   const failure = new SkeinError('store_corrupt', 'row checksum mismatch')
   vi.spyOn(node, 'rows').mockResolvedValue({
-    async *range() {
+    async *[Symbol.asyncIterator]() {
       yield []
       await setImmediate()
       throw failure

@@ -35,7 +35,12 @@ export async function runTasks(job: Job, progress: Progress): Promise<Report> {
   await using provider = new Provider(prng(job.seed))
   await using link = new Link()
   const run = new Run(job, provider, link, await provider.open(), await link.open())
-  const report = await run.run().finally(() => run.killAll())
+  let report: Report
+  try {
+    report = await run.run()
+  } finally {
+    await run.killAll()
+  }
   progress({ tasks: job.points })
   if (report.violations.length === 0) rmSync(job.dir, { recursive: true, force: true })
   return report
