@@ -116,6 +116,11 @@ describe('[A2] every operation, in memory and on disk', () => {
       text.pin().release()
       expect(text.authors()).toMatchObject([{ agent: 'agent-7', text: 'world!' }])
       expect(text.undo({ agent: 'another' }).result).toEqual({ edits: 0 })
+      text.saveVersion('first')
+      expect(text.versions()).toMatchObject([{ name: 'first' }])
+      expect(JSON.stringify(text.read({ versionName: 'first' }))).toContain('world!')
+      text.restoreVersion('first')
+      text.deleteVersion('first')
     },
     doc: (doc) => {
       doc.set(['title'], 'a plan')
