@@ -138,6 +138,15 @@ test('[K16] a rotation that is no longer remembered cannot be replayed to revive
   expect([a.keys.tokens.length, link(a, createNode(old))]).toEqual([1, false])
 })
 
+test('[K16] a replay does not bring back the rotation that was forgotten last', () => {
+  const [a] = createFleet(1) as [Admission]
+  rotate(a)
+  const recorded = a.keys.frame
+  for (let round = 0; round < limits.missedRotations; round++) rotate(a)
+  a.receive(keyOf(createNode()), recorded)
+  expect(a.keys.rotations).toHaveLength(limits.missedRotations)
+})
+
 test('[K18] concurrent evictions both hold, and both new tokens admit new nodes', () => {
   const [a, x, b, y] = createFleet(4) as Fleet4
   const tokens = [rotate(a, [y]), rotate(b, [x])]
