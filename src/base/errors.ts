@@ -26,7 +26,7 @@ const everyApplication = {
   },
   catching_up: {
     meaning:
-      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. The message says which, and why.',
+      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code. The message says which, and why.',
     retry: true,
     action:
       'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. Pass `local` to accept the incomplete local state.',
@@ -118,14 +118,8 @@ const rejectedWrites = {
     meaning: 'The Idempotency-Key was already used for a different request.',
     action: 'Use a new key for each request, and reuse a key only for retries.',
   },
-  update_pending: {
-    meaning: 'The Yjs update depends on edits that this node does not have.',
-    state: 'stored, but not in the document until those edits arrive',
-    retry: true,
-    action: 'Send the missing edits, or the whole state of the document.',
-  },
   update_incomplete: {
-    meaning: 'The Yjs update depends on edits that this node does not have, and cannot wait for them.',
+    meaning: 'The Yjs update depends on edits that this node does not have.',
     retry: true,
     action: 'Send the missing edits first, or the whole state of the document.',
   },

@@ -174,6 +174,13 @@ export class SpaceConflicts {
     if (stepRules.length > 0) change.eachChanged((entry) => this.#checkSteps(change, entry, stepRules))
   }
 
+  /** Reports whether a declared rule could make `admit` reject a write to this entry. */
+  mayReject(key: string): boolean {
+    const rejects = ({ kind }: ConflictRule): boolean => kind.forbids !== undefined || kind.invariant !== undefined
+    const { declared } = this.rules.set
+    return declared.some((rule) => watches(rule, key) && (rule.safe === 'hold' || rejects(rule)))
+  }
+
   /**
    * Keeps a change from replacing the disputed values that a read of the entry does not show. Its author has not read
    * them, so their conflict stays open.
@@ -217,11 +224,9 @@ export class SpaceConflicts {
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
     this.groups.applied(delta)
-    const collisions = own
-      ? this.#edits.ofLocal(delta)
-      : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
-    if (collisions === undefined || (own && collisions.length === 0)) return
-    if (!own) this.#editsUsedMs = nowMs
+    const collisions = own ? undefined : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
+    if (collisions === undefined) return
+    this.#editsUsedMs = nowMs
     for (const collision of collisions) {
       const [key = ''] = keysOf([collision])
       this.#collisions.set(key, [...(this.#collisions.get(key) ?? none), collision])

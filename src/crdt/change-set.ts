@@ -353,8 +353,6 @@ export class ChangeSet {
   #grownBytes = 0
   /** The error of an operation that failed after staging some of its writes. If it is set, `finish` throws it. */
   #failure: Error | undefined = undefined
-  /** See `Change.markPending`. */
-  isPending = false
 
   constructor(stamp: Stamp) {
     this.#stamp = stamp
@@ -390,13 +388,14 @@ export class ChangeSet {
     return this.#valueBytes
   }
 
-  /** Opens the sidecar of the entry `key`. See `CrdtType.sidecar`. */
-  sidecar(key: string, { sidecar }: CrdtType): OpenSidecar | undefined {
+  /** Opens a sidecar of the entry `key`. See `CrdtType.sidecars`. */
+  sidecar(key: string, { sidecars }: CrdtType, wanted?: CrdtType): OpenSidecar | undefined {
+    const sidecar = sidecars?.find(({ type }) => type === (wanted ?? type))
     const entry = sidecar && this.#stamp.entry?.(sidecar.keyOf(key))
     if (sidecar === undefined || entry === undefined) return undefined
     const staged = this.#stage(entry)
     const change = new EntryChange(this, this.#stamp, staged, sidecar.type, 0)
-    return { cells: this.#cells(staged, sidecar.type.id), change }
+    return { ownerKey: key, cells: this.#cells(staged, sidecar.type.id), change }
   }
 
   /**
@@ -454,9 +453,10 @@ export class ChangeSet {
   delete(entry: Entry, typeOf: (id: TypeId) => CrdtType | undefined): void {
     const staged = this.#stage(entry)
     for (const id of staged.types()) {
-      const key = typeOf(id)?.sidecar?.keyOf(entry.key)
-      const sidecar = key === undefined ? undefined : this.#stamp.entry?.(key)
-      if (sidecar !== undefined) this.#delete(this.#stage(sidecar), typeOf)
+      for (const sidecar of typeOf(id)?.sidecars ?? none) {
+        const stored = this.#stamp.entry?.(sidecar.keyOf(entry.key))
+        if (stored !== undefined) this.#delete(this.#stage(stored), typeOf)
+      }
     }
     this.#delete(staged, typeOf)
   }
@@ -735,8 +735,8 @@ class EntryChange implements Change {
     return this.#set.stagedBytes
   }
 
-  sidecar(): OpenSidecar | undefined {
-    return this.#set.sidecar(this.#staged.name, this.#type)
+  sidecar(type?: CrdtType): OpenSidecar | undefined {
+    return this.#set.sidecar(this.#staged.name, this.#type, type)
   }
 
   nextIndex(): number {
@@ -783,10 +783,6 @@ class EntryChange implements Change {
 
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void {
     this.#set.mayHold(this.#staged, this.#type.id, memoryBytes, grownBytes, inputBytes)
-  }
-
-  markPending(): void {
-    this.#set.isPending = true
   }
 }
 

@@ -4,9 +4,9 @@
  * docs are derived from that list.
  *
  * A type is pure. It reads through `Cells`, and implements an operation by telling `Change` which cells to write. It
- * never sees a store, a clock or another entry, except its own sidecar. The replica turns the requested writes into one delta.
+ * never sees a store, a clock or another entry, except its own sidecars. The replica turns the requested writes into one delta.
  */
-import type { SkeinError } from '../base/errors.ts'
+import { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
 import { timeToMs } from './hybrid-clock.ts'
@@ -20,6 +20,8 @@ export const notesTypeId: TypeId = 213
 export interface MemoValue {
   /** The approximate size in bytes, which counts against the cache's size limit. */
   readonly weight: number
+  /** Set if every write to a document needs the value, and rebuilding it is slow. It is then cached like an open document. */
+  readonly isCostly?: boolean
   /** Frees memory outside the JavaScript heap, such as that of a WebAssembly module. The memo is not used afterwards. */
   release?(): void
 }
@@ -127,16 +129,13 @@ export interface Change {
    * proportion to the input, or if all documents of this transaction together would take too much memory.
    */
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void
-  /**
-   * Declares that the operation is stored but has no effect until other writes arrive, so that its receipt does not
-   * report it as durable.
-   */
-  markPending(): void
-  /** Opens the entry's sidecar; see `CrdtType.sidecar`. Undefined if there is none, as for an entry outside a space. */
-  sidecar(): OpenSidecar | undefined
+  /** Opens one of `CrdtType.sidecars`, by default the first. Undefined for an entry outside a space. */
+  sidecar(type?: CrdtType): OpenSidecar | undefined
 }
 
 export interface OpenSidecar {
+  /** The key of the entry to which the sidecar belongs. */
+  readonly ownerKey: string
   /** The cells of the sidecar, without the writes of the current operation. */
   readonly cells: Cells
   readonly change: Change
@@ -159,6 +158,17 @@ export interface AuthoredText {
   readonly text: string
   /** Absent if the author is unknown. */
   readonly agent?: string
+}
+
+/** A saved state of a text. */
+export interface NamedVersion {
+  readonly name: string
+  /** Who saved it, and when, in milliseconds since the epoch. */
+  readonly agent: string
+  readonly at: number
+  readonly bytes: number
+  /** Set if this node has only a part of a large version: the rest is on its way, or the save failed. */
+  readonly isIncomplete?: boolean
 }
 
 export interface Reading<T> {
@@ -196,6 +206,23 @@ export interface TypeOperation {
    * throws a SkeinError, nothing is written.
    */
   run(cells: Cells, change: Change, args: Readonly<Record<string, unknown>>): Value | undefined | void
+}
+
+/**
+ * Thrown by an operation that is valid, but too large for one delta. It succeeds once each of `preparations` has been
+ * written as a delta of its own. These have no visible effect. A transaction is one delta, so there the error is final.
+ */
+export class ExceedsDelta extends SkeinError {
+  readonly preparations: readonly TypeOperation[]
+
+  constructor(preparations: readonly TypeOperation[]) {
+    super('too_large', 'the update is too large for a transaction: write it by itself')
+    this.preparations = preparations
+  }
+
+  static override [Symbol.hasInstance](value: unknown): value is ExceedsDelta {
+    return value instanceof SkeinError && 'preparations' in value
+  }
 }
 
 export interface CrdtType<T = unknown> {
@@ -238,10 +265,10 @@ export interface CrdtType<T = unknown> {
    */
   readonly countsByOrigin?: true
   /**
-   * Describes a system entry in which the type keeps metadata about an entry, apart from the entry's own cells. It is
+   * Describes system entries in which the type keeps metadata about an entry, apart from the entry's own cells. Each is
    * written in the same delta as the entry, and is deleted with it.
    */
-  readonly sidecar?: { readonly type: CrdtType; keyOf(key: string): string }
+  readonly sidecars?: readonly { readonly type: CrdtType; keyOf(key: string): string }[]
   /**
    * Reports whether an operation is conditional on the entry's absence. A node must not run it while the entry may be
    * missing only because it has not arrived yet.

@@ -87,6 +87,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
   const api = new NodeConflicts({
     ...node.core,
     scans: node.scans,
+    firstCatchUp: node.firstCatchUp,
     history: (space, key) => node.history(space, key),
     whenReached: (space, dots, options) => node.whenReached(space, dots, options),
   })
@@ -146,6 +147,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
           if (version !== '*') conflicts.spareHiddenValues(change, key)
       conflicts.admit(change)
     },
+    mayReject: (space, key) => manager.of(space).mayReject(key),
     merged: () => api.merged(),
     conflictsOn: (space, key) => manager.of(space).index.idsOn(key),
     purgedWith: (space, key) => recordsAbout(node.scans, space, key),

@@ -4,12 +4,13 @@ import type { Delta } from '../delta.ts'
 import { yjs } from './document-libraries.ts'
 import { materializeDocument } from './materialized-document.ts'
 import { isCompactedPath, MaterializedText, text } from './text.ts'
-import { updatesIn } from './yjs-cells.ts'
+import { cellsIn, isLoose, sourcesOf } from './yjs-cells.ts'
 import type { Update } from './yjs-check.ts'
+import { deletedRanges } from './yjs-encode.ts'
 
 /** The effect of one delta on one text. */
 interface TextChange {
-  /** The Yjs updates that the delta added. Undefined if it also removed cells, as an expiry does. */
+  /** The Yjs updates that the delta added. Undefined if it has only a part of one, or removed cells, as an expiry does. */
   readonly updates: readonly Uint8Array[] | undefined
   readonly isDeletion: boolean
 }
@@ -19,10 +20,12 @@ export function textChangeOf({ writes, clears }: Delta, key: string): TextChange
   const cells = writes.filter((write) => write.key === key && write.type === text.id)
   const edits = cells.filter(({ path }) => !isCompactedPath(path))
   const values = edits.flatMap(({ value }) => value ?? [])
+  const parsed = cellsIn(values)
+  const isKnown = values.length === edits.length && !parsed.some(isLoose)
   const isCleared = clears.some((clear) => clear.key === key && (clear.type === 0 || clear.type === text.id))
   return {
     // Copy the bytes, because they are a view of a buffer that may be reused.
-    updates: values.length < edits.length ? undefined : updatesIn(values).map(({ bytes }) => new Uint8Array(bytes)),
+    updates: isKnown ? sourcesOf(parsed).map(({ bytes }) => new Uint8Array(bytes)) : undefined,
     // A compaction clears the entry too.
     isDeletion: isCleared && edits.length === cells.length,
   }
@@ -32,34 +35,27 @@ export function stateVectorOf(cells: Cells): Uint8Array {
   return yjs().encodeStateVector(materializeDocument(cells, MaterializedText).doc)
 }
 
-/** Returns the state vector for a Yjs client. See `MaterializedText.stateVector`. */
-export function confirmedVectorOf(cells: Cells): Uint8Array {
-  return materializeDocument(cells, MaterializedText).stateVector()
-}
-
 /** Reports whether some cell is not fully in the document, because it is faulty or waits for a predecessor. */
 export function hasUnreadCells(cells: Cells): boolean {
   return materializeDocument(cells, MaterializedText).hasUnappliedCells
-}
-
-/** Reports whether an update that was written is fully in the document, rather than waiting for a predecessor. */
-export function isIntegrated(cells: Cells, { sections, deletions }: Update): boolean {
-  const { store } = materializeDocument(cells, MaterializedText).doc
-  const ranges = [...sections.flatMap(({ structs }) => structs.slice(-1)), ...deletions]
-  return ranges.every(({ client, clock, length }) => clock + length <= yjs().getState(store, client))
 }
 
 export function completePartOf(cells: Cells, update: Update): Update {
   return materializeDocument(cells, MaterializedText).completePart(cells, update)
 }
 
-export function checkApplicable(cells: Cells, update: Update): void {
-  materializeDocument(cells, MaterializedText).checkApplicable(cells, update)
-}
-
 /** Reports whether an update would leave the document unchanged. */
-export function containsUpdate(cells: Cells, { bytes }: Update): boolean {
-  return yjs().snapshotContainsUpdate(yjs().snapshot(materializeDocument(cells, MaterializedText).doc), bytes)
+export function containsUpdate(cells: Cells, update: Update): boolean {
+  const { store } = materializeDocument(cells, MaterializedText).doc
+  const { findIndexSS, getState } = yjs()
+  const ranges = [...update.sections.flatMap(({ structs }) => structs.slice(-1)), ...update.deletions]
+  if (ranges.some(({ client, clock, length }) => clock + length > getState(store, client))) return false
+  return [...deletedRanges([update])].every(([client, deleted]) => {
+    const structs = store.clients.get(client) ?? []
+    return deleted.every(({ clock, end }) =>
+      structs.slice(findIndexSS(structs, clock), findIndexSS(structs, end - 1) + 1).every((struct) => struct.deleted),
+    )
+  })
 }
 
 /** Reports whether the state vector `later` includes everything in `earlier`. */

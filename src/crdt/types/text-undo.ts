@@ -5,18 +5,10 @@ import type { Cells } from '../crdt-type-interface.ts'
 import { timeToMs } from '../hybrid-clock.ts'
 import type { Sibling } from '../cell-model-and-merge.ts'
 import { yjs } from './document-libraries.ts'
-import {
-  isInSpans,
-  readRecords,
-  restorationsOf,
-  savedContent,
-  spansOf,
-  unrecordedUntil,
-  type EditRecord,
-  type Revert,
-} from './text-journal.ts'
+import { EditJournal, savedContentOf, unrecordedUntil } from './text-journal.ts'
+import { isInSpans, restorationsOf, spansOf, splitRecord, type EditRecord, type Revert } from './text-records.ts'
 import type { Authorship } from './yjs-authors.ts'
-import { rangesOfDeleteSet, withDeletedContent } from './yjs-deleted-content.ts'
+import { deletedIds, withDeletedContent } from './yjs-deleted-content.ts'
 import { UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
 import { Copies, revertEdits } from './yjs-revert.ts'
 
@@ -48,8 +40,9 @@ export function planUndo(
   sinceMs: number,
 ): (RevertUpdate & { readonly edits: number }) | undefined {
   const { doc, journal } = source
-  const records = readRecords(journal)
-  const gone = new UnitRanges(rangesOfDeleteSet(yjs().createDeleteSetFromStructStore(doc.store)))
+  const { records: stored, collisions } = EditJournal.of(journal)
+  const records = stored.flatMap(splitRecord)
+  const gone = deletedIds(doc)
   checkRecorded(source, records, gone, agent, sinceMs)
   const reverts = records.flatMap(({ revert }) => revert ?? [])
   const edits = records.filter(({ revert }) => revert === undefined)
@@ -58,7 +51,6 @@ export function planUndo(
   const { undone = [], standing = [] } = Object.groupBy(edits, (edit) => (isUndone(edit) ? 'undone' : 'standing'))
   const own = standing.filter((edit) => edit.agent === agent && timeToMs(edit.time) >= sinceMs)
   if (own.length === 0) return undefined
-  checkNotRelayed(source, own, gone, agent)
 
   // Content stays deleted if another writer deleted it too, unless a decision has rejected that writer's version. It
   // also stays deleted if the edit that inserted it has been undone.
@@ -73,12 +65,17 @@ export function planUndo(
     ...upheld(false),
     ...undone.flatMap(({ inserted }) => inserted.flatMap((range) => [range, ...copies.follow(range)])),
   ])
-  const deleted = new UnitRanges(own.flatMap((edit) => edit.deleted.flatMap((range) => staysDeleted.without(range))))
+  // A block returns with what others had typed into it unseen.
+  const vanished = own
+    .filter(({ removed }) => removed.length > 0)
+    .flatMap((removal) => collisions.unseenBy(removal).flatMap((edit) => collisions.vanished(edit, removal)))
+  const erased = [...own.flatMap((edit) => [...edit.deleted, ...edit.lost]), ...vanished]
+  const deleted = new UnitRanges(erased.flatMap((range) => staysDeleted.without(range)))
   // An agent's copy may resend other writers' content that a node has lost. That content is not the agent's.
   const isOwnContent = ([client]: UnitRange): boolean => (source.authors.ownerOf(client) ?? agent) === agent
   const inserted = new UnitRanges(own.flatMap((edit) => edit.inserted.filter(isOwnContent)))
 
-  const saved = records.map((record) => savedContent(journal, record))
+  const saved = savedContentOf(journal, gone)
   const { update, restored } = revertEdits(withDeletedContent(doc, saved), { inserted, deleted }, restorations)
   return { bytes: update, revert: { restored, agent, undone: spansOf(own), upheld: [] }, edits: own.length }
 }
@@ -98,7 +95,8 @@ function checkRecorded(
     isCompacted ? 'compactions' : 'edits',
   )
   const unrecorded = edits.filter((edit) => edit.agent === agent && !recorded.has(`${edit.origin} ${edit.seq}`))
-  let untilMs = Math.max(notedMs, newestMs(unrecorded))
+  const typed = records.filter((record) => record.isEditor && record.agent === agent)
+  let untilMs = Math.max(notedMs, newestMs(unrecorded), newestMs(typed))
   if (notedMs === 0 && hasUnrecordedContent(source, records, gone, agent)) {
     // Compaction drops the times of edits. Assume that they precede the agent's first record.
     const first = records.find((record) => record.agent === agent)
@@ -124,22 +122,6 @@ function hasUnrecordedContent(
   )
   const known = new UnitRanges([...gone.all(), ...ofOthers, ...records.flatMap(({ inserted }) => inserted)])
   return clients.some((client) => known.without([client, 0, yjs().getState(doc.store, client)]).length > 0)
-}
-
-/**
- * Throws if the document shows content that the edits delivered under another agent's client id, and that the owner of
- * that id has not confirmed. It is either the owner's text, which must stay, or a forgery, which must go.
- */
-function checkNotRelayed({ authors }: UndoSource, edits: readonly EditRecord[], gone: UnitRanges, agent: string): void {
-  const relayed = new UnitRanges(
-    [...authors.clients()]
-      .filter((client) => authors.ownerOf(client) !== agent)
-      .flatMap((client) => authors.relayed(client).flatMap(({ clock, end }) => gone.without([client, clock, end]))),
-  )
-  const doubtful = edits.filter(({ inserted }) => inserted.some((range) => relayed.overlaps(range)))
-  if (doubtful.length === 0) return
-  const problem = `${agent} sent text under the Yjs client id of another writer, who may be its author`
-  throw unavailable(problem, agent, newestMs(doubtful))
 }
 
 function newestMs(writes: readonly Pick<Sibling, 'time'>[]): number {

@@ -13,6 +13,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { yjs } from './document-libraries.ts'
 import type { UnitId } from './yjs-check.ts'
 import {
+  childrenOf,
   encodeUpdate,
   listItems,
   rangesOfDeleteSet,
@@ -225,14 +226,9 @@ class Reversal {
   }
 }
 
-function childrenOf(item: Y.Item): readonly Y.Item[] {
-  const type = typeIn(item)
-  return type === undefined ? [] : [...listItems(type), ...[...type._map.values()].flatMap(valuesOfKey)]
-}
-
 export function contentLost(): SkeinError {
   return new SkeinError(
     'invalid_operation',
-    'text that would have to be restored is no longer stored; edit the document instead',
+    'text that would have to be restored is no longer stored, or has lost its place; edit the document instead',
   )
 }

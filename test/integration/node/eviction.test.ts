@@ -128,12 +128,46 @@ test('[K23] an evicted node ends what follows its data, and answers no query on 
   for (const call of [space.tasks.next(['ship']), space.tasks.list()])
     await expect(call).rejects.toMatchObject({ code: 'evicted' })
   const environment = { SKEIN_NODE: `unix:${socketPath}` }
-  expect(await skein(['query', 's'], { environment })).toMatchObject({ code: 3, out: '' })
+  for (const command of [['query', 's'], ['conflicts']])
+    expect(await skein(command, { environment })).toMatchObject({ code: 3, out: '' })
   expect(await skein(['export', '--local'], { environment })).toMatchObject({
     code: 0,
     out: expect.stringContaining('todo') as string,
   })
   await expect(node.joinToken.rotate()).rejects.toMatchObject({ code: 'evicted' })
+})
+
+test('an evicted node cannot leave, and says so without waiting for a peer', async () => {
+  const joinToken = newJoinToken()
+  await using host = await open({ memory: true, joinToken })
+  await using node = await open({ memory: true, joinToken, join: addressOf(host), joinTimeoutMs: 60_000 })
+  await host.peers.evict(node.id, wait)
+  await until(() => expect(node.status().membership.state).toBe('evicted'))
+  await expect(node.leave()).rejects.toMatchObject({ code: 'evicted' })
+})
+
+test('a node that a rotation has left out accepts only `local` writes until it is readmitted', async () => {
+  await using folder = await temporaryDir()
+  const joinToken = newJoinToken()
+  await using host = await open({ dir: folder.path('a'), joinToken })
+  const options = { dir: folder.path('b'), joinToken, join: addressOf(host) }
+  await using before = await open({ ...options, joinTimeoutMs: 60_000 })
+  await before.leave(wait)
+  await until(() => expect(host.joinToken.status().departed).toHaveLength(1))
+  await host.joinToken.rotate(wait)
+  await using refused = await open({ ...options, joinTimeoutMs: 0 })
+  await until(() => expect(refused.status().membership.state).toBe('refused'))
+  expect(() => refused.space('s').counter('n').incr()).toThrow('has been replaced')
+  await refused.space('s').as({ local: true }).counter('n').incr()
+  await expect(refused.space('s').purge('n')).rejects.toThrow('has been replaced')
+  await refused.close()
+  await using readmitted = await open({ ...options, joinToken: host.joinToken.export() })
+  await readmitted
+    .space('s')
+    .counter('n')
+    .incr()
+    .reached({ peers: 1, ...wait })
+  expect(host.space('s').counter('n').get().value).toBe(2)
 })
 
 test('`skein health` on an evicted node reports the eviction, and not the peers that it has lost', async () => {
@@ -149,6 +183,16 @@ test('`skein health` on an evicted node reports the eviction, and not the peers 
   await using _server = await serveNode(await openNodeWithPlugins(options), { socketPath })
   const { out } = await skein(['health', '--json'], { environment: { SKEIN_NODE: `unix:${socketPath}` } })
   expect(JSON.parse(out)).toMatchObject({ problems: [{ summary: expect.stringContaining('was evicted') as string }] })
+})
+
+test('[K23] a member closes the link of an evicted node that ignores its eviction', async () => {
+  const joinToken = newJoinToken()
+  await using node = await open({ memory: true, joinToken })
+  await using hostile = await dialAsRawPeer(addressOf(node), joinToken)
+  hostile.hello()
+  await until(() => expect(isLinked(node, hostile.node)).toBe(true))
+  await node.peers.evict(hostile.node, { timeoutMs: 0 })
+  expect(isLinked(node, hostile.node)).toBe(false)
 })
 
 test('[K7] a member cannot say hello as another node', async () => {

@@ -16,8 +16,8 @@ import { problemOf } from '../../../service/problem-details.ts'
 import type { Authenticate, SocketAccess } from '../../../service/websocket-endpoints.ts'
 
 /**
- * Unsent bytes for one document client. Beyond this, its socket is closed, and it syncs again when it reconnects.
- * Untuned.
+ * Unsent bytes for one document client, besides its largest message, which may be a whole document. Beyond this, its
+ * socket is closed, and it syncs again when it reconnects. Untuned.
  */
 const maxSyncBufferBytes = 16_777_216
 
@@ -80,6 +80,7 @@ export class ClientSocket implements SocketAddress {
   readonly closed: Promise<void>
   readonly #host: SocketHost
   readonly #socket: WebSocket
+  readonly #raw: Duplex
   readonly #authenticate: Authenticate
   readonly #ended = new AbortController()
   /** The credentials in use. A multiplexed socket has one for each document. */
@@ -99,6 +100,7 @@ export class ClientSocket implements SocketAddress {
   /** See `retain`. */
   #retainedBytes = 0
   #unsentMessages = 0
+  #largestUnsentBytes = 0
   #isEvicted = false
   #unauthenticatedBytes = 0
   #failedAttempts = 0
@@ -110,6 +112,7 @@ export class ClientSocket implements SocketAddress {
     this.query = address.query
     this.#host = host
     this.#socket = socket
+    this.#raw = raw
     this.#authenticate = authenticate
     raw.prependListener('data', ({ length }: Buffer) => this.#countReceived(length))
     socket.on('message', (data, isBinary) => this.#received(data as Buffer, isBinary))
@@ -179,16 +182,27 @@ export class ClientSocket implements SocketAddress {
   send(message: Uint8Array): void {
     const socket = this.#socket
     if (socket.readyState !== socket.OPEN) return
-    if (this.#unsentBytes > maxSyncBufferBytes) {
+    if (this.#unsentBytes - this.#largestUnsentBytes > maxSyncBufferBytes) {
       return this.close(new SkeinError('rate_limited', 'the client reads too slowly'))
     }
     if (socket.bufferedAmount === 0 && message.length <= minTrackedBytes) return socket.send(message)
     this.#unsentMessages++
+    this.#largestUnsentBytes = Math.max(this.#largestUnsentBytes, message.length)
     socket.send(message, () => {
-      this.#unsentMessages--
+      if (--this.#unsentMessages === 0) this.#largestUnsentBytes = 0
       this.#trackBuffers()
     })
     this.#trackBuffers()
+  }
+
+  /** Calls `sendAll`, and passes the messages that it sends to the network in one system call. */
+  sendTogether(sendAll: () => void): void {
+    this.#raw.cork()
+    try {
+      sendAll()
+    } finally {
+      this.#raw.uncork()
+    }
   }
 
   get #unsentBytes(): number {
