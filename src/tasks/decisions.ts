@@ -178,7 +178,7 @@ const maxWorkflowsPerStep = 100
  * A marker in a step's list of workflows. It means that the task was added directly, before any workflow requested it.
  * The direct caller always needs the task, so it is never compensated.
  */
-const directCaller = '*'
+export const directCaller = '*'
 
 /**
  * Records that an attempt at a workflow requires another task as a step. Adds that task if it does not exist, and

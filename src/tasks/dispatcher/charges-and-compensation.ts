@@ -8,7 +8,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { nodeOf } from '../../crdt/version-vector.ts'
 import { endUndo } from '../task-transitions.ts'
 import { balanceCharges, isUnbalanced } from './budget-charges.ts'
-import { compensateLate } from '../decisions.ts'
+import { compensateLate, directCaller } from '../decisions.ts'
 import { phaseOf } from '../task-state.ts'
 import type { Task } from '../task-record.ts'
 import type { DispatcherHost, EntryHandles } from './input-output.ts'
@@ -20,12 +20,19 @@ import { keyOfTask, taskName } from '../../base/reserved-keys.ts'
  * within this time.
  */
 const retryMs = 2_000
+/**
+ * A node waits this long times its rendezvous rank before it compensates a resource, so that it steps in only if the
+ * nodes before it do not. Untuned: long enough for their write to replicate.
+ */
+const compensationStaggerMs = 2_000
 
 export class Settlement {
   readonly #host: DispatcherHost<EntryHandles>
   readonly #node: string
   /** Keys of the tasks for which this node still owes a payment or is due a refund. */
   readonly #unbalanced = new Set<string>()
+  /** Keys of the tasks that are done although their resource seems unwanted, and when this node noticed. */
+  readonly #unwantedSinceMs = new Map<string, number>()
   #nextRetryMs = 0
 
   constructor(host: DispatcherHost<EntryHandles>) {
@@ -33,17 +40,16 @@ export class Settlement {
     this.#node = nodeOf(host.run)
   }
 
-  /**
-   * Called for each task that is loaded from disk. If this node still has a payment or refund to make for the task, the
-   * next `retry` makes it.
-   */
+  /** Notes the work that a task loaded from disk leaves for `retry` and `compensate`. */
   loaded(key: string, task: Task): void {
     if (isUnbalanced(task, this.#node)) this.#unbalanced.add(key)
+    this.#noteUnwanted(key, task)
   }
 
   changed(key: string, task: Task | undefined): void {
     this.#balance(key, task)
-    if (task !== undefined) this.#compensateLate(key, task)
+    this.#noteUnwanted(key, task)
+    if (task !== undefined) this.#followUndo(key, task)
   }
 
   retry(nowMs: number): void {
@@ -53,6 +59,33 @@ export class Settlement {
     for (const key of keys) this.#balance(key, this.#host.read(key))
   }
 
+  /** Compensates the unwanted resources for which it is this node's turn. The node must have caught up. */
+  compensate(): void {
+    for (const [key, sinceMs] of Array.from(this.#unwantedSinceMs)) {
+      const { monotonicMs, wallMs } = this.#host.clocks()
+      if (monotonicMs - sinceMs < this.#host.rank(key) * compensationStaggerMs) continue
+      const writer = { agent: this.#host.space.agent, nowMs: wallMs }
+      if (this.#write((tx) => compensateLate(openTaskEntry(tx, key), writer))) this.#unwantedSinceMs.delete(key)
+      else this.#unwantedSinceMs.set(key, monotonicMs + retryMs)
+    }
+  }
+
+  #noteUnwanted(key: string, task: Task | undefined): void {
+    if (task === undefined || !this.#seemsUnwanted(task)) this.#unwantedSinceMs.delete(key)
+    else if (!this.#unwantedSinceMs.has(key)) this.#unwantedSinceMs.set(key, this.#host.clocks().monotonicMs)
+  }
+
+  /** Reports whether a task is done although it was undone or its workflows cancelled. `compensateLate` decides. */
+  #seemsUnwanted(task: Task): boolean {
+    if (task.decision?.choice !== 'undo' && task.for.length === 0) return false
+    if (phaseOf(task).kind !== 'done') return false
+    const isCancelled = (id: string): boolean => {
+      const workflow = this.#host.read(keyOfTask(id))
+      return workflow !== undefined && phaseOf(workflow).kind === 'cancelled'
+    }
+    return task.decision?.choice === 'undo' || (!task.for.includes(directCaller) && task.for.every(isCancelled))
+  }
+
   #balance(key: string, task: Task | undefined): void {
     this.#unbalanced.delete(key)
     if (task === undefined || !isUnbalanced(task, this.#node)) return
@@ -60,7 +93,8 @@ export class Settlement {
     this.#write((tx) => balanceCharges(tx, openTaskEntry(tx, key), this.#node))
   }
 
-  #compensateLate(key: string, task: Task): void {
+  /** Passes a finished compensation or a cancellation on to the tasks that it concerns. */
+  #followUndo(key: string, task: Task): void {
     const { kind } = phaseOf(task)
     const { of } = Object(taskName(key).endsWith(':undo') ? task.inputs[0] : undefined) as { readonly of?: Value }
     // If the changed task is a finished compensation, mark the resources that it undid as removed in the original task.
@@ -71,23 +105,18 @@ export class Settlement {
     // when the step completes, when the workflow is cancelled, and when the workflow's compensation finishes.
     const workflow = kind === 'done' && typeof of === 'string' ? this.#host.read(keyOfTask(of)) : task
     const isCancelled = kind === 'cancelled' || workflow !== task || task.decision?.choice === 'drop'
-    const isCreated = kind === 'done' && (task.for.length > 0 || task.decision?.choice === 'undo')
     const steps = isCancelled ? (workflow?.steps ?? []).map(keyOfTask) : []
-    const writer = { agent: this.#host.space.agent, nowMs: this.#host.clocks().wallMs }
-    for (const stepKey of isCreated ? [key, ...steps] : steps) {
-      if (this.#host.rank(stepKey) === 0) this.#write((tx) => compensateLate(openTaskEntry(tx, stepKey), writer))
-    }
+    for (const stepKey of steps) this.#noteUnwanted(stepKey, this.#host.read(stepKey))
   }
 
-  /**
-   * Runs `write` in a transaction. A `SkeinError` is ignored, because the write will be retried later or made by
-   * another node.
-   */
-  #write(write: (tx: EntryHandles) => unknown): void {
+  /** Runs `write` in a transaction. Returns false after a `SkeinError`: a retry or another node then makes the write. */
+  #write(write: (tx: EntryHandles) => unknown): boolean {
     try {
       this.#host.space.transact((tx) => void write(tx))
+      return true
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
+      return false
     }
   }
 }

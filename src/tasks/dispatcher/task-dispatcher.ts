@@ -397,7 +397,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.#isScanning = true
   }
 
-  /** Once this node has caught up, expires leases, adds due schedule runs and serves waiting workers. */
+  /** Once this node has caught up, expires leases, adds due schedule runs and compensations, and serves waiting workers. */
   *#scan(): DispatcherOperation<void> {
     try {
       yield* this.current()
@@ -415,6 +415,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       else this.#markLost(loss.key, loss.attempt)
     }
     for (const key of this.index.runs.splice(0)) this.#host.start(this.#addRuns(key))
+    this.#settlement.compensate()
     this.#serve()
   }
 
