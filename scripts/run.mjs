@@ -77,9 +77,9 @@ const checks = [
     needs: 'bench/convergence/competitors/node_modules/.skein-lock',
   },
   {
-    title: 'engines',
-    command: ['tsc', '--noEmit', '-p', 'bench/tasks/effects/competitors'],
-    needs: 'bench/tasks/effects/competitors/node_modules/.skein-lock',
+    title: 'job queue',
+    command: ['tsc', '--noEmit', '-p', 'bench/tasks/competitors'],
+    needs: 'bench/tasks/competitors/node_modules/.skein-lock',
   },
   {
     title: 'editors',

@@ -10,7 +10,6 @@ import { churn } from '../replication/churn/run.ts'
 import { compare } from '../convergence/compare.ts'
 import { convergence } from '../convergence/run.ts'
 import { editors } from '../editors/suite.ts'
-import { effects } from '../tasks/effects/suite.ts'
 import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
@@ -40,7 +39,6 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [spaces, 'the limit on spaces in docs/reference/limits.md, and decisions/many-spaces.md'],
   [soak, 'the plot in docs/internals/benchmarks.md'],
   [tasks, 'decisions/tasks.md'],
-  [effects, 'the comparison with job queues and workflow engines in docs/guide/compare.md'],
   [checkpoints, 'the cost of a step in docs/reference/frameworks.md'],
   [recallSuite, 'the ranking and the default model in decisions/recall.md'],
 ]

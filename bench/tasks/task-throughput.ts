@@ -3,8 +3,8 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { openNode, type SkeinNode, type TaskQueue, type Transaction } from '../../src/index.ts'
-import { missing } from './effects/engines.ts'
-import { postgres } from './effects/servers.ts'
+import { installPackages } from '../convergence/competitors/packages.ts'
+import { postgres } from '../../test/support/postgres.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { exactly, race, spread, type Contender } from '../harness/measure.ts'
 import type { OpenQueue } from './queue.ts'
@@ -103,14 +103,15 @@ const throughput: Scenario = {
         contenders: [skein, ...others],
         goals: { 'Graphile Worker': { atLeast: 1 } },
       }).run(plan)
-    const reason = await missing(postgres)
+    const log = (text: string): void => void process.stderr.write(text)
+    const reason = postgres.missing() ?? (await installPackages(log, new URL('competitors/', import.meta.url)))
     if (reason !== undefined) {
       const { figures, notes = [] } = await contest()
       return { figures, notes: [...notes, `left out Graphile Worker: ${reason}`] }
     }
     return inFolder(async (dir) => {
       // The path is a variable, because its packages are not dependencies of this project.
-      const path = './effects/competitors/graphile-queue.ts'
+      const path = './competitors/graphile-queue.ts'
       const { openQueue } = (await import(path)) as { readonly openQueue: OpenQueue }
       await using server = await postgres.start(dir)
       await using queue = await openQueue(server.url)

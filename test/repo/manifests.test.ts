@@ -12,7 +12,7 @@ const maxFileBytes = 300 * 1024
 
 /** The benchmark competitors and the site, each of which has its own lockfile. */
 const standaloneDirectories = [
-  ...['convergence', 'tasks/effects', 'integrations/checkpoints', 'integrations/recall'].map(
+  ...['convergence', 'tasks', 'integrations/checkpoints', 'integrations/recall'].map(
     (suite) => `bench/${suite}/competitors/`,
   ),
   'docs/site/.vitepress/',

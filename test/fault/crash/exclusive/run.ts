@@ -7,7 +7,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { postgres } from '../../../../bench/tasks/effects/servers.ts'
+import { postgres } from '../../../support/postgres.ts'
 import { prng, type Prng } from '../../../../src/base/prng.ts'
 import type { TaskView } from '../../../../packages/worker/index.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from '../jobs.ts'

@@ -1,35 +1,24 @@
-/**
- * The servers that the engines need. Each listens on loopback, stores its files in a new directory, and responds only
- * once its data is on disk.
- */
+/** A Postgres server on loopback, with its files in a new directory. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
-import { freePort } from '../../../test/cluster/ports.ts'
-import { programVersion, running } from '../../convergence/competitors/program.ts'
-import type { Hub } from '../../convergence/system.ts'
+import { freePort } from '../cluster/ports.ts'
+import { running } from '../../bench/convergence/competitors/program.ts'
 
 /** Stops when it is disposed. */
 export interface RunningServer extends AsyncDisposable {
   readonly url: string
 }
 
-export interface Server {
+interface Server {
   /** Returns why the server cannot run here, or undefined if it can. */
   missing(): string | undefined
   /** `dir` is an empty folder. */
   start(dir: string): Promise<RunningServer>
-  /** A command prefix that runs a command in the environment that this server needs. */
-  readonly within?: readonly string[]
 }
 
 const host = '127.0.0.1'
-
-function serverAt(url: string, hub: Hub): RunningServer {
-  return { url, [Symbol.asyncDispose]: async () => hub.close() }
-}
 
 /** Returns the directory in which Debian installs the Postgres binaries, or undefined if there is none. */
 function postgresPrograms(): string | undefined {
@@ -58,7 +47,7 @@ async function startPostgres(dir: string): Promise<RunningServer> {
   const isReady = (): boolean =>
     spawnSync(join(postgresPrograms() ?? '', 'pg_isready'), ['-h', host, '-p', String(port)]).status === 0
   while (!isReady()) await sleep(50)
-  return serverAt(`postgres://postgres@${host}:${port}/postgres`, server)
+  return { url: `postgres://postgres@${host}:${port}/postgres`, [Symbol.asyncDispose]: async () => server.close() }
 }
 
 export const postgres: Server = {
@@ -91,48 +80,4 @@ export async function postgresStandby(url: string, dir: string): Promise<Postgre
     },
     restore: () => startPostgres(dir),
   }
-}
-
-export const redis: Server = {
-  missing: () =>
-    programVersion('redis-server') === undefined
-      ? 'Redis is not installed (Debian: apt-get install redis-server)'
-      : undefined,
-  async start(dir) {
-    const port = await freePort()
-    const location = ['--bind', host, '--port', String(port), '--dir', dir]
-    const disk = ['--save', '', '--appendonly', 'yes', '--appendfsync', 'always', '--maxmemory-policy', 'noeviction']
-    const server = await running('redis-server', [...location, ...disk], { host, port })
-    return serverAt(`redis://${host}:${port}`, server)
-  },
-}
-
-/** The server binary itself, because the package's launcher would leave the server running when it is killed. */
-const restateProgram = fileURLToPath(
-  new URL(
-    `competitors/node_modules/@restatedev/restate-server-${process.platform}-${process.arch}/bin/restate-server`,
-    import.meta.url,
-  ),
-)
-
-/**
- * Restate checks online for its latest release at each start, and no setting prevents that. It therefore runs in a
- * network namespace with only loopback, together with everything that connects to it.
- */
-const withoutNetwork = ['unshare', '--map-root-user', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
-
-export const restate: Server = {
-  within: withoutNetwork,
-  missing() {
-    if (!existsSync(restateProgram)) return `there is no Restate server for ${process.platform} on ${process.arch}`
-    const [program, ...args] = [...withoutNetwork, 'true']
-    if (spawnSync(program, args).status === 0) return undefined
-    return 'Restate runs only in a network namespace of its own (Debian: apt-get install iproute2 util-linux, and allow user namespaces)'
-  },
-  async start(dir) {
-    // Its default ports are free in the namespace. The one of the admin API is opened last.
-    const options = ['--base-dir', dir, '--listen-mode', 'tcp', '--log-filter', 'error,octocrab=off']
-    const server = await running(restateProgram, options, { host, port: 9070 })
-    return serverAt(`http://${host}`, server)
-  },
 }

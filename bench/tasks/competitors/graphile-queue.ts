@@ -5,7 +5,7 @@
 import { EventEmitter } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Logger, makeWorkerUtils, run } from 'graphile-worker'
-import type { OpenQueue } from '../../queue.ts'
+import type { OpenQueue } from '../queue.ts'
 
 const parallel = 64
 
