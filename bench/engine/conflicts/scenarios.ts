@@ -71,9 +71,10 @@ const noOrder = remove('order')
 const takeOver = [remove('job'), acquire('job')]
 const counting = (from: number): Step[] => Array.from({ length: 10 }, (_, step) => order({ total: from + step }))
 
-const plan = append('plan', 'Intro. Deploy on Monday. Outro.')
+const plan = append('plan', 'Intro. Deploy on Monday. Outro.\nAda is on call.')
 const friday = splice('plan', 17, 6, 'Friday')
 const freeze = splice('plan', 7, 16, 'Freeze all deploys')
+const onCall = splice('plan', 32, 3, 'Robert')
 const preface = splice('plan', 0, 5, 'Preface')
 
 const spec = setPath('spec', ['limits'], { cpu: 1, memory: 1 })
@@ -302,10 +303,13 @@ const groups: readonly Group[] = [
     contradictions: [
       ['two rewrites of one word', [friday], [splice('plan', 17, 6, 'Sunday')]],
       ['an edit inside a rewritten sentence', [friday], [freeze]],
+      // The rule promises a conflict for any two edits of one line, even if a reader would accept both.
+      ['edits of different sentences of a line', [friday], [preface]],
+      ['both append a sentence to a line', [append('plan', ' Ask Ada.')], [append('plan', ' Tell Bob.')]],
     ],
     harmless: [
-      ['edits of different sentences', [friday], [preface]],
-      ['both append a sentence', [append('plan', ' Ask Ada.')], [append('plan', ' Tell Bob.')]],
+      ['edits of different lines', [friday], [onCall]],
+      ['both append a line', [append('plan', '\nAsk Ada.')], [append('plan', '\nTell Bob.')]],
     ],
   },
   {
@@ -338,7 +342,7 @@ const groups: readonly Group[] = [
       ['different fields', [status('packed')], [order({ total: 9 })]],
       ['increments of a counter', [stock(1)], [stock(2)]],
       ['additions to a set', [addTo('tags', 'a')], [addTo('tags', 'b')]],
-      ['edits of different sentences', [friday], [preface]],
+      ['edits of different lines', [friday], [onCall]],
       ['the entry was deleted on both sides', [status('packed'), noOrder], [status('labelled'), noOrder]],
     ],
   },
