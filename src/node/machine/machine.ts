@@ -352,7 +352,7 @@ export class Machine {
       this.#gossip.handle({ kind: 'hold', space: id }, nowMs)
     }
     for (const { id } of announcement.removed) {
-      this.replicaSets.ownSpaces.delete(id)
+      this.replicaSets.removed(id)
       this.#gossip.handle({ kind: 'drop', space: id }, nowMs)
       this.#stepPresence({ kind: 'drop', space: id }, nowMs)
       this.#sync.drop(id)
@@ -378,6 +378,7 @@ export class Machine {
     this.#event({ kind: 'peer', node, state: 'down' })
     this.#gossip.sender.forget(peer)
     this.#guarded(() => this.names.linkDown(peer, state === 'alive' || state === 'left', nowMs))
+    this.replicaSets.linkDown(peer, nowMs)
     this.#members.linkDown(peer, nowMs)
     this.#sync.linkDown(node, nowMs)
     this.#gossip.handle({ kind: 'unlinked', node, failed: false }, nowMs)

@@ -25,11 +25,11 @@ const joinsMs = 1_000
 export class ReplicaSets {
   readonly #host: ReplicaSetsHost
   readonly ownSpaces: Set<SpaceId> = new Set()
-  /**
-   * The spaces that this node announced less than `joinsMs` ago, with the time of the announcement. Peers may not have
-   * listed these spaces yet, even if they will replicate them.
-   */
-  readonly #newSpaces = new Map<SpaceId, number>()
+  /** When the peers of this node have had `joinsMs` to list each of its spaces. */
+  readonly #listedByMs = new Map<SpaceId, number>()
+  /** When each list of a member's spaces stopped being updated, because its link closed. */
+  readonly #closedMs = new WeakMap<ReadonlySet<SpaceId>, number>()
+  #lastTimerMs = -Infinity
 
   constructor(host: ReplicaSetsHost) {
     this.#host = host
@@ -37,19 +37,25 @@ export class ReplicaSets {
 
   announced(space: SpaceId, nowMs: number): void {
     this.ownSpaces.add(space)
-    this.#newSpaces.set(space, nowMs)
+    this.#listedByMs.set(space, nowMs + joinsMs)
+  }
+
+  removed(space: SpaceId): void {
+    this.ownSpaces.delete(space)
+    this.#listedByMs.delete(space)
+  }
+
+  linkDown({ spaces }: Peer, nowMs: number): void {
+    if (spaces !== undefined) this.#closedMs.set(spaces, nowMs)
   }
 
   timer(nowMs: number): void {
-    for (const [space, announcedMs] of this.#newSpaces) {
-      if (nowMs < announcedMs + joinsMs) break
-      this.#newSpaces.delete(space)
-    }
+    this.#lastTimerMs = nowMs
   }
 
   /** Reports whether the space is so new here that the members that will replicate it may not have listed it yet. */
   isNew({ id }: Space): boolean {
-    return this.#newSpaces.has(id) || !this.ownSpaces.has(id)
+    return this.#lastTimerMs < (this.#listedByMs.get(id) ?? Infinity)
   }
 
   /** Returns the members that appear alive and, as far as is known, replicate the space or are about to. */
@@ -69,8 +75,15 @@ export class ReplicaSets {
     return this.#host.address !== '' && this.#host.neighbours(space.id).includes(node)
   }
 
-  /** Reports whether a member replicates the space, or undefined if it has not announced its spaces. */
-  holds(space: Pick<Space, 'id'>, node: NodeId): boolean | undefined {
-    return (this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces)?.has(space.id)
+  /**
+   * Reports whether a member replicates the space. Returns undefined if it has not announced its spaces, or if its link
+   * closed before it could learn of this one. In a large fleet, most members have a link only while they are probed.
+   */
+  holds({ id }: Pick<Space, 'id'>, node: NodeId): boolean | undefined {
+    const spaces = this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces
+    if (spaces === undefined) return undefined
+    if (spaces.has(id)) return true
+    const isOutdated = (this.#closedMs.get(spaces) ?? Infinity) < (this.#listedByMs.get(id) ?? -Infinity)
+    return isOutdated ? undefined : false
   }
 }

@@ -65,6 +65,7 @@ describeInBrowser('the Replication page', (stage) => {
 
   test('stays readable with 100 nodes', { timeout: 600_000 }, async () => {
     const status = await statusOfPartitionedFleet(100, 12)
+    expect(status.clocks?.replicas).toHaveLength(100)
     expect(JSON.stringify(status).length).toBeLessThan(100_000)
     await using served = await serveNode(await openNodeWithPlugins({ memory: true, name: 'h1' }))
     served.node.replication.statusFor = () => Promise.resolve(status)
