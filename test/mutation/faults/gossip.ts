@@ -5,6 +5,13 @@ const presence = ['src/gossip/presence']
 
 export const gossipFaults: readonly Fault[] = [
   {
+    name: 'replicas: a list of spaces still counts for a space created after its link closed',
+    file: 'src/node/machine/replica-sets.ts',
+    find: 'return isOutdated ? undefined : false',
+    replace: 'return false',
+    tests: ['src/node/machine/replica-sets.test.ts'],
+  },
+  {
     name: 'sim gossip: a member does not refute its death',
     file: 'src/gossip/swim.ts',
     find: "const behind = state === 'alive' && isSame ? incarnation > this.#incarnation : incarnation >= this.#incarnation",
