@@ -5,6 +5,8 @@ import { agentOf } from '../../service/auth/authorize.ts'
 import { authorship, timeoutMs } from '../../service/common-parameters.ts'
 import { operation } from '../../service/operation.ts'
 
+const nodeId = { ...string, pattern: '^[0-9a-f]{16}$', examples: ['62a394d9b1322e72'] }
+
 export const budgetReclaimOperations = [
   operation({
     name: 'reclaimBudgets',
@@ -16,7 +18,7 @@ export const budgetReclaimOperations = [
     parameters: object({
       'space?': { ...string, description: 'Only this space. By default, all spaces that this node holds.' },
       'key?': { ...string, description: 'Only this budget.' },
-      'from?': { ...listOf(string), description: 'Only the rights of the nodes with these ids.' },
+      'from?': { ...listOf(nodeId), description: 'Only the rights of the nodes with these ids.' },
       'dryRun?': { ...boolean, description: 'Only report what would be reclaimed.' },
       ...authorship,
       'timeoutMs?': timeoutMs,

@@ -126,7 +126,7 @@ function changesOf(delta: Delta, key: string): readonly Witness[] {
 export const raiseFields = {
   space: string,
   keys: {
-    ...listOf(string),
+    ...listOf({ ...string, minLength: 1 }),
     minItems: 1,
     maxItems: limits.raisedKeys,
     description: 'The entries that contradict each other.',

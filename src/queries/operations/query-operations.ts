@@ -23,6 +23,7 @@ const where: Schema<Where> = {
   examples: [{ status: 'failed', priority: { gte: 2 } }],
 }
 
+const fieldNames = listOf({ ...string, minLength: 1, maxLength: limits.fieldNameLength })
 const prefix = { ...string, description: 'Only records whose key begins with this prefix.' }
 const filter = { space: string, 'prefix?': prefix, 'where?': where, ...afterVersion, ...localState }
 
@@ -43,7 +44,7 @@ const planReport = {
 const indexParameters = object({
   space: string,
   'prefix?': prefix,
-  fields: { ...listOf(string), minItems: 1, description: 'The fields to sort by, the most significant first.' },
+  fields: { ...fieldNames, minItems: 1, description: 'The fields to sort by, the most significant first.' },
   'agent?': authorship['agent?'],
 })
 
@@ -106,9 +107,9 @@ export const queryOperations = [
     permission: 'read',
     parameters: object({
       ...filter,
-      'orderBy?': { ...listOf(string), description: 'The fields to sort by. Ties are sorted by key.' },
+      'orderBy?': { ...fieldNames, description: 'The fields to sort by. Ties are sorted by key.' },
       'order?': oneOf(['asc', 'desc']),
-      'select?': { ...listOf(string), description: 'Returns only these fields.' },
+      'select?': { ...fieldNames, description: 'Returns only these fields.' },
       ...paging,
     }),
     response: object({

@@ -56,7 +56,12 @@ export const joinTokenOperations = [
     summary: 'Removes the keys of these members, closes their links, retires them, and replaces the join token.',
     permission: 'admin',
     parameters: object({
-      nodes: { ...listOf(string), maxItems: wireLimits.retiredMembers, description: 'Node ids or names.' },
+      nodes: {
+        ...listOf({ ...string, minLength: 1 }),
+        minItems: 1,
+        maxItems: wireLimits.retiredMembers,
+        description: 'Node ids or names.',
+      },
       'force?': force,
       ...rotateParameters,
     }),
