@@ -6,6 +6,7 @@ import { taskPrefix, idOfTask } from '../../base/reserved-keys.ts'
 import { asFields, asList } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { PageItems } from '../../base/page-collector.ts'
+import { checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { AuditLine } from '../../replica/audit-log.ts'
 import type { Choice, EntryOperation } from '../record/choice.ts'
 import type { ConflictEvent } from '../record/conflict-events.ts'
@@ -258,11 +259,7 @@ export class ConflictService {
     const { choice, agent: requestedAgent, reason, durability, ...filter } = request
     this.#checkListing(caller, filter)
     const agent = agentOf(caller, requestedAgent)
-    const settings = {
-      ...(agent !== undefined && { agent }),
-      ...(reason !== undefined && { reason }),
-      ...(durability !== undefined && { durability }),
-    }
+    const settings = checkSettings({ agent, reason, durability } as WriteSettings)
     return this.#node.conflicts.resolveEach(this.#open(caller, filter), choice, settings, (conflict, decide) => {
       requirePermissionOnAll(caller, 'resolve', conflict)
       try {
