@@ -23,7 +23,8 @@ const where: Schema<Where> = {
   examples: [{ status: 'failed', priority: { gte: 2 } }],
 }
 
-const fieldNames = listOf({ ...string, minLength: 1, maxLength: limits.fieldNameLength })
+const fieldName = { ...string, minLength: 1, maxLength: limits.fieldNameLength }
+const fieldNames = { ...listOf(fieldName), uniqueItems: true, maxItems: limits.indexFields }
 const prefix = { ...string, description: 'Only records whose key begins with this prefix.' }
 const filter = { space: string, 'prefix?': prefix, 'where?': where, ...afterVersion, ...localState }
 
@@ -109,7 +110,7 @@ export const queryOperations = [
       ...filter,
       'orderBy?': { ...fieldNames, description: 'The fields to sort by. Ties are sorted by key.' },
       'order?': oneOf(['asc', 'desc']),
-      'select?': { ...fieldNames, description: 'Returns only these fields.' },
+      'select?': { ...fieldNames, maxItems: limits.selectedFields, description: 'Returns only these fields.' },
       ...paging,
     }),
     response: object({

@@ -165,16 +165,18 @@ function operationOf(route: Route, components: Components): Readonly<Record<stri
     }
   }
   const locations = argumentLocations(route)
+  const isInBody = (argument: string): boolean =>
+    locations.some((location) => location.in === 'body' && location.argument === argument)
   return {
     operationId: name,
     summary,
     security: open === true ? [] : [{ token: [] }, {}],
     parameters: locations
       .filter((location) => location.in !== 'body')
-      .map(({ in: where, argument, name, schema, isRequired: required }) => ({
+      .map(({ in: where, argument, name, schema, isRequired }) => ({
         name,
         in: where,
-        required,
+        required: isRequired && !isInBody(argument),
         ...(schema['description'] !== undefined && { description: schema['description'] }),
         schema: parameterSchema(argument, name, schema),
       })),
