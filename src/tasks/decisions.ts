@@ -312,6 +312,6 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
     undoResource(entry, updated, receipt)
   const reason = 'it had been undone on the other side of a partition'
   const fence = attempts.at(-1)?.fence
-  writeDecision(entry, { choice: 'undo', fence, resolves: decision?.resolves, by, at, reason })
+  writeDecision(entry, { choice: 'undo', isAutomatic: true, fence, resolves: decision?.resolves, by, at, reason })
   return true
 }

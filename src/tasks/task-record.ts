@@ -142,6 +142,8 @@ export interface Decision {
   readonly choice: string
   /** An operator has approved this input, and the task has not been cancelled since. */
   readonly isApproved: boolean
+  /** A node wrote this decision by itself, to compensate a resource after a partition. */
+  readonly isAutomatic?: true
   readonly receipt: string | undefined
   readonly fence: number
   /**
@@ -412,7 +414,8 @@ function parseAttemptEnd(value: Value | undefined): AttemptEnd | undefined {
 }
 
 /**
- * Merges concurrent decisions on a task. The last-writer-wins value is used, with two exceptions:
+ * Merges concurrent decisions on a task. The last-writer-wins value is used, with three exceptions:
+ * - An automatic compensation yields to a concurrent `retry` or `done`, which says that a resource is wanted.
  * - An approval yields to a concurrent decision that is not an approval.
  * - Different answers to a question cancel out, so the question is asked again.
  *
@@ -425,16 +428,19 @@ function mergeDecisions(
 ): Decision | undefined {
   const decision = parseDecision(unwrap(winner))
   const others = concurrentValues('decision', concurrent).map(parseDecision)
+  const wanted = others.find((other) => other?.choice === 'retry' || other?.choice === 'done')
+  if (decision?.isAutomatic === true && wanted !== undefined) return wanted
   if (isQuestion && others.some((other) => other?.choice !== decision?.choice)) return undefined
   return (decision?.isApproved === true ? others.find((other) => other?.isApproved === false) : undefined) ?? decision
 }
 
 function parseDecision(value: Value | undefined): Decision | undefined {
-  const { choice, isApproved, receipt, fence, resolves, by, at, reason } = asFields(value)
+  const { choice, isApproved, isAutomatic, receipt, fence, resolves, by, at, reason } = asFields(value)
   if (typeof choice !== 'string' || typeof by !== 'string') return undefined
   return {
     choice,
     isApproved: isApproved === true || choice === 'yes',
+    ...(isAutomatic === true && choice === 'undo' && { isAutomatic }),
     receipt: asString(receipt),
     fence: integerOr(fence, 0),
     resolves: isStringArray(resolves) ? resolves : [],

@@ -11,7 +11,7 @@ import {
   renewAttempt,
 } from './task-transitions.ts'
 import type { StartedAttempt, TaskEntry } from './task-transitions.ts'
-import { addStep, decideTask, compensateStep } from './decisions.ts'
+import { addStep, decideTask, compensateLate, compensateStep } from './decisions.ts'
 import { finishAttempt, takenTask } from './worker-requests.ts'
 import { phaseOf } from './task-state.ts'
 import { parseTask, type Task } from './task-record.ts'
@@ -623,6 +623,18 @@ test('[TA12] of two concurrent decisions on an approval, the rejection wins', ()
   expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ kind: 'cancelled' })
   const dropped = [{ value: { path: ['decision'], value: decision('drop') } }]
   expect(phaseOf(parseTask({ value, concurrent: dropped }) as Task)).toMatchObject({ kind: 'cancelled' })
+})
+
+test('a late compensation yields to a concurrent retry, whose resource is wanted', () => {
+  const entry = new Entry()
+  addTask(entry, { input: 1, effect: {}, undo: true })
+  endAttempt(entry, entry.begin(), { kind: 'done', at: 0, result: null, receipt: 'r-1' })
+  entry.set({ decision: [{ choice: 'undo', fence: 0, by: 'eve', at: 0 }] })
+  const concurrent = [{ value: { path: ['decision'], value: [{ choice: 'retry', fence: 1, by: 'bob', at: 0 }] } }]
+  const mergedChoice = (): string | undefined => parseTask({ value: entry.value, concurrent })?.decision?.choice
+  expect(mergedChoice()).toBe('undo')
+  expect(compensateLate(entry, { agent: 'node', nowMs: 1 })).toBe(true)
+  expect(mergedChoice()).toBe('retry')
 })
 
 test('[EF7] a decision about one attempt leaves another one in doubt that its author did not know of', () => {

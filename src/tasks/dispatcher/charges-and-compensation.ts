@@ -43,7 +43,9 @@ export class Settlement {
   /** Notes the work that a task loaded from disk leaves for `retry` and `compensate`. */
   loaded(key: string, task: Task): void {
     if (isUnbalanced(task, this.#node)) this.#unbalanced.add(key)
-    this.#noteUnwanted(key, task)
+    // A step of a workflow that was cancelled long ago is left alone. An operator may have kept it by dropping the
+    // workflow's compensation, whose record expires.
+    if (task.decision?.choice === 'undo') this.#noteUnwanted(key, task)
   }
 
   changed(key: string, task: Task | undefined): void {

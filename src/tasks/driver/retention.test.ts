@@ -5,6 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
+import { keyOfTask } from '../../base/reserved-keys.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -105,4 +106,21 @@ test('[TA19] a task that a worker finished while its clock was 40 days behind is
   host.aheadMs = 0
   await aDayLater()
   expect(await isKnown(host)).toBe(true)
+})
+
+test('a step that an operator kept is not undone once the dropped compensation has been deleted', async () => {
+  const { node } = await open(new MemoryNetwork(), 'memory:a')
+  const { tasks } = node.space('shop')
+  await tasks.add('flow/1', { input: 1 })
+  const flow = (await tasks.next(['flow']))!
+  await tasks.add('label/1', { input: 1, effect: {}, undo: true }, { for: { id: flow.id, attempt: flow.attempt } })
+  const label = (await tasks.next(['label']))!
+  await tasks.finish(label.id, label.attempt, { result: null, receipt: 'l-1' })
+  await tasks.decide(flow.id, 'drop')
+  const compensation = (await tasks.next(['flow:undo']))!
+  await tasks.decide(compensation.id, 'drop')
+  await aDayLater()
+  await node.space('shop').as({ allowReserved: true }).record(keyOfTask(compensation.id)).delete()
+  await aDayLater()
+  expect(await tasks.get(label.id)).toMatchObject({ state: 'done' })
 })
