@@ -72,6 +72,11 @@ export class StableFrontier {
     return this.#roster.filter((node) => this.#waitsFor(node, space))
   }
 
+  /** Returns the spaces that a roster member listed last. */
+  spacesOf(node: NodeId): ReadonlySet<SpaceId> | undefined {
+    return this.#spacesByMember.get(node)
+  }
+
   #waitsFor(node: NodeId, space: SpaceId): boolean {
     return this.#spacesByMember.get(node)?.has(space) ?? true
   }

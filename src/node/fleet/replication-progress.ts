@@ -779,9 +779,9 @@ export class Fleet {
 
   /** Returns the roster members and the diskless members that may replicate the space, whether or not they are alive. */
   #expectedReplicas(space: Space): NodeId[] {
-    const { replica, replicaSets, disklessMembers } = this.#node.machine
+    const { replicaSets, disklessMembers } = this.#node.machine
     const diskless = disklessMembers.filter((node) => replicaSets.holds(space, node) !== false)
-    return [...replica.frontier.waitedFor(space.id), ...diskless]
+    return [...replicaSets.possibleHosts(space), ...diskless]
   }
 
   /** Returns the roster members that are known to replicate the space and appear to be down. */
@@ -866,7 +866,10 @@ export class Fleet {
     const absent = members.filter((member) => !present.some(({ node }) => node === member))
     if (absent.length > 0 || members.length === 0) return absent
     const dots = dotsOf(space)
-    const unconfirmed = (): NodeId[] => members.filter((node) => !this.#hasStored(space, node, dots))
+    // A member whose spaces were unknown may turn out not to replicate this one.
+    const holders = (): NodeId[] =>
+      members.filter((node) => replicaSets.isNew(space) || replicaSets.holds(space, node) !== false)
+    const unconfirmed = (): NodeId[] => holders().filter((node) => !this.#hasStored(space, node, dots))
     const endMs = this.#node.now() + timeoutMs
     // The order of the two waits matters. First wait until every member has confirmed this node's deltas. Only then
     // call `#exchange`, which fetches what each member reports having. An earlier report could omit writes that the member
@@ -875,7 +878,7 @@ export class Fleet {
     if (!isStored() && !(await this.#wait(isStored, timeoutMs, signal, () => this.#requestStored(space, dots))))
       return unconfirmed()
     const leftMs = Math.max(0, endMs - this.#node.now())
-    return (await this.#exchange([space], () => members, 'all', leftMs, signal)).nodes
+    return (await this.#exchange([space], holders, 'all', leftMs, signal)).nodes
   }
 
   #membersMissing(space: Space, dots: readonly Dot[]): NodeId[] {

@@ -117,6 +117,7 @@ export class Machine {
       address: config.address,
       members: membership,
       roster: rings,
+      frontier: this.replica.frontier,
       peer: (member) => links.peer(member),
       neighbours: (space) => this.#gossip.broadcast.neighbours(space),
     })

@@ -27,3 +27,15 @@ test('a member that declined a space stays out of its replica set when its link 
   expect([...links.peers]).toEqual([])
   expect(replicaSets.of(replica.open('s'))).toEqual([])
 })
+
+test('a dead host may replicate a space that was created after its link closed', () => {
+  const cluster = new TestCluster()
+  const roster = ['0000000000000002']
+  const { replica, replicaSets } = cluster.add({ roster })
+  cluster.add()
+  cluster.partition(1)
+  set(cluster, 0, 'k', 1)
+  cluster.advanceMs(60_000)
+  expect(replicaSets.of(replica.open('s'))).toEqual([])
+  expect(replicaSets.possibleHosts(replica.open('s'))).toEqual(roster)
+})

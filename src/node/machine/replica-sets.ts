@@ -3,6 +3,7 @@ import type { Membership } from '../../gossip/swim.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { NeighbourRings } from '../../gossip/neighbour-rings.ts'
 import type { Space } from '../../replica/space.ts'
+import type { StableFrontier } from '../../replica/stable-frontier.ts'
 import type { NodeId, SpaceId } from '../../wire/frame-types.ts'
 import type { Peer } from './links.ts'
 
@@ -12,6 +13,7 @@ interface ReplicaSetsHost {
   readonly address: string
   readonly members: Membership
   readonly roster: NeighbourRings
+  readonly frontier: Pick<StableFrontier, 'roster' | 'spacesOf'>
   peer(node: NodeId): Peer | undefined
   neighbours(space: SpaceId): readonly NodeId[]
 }
@@ -80,7 +82,16 @@ export class ReplicaSets {
    * closed before it could learn of this one. In a large fleet, most members have a link only while they are probed.
    */
   holds({ id }: Pick<Space, 'id'>, node: NodeId): boolean | undefined {
-    const spaces = this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces
+    return this.#isListed(id, this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces)
+  }
+
+  /** Returns the hosts that may replicate the space, whether or not they are alive. */
+  possibleHosts({ id }: Space): NodeId[] {
+    const { frontier } = this.#host
+    return frontier.roster.filter((node) => this.#isListed(id, frontier.spacesOf(node)) !== false)
+  }
+
+  #isListed(id: SpaceId, spaces: ReadonlySet<SpaceId> | undefined): boolean | undefined {
     if (spaces === undefined) return undefined
     if (spaces.has(id)) return true
     const isOutdated = (this.#closedMs.get(spaces) ?? Infinity) < (this.#listedByMs.get(id) ?? -Infinity)
