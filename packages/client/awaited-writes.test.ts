@@ -129,5 +129,10 @@ test.each(['node', 'client'] as const)(
     // @ts-expect-error: also for one entry.
     expect(() => space.counter('n').watch({}, callback)).toThrow('for await')
     expect(() => space.counter('n').watch(callback as never)).toThrow('for await')
+    for (const source of [it[host].conflicts, it[host].space('s').presence]) {
+      // @ts-expect-error: also after the options.
+      expect(() => source.watch({}, callback)).toThrow('for await')
+      expect(() => source.watch(callback as never)).toThrow('for await')
+    }
   },
 )

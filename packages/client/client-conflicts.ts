@@ -24,7 +24,7 @@ import type {
   RuleSet,
   SnoozeOptions,
 } from '@skein/core'
-import { invalidOption } from '@skein/core/handles'
+import { invalidOption, rejectCallback } from '@skein/core/handles'
 import type { CallOptions } from './remote-handles.ts'
 import { call, pages } from './typed-requests.ts'
 import { checkJson } from './check-json.ts'
@@ -175,7 +175,8 @@ export class ClientConflicts {
    * Reports changes to conflicts as the node learns of them. The reader gets a gap event if it falls behind or the
    * connection is interrupted.
    */
-  watch(options: SpaceScopedOptions = {}): ConflictWatch {
+  watch(options: SpaceScopedOptions = {}, ...extra: []): ConflictWatch {
+    rejectCallback(options, ...extra)
     const { space, signal } = checkOptions(options, ['space', 'signal'])
     return new ConflictWatch(this.#session, space, signal)
   }

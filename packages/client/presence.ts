@@ -5,7 +5,7 @@
  */
 import { limits, SkeinError } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
-import { invalidOption, keepPresent } from '@skein/core/handles'
+import { invalidOption, keepPresent, rejectCallback } from '@skein/core/handles'
 import type { KeepOptions, PresenceEvent, PresenceOptions, PresenceWatchOptions, PresentAgent } from '@skein/core'
 import { call } from './typed-requests.ts'
 import { checkJson } from './check-json.ts'
@@ -58,7 +58,8 @@ export class ClientPresence {
   }
 
   /** First lists the agents that are present, then reports arrivals and departures. */
-  watch(options: PresenceWatchOptions = {}): ClientPresenceWatch {
+  watch(options: PresenceWatchOptions = {}, ...extra: []): ClientPresenceWatch {
+    rejectCallback(options, ...extra)
     const { signal } = checkOptions(options, ['signal'])
     return new ClientPresenceWatch(this.#session, this.#scope.space, signal)
   }

@@ -40,7 +40,13 @@ import type { HistoryItem } from '../../crdt/handles/access-interface.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import { nextTurn } from '../../node/driver/group-commit.ts'
 import { Receipt, type ReceiptHost } from '../../node/api/receipt.ts'
-import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
+import {
+  checkKey,
+  checkName,
+  checkSettings,
+  rejectCallback,
+  type WriteSettings,
+} from '../../crdt/handles/write-settings.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { FirstCatchUp } from '../../node/fleet/first-catch-up.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
@@ -563,7 +569,8 @@ export class NodeConflicts {
   }
 
   /** Watches conflict events from now on. The queue is bounded: a slow reader gets a gap event. */
-  watch(options: { readonly signal?: AbortSignal } = {}): ConflictWatch {
+  watch(options: { readonly signal?: AbortSignal } = {}, ...extra: []): ConflictWatch {
+    rejectCallback(options, ...extra)
     this.#node.checkReadable()
     return new ConflictWatch(this.#watches, checkOptions(options, ['signal']).signal)
   }

@@ -13,6 +13,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { topicPrefix, type PresenceOutput } from '../../gossip/presence.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
 import { keepPresent, type KeepOptions } from '../../crdt/handles/presence-keepalive.ts'
+import { rejectCallback } from '../../crdt/handles/write-settings.ts'
 import type { Space } from '../../replica/space.ts'
 import type { SpaceId } from '../../wire/frame-types.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
@@ -251,7 +252,8 @@ export class SpacePresence {
   }
 
   /** Watches presence: first all agents that are present, then each change. */
-  watch(options: PresenceWatchOptions = {}): PresenceWatch {
+  watch(options: PresenceWatchOptions = {}, ...extra: []): PresenceWatch {
+    rejectCallback(options, ...extra)
     this.#alive()
     return this.#node.watch(this.#space, checkOptions(options, ['signal']))
   }
