@@ -58,6 +58,18 @@ async function succeed(words: readonly string[], options: RunOptions = {}): Prom
 }
 
 describe('entries', () => {
+  test('ls explains a trailing * that matches nothing', async () => {
+    await succeed(['set', 'tasks', 'star/*', 'status=todo'])
+    expect(await succeed(['ls', 'tasks', 'star/*'])).toContain('todo')
+    await succeed(['del', 'tasks', 'star/*'])
+    expect(await run(['ls', 'tasks', 'star/*'])).toMatchObject({
+      code: 0,
+      out: '',
+      err: expect.stringMatching(/is a prefix.* ls tasks star\/\n/) as string,
+    })
+    expect((await run(['ls', 'tasks', '*'])).err).toContain(' ls tasks\n')
+  })
+
   test('a record can be set, read, listed, shown with its history, and deleted', async () => {
     expect(await succeed(['set', 'tasks', 't-1', 'status=doing', 'priority=2', 'tag="5"'])).toBe('written\n')
     expect(await succeed(['set', 'tasks', 't-1', 'status=doing'])).toBe('nothing to change\n')

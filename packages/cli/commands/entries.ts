@@ -1,5 +1,5 @@
 /** Commands that read and write entries. */
-import { valueText } from '@skein/core/base'
+import { valueText, shellQuote } from '@skein/core/base'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
@@ -244,6 +244,10 @@ export const entryCommands: readonly Command[] = [
           await call.screen.drained()
         }
         entries.push(entry)
+      }
+      if (entries.length === 0 && prefix?.endsWith('*') === true) {
+        const args = [inSpace, prefix.replace(/\*+$/, '')].filter(Boolean).map(shellQuote).join(' ')
+        call.screen.warn(`${prefix} is a prefix, not a pattern. Try it without the *: ${call.program} ls ${args}`)
       }
       return { data: entries, text: tableOf(entries) }
     },
