@@ -93,3 +93,12 @@ test('an operator sees the rights of a lost host in the health report, and recla
   expect(reclaimed.out).toBe(`shop ads: reclaimed 300 from ${lost.id}\n`)
   expect((await cli('log', '--audit')).out).toContain(`reclaimed 300 of budget ads from ${lost.id}`)
 })
+
+test('`budget show` points to the right command, unless a space has that name', async () => {
+  for (const args of [[], ['shop'], ['shop', 'refunds']]) {
+    const { code, err } = await run('show', ...args)
+    expect([code, err]).toEqual([2, expect.stringContaining('skein budget [SPACE] [BUDGET]')])
+  }
+  await run('grant', 'show', 'tickets', '5', '--once')
+  for (const args of [[], ['tickets']]) expect((await run('show', ...args)).out).toContain('tickets')
+})

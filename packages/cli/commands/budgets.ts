@@ -38,6 +38,11 @@ export const budgetCommands: readonly Command[] = [
     async run(call) {
       const [inSpace, key] = call.args
       const client = call.client()
+      // Other commands have a subcommand `show`, but here it is also a valid name for a space.
+      if (inSpace === 'show' && (await ifFound(client.call('budgets', { space: inSpace }))) === undefined)
+        throw new UsageError(
+          `show is not a subcommand or a space: omit it, or list all with \`${call.program} budget\``,
+        )
       if (inSpace === undefined || key === undefined) {
         const response = await client.call('budgets', { space: inSpace })
         return renderResultPage(call, response.budgets, budgetsPage(response))
