@@ -81,6 +81,17 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     }
   })
 
+  test('delete with an element points to remove, and leaves the set unchanged', async () => {
+    await using it = await setUp()
+    const tags = (await it.open('ada')).set('tags')
+    await tags.add('a', 'b')
+    // @ts-expect-error: JavaScript's own Set takes one.
+    expect(() => tags.delete('a')).toThrow('remove(value)')
+    expect((await tags.get()).value).toEqual(['a', 'b'])
+    await tags.delete()
+    expect((await tags.get()).exists).toBe(false)
+  })
+
   test('first returns the first row in order, or undefined', async () => {
     await using it = await setUp()
     const cards = await it.open('ada', 0, board)

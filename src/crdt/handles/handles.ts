@@ -162,6 +162,13 @@ export class AnySet<Kind extends HandleResults, T> extends AnyHandle<Kind, reado
   removePermanently(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     return this.run('remove', { values, wins: 'remove' })
   }
+
+  /** Deletes the whole entry. To remove an element, use `remove`. */
+  override delete(...extra: []): HandleResult<Kind, 'receipt'> {
+    if (extra.length > 0)
+      throw invalidOption('delete takes no arguments and deletes the whole set: use remove(value) for an element')
+    return super.delete()
+  }
 }
 
 export class AnyFlag<Kind extends HandleResults> extends AnyHandle<Kind, boolean> {
