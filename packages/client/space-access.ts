@@ -109,6 +109,9 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   async newest(key: string, count: number, options: ReadOptions = {}): Promise<readonly unknown[]> {
+    // The node checks the range, but would answer a request without a count with the whole log.
+    if (typeof count !== 'number')
+      throw new SkeinError('invalid_argument', 'newest must be a positive integer', { argument: 'newest' })
     return (await this.read(key, 'log', { ...options, newest: count })).value as readonly unknown[]
   }
 

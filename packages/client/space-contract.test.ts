@@ -92,6 +92,14 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect((await tags.get()).exists).toBe(false)
   })
 
+  test('newest requires a count', async () => {
+    await using it = await setUp()
+    const log = (await it.open('ada')).log('events')
+    await log.append(1, 2, 3)
+    expect(await log.newest(2)).toEqual([2, 3])
+    await expect(attempt(() => log.newest(undefined as never))).rejects.toThrow('must be a positive integer')
+  })
+
   test('first returns the first row in order, or undefined', async () => {
     await using it = await setUp()
     const cards = await it.open('ada', 0, board)
