@@ -49,6 +49,12 @@ test('an error keeps its stack', () => {
   expect(lines[0]).toContain('Error: no room')
 })
 
+test('the human-readable format shows the code of an error', () => {
+  const { lines, log } = logged({ all: 'info', components: {} }, { pretty: true })
+  log.store.error({ err: Object.assign(new Error('no room'), { code: 'ENOSPC' }) }, 'refused')
+  expect(lines[0]).toContain('store: refused code=ENOSPC')
+})
+
 test('an error alone is logged with its causes, even if it refers to itself', () => {
   const { lines, log } = logged({ all: 'info', components: {} })
   const error = new TypeError('refused', { cause: new Error('no room') })

@@ -116,7 +116,8 @@ export function prettyLine(line: string, colour: boolean): string {
   }
   const { level, time, component, msg, err } = fields
   const paint = (code: number, text: string): string => (colour ? `\u001B[${code}m${text}\u001B[0m` : text)
-  const extras = Object.entries(fields)
+  const hasCode = typeof err === 'object' && err !== null && 'code' in err
+  const extras = Object.entries(hasCode ? { code: err.code, ...fields } : fields)
     .filter(([name]) => !standardFields.has(name) && name !== 'err')
     .map(([name, value]) => paint(90, oneLine(`${name}=${typeof value === 'string' ? value : JSON.stringify(value)}`)))
   // The stack is indented, so that a line break in an error's message cannot forge a log line.
