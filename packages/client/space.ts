@@ -131,7 +131,12 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /** Watches the changes to one entry. */
-  watchKey<Key extends string>(key: Key, options: WatchOptions = {}): ClientWatch<TypedChange<Schemas, Key>> {
+  watchKey<Key extends string>(
+    key: Key,
+    options: WatchOptions = {},
+    ...extra: []
+  ): ClientWatch<TypedChange<Schemas, Key>> {
+    rejectCallback(options, ...extra)
     return new ClientWatch(this.access.session, { space: this.name, key: checkKey(key) }, options)
   }
 
