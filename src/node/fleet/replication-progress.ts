@@ -779,9 +779,9 @@ export class Fleet {
 
   /** Returns the roster members and the diskless members that may replicate the space, whether or not they are alive. */
   #expectedReplicas(space: Space): NodeId[] {
-    const { replicaSets, disklessMembers } = this.#node.machine
+    const { replica, replicaSets, disklessMembers } = this.#node.machine
     const diskless = disklessMembers.filter((node) => replicaSets.holds(space, node) !== false)
-    return [...replicaSets.possibleHosts(space), ...diskless]
+    return [...replica.frontier.waitedFor(space.id), ...diskless]
   }
 
   /** Returns the roster members that are known to replicate the space and appear to be down. */
@@ -858,7 +858,8 @@ export class Fleet {
   ): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
     const { replicaSets, membership } = this.#node.machine
-    const replicas = new Set([...this.#expectedReplicas(space), ...replicaSets.of(space).map(({ node }) => node)])
+    const live = replicaSets.of(space).map(({ node }) => node)
+    const replicas = new Set([...this.#expectedReplicas(space), ...replicaSets.possibleHosts(space), ...live])
     const members = [...replicas].filter(isAwaited)
     const present = this.#reachableReplicas(space).filter(
       ({ node }) => members.includes(node) && membership.member(node)?.state === 'alive',
