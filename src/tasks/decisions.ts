@@ -178,7 +178,7 @@ const maxWorkflowsPerStep = 100
  * A marker in a step's list of workflows. It means that the task was added directly, before any workflow requested it.
  * The direct caller always needs the task, so it is never compensated.
  */
-const directCaller = '*'
+export const directCaller = '*'
 
 /**
  * Records that an attempt at a workflow requires another task as a step. Adds that task if it does not exist, and
@@ -312,6 +312,6 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
     undoResource(entry, updated, receipt)
   const reason = 'it had been undone on the other side of a partition'
   const fence = attempts.at(-1)?.fence
-  writeDecision(entry, { choice: 'undo', fence, resolves: decision?.resolves, by, at, reason })
+  writeDecision(entry, { choice: 'undo', isAutomatic: true, fence, resolves: decision?.resolves, by, at, reason })
   return true
 }

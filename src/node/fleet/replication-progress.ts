@@ -858,7 +858,8 @@ export class Fleet {
   ): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
     const { replicaSets, membership } = this.#node.machine
-    const replicas = new Set([...this.#expectedReplicas(space), ...replicaSets.of(space).map(({ node }) => node)])
+    const live = replicaSets.of(space).map(({ node }) => node)
+    const replicas = new Set([...this.#expectedReplicas(space), ...replicaSets.possibleHosts(space), ...live])
     const members = [...replicas].filter(isAwaited)
     const present = this.#reachableReplicas(space).filter(
       ({ node }) => members.includes(node) && membership.member(node)?.state === 'alive',
@@ -866,7 +867,10 @@ export class Fleet {
     const absent = members.filter((member) => !present.some(({ node }) => node === member))
     if (absent.length > 0 || members.length === 0) return absent
     const dots = dotsOf(space)
-    const unconfirmed = (): NodeId[] => members.filter((node) => !this.#hasStored(space, node, dots))
+    // A member whose spaces were unknown may turn out not to replicate this one.
+    const holders = (): NodeId[] =>
+      members.filter((node) => replicaSets.isNew(space) || replicaSets.holds(space, node) !== false)
+    const unconfirmed = (): NodeId[] => holders().filter((node) => !this.#hasStored(space, node, dots))
     const endMs = this.#node.now() + timeoutMs
     // The order of the two waits matters. First wait until every member has confirmed this node's deltas. Only then
     // call `#exchange`, which fetches what each member reports having. An earlier report could omit writes that the member
@@ -875,7 +879,7 @@ export class Fleet {
     if (!isStored() && !(await this.#wait(isStored, timeoutMs, signal, () => this.#requestStored(space, dots))))
       return unconfirmed()
     const leftMs = Math.max(0, endMs - this.#node.now())
-    return (await this.#exchange([space], () => members, 'all', leftMs, signal)).nodes
+    return (await this.#exchange([space], holders, 'all', leftMs, signal)).nodes
   }
 
   #membersMissing(space: Space, dots: readonly Dot[]): NodeId[] {
