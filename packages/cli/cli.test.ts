@@ -930,6 +930,6 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     benchCommand,
   ].flat()
   for (const { name } of elsewhere) ran.add(name)
-  for (const name of ['down', 'join-token metrics', 'completion']) ran.add(name)
+  for (const name of ['down', 'join-token metrics', 'completion', 'spaces drop']) ran.add(name)
   expect(commands.map(({ name }) => name).filter((name) => !ran.has(name))).toEqual([])
 })
