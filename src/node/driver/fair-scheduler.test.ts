@@ -1,3 +1,4 @@
+import { setImmediate as nextIteration } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import { FairScheduler } from './fair-scheduler.ts'
 
@@ -24,6 +25,28 @@ test('a caller with many requests does not delay another one', async () => {
   await Promise.all(greedy)
   expect(order).toHaveLength(11)
 })
+
+test.for([
+  { iterationMs: 0, expected: ['modest', 'greedy'] },
+  { iterationMs: 20, expected: ['greedy', 'modest'] },
+])(
+  'after a long step, eight iterations of $iterationMs ms give the order $expected',
+  async ({ iterationMs, expected }) => {
+    const scheduler = new FairScheduler()
+    const order: string[] = []
+    const enter = (caller: string): Promise<void> => scheduler.enter(caller).then(() => void order.push(caller))
+    await scheduler.enter('greedy')
+    work(50)
+    const greedy = enter('greedy')
+    // The eighth of several new connections is accepted this late.
+    for (let iteration = 0; iteration < 8; iteration++) {
+      await nextIteration()
+      work(iterationMs)
+    }
+    await Promise.all([greedy, enter('modest')])
+    expect(order).toEqual(expected)
+  },
+)
 
 test('the waiters of one caller resume in FIFO order, with event loop ticks in between', async () => {
   const scheduler = new FairScheduler()

@@ -11,6 +11,12 @@
 const tickMs = 10
 
 /**
+ * Event loop iterations in which no caller runs after a tick that ran far over its time, so that the requests that
+ * arrived meanwhile are read first. An iteration accepts only one connection, and takes microseconds if it is idle.
+ */
+const iterationsAfterOverrun = 16
+
+/**
  * A caller that blocks the event loop for longer than this is reported through `onLongStep`. Even two such delays in a
  * row are too short for a user to notice.
  */
@@ -151,12 +157,16 @@ export class FairScheduler {
   }
 
   #next(): void {
-    // If the last tick ran far over its time budget, wait one more event loop iteration, so that requests that arrived
-    // meanwhile are read first.
     if (performance.now() > this.#untilMs + tickMs) {
       this.#untilMs = 0
-      setImmediate(() => this.#open())
+      this.#openAfter(iterationsAfterOverrun, performance.now() + tickMs)
     } else this.#open()
+  }
+
+  /** The deadline keeps work that is not scheduled here, such as frames from peers, from prolonging the pause. */
+  #openAfter(iterations: number, deadlineMs: number): void {
+    if (iterations === 0 || performance.now() > deadlineMs) this.#open()
+    else setImmediate(() => this.#openAfter(iterations - 1, deadlineMs))
   }
 
   #open(): void {
