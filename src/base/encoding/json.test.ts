@@ -25,11 +25,12 @@ test('values that are nested too deeply are left out, and nothing else', () => {
   const [first, nested, last] = parsed(deep) as unknown[]
   expect([first, last]).toEqual([JSON.parse(filler), 2])
   expect(JSON.stringify(nested)).toBe(`${'['.repeat(126)}null${']'.repeat(126)}`)
-  expect(() => parsed('['.repeat(200_000))).toThrow(SyntaxError)
+  expect(() => parsed('['.repeat(100_000))).toThrow(SyntaxError)
 })
 
 test('a request with too many parts is rejected before it is parsed', () => {
   const list = (count: number): string => `[${'1,'.repeat(count - 2)}",,,"]`
   expect(parsed(list(limits.requestParts))).toHaveLength(limits.requestParts - 1)
   expect(() => parsed(list(limits.requestParts + 2))).toThrow(`at most ${limits.requestParts} fields and items`)
+  expect(() => parsed('['.repeat(limits.requestParts + 1))).toThrow('fields and items')
 })

@@ -67,8 +67,8 @@ export function parseUntrustedJson(bytes: Buffer, rounded: (number: string) => s
       if (isRounded(number)) replace(from, at + 1, rounded(number))
     } else if (byte === comma) count++
     else if (byte === 0x5b || byte === 0x7b) {
-      if (++depth < maxNesting) count++
-      else if (depth === maxNesting) deepFrom = at
+      count++
+      if (++depth === maxNesting) deepFrom = at
     } else if ((byte === 0x5d || byte === 0x7d) && depth-- === maxNesting) replace(deepFrom, at + 1, 'null')
   }
   if (count > limits.requestParts) {

@@ -246,7 +246,7 @@ test('a frame that is not a list of messages closes the connection with a reason
 test('deeply nested requests are rejected', async () => {
   await using it = await serveNode(await memory())
   await using stream = await StreamClient.open(it.server.url)
-  const deep = `${'['.repeat(500_000)}${']'.repeat(500_000)}`
+  const deep = `${'['.repeat(100_000)}${']'.repeat(100_000)}`
   const operation = `{"type":"register","op":"set","value":${deep}}`
   stream.socket.send(`[{"id":1,"do":"op","space":"s","key":"k","operation":${operation},"idempotencyKey":"k"}]`)
   expect(await stream.take(({ id }) => id === 1)).toMatchObject({ problem: { code: 'too_large' } })

@@ -94,7 +94,8 @@ function* extremes(schema: Keywords, name: string): Generator<readonly [descript
   }
   if (type === undefined) {
     yield ['many numbers, one of 16 digits', `[9007199254740993,${times('1', characters / 2 - 20)}]`]
-    yield ['deep nesting', '['.repeat(characters / 2) + ']'.repeat(characters / 2)]
+    for (const depth of [100_000, characters / 2])
+      yield [`nesting of depth ${depth}`, '['.repeat(depth) + ']'.repeat(depth)]
   }
   if (type === 'array') {
     const one = JSON.stringify(plain(items, name))
