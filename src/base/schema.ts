@@ -3,6 +3,7 @@
  * argument in the code, and describes it in the OpenAPI document.
  */
 import { SkeinError } from './errors.ts'
+import { limits } from './limits.ts'
 import { didYouMean } from './text/suggest.ts'
 import type { Value } from './encoding/value.ts'
 
@@ -41,6 +42,8 @@ export type FieldsOf<T> = {
 }
 
 export const string: Schema<string> = { type: 'string' }
+/** A string that becomes part of an entry key. */
+export const keyPart: Schema<string> = { ...string, maxLength: limits.keyBytes }
 export const integer: Schema<number> = { type: 'integer' }
 export const number: Schema<number> = { type: 'number' }
 export const boolean: Schema<boolean> = { type: 'boolean' }

@@ -28,6 +28,9 @@ export interface Page<Item> {
   readonly cursor: string | undefined
 }
 
+/** Longer than any cursor that a node issues. The longest hold four sort values and a key, with every byte escaped. */
+const maxCursorLength = 65_536
+
 export const paging: FieldsOf<Paging> = {
   'limit?': {
     type: 'integer',
@@ -35,7 +38,7 @@ export const paging: FieldsOf<Paging> = {
     maximum: limits.pageItems,
     description: `The number of items in a page: 100 by default, at most ${limits.pageItems}.`,
   },
-  'cursor?': { ...string, description: 'The `cursor` of the previous page.' },
+  'cursor?': { ...string, maxLength: maxCursorLength, description: 'The `cursor` of the previous page.' },
 }
 
 export const force = {

@@ -7,6 +7,7 @@ import { every } from './schedule.ts'
 import {
   count,
   jsonValue,
+  keyPart,
   listOf,
   object,
   string,
@@ -30,8 +31,12 @@ const positiveCount = (description: string, maximum?: number): Schema<number> =>
   minimum: 1,
 })
 
-const idForm = { pattern: '^[^/]+/[\\s\\S]', examples: ['review/40'] }
-export const taskId = { ...string, ...idForm, description: 'The task name and key, such as `review/40`.' }
+export const taskId = {
+  ...keyPart,
+  pattern: '^[^/]+/[\\s\\S]',
+  examples: ['review/40'],
+  description: 'The task name and key, such as `review/40`.',
+}
 
 export const leaseMs: Schema<number> = positiveCount(
   'The attempt is lost after this many milliseconds without a heartbeat: 30,000 by default.',

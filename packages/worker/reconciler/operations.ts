@@ -5,7 +5,7 @@ import { describeResource } from './resource-details.ts'
 import { verifyTask } from './verify-outcome.ts'
 import { jsonOf } from '@skein/core/base'
 import { operation, paging } from '@skein/core/plugin'
-import { boolean, object, string } from '@skein/core/schema'
+import { boolean, keyPart, object, string } from '@skein/core/schema'
 import { driftResponse, resourceDetails } from './responses.ts'
 
 export const driftOperations = [
@@ -17,9 +17,9 @@ export const driftOperations = [
     permission: 'checked-inside',
     parameters: object({
       space: string,
-      'kind?': { ...string, description: 'Only resources of this kind.' },
+      'kind?': { ...keyPart, description: 'Only resources of this kind.' },
       'resource?': {
-        ...string,
+        ...keyPart,
         minLength: 1,
         description: 'Only the resource with this id, in every kind, and the drifted resources that it references.',
       },
@@ -39,7 +39,7 @@ export const driftOperations = [
     summary:
       'Returns the desired, baseline and observed state of a resource, what is blocking it, and the scheduled actions.',
     permission: 'checked-inside',
-    parameters: object({ space: string, kind: string, resource: string }),
+    parameters: object({ space: string, kind: keyPart, resource: keyPart }),
     response: resourceDetails,
     codes: ['not_found', 'invalid_argument'],
     isLarge: true,

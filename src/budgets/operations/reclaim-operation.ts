@@ -1,4 +1,5 @@
 /** Reclaiming the budget rights of nodes that are gone. */
+import { limits } from '../../base/limits.ts'
 import { boolean, listOf, object, string } from '../../base/schema.ts'
 import { reclaimReport, type ReclaimOptions } from '../driver/stranded-rights.ts'
 import { agentOf } from '../../service/auth/authorize.ts'
@@ -18,7 +19,11 @@ export const budgetReclaimOperations = [
     parameters: object({
       'space?': { ...string, description: 'Only this space. By default, all spaces that this node holds.' },
       'key?': { ...string, description: 'Only this budget.' },
-      'from?': { ...listOf(nodeId), description: 'Only the rights of the nodes with these ids.' },
+      'from?': {
+        ...listOf(nodeId),
+        maxItems: limits.members,
+        description: 'Only the rights of the nodes with these ids.',
+      },
       'dryRun?': { ...boolean, description: 'Only report what would be reclaimed.' },
       ...authorship,
       'timeoutMs?': timeoutMs,

@@ -12,10 +12,20 @@ import { conflictStats } from '../driver/conflicts-api.ts'
 import { raiseFields } from '../meaning/raise-conflict.ts'
 import { operation, subscription, type SubscriptionSpec } from '../../service/operation.ts'
 import { authorship, paging, writeConcernParameters, writeStatuses } from '../../service/common-parameters.ts'
-import { count, listOf, number, object, string, boolean, integer, type SchemaFields } from '../../base/schema.ts'
+import {
+  count,
+  keyPart,
+  listOf,
+  number,
+  object,
+  string,
+  boolean,
+  integer,
+  type SchemaFields,
+} from '../../base/schema.ts'
 
 const inSpace = conflictFilters['space?']
-const conflictParameters = object({ conflict: string, 'space?': inSpace })
+const conflictParameters = object({ conflict: keyPart, 'space?': inSpace })
 const names = { conflict: 'id' }
 
 const actionCodes: readonly ErrorCode[] = [
@@ -233,7 +243,7 @@ function action<Name extends ConflictAction, Fields extends SchemaFields>(
     body: [...Object.keys(fields).map((field) => field.replace('?', '')), 'reason'],
     summary,
     permission: 'checked-inside',
-    parameters: object({ conflict: string, 'space?': inSpace, ...fields, ...authorship, ...writeConcernParameters }),
+    parameters: object({ conflict: keyPart, 'space?': inSpace, ...fields, ...authorship, ...writeConcernParameters }),
     response: actionResponse,
     statuses: writeStatuses,
     codes: [...actionCodes, ...codes],

@@ -7,7 +7,7 @@ interface CronSpec {
   readonly timeZone?: string
 }
 
-/** Maximum length of an expression. Untuned: listing every minute, hour and day individually takes 400 characters. */
+/** Maximum length of an expression or a time zone. Untuned: listing every minute, hour and day takes 400 characters. */
 const maxCronLength = 1_000
 
 function cronOf({ cron, timeZone = 'UTC' }: CronSpec): Cron {
@@ -36,10 +36,10 @@ export function checkSchedule(every: CronSpec, nowMs: number): void {
   const invalidSchedule = (reason: string): SkeinError =>
     new SkeinError('invalid_argument', `the schedule ${every.cron} ${reason}`, { argument: 'every' })
   // No real schedule is this long, and parsing it would be slow.
-  if (every.cron.length > maxCronLength)
-    throw new SkeinError('invalid_argument', `a cron expression must have at most ${maxCronLength} characters`, {
-      argument: 'every',
-    })
+  if (Math.max(every.cron.length, every.timeZone?.length ?? 0) > maxCronLength) {
+    const message = `a cron expression or time zone must have at most ${maxCronLength} characters`
+    throw new SkeinError('invalid_argument', message, { argument: 'every' })
+  }
   let next: number | undefined
   try {
     next = nextTime(every, nowMs)

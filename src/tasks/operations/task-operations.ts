@@ -25,6 +25,7 @@ import {
   boolean,
   count,
   integer,
+  keyPart,
   listOf,
   object,
   oneOf,
@@ -406,7 +407,7 @@ export const taskOperations = [
     permission: 'checked-inside',
     parameters: object({
       space: string,
-      'name?': string,
+      'name?': keyPart,
       'state?': oneOf(taskStateNames),
       'kind?': oneOf(taskKinds),
       'order?': oneOf(['id', 'latest'], '`latest`: the most recently changed tasks first, in a single page.'),
