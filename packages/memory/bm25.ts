@@ -2,6 +2,7 @@
  * An inverted index with BM25 scoring. Each word has a postings list of the texts that contain it. A removed text
  * leaves its postings behind, and searches skip them.
  */
+import { normalizeText } from './normalize-text.ts'
 import type { TextFilter } from './top-k.ts'
 
 /**
@@ -91,8 +92,7 @@ export function tokenize(text: string): string[] {
 }
 
 function withoutAccents(text: string): string {
-  return text
-    .normalize('NFKD')
+  return normalizeText(text, 'NFKD')
     .replaceAll(/\p{M}+/gu, '')
     .normalize('NFC')
 }

@@ -11,6 +11,7 @@ import { createHash } from 'node:crypto'
 import { isObject, type Fields } from '@skein/core/base'
 import { reservedPrefix, utf8Length } from '@skein/core/primitives'
 import { subjectLabels, subjectName, memoryText, type Memory } from './memory-type-and-subjects.ts'
+import { normalizeText } from './normalize-text.ts'
 
 export const memoryPrefix = 'memory/'
 /**
@@ -65,7 +66,7 @@ export function entryOf(about: string, key: string): string {
  * regardless of its author.
  */
 export function keyOfText(text: string, to?: string): string {
-  const normalized = text.normalize('NFC').trim()
+  const normalized = normalizeText(text, 'NFC').trim()
   return digestOf(to === undefined ? normalized : JSON.stringify([normalized, to]))
 }
 

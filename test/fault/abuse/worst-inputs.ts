@@ -80,6 +80,7 @@ function* extremes(schema: Keywords, name: string): Generator<readonly [descript
     const length = Math.min(maxLength, characters)
     yield ['a long text', JSON.stringify('q'.repeat(length))]
     yield ['a long text of many words', JSON.stringify('ab-cd.ef/gh '.repeat(length / 12))]
+    yield ['a long run of unsorted accents', JSON.stringify('\u0301\u0316'.repeat(Math.min(length / 2, 16_000)))]
   }
   if (type === undefined || type === 'object') {
     yield ['an unknown field with a long name', `{"${'q'.repeat(characters)}":1}`]
