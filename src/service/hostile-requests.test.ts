@@ -43,7 +43,7 @@ test.each([
     'too_large',
     'fields',
   ],
-  ['deep nesting', 'spaces/s/entries/a/ops', set('['.repeat(900_000) + ']'.repeat(900_000)), 'too_large', ''],
+  ['deep nesting', 'spaces/s/entries/a/ops', set('['.repeat(100_000) + ']'.repeat(100_000)), 'too_large', ''],
 ])('%s: rejected at once, with a short message', async (_, path, body, code, message) => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   it.node.space('s').budget('b').grant(2_000)

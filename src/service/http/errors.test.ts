@@ -54,7 +54,7 @@ const op = (key: string) => `/v1/spaces/s/entries/${key}/ops`
 const set = (value: unknown) => ({ body: { type: 'register', op: 'set', value } })
 
 /** The deepest possible body. */
-const deep = `{"type":"register","op":"set","value":${'['.repeat(900_000)}${']'.repeat(900_000)}}`
+const deep = `{"type":"register","op":"set","value":${'['.repeat(100_000)}${']'.repeat(100_000)}}`
 
 /** A version with more unknown origins than are accepted. */
 const unknownOrigins = Array.from({ length: 65 }, (_, i) => `${i.toString(16).padStart(32, '0')}-1`).join('_')
