@@ -115,7 +115,7 @@ export const memoryQuery = object({
   'key?': { ...string, minLength: 0, maxLength: 4096 },
   'to?': { ...string, description: 'Only relations to this subject.' },
   ...paging,
-  'cursor?': { ...string, description: 'The `cursor` of the previous page, or the id of any memory.' },
+  'cursor?': { ...paging['cursor?'], description: 'The `cursor` of the previous page, or the id of any memory.' },
 })
 export const memorySearchQuery = object({
   space: string,

@@ -145,7 +145,8 @@ function checkString(schema: Schema, value: string, name: string): void {
   const { enum: names, minLength = 0, maxLength = Infinity, pattern, examples = [] } = schema as Keywords
   if (names !== undefined && !names.includes(value)) throw invalid(name, `must be one of ${names.join(', ')}`)
   if (value.length < minLength || value.length > maxLength) {
-    throw invalid(name, value === '' ? 'must not be empty' : `must have ${minLength} to ${maxLength} characters`)
+    const range = minLength === 0 ? `at most ${maxLength}` : `${minLength} to ${maxLength}`
+    throw invalid(name, value === '' ? 'must not be empty' : `must have ${range} characters`)
   }
   if (pattern !== undefined && !new RegExp(pattern, 'u').test(value)) {
     throw invalid(name, `must look like ${examples.join(' or ')}`)

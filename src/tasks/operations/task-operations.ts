@@ -60,6 +60,7 @@ const attemptWriteCodes: readonly ErrorCode[] = [
 
 const request = {
   ...string,
+  maxLength: limits.idempotencyKeyLength,
   description: 'A random request id. If the response is lost, a retry with the same id is executed only once.',
 }
 const version = { ...string, description: "The version of the task's entry after the write, for `after`." }
@@ -107,7 +108,7 @@ const outcome = {
   },
   'laterMs?': count('Nothing was done. The task becomes ready again after this many milliseconds.'),
   'blockedBy?': {
-    ...string,
+    ...keyPart,
     description: 'With `laterMs`: the task also waits until the task with this id has finished.',
   },
   'wasNotFound?': { ...boolean, description: 'With `laterMs`: a lookup at the provider did not find the resource.' },
