@@ -92,9 +92,7 @@ export function tokenize(text: string): string[] {
 }
 
 function withoutAccents(text: string): string {
-  return normalizeText(text, 'NFKD')
-    .replaceAll(/\p{M}+/gu, '')
-    .normalize('NFC')
+  return normalizeText(normalizeText(text, 'NFKD').replaceAll(/\p{M}+/gu, ''), 'NFC')
 }
 
 function bigrams(characters: readonly string[]): string[] {

@@ -1,16 +1,17 @@
 import { expect, test, vi } from 'vitest'
 import { tokenize } from './bm25.ts'
+import { normalizeText } from './normalize-text.ts'
 import { keyOfText } from './storage-layout.ts'
 
-test('a fact has one key, however its accents are encoded', () => {
-  const marks = '\u0316'.repeat(29)
-  expect(keyOfText(`cafe${marks}\u0301`)).toBe(keyOfText(`caf\u00e9${marks}`))
+test('a long text is normalized as a whole would be', () => {
+  const text = 'café\nViệt 한국어 😀'.repeat(100)
+  expect(normalizeText(text.normalize('NFD'), 'NFC')).toBe(text)
 })
 
-test.for(['\u0316', '\uff9e', '\u{1d165}'])('a long run of marks is never sorted (%#)', (mark) => {
-  const run = `\u0301${mark}`.repeat(16)
+test.for(['\u0301\u0316', '\u0301\uff9e', '\u{16d68}'])('a long run is never normalized at once (%#)', (marks) => {
+  const run = marks.repeat(1_000)
   using normalize = vi.spyOn(String.prototype, 'normalize')
   keyOfText(run)
   expect(tokenize(`a${run} word`)).toContain('word')
-  expect(normalize.mock.contexts.filter((text) => String(text).includes(run))).toEqual([])
+  expect(Math.max(...normalize.mock.contexts.map((text) => String(text).length))).toBeLessThanOrEqual(128)
 })

@@ -1,14 +1,12 @@
 /** Unicode normalization of untrusted text. */
 
-/** Combining marks, and the two letters that decompose into one. */
-const mark = String.raw`[\p{M}\uff9e\uff9f]`
-/** No language needs more than 30 marks in a row (Unicode Standard Annex 15, Stream-Safe Text Format). */
-const tooManyMarks = new RegExp(`${mark}(?<!${mark}{2})${mark}{30}`, 'u')
+/** Up to 64 characters. If possible, a piece ends before an ASCII character, which never combines with an earlier one. */
+const piece = /.{1,64}(?!\P{ASCII})|.{1,64}/gsu
 
 /**
- * Like `String.normalize`, but returns a text with a longer run of marks unchanged. Normalization sorts each run in
- * quadratic time: one of 64 kB takes seconds.
+ * Like `String.normalize`, but in linear time: that takes seconds to sort 64 kB of accents. The results differ only if
+ * the text is not yet normalized, and has a longer run without ASCII than fits into a piece.
  */
 export function normalizeText(text: string, form: 'NFC' | 'NFKD'): string {
-  return tooManyMarks.test(text) ? text : text.normalize(form)
+  return text.replaceAll(piece, (characters) => characters.normalize(form))
 }
