@@ -12,6 +12,7 @@
 import type * as Y from 'yjs'
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { PassageSearch } from '../../base/text/passage-search.ts'
 import { yjs } from './document-libraries.ts'
 import { diffWords, type Hunk } from './word-diff.ts'
 import { splitsPair } from './yjs-encode.ts'
@@ -91,10 +92,11 @@ export function locate<F extends Pick<Flow, 'text'>>(
   flows: readonly F[],
   passage: string,
 ): { readonly flow: F; readonly at: number } {
-  const [flow, other] = flows.filter(({ text }) => text.includes(passage))
+  const search = new PassageSearch(passage)
+  const [flow, other] = flows.filter(({ text }) => search.indexIn(text) >= 0)
   if (flow === undefined) throw rejection('the passage does not occur: read the document again, and quote its text')
-  const at = flow.text.indexOf(passage)
-  if (other !== undefined || flow.text.includes(passage, at + 1)) {
+  const at = search.indexIn(flow.text)
+  if (other !== undefined || search.indexIn(flow.text, at + 1) >= 0) {
     throw rejection('the passage occurs more than once: quote more of it')
   }
   if (splitsPair(flow.text, at) || splitsPair(flow.text, at + passage.length)) {
