@@ -5,7 +5,7 @@
 import type { McpServer, ServerContext, Transport } from '@modelcontextprotocol/server'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { ResourceTemplate } from './sdk.ts'
+import { ResourceNotFoundError, ResourceTemplate } from './sdk.ts'
 import type { ToolInput } from './tool.ts'
 import { authorize } from '../auth/authorize.ts'
 import type { CallOperation, McpExtension, ResourceKind } from './extension.ts'
@@ -59,6 +59,14 @@ export function addResources(server: McpServer, extensions: readonly McpExtensio
   // `http-handler.ts` manage them.
   server.server.setRequestHandler('resources/subscribe', () => ({}))
   server.server.setRequestHandler('resources/unsubscribe', () => ({}))
+  // The SDK parses the URI as a URL, which takes quadratic time for a long international host name. It does so
+  // first to look for OAuth scopes, of which Skein has none, and again to read.
+  server.resolveScopeChallenge = () => undefined
+  server.server.use('resources/read', (request, context, next) => {
+    const uri = String(request.params?.['uri'])
+    if (!/^\w+:\/\/[\w-]{1,64}(?:\/|$)/.test(uri)) throw new ResourceNotFoundError(uri)
+    return next(request, context)
+  })
   const kinds = kindsOf(extensions)
   for (const { name, template, description } of kinds) {
     const about = { description, mimeType: 'application/json' }

@@ -6,6 +6,7 @@ export {
   CLIENT_CAPABILITIES_META_KEY,
   CLIENT_INFO_META_KEY,
   McpServer,
+  ResourceNotFoundError,
   ResourceTemplate,
   WebStandardStreamableHTTPServerTransport,
   createMcpHandler,
