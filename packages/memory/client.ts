@@ -99,8 +99,9 @@ export class ClientMemory {
   /** Adds any number of facts and keyed values, batched into as few transactions as the request limits allow. */
   async addAll(memories: Iterable<NewMemory>, options: ClientMemoryOptions = {}): Promise<readonly AddedMemory[]> {
     const added: AddedMemory[] = []
-    for (const batch of splitIntoRequests(memories))
-      added.push(...(await this.change({ memories: batch }, options)).memories)
+    // Split them all first, so that the caller may reuse its array while the requests are in flight.
+    const batches = [...splitIntoRequests(memories)]
+    for (const batch of batches) added.push(...(await this.change({ memories: batch }, options)).memories)
     return added
   }
 

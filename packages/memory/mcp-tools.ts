@@ -7,8 +7,8 @@
 import { splitIntoRequests } from '@skein/core/primitives'
 import type { MemoryAddition } from './mcp-graph-format.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
-import { memoryText, typeKey, type Memory } from './memory-type-and-subjects.ts'
-import { integer, listOf, object, string, type ValueOf } from '@skein/core/schema'
+import { maxNameCharacters, memoryText, typeKey, type Memory } from './memory-type-and-subjects.ts'
+import { check, integer, listOf, object, string, type ValueOf } from '@skein/core/schema'
 import { tool, type ResponseOf, type Tool, type ToolContext, type ToolInput } from '@skein/core/plugin'
 
 const space = 'memory'
@@ -30,6 +30,7 @@ const entities = listOf(object({ name: string, entityType: string, observations:
 const relations = listOf(object({ from: string, to: string, relationType: string }))
 type Entity = ValueOf<typeof entities>[number]
 type Relation = ValueOf<typeof relations>[number]
+type Fact = Extract<MemoryAddition, { readonly text: string }>
 /**
  * One memory, as the tools present it. Its author (`by`) and time (`at`) are absent if the calling agent has just
  * written it.
@@ -184,7 +185,7 @@ async function loadSubjects(context: ToolContext, graph: Graph, names: readonly 
 async function write<T>(
   context: ToolContext,
   name: 'memories' | 'remove',
-  changes: readonly T[],
+  changes: Iterable<T>,
 ): Promise<readonly (readonly [T, boolean, isFound: boolean])[]> {
   const outcomes: (readonly [T, boolean, isFound: boolean])[] = []
   for (const batch of splitIntoRequests(changes)) {
@@ -215,7 +216,15 @@ async function add(context: ToolContext, additions: readonly MemoryAddition[]): 
   return graph
 }
 
-const relationOf = ({ from, to, relationType }: Relation): MemoryAddition => ({ about: from, text: relationType, to })
+const relationOf = ({ from, to, relationType }: Relation): Fact => ({ about: from, text: relationType, to })
+
+/** Computes each id only when its batch is due, because a call may name a hundred thousand facts. */
+function* idsOf(facts: readonly Fact[]): Generator<string> {
+  for (const { about, text, to } of facts) {
+    check({ ...string, maxLength: maxNameCharacters }, about, 'name')
+    yield entryOf(about, keyOfText(text, to))
+  }
+}
 
 /** Lists what matched nothing, because a misquoted fact would otherwise remain while the agent believes it deleted. */
 function deletionResult(kind: string, notFound: readonly unknown[]): object {
@@ -295,7 +304,7 @@ export const memoryTools: readonly Tool[] = [
     async run(context, { deletions }) {
       const notFound: string[] = []
       for (const { entityName: about, observations } of deletions) {
-        const ids = observations.map((observation) => entryOf(about, keyOfText(observation)))
+        const ids = idsOf(observations.map((text) => ({ about, text })))
         const removed = await write(context, 'remove', ids)
         // Retry the observations that matched no memory by their exact text, this time comparing them with each
         // memory's displayed form. The agent knows structured values and truncated texts only in that form.
@@ -322,7 +331,7 @@ export const memoryTools: readonly Tool[] = [
     description: 'Delete relations',
     input: object({ relations }),
     async run(context, input) {
-      const ids = input.relations.map(({ from, to, relationType }) => entryOf(from, keyOfText(relationType, to)))
+      const ids = idsOf(input.relations.map(relationOf))
       const removed = await write(context, 'remove', ids)
       const notFound = input.relations.filter((_, at) => removed[at]?.[1] === false)
       return deletionResult('Relations', notFound)

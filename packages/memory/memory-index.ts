@@ -3,7 +3,7 @@
  * keys and texts, and does not know the record format.
  */
 import { compareUtf8 } from '@skein/core/primitives'
-import { splitPlainWords, type Authors } from './trusted-authors.ts'
+import type { Authors } from './trusted-authors.ts'
 import { topScores, type TieBreaker, type RankedText, type TextFilter } from './top-k.ts'
 import { VectorIndex } from './embedding-search.ts'
 import { stopWords, maxQueryWords, maxTextCharacters, WordIndex, tokenize } from './bm25.ts'
@@ -281,11 +281,10 @@ export class MemoryIndex {
    * Returns the numeric ids of the texts that mention a restricted subject, but whose writer is not one of that
    * subject's authorized authors.
    */
-  #unconfirmed(authors: Authors = new Map()): ReadonlySet<number> {
+  #unconfirmed(authors: Authors = []): ReadonlySet<number> {
     const unconfirmed = new Set<number>()
-    for (const [name, agents] of authors)
-      for (const at of this.#words.containingAll(splitPlainWords(name)))
-        if (!agents.has(this.#shares[at]!.by)) unconfirmed.add(at)
+    for (const { words, agents } of authors)
+      for (const at of this.#words.containingAll(words)) if (!agents.has(this.#shares[at]!.by)) unconfirmed.add(at)
     return unconfirmed
   }
 

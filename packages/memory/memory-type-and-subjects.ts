@@ -16,6 +16,12 @@ export interface Memory {
 }
 
 /**
+ * Maximum length of a subject's name or a key. It is longer than any real name, and three such names still fit in one
+ * MCP tool response. Untuned.
+ */
+export const maxNameCharacters = 800
+
+/**
  * The key of the memory that holds an entity's type. It sorts before the keys of the entity's facts, which are digests.
  */
 export const typeKey = '$type'

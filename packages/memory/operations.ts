@@ -1,6 +1,7 @@
 /** Operations on the memory of a space, which agents share regardless of their framework. */
 import { limits, type ErrorCode } from '@skein/core/base'
 import { changeMemories, embedMemories, listMemories, searchMemories } from './read-write-memories.ts'
+import { maxNameCharacters } from './memory-type-and-subjects.ts'
 import { memoryPrefix } from './storage-layout.ts'
 import { operation, paging, writeParameters, writeResponseFields, writeStatuses } from '@skein/core/plugin'
 import {
@@ -16,11 +17,6 @@ import {
   type Schema,
 } from '@skein/core/schema'
 
-/**
- * Maximum length of a subject's name or a key. It is longer than any real name, and three such names still fit in one
- * MCP tool response. Untuned.
- */
-const maxNameCharacters = 800
 const name = { ...string, maxLength: maxNameCharacters }
 const about = { ...name, description: 'The subject, such as `customers/bob`.' }
 const id = { ...string, description: 'The entry key of the memory, used to correct or remove it.' }
@@ -188,7 +184,7 @@ export const memoryOperations = [
       },
       'Best match first.',
     ),
-    codes,
+    codes: [...codes, 'response_too_large'],
     isLarge: true,
     run: (service, caller, args) => searchMemories(service, caller, args),
   }),

@@ -3,7 +3,7 @@
  * functions. `packages/memory/storage-layout.ts` defines the records.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { limits, type Fields } from '@skein/core/base'
+import { limits, roughSize, SkeinError, type Fields } from '@skein/core/base'
 import { compareUtf8, PageItems } from '@skein/core/primitives'
 import { checkName } from '@skein/core/handles'
 import { conflictsOf, declareRules } from '@skein/core/conflicts/node'
@@ -380,12 +380,19 @@ export async function searchMemories(
     ...(!mayReadAll && { mayRead }),
   })
   const files = new Map<string, FileView>()
-  const memories = found.flatMap(({ key, score }) => {
+  const memories: MemoryMatches['memories'][number][] = []
+  const { scheduler } = service.node
+  let sizeBytes = 0
+  for (const { key, score } of found) {
+    if (!scheduler.tryContinue(caller.id)) await scheduler.enter(caller.id)
     const memory = key.startsWith(filePrefix) ? readLineRow(handle, key, files) : readMemoryRow(handle.entry(key))
-    return memory === undefined
-      ? []
-      : [{ ...markDisputed(service, caller, handle, markUnconfirmed(authors, memory)), score }]
-  })
+    if (memory === undefined) continue
+    const match = { ...markDisputed(service, caller, handle, markUnconfirmed(authors, memory)), score }
+    sizeBytes += roughSize(match)
+    if (sizeBytes > limits.clientFrameBytes)
+      throw new SkeinError('response_too_large', `the results exceed ${limits.clientFrameBytes} bytes: lower the limit`)
+    memories.push(match)
+  }
   // Reorder the confirmed and the unconfirmed memories separately, so that an unconfirmed memory never moves ahead of a
   // confirmed one by being newer. A memory is unconfirmed if it mentions a restricted subject and its writer is not an
   // authorized author for that subject.

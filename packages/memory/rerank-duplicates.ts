@@ -10,6 +10,9 @@ import { tokenize } from './bm25.ts'
  * threshold matches 65 of 75 contradictory pairs, and 6 of 600 other pairs.
  */
 const minSimilarity = 0.4
+/** Every pair is compared, so later results and longer texts keep their positions. Untuned. */
+const maxCompared = 100
+const maxCharacters = 2_000
 
 interface DatedMemory extends Pick<Memory, 'about' | 'key' | 'value'> {
   readonly at: number
@@ -20,7 +23,10 @@ interface DatedMemory extends Pick<Memory, 'about' | 'key' | 'value'> {
  * Near-duplicates only swap places with each other, so all other memories keep their positions.
  */
 export function newestFirst<T extends DatedMemory>(memories: readonly T[]): T[] {
-  const rows = memories.map((memory) => ({ memory, words: new Set(tokenize(memoryText(memory))) }))
+  const rows = memories.slice(0, maxCompared).map((memory) => {
+    const text = memoryText(memory)
+    return { memory, words: new Set(text.length > maxCharacters ? [] : tokenize(text)) }
+  })
   for (let position = 0; position < rows.length; position++) {
     for (let next = position + 1; next < rows.length; next++) {
       const [higher, lower] = [rows[position]!, rows[next]!]
@@ -28,7 +34,7 @@ export function newestFirst<T extends DatedMemory>(memories: readonly T[]): T[] 
       if (jaccardSimilarity(higher.words, lower.words) >= minSimilarity) [rows[position], rows[next]] = [lower, higher]
     }
   }
-  return rows.map(({ memory }) => memory)
+  return [...rows.map(({ memory }) => memory), ...memories.slice(maxCompared)]
 }
 
 function jaccardSimilarity(a: ReadonlySet<string>, b: ReadonlySet<string>): number {

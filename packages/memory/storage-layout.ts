@@ -136,13 +136,19 @@ export function toIndexedMemory(key: string, record: unknown): IndexedMemory {
   return { key, text: `${memory.about} ${text}`, meaning, name, ...(typeof to === 'string' && { to }) }
 }
 
+/** Only this much of a name is looked for in a text, because each of its words takes one pass over the text. */
+const maxComparedCharacters = 32
+const wordSeparators = /[-_.\s]+/g
+
 /**
  * Returns the input for the embedding model: the text, prefixed with the subject's name. The prefix is omitted if the
  * text already contains the name, because repeating the name would make all texts about one subject look similar.
  * Measured: this input raises recall by up to 9 points.
  */
 function embeddingInput(name: string, text: string): string {
-  const words = name.split(/[-_.\s]+/)
+  const words = name.slice(0, maxComparedCharacters).split(wordSeparators)
   const lower = text.toLowerCase()
-  return words.every((word) => lower.includes(word.toLowerCase())) ? text : `${words.join(' ')}: ${text}`
+  return words.every((word) => lower.includes(word.toLowerCase()))
+    ? text
+    : `${name.replaceAll(wordSeparators, ' ')}: ${text}`
 }

@@ -7,8 +7,8 @@ import { stemOf, tokenize } from './bm25.ts'
 import { memoryPrefix } from './storage-layout.ts'
 import { memoryText, type Memory } from './memory-type-and-subjects.ts'
 
-/** The authorized agents, by subject. */
-export type Authors = ReadonlyMap<string, ReadonlySet<string>>
+/** The words of each subject, with its authorized agents. */
+export type Authors = readonly { readonly words: readonly string[]; readonly agents: ReadonlySet<string> }[]
 
 /**
  * The key of the authors record. Its double slash ensures that it cannot collide with the key of any memory about a
@@ -21,26 +21,28 @@ export const authorsEntry: string = `${memoryPrefix}/authors`
  * checks all of them. Untuned.
  */
 const maxSubjects = 100
+/** For the same reason, a text mentions a subject if it has this many of the subject's first words. */
+const maxSubjectWords = 8
 
 /** Parses the authors record leniently, because any member may write it. */
 export function parseAuthors(record: unknown): Authors {
   const all = Object.entries(Object(record) as Readonly<Record<string, unknown>>).slice(0, maxSubjects)
-  return new Map(
-    all.flatMap(([name, agents]) =>
-      Array.isArray(agents) ? [[name, new Set(agents.filter((agent) => typeof agent === 'string'))] as const] : [],
-    ),
-  )
+  return all.flatMap(([name, agents]) => {
+    if (!Array.isArray(agents)) return []
+    const words = [...new Set(splitPlainWords(name))].slice(0, maxSubjectWords)
+    return { words, agents: new Set(agents.filter((agent) => typeof agent === 'string')) }
+  })
 }
 
 /** Reports whether the memory mentions a subject for which its author is not authorized. */
 export function isUnconfirmed(authors: Authors, memory: Memory & { readonly by: string }): boolean {
-  const restricted = [...authors].filter(([, agents]) => !agents.has(memory.by))
+  const restricted = authors.filter(({ agents }) => !agents.has(memory.by))
   if (restricted.length === 0) return false
   const words = new Set(splitPlainWords(`${memory.about} ${memoryText(memory)}`).map(stemOf))
-  return restricted.some(([name]) => splitPlainWords(name).every((word) => words.has(stemOf(word))))
+  return restricted.some((subject) => subject.words.every((word) => words.has(stemOf(word))))
 }
 
 /** Splits text into words. An identifier yields only its components. */
-export function splitPlainWords(text: string): readonly string[] {
+function splitPlainWords(text: string): readonly string[] {
   return tokenize(text.replaceAll(/[^\p{L}\p{N}\p{M}]+/gu, ' '))
 }

@@ -4,17 +4,19 @@
 const maxChangesPerRequest = 500
 const maxCharactersPerRequest = 250_000
 
-export function splitIntoRequests<T>(changes: Iterable<T>): T[][] {
-  const groups: T[][] = []
-  let characters = Infinity
+/** Reads the changes only as the batches are consumed, so that a long list is not processed in one step. */
+export function* splitIntoRequests<T>(changes: Iterable<T>): Generator<T[]> {
+  let group: T[] = []
+  let characters = 0
   for (const change of changes) {
     const length = JSON.stringify(change).length
-    characters += length
-    if (characters > maxCharactersPerRequest || groups.at(-1)?.length === maxChangesPerRequest) {
-      groups.push([])
-      characters = length
+    if (group.length > 0 && (characters + length > maxCharactersPerRequest || group.length === maxChangesPerRequest)) {
+      yield group
+      group = []
+      characters = 0
     }
-    groups.at(-1)?.push(change)
+    group.push(change)
+    characters += length
   }
-  return groups
+  if (group.length > 0) yield group
 }
