@@ -1,6 +1,7 @@
 /** The attacks of `npm run test:suite -- abuse`. To add one, write a file and list it here. */
 import { callers } from './callers.ts'
 import { documents } from './documents.ts'
+import { quadratic } from './quadratic.ts'
 import { reads } from './reads.ts'
 import { shares } from './shares.ts'
 import { worst } from './worst.ts'
@@ -11,4 +12,4 @@ import { worst } from './worst.ts'
  */
 export type Attack = (url: string, token: string, forMs: number) => Promise<void>
 
-export const attacks: Readonly<Record<string, Attack>> = { shares, reads, documents, callers, worst }
+export const attacks: Readonly<Record<string, Attack>> = { shares, reads, documents, callers, worst, quadratic }
