@@ -84,8 +84,7 @@ export function keyOfTask(id: string): string {
  */
 export function isSystemTaskId(id: string): boolean {
   // A question or timer task that a workflow created is a system task only if that workflow is one.
-  const [, workflow] = /^skein:(?:question|timer)\/(.*)/s.exec(id) ?? []
-  return workflow === undefined ? id.startsWith(systemTaskPrefix) : isSystemTaskId(workflow)
+  return id.replace(/^(?:skein:(?:question|timer)\/)+/, '').startsWith(systemTaskPrefix)
 }
 
 export function idOfTask(key: string): string {
