@@ -278,7 +278,7 @@ class StagedCells implements Cells {
     return paths
   }
 
-  *all(from: Path = ''): Iterable<readonly [Path, Siblings]> {
+  *all(from: Path = '', withRemoved: boolean = false): Iterable<readonly [Path, Siblings]> {
     const staged = this.#staged
     const added = staged.pending.between(cellKey(this.#type, from), cellKey(this.#type + 1, ''))
     let next = 0
@@ -288,16 +288,16 @@ class StagedCells implements Cells {
         const cell = added[next] as PendingWrite
         const after = staged.after(cell)
         if (cell.path === path) replaced = true
-        if (after.length > 0) yield [cell.path, after]
+        if (withRemoved || after.length > 0) yield [cell.path, after]
       }
       if (replaced) continue
       const remaining = staged.afterClears(this.#type, siblings)
-      if (remaining.length > 0) yield [path, remaining]
+      if (withRemoved || remaining.length > 0) yield [path, remaining]
     }
     for (; next < added.length; next++) {
       const cell = added[next] as PendingWrite
       const after = staged.after(cell)
-      if (after.length > 0) yield [cell.path, after]
+      if (withRemoved || after.length > 0) yield [cell.path, after]
     }
   }
 

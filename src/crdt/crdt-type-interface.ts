@@ -31,8 +31,11 @@ export interface MemoValue {
 export interface Cells {
   readonly key: string
   get(path: Path): Siblings
-  /** Every live cell in path order, from `from` on if given. */
-  all(from?: Path): Iterable<readonly [path: Path, siblings: Siblings]>
+  /**
+   * Every live cell in path order, from `from` on if given. With `withRemoved`, cells that the running transaction has
+   * removed may appear too, without siblings, so that a scan of a short range can end without skipping them all.
+   */
+  all(from?: Path, withRemoved?: boolean): Iterable<readonly [path: Path, siblings: Siblings]>
   /** Changes whenever a cell of the entry changes. Undefined if unknown. */
   readonly version: number | undefined
   /**

@@ -119,12 +119,12 @@ function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   for (let depth = depthOf(path) + 1; depth <= limits.valueDepth;) {
     const from = pathOfNames(depth, body)
     let next: Path | undefined
-    for (const [other] of cells.all(from)) {
+    for (const [other, siblings] of cells.all(from, true)) {
       if (!other.startsWith(from)) {
         next = other
         break
       }
-      yield other
+      if (siblings.length > 0) yield other
     }
     if (next === undefined) return
     depth = Math.max(depth + 1, depthOf(next))
@@ -152,7 +152,7 @@ class RecordEdit {
 
   set(fields: Readonly<Record<string, unknown>>, removed: readonly Path[]): void {
     this.#isRemoving = removed.length > 0
-    for (const path of removed) this.unset(path)
+    if (this.#isRemoving) this.unset(removed)
     this.#setFields(fields, 0, '')
   }
 
@@ -220,9 +220,11 @@ class RecordEdit {
     if (scalars.length > 0) this.#change.remove(path, scalars)
   }
 
-  unset(path: Path): void {
-    if (this.#cells.get(path).length > 0) this.#change.remove(path)
-    for (const below of this.#below(path)) this.#change.remove(below)
+  unset(paths: readonly Path[]): void {
+    for (const path of new Set(paths)) {
+      if (this.#cells.get(path).length > 0) this.#change.remove(path)
+      for (const below of this.#below(path)) this.#change.remove(below)
+    }
   }
 }
 
@@ -476,8 +478,7 @@ export const record: CrdtType<Fields> = {
       parameters: ['paths'],
       spread: true,
       run(cells, change, args) {
-        const edit = new RecordEdit(cells, change)
-        for (const path of listArgument(args, 'paths').map(pathToUnset)) edit.unset(path)
+        new RecordEdit(cells, change).unset(listArgument(args, 'paths').map(pathToUnset))
       },
     },
   },
