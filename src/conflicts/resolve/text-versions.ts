@@ -2,6 +2,7 @@
 import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { PassageSearch } from '../../base/text/passage-search.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
@@ -303,10 +304,9 @@ function linkMoves(groups: BlockGroups, blocks: readonly Block[]): void {
         (before.inserted !== '' || before.isStructural)
       )
         groups.link(from.block, before.block)
-      const target =
-        from.isShared && moved.length >= minMovedLength
-          ? own.find(({ inserted }) => inserted.includes(moved))
-          : undefined
+      if (!from.isShared || moved.length < minMovedLength) continue
+      const search = new PassageSearch(moved)
+      const target = own.find(({ inserted }) => search.indexIn(inserted) >= 0)
       if (target !== undefined) groups.link(from.block, target.block)
     }
   }
