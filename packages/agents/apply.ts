@@ -81,18 +81,23 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
   service.node.firstCatchUp.check(space)
   const handle = service.node.replica.find(space) && service.requireSpace(space)
   const others = handle === undefined ? [] : await listAgentRecords(handle, caller)
-  // Nothing is awaited from here until all writes are applied, so no other write can change the records in between.
+  // Except in a dry run, nothing is awaited from here until all writes are applied, so no other write can change the
+  // records in between.
   const author = authorOf(service, caller, query)
   const planner = new ApplyPlanner(handle, query, author)
   const [firstKey = ''] = manifests.keys()
   const basedOn = query.basedOn === undefined ? undefined : { [firstKey]: query.basedOn }
   // Check the precondition now, so that it also applies to a dry run and to a manifest that changes nothing.
   if (basedOn !== undefined) handle?.transact(() => undefined, { basedOn })
-  const changes = [...manifests.values()]
-    .sort((a, b) => (a.kind === b.kind ? 0 : a.kind === 'plan' ? -1 : 1))
-    .map(({ kind, id, file, at }) =>
+  const plansFirst = [...manifests.values()].sort((a, b) => (a.kind === b.kind ? 0 : a.kind === 'plan' ? -1 : 1))
+  const { scheduler } = service.node
+  const changes: Change[] = []
+  for (const { kind, id, file, at } of plansFirst) {
+    if (dryRun && !scheduler.tryContinue(caller.id)) await scheduler.enter(caller.id)
+    changes.push(
       withManifestIndex(at, () => (kind === 'plan' ? planner.plan(id, file, others) : planner.agent(id, file))),
     )
+  }
   if (prune) {
     const unnamed = others.filter(({ agent, from: source, deleting }) => {
       return (
