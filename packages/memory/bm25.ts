@@ -237,10 +237,18 @@ export class WordIndex {
 
   /** Returns the numbers of the texts that contain all of these words. The result may include removed texts. */
   containingAll(words: readonly string[]): readonly number[] {
-    const [first = new Set<number>(), ...others] = words.map(
-      (word) => new Set(this.#listsOf(word).flatMap((list) => list.map((posting) => posting >>> countBits))),
-    )
-    return [...first].filter((at) => others.every((texts) => texts.has(at)))
+    // For each text, how many of the words it has, up to the first that it lacks.
+    const matched = new Uint16Array(this.#lengths.length)
+    const found: number[] = []
+    for (const [index, word] of words.entries()) {
+      for (const list of this.#listsOf(word)) {
+        for (const posting of list) {
+          const at = posting >>> countBits
+          if (matched[at] === index && ++matched[at] === words.length) found.push(at)
+        }
+      }
+    }
+    return found
   }
 
   #termsOf(query: string, count: number, isLive: TextFilter): Term[] {

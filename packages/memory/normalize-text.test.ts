@@ -3,8 +3,8 @@ import { tokenize } from './bm25.ts'
 import { normalizeText } from './normalize-text.ts'
 import { keyOfText } from './storage-layout.ts'
 
-test('a long text is normalized as a whole would be', () => {
-  const text = 'café\nViệt 한국어 😀'.repeat(100)
+test.for(['café\nViệt 😀', '한국말'])('a long text is normalized as a whole would be (%#)', (words) => {
+  const text = words.repeat(100)
   expect(normalizeText(text.normalize('NFD'), 'NFC')).toBe(text)
 })
 
