@@ -10,6 +10,7 @@ const transact = (count: number, operationAt: (at: number) => object): object =>
 })
 const reserve = (): object => ({ key: 'b', type: 'budget', op: 'reserve', amount: 1 })
 const letter = (): object => ({ key: 't', type: 'text', op: 'insert', at: 0, text: 'a' })
+const paragraph = (): object => ({ key: 't', type: 'text', op: 'replace', format: 'markdown', find: '', text: 'a' })
 const refill = (at: number): object => {
   return { key: `r${at}`, type: 'budget', op: 'refill', amount: 1, every: `${at} 0 29 2 1`, timeZone: 'Asia/Kathmandu' }
 }
@@ -18,6 +19,7 @@ const longName = `{"${'q'.repeat(2_000_000)}":1}`
 
 test.each([
   ['1,000 reservations', 'spaces/s/transact', transact(1_000, reserve), 'too_large', 'use fewer, larger operations'],
+  ['edits in Markdown', 'spaces/s/transact', transact(21, paragraph), 'too_large', 'use fewer, larger operations'],
   ['a text, letter by letter', 'spaces/s/transact', transact(1_000, letter), 'too_large', 'transactOperations is 1000'],
   [
     'budgets with rare schedules',
@@ -58,6 +60,21 @@ test('a transaction at the cost limit is accepted', async () => {
   for (const body of [transact(250, reserve), transact(125, letter), transact(20, refill)])
     expect((await it.request('POST', '/v1/spaces/s/transact', { body })).status).toBe(200)
 })
+
+test.for(['write', 'finish'])(
+  'the cost limit also applies to the %s of a task, which keeps its attempt',
+  async (action) => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    await it.request('POST', '/v1/tasks/s', { body: { task: 'type/1', input: 1 } })
+    const taken = await it.request('POST', '/v1/tasks/s/next', { body: { names: ['type'] } })
+    const { attempt } = taken.body['task'] as { readonly attempt: string }
+    const type = (letters: number) =>
+      it.request('POST', `/v1/tasks/s/${action}`, { body: { task: 'type/1', attempt, ...transact(letters, letter) } })
+    expect((await type(126)).body).toMatchObject({ code: 'too_large' })
+    expect((await type(125)).status).toBe(200)
+    expect(it.node.space('s').text('t').get().value).toHaveLength(125)
+  },
+)
 
 test('an error does not echo a long argument', () => {
   const id = 'x'.repeat(1_000_000)

@@ -300,15 +300,20 @@ export class Writes {
  * document in a transaction also adds the cost of opening it (`documentCost`).
  */
 const costByType: Readonly<Record<string, number>> = { text: 8, list: 4, budget: 4, log: 2 }
-const [refillCost, documentCost] = [50, 20]
+const documentCost = 20
+/** A refill evaluates a schedule, and an edit in Markdown converts the whole document. */
+const slowestCost = 50
 
-function checkCost(operations: readonly KeyedOperation[]): void {
+function costOf(operation: KeyedOperation): number {
+  const { type = '', op } = operation
+  if ((type === 'budget' && op === 'refill') || operation['format'] === 'markdown') return slowestCost
+  return Object.hasOwn(costByType, type) ? (costByType[type] ?? 1) : 1
+}
+
+/** Throws `too_large` if the operations are too slow for one transaction. */
+export function checkCost(operations: readonly KeyedOperation[]): void {
   const documents = new Set(operations.flatMap(({ type, key }) => (type === 'doc' ? [key] : []))).size
-  let cost = documents * documentCost
-  for (const { type = '', op } of operations) {
-    cost +=
-      type === 'budget' && op === 'refill' ? refillCost : Object.hasOwn(costByType, type) ? (costByType[type] ?? 1) : 1
-  }
+  const cost = operations.reduce((sum, operation) => sum + costOf(operation), documents * documentCost)
   const limit = limits.transactOperations
   if (cost <= limit) return
   const message = `the transaction costs as much as ${cost} simple operations, but the limit transactOperations is ${limit}`
@@ -389,6 +394,8 @@ export interface GroupResponse extends ValueOf<typeof groupResponse> {
 export function checkRows(rows: readonly unknown[]): asserts rows is readonly GroupRow[] {
   if (rows.length > limits.streamRows) throw invalid('rows', `must have at most ${limits.streamRows} rows`)
   if (!rows.every(isRow)) throw invalid('rows', 'must each be [key, type, operation, arguments]')
+  if (rows.some(([, type, op]) => (type === 'text' && op === 'replace') || op === 'refill'))
+    throw invalid('rows', 'must not replace a passage or refill a budget, which can be slow: send these with op')
 }
 
 export function isRow(row: unknown): row is GroupRow {

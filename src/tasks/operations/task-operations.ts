@@ -35,7 +35,7 @@ import {
 } from '../../base/schema.ts'
 import type { Service } from '../../service/service.ts'
 import { existingTasksOf } from './existing-tasks-lookup.ts'
-import { runInTransaction, type KeyedOperation } from '../../service/entries/writes.ts'
+import { checkCost, runInTransaction, type KeyedOperation } from '../../service/entries/writes.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
 import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
 
@@ -528,6 +528,7 @@ function versionOfTask(service: Service, space: string, id: string): string {
 
 function writesOf(operations: readonly KeyedOperation[]): (tx: Transaction) => void {
   return (tx) => {
+    checkCost(operations)
     for (const write of operations) runInTransaction(tx, write)
   }
 }
