@@ -17,7 +17,7 @@ const remember = (space: string, texts: readonly string[]): Request => [
 ]
 const search = (space: string, query: string): Request => [`/v1/memory/${space}/search`, { query, limit: 1_000 }]
 const callTool = (name: string, input: object): Request => [
-  '/mcp?tools=memory',
+  '/mcp?tools=memory,work',
   { jsonrpc: '2.0', id: 1, method: 'tools/call', params: { name, arguments: input } },
 ]
 
@@ -55,6 +55,21 @@ const inputs: Readonly<Record<string, () => Generator<Request>>> = {
       times(300, (at) => `q ${at}`),
     )
     yield search('authors', 'q')
+  },
+  *nestedTaskId() {
+    yield callTool('add_task', { space: 'hoard', task: 'skein:timer/'.repeat(30_000), input: 1 })
+  },
+  *unsetBeforeRemovedFields() {
+    const [removed, kept] = ['a'.repeat(10), 'z'.repeat(20)]
+    const fields = { [removed]: Object.fromEntries(times(3_000, (at) => [at, 1])), [kept]: { z: 1 } }
+    yield write('hoard', 'wide', { type: 'record', op: 'set', fields })
+    const paths = [...times(5_000, () => removed), ...times(5_000, String)]
+    yield write('hoard', 'wide', { type: 'record', op: 'unset', paths })
+  },
+  *manyAgentsOfLargePlan() {
+    const plan = { plan: 'p', runtime: { image: 'x', env: Object.fromEntries(times(1_000, (at) => [`e${at}`, ''])) } }
+    const agents = times(2_000, (at) => ({ agent: `a${at}`, tenant: 't', plan: 'p' }))
+    yield ['/v1/agents/hoard', { dryRun: true, manifests: [plan, ...agents] }]
   },
   *manyLongResults() {
     const fact = (number: number): string => 'q '.repeat(1_000) + times(1_500, (at) => `${number}w${at}`).join(' ')
