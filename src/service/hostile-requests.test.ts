@@ -36,6 +36,13 @@ test.each([
     '',
   ],
   ['a field with a long name', 'memory/s', `{"memories":[${longName}]}`, 'invalid_argument', 'is not a known field'],
+  [
+    'many fields to unset',
+    'spaces/s/entries/a/ops',
+    { type: 'record', op: 'unset', paths: Array.from({ length: 10_001 }, (_, at) => `${at}`) },
+    'too_large',
+    'unset at most',
+  ],
   ['many short texts', 'spaces/s/entries/a/ops', set(`["a"${',"a"'.repeat(480_000)}]`), 'too_large', 'split it'],
   ['many numbers', 'spaces/s/entries/a/ops', set(`[9007199254740993${',1'.repeat(900_000)}]`), 'too_large', 'split it'],
   [

@@ -221,6 +221,8 @@ class RecordEdit {
   }
 
   unset(paths: readonly Path[]): void {
+    const limit = limits.deltaWrites
+    if (paths.length > limit) throw new SkeinError('too_large', `a write must unset at most ${limit} fields`, { limit })
     for (const path of new Set(paths)) {
       if (this.#cells.get(path).length > 0) this.#change.remove(path)
       for (const below of this.#below(path)) this.#change.remove(below)
