@@ -1,5 +1,5 @@
 /** Applying agent and plan manifests over HTTP. */
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { checkWithPlan, withPlan, type AgentManifest, type AgentPlan } from './manifest.ts'
 import { planFor } from './plan-rollout.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
@@ -37,6 +37,15 @@ async function start(tokens?: TokenStore) {
     [Symbol.asyncDispose]: () => it[Symbol.asyncDispose](),
   }
 }
+
+test('a dry run whose time slice has ended waits for its next turn before each manifest', async () => {
+  await using it = await start()
+  vi.spyOn(it.node.scheduler, 'tryContinue').mockReturnValue(false)
+  const enter = vi.spyOn(it.node.scheduler, 'enter')
+  const agents = Array.from({ length: 20 }, (_, at) => ({ ...ada, agent: `ada-${at}` }))
+  expect((await it.apply([...agents, pro], { dryRun: true })).changes).toHaveLength(21)
+  expect(enter.mock.calls.length).toBeGreaterThan(20)
+})
 
 test('an agent that poses as a controller does not hide the absence of one', async () => {
   await using it = await start()

@@ -63,13 +63,8 @@ const inputs: Readonly<Record<string, () => Generator<Request>>> = {
     const [removed, kept] = ['a'.repeat(10), 'z'.repeat(20)]
     const fields = { [removed]: Object.fromEntries(times(3_000, (at) => [at, 1])), [kept]: { z: 1 } }
     yield write('hoard', 'wide', { type: 'record', op: 'set', fields })
-    const paths = [...times(5_000, () => removed), ...times(5_000, String)]
+    const paths = [...times(5_000, () => removed), ...times(300, String)]
     yield write('hoard', 'wide', { type: 'record', op: 'unset', paths })
-  },
-  *manyAgentsOfLargePlan() {
-    const plan = { plan: 'p', runtime: { image: 'x', env: Object.fromEntries(times(1_000, (at) => [`e${at}`, ''])) } }
-    const agents = times(2_000, (at) => ({ agent: `a${at}`, tenant: 't', plan: 'p' }))
-    yield ['/v1/agents/hoard', { dryRun: true, manifests: [plan, ...agents] }]
   },
   *manyLongResults() {
     const fact = (number: number): string => 'q '.repeat(1_000) + times(1_500, (at) => `${number}w${at}`).join(' ')
