@@ -3,11 +3,11 @@
  * task records, and document the API.
  */
 import { limits } from '../base/limits.ts'
+import { taskPrefix } from '../base/reserved-keys.ts'
 import { every } from './schedule.ts'
 import {
   count,
   jsonValue,
-  keyPart,
   listOf,
   object,
   string,
@@ -32,7 +32,8 @@ const positiveCount = (description: string, maximum?: number): Schema<number> =>
 })
 
 export const taskId = {
-  ...keyPart,
+  ...string,
+  maxLength: limits.keyBytes - taskPrefix.length,
   pattern: '^[^/]+/[\\s\\S]',
   examples: ['review/40'],
   description: 'The task name and key, such as `review/40`.',

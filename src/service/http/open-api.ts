@@ -197,8 +197,10 @@ function bodyOf(route: Route, components: Components): object {
 /** Returns the schema of an argument in the path, query or a header, where integers consist of digits only. */
 function parameterSchema(argument: string, name: string, schema: Schema): Schema {
   if (isInteger(schema)) return { ...safeInteger, minimum: 0, ...schema }
+  // Do not promise a length that the request line cannot hold.
+  const { maxLength, ...unbounded } = schema
   return {
     ...(name.startsWith('Skein-') ? percentEncoded : isFreeString(schema) && constraintsByName[argument]),
-    ...schema,
+    ...(Number(maxLength) > limits.httpHeaderBytes ? unbounded : schema),
   }
 }
