@@ -417,6 +417,9 @@ describe('watching', () => {
     await using node = await open(openMemoryStore())
     const space = node.space('s')
     for (let i = 0; i < 10; i++) space.counter('n').incr()
+    // Only reads of the clock advance it. A pause of the host would count as a long step, which idle ticks follow.
+    let nowMs = performance.now()
+    using _clock = vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 0.01))
     let turns = 0
     const count = (): void => {
       turns++
