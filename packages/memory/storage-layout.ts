@@ -11,6 +11,7 @@ import { createHash } from 'node:crypto'
 import { isObject, type Fields } from '@skein/core/base'
 import { reservedPrefix, utf8Length } from '@skein/core/primitives'
 import { subjectLabels, subjectName, memoryText, type Memory } from './memory-type-and-subjects.ts'
+import { normalizeText } from './normalize-text.ts'
 
 export const memoryPrefix = 'memory/'
 /**
@@ -65,7 +66,7 @@ export function entryOf(about: string, key: string): string {
  * regardless of its author.
  */
 export function keyOfText(text: string, to?: string): string {
-  const normalized = text.normalize('NFC').trim()
+  const normalized = normalizeText(text, 'NFC').trim()
   return digestOf(to === undefined ? normalized : JSON.stringify([normalized, to]))
 }
 
@@ -135,13 +136,19 @@ export function toIndexedMemory(key: string, record: unknown): IndexedMemory {
   return { key, text: `${memory.about} ${text}`, meaning, name, ...(typeof to === 'string' && { to }) }
 }
 
+/** Only this much of a name is looked for in a text, because each of its words takes one pass over the text. */
+const maxComparedCharacters = 32
+const wordSeparators = /[-_.\s]+/g
+
 /**
  * Returns the input for the embedding model: the text, prefixed with the subject's name. The prefix is omitted if the
  * text already contains the name, because repeating the name would make all texts about one subject look similar.
  * Measured: this input raises recall by up to 9 points.
  */
 function embeddingInput(name: string, text: string): string {
-  const words = name.split(/[-_.\s]+/)
+  const words = name.slice(0, maxComparedCharacters).split(wordSeparators)
   const lower = text.toLowerCase()
-  return words.every((word) => lower.includes(word.toLowerCase())) ? text : `${words.join(' ')}: ${text}`
+  return words.every((word) => lower.includes(word.toLowerCase()))
+    ? text
+    : `${name.replaceAll(wordSeparators, ' ')}: ${text}`
 }

@@ -3,6 +3,7 @@
  * argument in the code, and describes it in the OpenAPI document.
  */
 import { SkeinError } from './errors.ts'
+import { limits } from './limits.ts'
 import { didYouMean } from './text/suggest.ts'
 import type { Value } from './encoding/value.ts'
 
@@ -41,6 +42,8 @@ export type FieldsOf<T> = {
 }
 
 export const string: Schema<string> = { type: 'string' }
+/** A string that becomes part of an entry key. */
+export const keyPart: Schema<string> = { ...string, maxLength: limits.keyBytes }
 export const integer: Schema<number> = { type: 'integer' }
 export const number: Schema<number> = { type: 'number' }
 export const boolean: Schema<boolean> = { type: 'boolean' }
@@ -142,7 +145,8 @@ function checkString(schema: Schema, value: string, name: string): void {
   const { enum: names, minLength = 0, maxLength = Infinity, pattern, examples = [] } = schema as Keywords
   if (names !== undefined && !names.includes(value)) throw invalid(name, `must be one of ${names.join(', ')}`)
   if (value.length < minLength || value.length > maxLength) {
-    throw invalid(name, value === '' ? 'must not be empty' : `must have ${minLength} to ${maxLength} characters`)
+    const range = minLength === 0 ? `at most ${maxLength}` : `${minLength} to ${maxLength}`
+    throw invalid(name, value === '' ? 'must not be empty' : `must have ${range} characters`)
   }
   if (pattern !== undefined && !new RegExp(pattern, 'u').test(value)) {
     throw invalid(name, `must look like ${examples.join(' or ')}`)

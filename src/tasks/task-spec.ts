@@ -3,6 +3,7 @@
  * task records, and document the API.
  */
 import { limits } from '../base/limits.ts'
+import { taskPrefix } from '../base/reserved-keys.ts'
 import { every } from './schedule.ts'
 import {
   count,
@@ -30,8 +31,13 @@ const positiveCount = (description: string, maximum?: number): Schema<number> =>
   minimum: 1,
 })
 
-const idForm = { pattern: '^[^/]+/[\\s\\S]', examples: ['review/40'] }
-export const taskId = { ...string, ...idForm, description: 'The task name and key, such as `review/40`.' }
+export const taskId = {
+  ...string,
+  maxLength: limits.keyBytes - taskPrefix.length,
+  pattern: '^[^/]+/[\\s\\S]',
+  examples: ['review/40'],
+  description: 'The task name and key, such as `review/40`.',
+}
 
 export const leaseMs: Schema<number> = positiveCount(
   'The attempt is lost after this many milliseconds without a heartbeat: 30,000 by default.',

@@ -246,7 +246,7 @@ test('a frame that is not a list of messages closes the connection with a reason
 test('deeply nested requests are rejected', async () => {
   await using it = await serveNode(await memory())
   await using stream = await StreamClient.open(it.server.url)
-  const deep = `${'['.repeat(500_000)}${']'.repeat(500_000)}`
+  const deep = `${'['.repeat(100_000)}${']'.repeat(100_000)}`
   const operation = `{"type":"register","op":"set","value":${deep}}`
   stream.socket.send(`[{"id":1,"do":"op","space":"s","key":"k","operation":${operation},"idempotencyKey":"k"}]`)
   expect(await stream.take(({ id }) => id === 1)).toMatchObject({ problem: { code: 'too_large' } })
@@ -315,6 +315,17 @@ test('a resent group applies only the writes that were rejected before', async (
   it.node.space('s').delete('k')
   await stream.request({ do: 'ops', space: 's', once: 1, rows })
   expect(['k', 'n'].map((key) => it.node.space('s').counter(key).get().value)).toEqual([1, 1])
+})
+
+test('a group with a slow operation is rejected as a whole', async () => {
+  await using it = await serveNode(await memory())
+  await using stream = await StreamClient.open(it.server.url)
+  const rows = [
+    ['a', 'register', 'set', { value: 1 }],
+    ['t', 'text', 'replace', { find: '', text: 'a' }],
+  ]
+  expect(await stream.request({ do: 'ops', space: 's', rows })).toMatchObject({ problem: { code: 'invalid_argument' } })
+  expect(it.node.space('s').has('a')).toBe(false)
 })
 
 test('each rejected write of a group is counted', async () => {

@@ -25,6 +25,7 @@ import {
   boolean,
   count,
   integer,
+  keyPart,
   listOf,
   object,
   oneOf,
@@ -34,7 +35,7 @@ import {
 } from '../../base/schema.ts'
 import type { Service } from '../../service/service.ts'
 import { existingTasksOf } from './existing-tasks-lookup.ts'
-import { runInTransaction, type KeyedOperation } from '../../service/entries/writes.ts'
+import { checkCost, runInTransaction, type KeyedOperation } from '../../service/entries/writes.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
 import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
 
@@ -59,6 +60,7 @@ const attemptWriteCodes: readonly ErrorCode[] = [
 
 const request = {
   ...string,
+  maxLength: limits.idempotencyKeyLength,
   description: 'A random request id. If the response is lost, a retry with the same id is executed only once.',
 }
 const version = { ...string, description: "The version of the task's entry after the write, for `after`." }
@@ -106,7 +108,7 @@ const outcome = {
   },
   'laterMs?': count('Nothing was done. The task becomes ready again after this many milliseconds.'),
   'blockedBy?': {
-    ...string,
+    ...keyPart,
     description: 'With `laterMs`: the task also waits until the task with this id has finished.',
   },
   'wasNotFound?': { ...boolean, description: 'With `laterMs`: a lookup at the provider did not find the resource.' },
@@ -406,7 +408,7 @@ export const taskOperations = [
     permission: 'checked-inside',
     parameters: object({
       space: string,
-      'name?': string,
+      'name?': keyPart,
       'state?': oneOf(taskStateNames),
       'kind?': oneOf(taskKinds),
       'order?': oneOf(['id', 'latest'], '`latest`: the most recently changed tasks first, in a single page.'),
@@ -526,6 +528,7 @@ function versionOfTask(service: Service, space: string, id: string): string {
 
 function writesOf(operations: readonly KeyedOperation[]): (tx: Transaction) => void {
   return (tx) => {
+    checkCost(operations)
     for (const write of operations) runInTransaction(tx, write)
   }
 }
