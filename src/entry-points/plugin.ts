@@ -45,11 +45,11 @@ export {
   type Page,
   type Paging,
 } from '../service/common-parameters.ts'
+export type { KeyedOperation } from '../service/entries/client-transaction.ts'
 export type { EventHead, EventRow } from '../service/entries/encode-event-rows.ts'
 export type { GroupResponse, GroupRow } from '../service/entries/writes.ts'
 export type {
   AppliedWrite,
-  KeyedOperation,
   TransactResult,
   TypedOperation,
   WriteOutcome,

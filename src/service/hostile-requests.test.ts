@@ -68,6 +68,17 @@ test('a transaction at the cost limit is accepted', async () => {
     expect((await it.request('POST', '/v1/spaces/s/transact', { body })).status).toBe(200)
 })
 
+test('a transaction of slow operations on a large entry ends at the time limit, and writes nothing', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const record = it.node.space('s').record('wide')
+  await record.set({ nested: Object.fromEntries(Array.from({ length: 9_000 }, (_, at) => [at, 1])) })
+  const { version } = record.get()
+  const body = transact(1_000, () => ({ key: 'wide', type: 'record', op: 'unset', paths: ['nested'] }))
+  const response = await it.request('POST', '/v1/spaces/s/transact', { body })
+  expect(response.body).toMatchObject({ code: 'too_large', detail: expect.stringContaining('transactMs') as string })
+  expect(record.get().version).toBe(version)
+})
+
 test.for(['write', 'finish'])(
   'the cost limit also applies to the %s of a task, which keeps its attempt',
   async (action) => {

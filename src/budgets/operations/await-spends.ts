@@ -11,7 +11,7 @@ import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { hasPermission, type Caller } from '../../service/auth/authorize.ts'
-import type { KeyedOperation } from '../../service/entries/writes.ts'
+import type { KeyedOperation } from '../../service/entries/client-transaction.ts'
 import type { Gate, ServiceHooks } from '../../service/service.ts'
 
 /** How long a request waits for rights that reachable nodes hold. Untuned: several requests to a busy host. */

@@ -12,7 +12,8 @@ import { agentOf, requireWritePermission, redactError, type Caller } from '../au
 import type { FleetView } from '../fleet-view.ts'
 import type { DeferredWrites, ReplayedResponse, Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
-import { rejectUnknownArguments, typeNamed } from '../../crdt/types/all-types.ts'
+import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
+import { mapWithinTimeLimit, runInTransaction, type KeyedOperation } from './client-transaction.ts'
 import { versionAfter } from './client-versions-and-etags.ts'
 import { problemOf, type ProblemDetails } from '../problem-details.ts'
 import {
@@ -48,13 +49,6 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn'> {
 type BasedWriteRequest = WriteRequest & Pick<WriteSettings, 'basedOn'>
 
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
-
-export type KeyedOperation = Readonly<Record<string, unknown>> & {
-  readonly key: string
-  /** Absent only if the operation deletes the whole entry. */
-  readonly type?: string
-  readonly op: string
-}
 
 /** The part of the response that is known as soon as the write has been applied. */
 export interface AppliedWrite {
@@ -198,8 +192,7 @@ export class Writes {
   ): Promise<WriteOutcome<TransactResult>> {
     const keys = [...new Set(operations.map(({ key }) => key))]
     return this.write(caller, space, keys, ['transact', operations], request, (handle) => {
-      checkCost(operations)
-      const receipt = handle.transact((tx) => operations.map((operation) => runInTransaction(tx, operation)))
+      const receipt = handle.transact((tx) => runInTransaction(tx, operations))
       const applied = {
         version: receipt.version,
         changed: receipt.changed,
@@ -294,34 +287,6 @@ export class Writes {
   }
 }
 
-/**
- * The cost of an operation on each type, in units of a simple operation, which was measured at about 50 µs. The total
- * cost of a transaction is limited, because a transaction runs synchronously and blocks all other requests. Each
- * document in a transaction also adds the cost of opening it (`documentCost`).
- */
-const costByType: Readonly<Record<string, number>> = { text: 8, list: 4, budget: 4, log: 2 }
-const documentCost = 20
-/** A refill evaluates a schedule, and an edit in Markdown converts the whole document. */
-const slowestCost = 50
-
-function costOf(operation: KeyedOperation): number {
-  const { type = '', op } = operation
-  if ((type === 'budget' && op === 'refill') || operation['format'] === 'markdown') return slowestCost
-  return Object.hasOwn(costByType, type) ? (costByType[type] ?? 1) : 1
-}
-
-/** Throws `too_large` if the operations are too slow for one transaction. */
-export function checkCost(operations: readonly KeyedOperation[]): void {
-  const documents = new Set(operations.flatMap(({ type, key }) => (type === 'doc' ? [key] : []))).size
-  const cost = operations.reduce((sum, operation) => sum + costOf(operation), documents * documentCost)
-  const limit = limits.transactOperations
-  if (cost <= limit) return
-  const message = `the transaction costs as much as ${cost} simple operations, but the limit transactOperations is ${limit}`
-  throw new SkeinError('too_large', `${message}: use fewer, larger operations, or split the transaction`, {
-    limit,
-  })
-}
-
 function mayRetry(error: unknown): boolean {
   return error instanceof SkeinError && error.retryable
 }
@@ -330,7 +295,7 @@ type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durabl
 
 /**
  * Applies all rows as one delta, which takes a fifth less time than one delta per row. Returns undefined if a row is
- * rejected or two rows write to the same entry; the caller then applies each row separately.
+ * rejected, two rows write to the same entry, or they take too long; the caller then applies each row separately.
  */
 function applyAsOneDelta(
   handle: SpaceHandle,
@@ -342,7 +307,11 @@ function applyAsOneDelta(
   if (rows.some(([, type]) => type === 'text')) return undefined
   if (new Set(rows.map(([key]) => key)).size < rows.length) return undefined
   try {
-    const { result: receipts, version, durable } = handle.transact((tx) => rows.map((row) => run(tx, row)))
+    const {
+      result: receipts,
+      version,
+      durable,
+    } = handle.transact((tx) => mapWithinTimeLimit(rows, (row) => run(tx, row)))
     return receipts.map(({ result, changed }) => ({
       result,
       changed,
@@ -358,22 +327,6 @@ function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt:
   const result = jsonOf(receipt.result)
   const version = versionAfter(handle.version(key), receipt.version)
   return [receipt, { version, changed: receipt.changed, ...(result !== undefined && { result }) }]
-}
-
-export function runInTransaction(tx: Transaction, operation: KeyedOperation): unknown {
-  const { key, type, op, ...args } = operation
-  if (type === undefined && op !== 'delete')
-    throw new SkeinError('invalid_argument', `${key}: type is missing`, { argument: 'type', key })
-  try {
-    // The transaction rejects any other type, unless a plugin has added it and checks its arguments.
-    if (type === undefined || typeNamed(type) !== undefined) rejectUnknownArguments(type, op, args)
-    if (type === undefined) return tx.delete(key).result
-    return tx.run(key, type, op, decodeBinaryArguments(type, op, args)).result
-  } catch (error) {
-    if (!(error instanceof SkeinError && error.code === 'invalid_argument') || 'key' in error.details) throw error
-    // Add the key to the error, so that the caller can tell which operation of the transaction failed.
-    throw new SkeinError(error.code, `${key}: ${error.message}`, { ...error.details, key }, error)
-  }
 }
 
 // Write groups: several independent single-entry writes that a client sends as one request, and that get one response.

@@ -35,7 +35,7 @@ import {
 } from '../../base/schema.ts'
 import type { Service } from '../../service/service.ts'
 import { existingTasksOf } from './existing-tasks-lookup.ts'
-import { checkCost, runInTransaction, type KeyedOperation } from '../../service/entries/writes.ts'
+import { runInTransaction, type KeyedOperation } from '../../service/entries/client-transaction.ts'
 import { keyedOperations } from '../../service/operations/entries.ts'
 import { isSystemTaskId, keyOfTask } from '../../base/reserved-keys.ts'
 
@@ -527,10 +527,7 @@ function versionOfTask(service: Service, space: string, id: string): string {
 }
 
 function writesOf(operations: readonly KeyedOperation[]): (tx: Transaction) => void {
-  return (tx) => {
-    checkCost(operations)
-    for (const write of operations) runInTransaction(tx, write)
-  }
+  return (tx) => void runInTransaction(tx, operations)
 }
 
 // Tracks the tasks that the worker on a connection is running, so that they are soon reassigned when it disconnects.
