@@ -204,9 +204,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     // A write cannot join a group if it has a signal or `basedOn`, because all writes of a group share the same
     // settings. Nor can one that depends on the absence of its entry, which is retried on its own after `catching_up`.
     const dependsOnAbsence = type === 'claim' || op === 'grantOnce' || op.endsWith('Version')
-    // The node serves no other caller during a group, so it rejects one with operations that can be slow.
-    const isSlow = (type === 'text' && op === 'replace') || op === 'refill'
-    if (!dependsOnAbsence && !isSlow && this.settings.signal === undefined && this.settings.basedOn === undefined) {
+    if (!dependsOnAbsence && this.settings.signal === undefined && this.settings.basedOn === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
       const { session } = this
       if (row.length <= maxRowCharacters)

@@ -13,7 +13,7 @@ async function openService() {
   const service = new Service(node, await Sessions.open(node))
   const { operationsByName } = await loadRegistry(node.plugins)
   const call = async (name: string, args: object, caller: Caller = trustedCaller('local')): Promise<unknown> =>
-    operationsByName.get(name)?.run(service, caller, args as never)
+    operationsByName.get(name)?.run(service, caller, args as never, undefined, async () => undefined)
   return { node, call }
 }
 

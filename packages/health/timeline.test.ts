@@ -16,7 +16,8 @@ async function openService(): Promise<{
   onTestFinished(() => node.close())
   const service = new Service(node, await Sessions.open(node))
   const { operationsByName } = await loadRegistry(node.plugins)
-  const readTimeline = (caller: Caller): unknown => operationsByName.get('timeline')?.run(service, caller, {} as never)
+  const readTimeline = (caller: Caller): unknown =>
+    operationsByName.get('timeline')?.run(service, caller, {} as never, undefined, async () => undefined)
   return { node, readTimeline: async (caller) => (await readTimeline(caller)) as Timeline }
 }
 

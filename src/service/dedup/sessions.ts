@@ -114,24 +114,10 @@ export class DedupSession {
     return (this.#deferred ??= new DeferredWrites())
   }
 
-  /**
-   * Returns the retained response, or undefined if the write is new. Throws if the response was evicted, or if there is
-   * no capacity for another one.
-   */
+  /** Like `retained`, but also throws if the write is new and there is no capacity for its response. */
   replay(number: number): ReplayedResponse | undefined {
     const response = this.retained(number)
     if (response !== undefined) return response
-    if (number <= this.#evictedUpTo) {
-      throw new SkeinError(
-        'outcome_unknown',
-        `the response to write ${number} was evicted while the client was disconnected`,
-      )
-    }
-    if (number <= this.#confirmed) {
-      throw new SkeinError('invalid_argument', `write ${number} of this session has already been confirmed`, {
-        argument: 'number',
-      })
-    }
     if (this.size >= limits.sessionResponses) {
       throw new SkeinError('rate_limited', `this session has ${this.size} unconfirmed responses; confirm them first`)
     }
@@ -145,9 +131,23 @@ export class DedupSession {
     return undefined
   }
 
+  /** Returns the retained response, or undefined if the write is new. Throws if the response was evicted or confirmed. */
   retained(number: number): ReplayedResponse | undefined {
     const retained = this.#responses.get(number)
-    return retained && { response: retained.response, durable: () => this.#table.node.whenStored(retained.batch) }
+    if (retained !== undefined)
+      return { response: retained.response, durable: () => this.#table.node.whenStored(retained.batch) }
+    if (number <= this.#evictedUpTo) {
+      throw new SkeinError(
+        'outcome_unknown',
+        `the response to write ${number} was evicted while the client was disconnected`,
+      )
+    }
+    if (number <= this.#confirmed) {
+      throw new SkeinError('invalid_argument', `write ${number} of this session has already been confirmed`, {
+        argument: 'number',
+      })
+    }
+    return undefined
   }
 
   /**

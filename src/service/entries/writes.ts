@@ -26,6 +26,9 @@ import {
 import type { Space } from '../../replica/space.ts'
 import { anything, invalid, mapOf, object, boolean, type ValueOf } from '../../base/schema.ts'
 
+/** How long a group may apply writes before it lets other callers run. An ordinary group takes about 3 ms. */
+const groupSliceMs = 20
+
 /** The responses that a session retains, by write number. */
 export interface SessionResponses {
   readonly deferred: Pick<DeferredWrites, 'add'>
@@ -104,13 +107,14 @@ export class Writes {
   /**
    * Applies a group of writes to individual entries. A rejected write does not stop later ones. In the client's
    * session, the writes are numbered consecutively from `once.number`, and the response to each successful write is
-   * retained separately for retries.
+   * retained separately for retries. A slow group calls `pause` between two writes, with those that remain.
    */
   async operateAll(
     caller: Caller,
     space: string,
     rows: readonly GroupRow[],
     request: WriteRequest,
+    pause: (remaining: readonly GroupRow[]) => Promise<void>,
   ): Promise<GroupResponse> {
     const { once, reason, durability, ttlMs, local, allowReserved } = request
     const { timeoutMs } = parseWriteConcern(undefined, request.timeoutMs)
@@ -128,8 +132,8 @@ export class Writes {
     const first = once?.session.replay(once.number)
     const others: Record<string, GroupWriteResult> = {}
     /**
-     * The durability promises of the writes. There is nearly always just one, because a group is applied synchronously
-     * and so belongs to one commit batch.
+     * The durability promises of the writes. There is nearly always just one, because a group that does not pause
+     * belongs to one commit batch.
      */
     const stored = new Set<Promise<void>>()
     const existed = this.#node.replica.find(space) !== undefined
@@ -147,8 +151,16 @@ export class Writes {
     const held = this.#node.replica.find(space)
     const mayCombine = areNew && (held === undefined || !this.#separatesWrites(held))
     const combined = mayCombine ? applyAsOneDelta(handle, rows, run) : undefined
+    let pauseAtMs = performance.now() + groupSliceMs
     for (const [at, row] of rows.entries()) {
-      const replay = at === 0 ? first : once?.session.retained(once.number + at)
+      // A space that was created only for this group must be removed in the same step.
+      if (combined === undefined && isNeeded && performance.now() > pauseAtMs) {
+        // A commit may fail during the pause. The response reports that, so it is not an unhandled rejection.
+        void Promise.allSettled(stored)
+        await pause(rows.slice(at))
+        pauseAtMs = performance.now() + groupSliceMs
+      }
+      const replay = once?.session.retained(once.number + at)
       if (replay !== undefined) {
         others[at] = replay.response as unknown as AppliedWrite
         stored.add(replay.durable())
@@ -347,8 +359,6 @@ export interface GroupResponse extends ValueOf<typeof groupResponse> {
 export function checkRows(rows: readonly unknown[]): asserts rows is readonly GroupRow[] {
   if (rows.length > limits.streamRows) throw invalid('rows', `must have at most ${limits.streamRows} rows`)
   if (!rows.every(isRow)) throw invalid('rows', 'must each be [key, type, operation, arguments]')
-  if (rows.some(([, type, op]) => (type === 'text' && op === 'replace') || op === 'refill'))
-    throw invalid('rows', 'must not replace a passage or refill a budget, which can be slow: send these with op')
 }
 
 export function isRow(row: unknown): row is GroupRow {

@@ -116,6 +116,8 @@ export class StreamConnection {
   /** In-flight requests that may block for a long time, by id. */
   readonly #waits = new Map<number, AbortController>()
   readonly #disconnected = new AbortController()
+  /** Whether the request that started last has paused. Later requests must then not overtake it. */
+  #hasRequestPaused = false
   #isPaused = false
   #isAlive = true
   #isClosing = false
@@ -241,7 +243,9 @@ export class StreamConnection {
           yield pause
           yield scheduler.enter(this.#caller.id)
         }
-        this.#execute(request)
+        this.#hasRequestPaused = false
+        const completion = this.#execute(request)
+        if (this.#hasRequestPaused && completion !== undefined) yield completion
       }
     }
   }
@@ -313,6 +317,7 @@ export class StreamConnection {
       session: this.#session,
       requestId: id,
       ownWrites,
+      onPause: () => void (this.#hasRequestPaused = true),
     }
     const { ready, gate, run } = admit(operation, call, args, (make) => this.#whenWritable(make))
     const isLongPoll = operation.waits !== undefined
@@ -365,7 +370,8 @@ export class StreamConnection {
 
   // Responding
 
-  #execute({ id, begin }: Request): void {
+  /** Returns a promise of the request's completion, unless it has completed already. */
+  #execute({ id, begin }: Request): Promise<void> | void {
     this.#inFlight++
     let result: unknown
     try {
@@ -373,12 +379,11 @@ export class StreamConnection {
     } catch (error) {
       return this.#failed(id, error)
     }
-    if (result instanceof Promise) {
-      result.then(
-        (ok) => this.#succeeded(id, ok),
-        (error: unknown) => this.#failed(id, error),
-      )
-    } else this.#succeeded(id, result)
+    if (!(result instanceof Promise)) return this.#succeeded(id, result)
+    return result.then(
+      (ok) => this.#succeeded(id, ok),
+      (error: unknown) => this.#failed(id, error),
+    )
   }
 
   /** Builds a potentially large response once the output buffer has capacity. */

@@ -317,17 +317,6 @@ test('a resent group applies only the writes that were rejected before', async (
   expect(['k', 'n'].map((key) => it.node.space('s').counter(key).get().value)).toEqual([1, 1])
 })
 
-test('a group with a slow operation is rejected as a whole', async () => {
-  await using it = await serveNode(await memory())
-  await using stream = await StreamClient.open(it.server.url)
-  const rows = [
-    ['a', 'register', 'set', { value: 1 }],
-    ['t', 'text', 'replace', { find: '', text: 'a' }],
-  ]
-  expect(await stream.request({ do: 'ops', space: 's', rows })).toMatchObject({ problem: { code: 'invalid_argument' } })
-  expect(it.node.space('s').has('a')).toBe(false)
-})
-
 test('each rejected write of a group is counted', async () => {
   const onRejected = vi.fn()
   await using it = await serveNode(await memory(), { onRejected })
