@@ -90,10 +90,12 @@ test('a session belongs to its caller on any connection, and a confirmed write i
   expect(await secondStream.request(write(1))).toMatchObject({ ok: { ...(first['ok'] as object), replayed: true } })
   await secondStream.request(write(2))
   await secondStream.request({ do: 'session', session: 'session-1', confirmed: 1 })
-  expect(await firstStream.request(write(1))).toMatchObject({ problem: { code: 'invalid_argument' } })
+  expect(await secondStream.request(write(1))).toMatchObject({ problem: { code: 'invalid_argument' } })
+  // The session has moved, which has ended its first connection.
+  await firstStream.closed
   // Another session has its own numbers.
-  await firstStream.request({ do: 'session', session: 'session-2' })
-  expect(await firstStream.request(write(1))).toMatchObject({ ok: { changed: true } })
+  await secondStream.request({ do: 'session', session: 'session-2' })
+  expect(await secondStream.request(write(1))).toMatchObject({ ok: { changed: true } })
   expect(it.node.space('s').counter('n').get().value).toBe(3)
 })
 

@@ -114,10 +114,24 @@ export class DedupSession {
     return (this.#deferred ??= new DeferredWrites())
   }
 
-  /** Like `retained`, but also throws if the write is new and there is no capacity for its response. */
+  /**
+   * Returns the retained response, or undefined if the write is new. Throws if the response was evicted, or if there is
+   * no capacity for another one.
+   */
   replay(number: number): ReplayedResponse | undefined {
     const response = this.retained(number)
     if (response !== undefined) return response
+    if (number <= this.#evictedUpTo) {
+      throw new SkeinError(
+        'outcome_unknown',
+        `the response to write ${number} was evicted while the client was disconnected`,
+      )
+    }
+    if (number <= this.#confirmed) {
+      throw new SkeinError('invalid_argument', `write ${number} of this session has already been confirmed`, {
+        argument: 'number',
+      })
+    }
     if (this.size >= limits.sessionResponses) {
       throw new SkeinError('rate_limited', `this session has ${this.size} unconfirmed responses; confirm them first`)
     }
@@ -131,23 +145,9 @@ export class DedupSession {
     return undefined
   }
 
-  /** Returns the retained response, or undefined if the write is new. Throws if the response was evicted or confirmed. */
   retained(number: number): ReplayedResponse | undefined {
     const retained = this.#responses.get(number)
-    if (retained !== undefined)
-      return { response: retained.response, durable: () => this.#table.node.whenStored(retained.batch) }
-    if (number <= this.#evictedUpTo) {
-      throw new SkeinError(
-        'outcome_unknown',
-        `the response to write ${number} was evicted while the client was disconnected`,
-      )
-    }
-    if (number <= this.#confirmed) {
-      throw new SkeinError('invalid_argument', `write ${number} of this session has already been confirmed`, {
-        argument: 'number',
-      })
-    }
-    return undefined
+    return retained && { response: retained.response, durable: () => this.#table.node.whenStored(retained.batch) }
   }
 
   /**
@@ -278,7 +278,7 @@ export class Sessions {
     return table
   }
 
-  /** Opens the session of a stream. All connections of the caller share it. */
+  /** Opens the session of a stream. It outlives the stream while it has unconfirmed responses. */
   open(caller: string, clientName: string): DedupSession {
     if (!namePattern.test(clientName)) throw invalid('session', 'must consist of 8 to 64 letters, digits, - or _')
     const name = `${caller}/${clientName}`

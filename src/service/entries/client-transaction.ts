@@ -8,6 +8,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { rejectUnknownArguments, typeNamed } from '../../crdt/types/all-types.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
+import { Stopwatch } from './stopwatch.ts'
 
 export type KeyedOperation = Readonly<Record<string, unknown>> & {
   readonly key: string
@@ -19,7 +20,20 @@ export type KeyedOperation = Readonly<Record<string, unknown>> & {
 /** Returns the result of each operation. Throws `too_large` if they exceed one of the limits. */
 export function runInTransaction(tx: Transaction, operations: readonly KeyedOperation[]): unknown[] {
   checkCost(operations)
-  return mapWithinTimeLimit(operations, (operation) => runOperation(tx, operation))
+  const limit = limits.transactMs
+  const stopwatch = new Stopwatch()
+  /** The slowest operation does not count, since it would be as slow in a transaction of its own. */
+  let slowestMs = 0
+  return operations.map((operation, done) => {
+    if (stopwatch.exceeds(limit + slowestMs)) {
+      const message = `the transaction reached the limit transactMs of ${limit} ms after ${done} of ${operations.length} operations`
+      throw new SkeinError('too_large', `${message}: split it, or use smaller entries`, { limit })
+    }
+    const startMs = performance.now()
+    const result = runOperation(tx, operation)
+    slowestMs = Math.max(slowestMs, performance.now() - startMs)
+    return result
+  })
 }
 
 function runOperation(tx: Transaction, operation: KeyedOperation): unknown {
@@ -62,33 +76,4 @@ function checkCost(operations: readonly KeyedOperation[]): void {
   throw new SkeinError('too_large', `${message}: use fewer, larger operations, or split the transaction`, {
     limit,
   })
-}
-
-/**
- * Runs the operations in order, and throws `too_large` instead of starting one after `limits.transactMs`. The slowest
- * operation does not count, since it would be as slow in a transaction of its own. Processor time must have passed too,
- * so that a busy or paused host rejects nothing.
- */
-export function mapWithinTimeLimit<Item, Result>(operations: readonly Item[], run: (item: Item) => Result): Result[] {
-  const limit = limits.transactMs
-  const usageAtStart = process.cpuUsage()
-  let totalMs = 0
-  let slowestMs = 0
-  return operations.map((operation, done) => {
-    if (totalMs - slowestMs > limit && processorMsSince(usageAtStart) > limit) {
-      const message = `the transaction reached the limit transactMs of ${limit} ms after ${done} of ${operations.length} operations`
-      throw new SkeinError('too_large', `${message}: split it, or use smaller entries`, { limit })
-    }
-    const startMs = performance.now()
-    const result = run(operation)
-    const elapsedMs = performance.now() - startMs
-    totalMs += elapsedMs
-    slowestMs = Math.max(slowestMs, elapsedMs)
-    return result
-  })
-}
-
-function processorMsSince(earlier: NodeJS.CpuUsage): number {
-  const { user, system } = process.cpuUsage(earlier)
-  return (user + system) / 1000
 }

@@ -13,9 +13,10 @@ import type { FleetView } from '../fleet-view.ts'
 import type { DeferredWrites, ReplayedResponse, Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
 import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
-import { mapWithinTimeLimit, runInTransaction, type KeyedOperation } from './client-transaction.ts'
+import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
 import { versionAfter } from './client-versions-and-etags.ts'
 import { problemOf, type ProblemDetails } from '../problem-details.ts'
+import { Stopwatch } from './stopwatch.ts'
 import {
   awaitWriteConcern,
   parseWriteConcern,
@@ -27,7 +28,7 @@ import type { Space } from '../../replica/space.ts'
 import { anything, invalid, mapOf, object, boolean, type ValueOf } from '../../base/schema.ts'
 
 /** How long a group may apply writes before it lets other callers run. An ordinary group takes about 3 ms. */
-const groupSliceMs = 20
+const groupSliceMs = 50
 
 /** The responses that a session retains, by write number. */
 export interface SessionResponses {
@@ -107,14 +108,14 @@ export class Writes {
   /**
    * Applies a group of writes to individual entries. A rejected write does not stop later ones. In the client's
    * session, the writes are numbered consecutively from `once.number`, and the response to each successful write is
-   * retained separately for retries. A slow group calls `pause` between two writes, with those that remain.
+   * retained separately for retries. A slow group calls `pause` between two writes.
    */
   async operateAll(
     caller: Caller,
     space: string,
     rows: readonly GroupRow[],
     request: WriteRequest,
-    pause: (remaining: readonly GroupRow[]) => Promise<void>,
+    pause: () => Promise<void>,
   ): Promise<GroupResponse> {
     const { once, reason, durability, ttlMs, local, allowReserved } = request
     const { timeoutMs } = parseWriteConcern(undefined, request.timeoutMs)
@@ -150,17 +151,17 @@ export class Writes {
     const areNew = rows.every((_, at) => once?.session.retained(once.number + at) === undefined)
     const held = this.#node.replica.find(space)
     const mayCombine = areNew && (held === undefined || !this.#separatesWrites(held))
-    const combined = mayCombine ? applyAsOneDelta(handle, rows, run) : undefined
-    let pauseAtMs = performance.now() + groupSliceMs
+    let slice = new Stopwatch()
+    const combined = mayCombine ? applyAsOneDelta(handle, rows, run, slice) : undefined
     for (const [at, row] of rows.entries()) {
       // A space that was created only for this group must be removed in the same step.
-      if (combined === undefined && isNeeded && performance.now() > pauseAtMs) {
+      if (combined === undefined && isNeeded && slice.exceeds(groupSliceMs)) {
         // A commit may fail during the pause. The response reports that, so it is not an unhandled rejection.
         void Promise.allSettled(stored)
-        await pause(rows.slice(at))
-        pauseAtMs = performance.now() + groupSliceMs
+        await pause()
+        slice = new Stopwatch()
       }
-      const replay = once?.session.retained(once.number + at)
+      const replay = at === 0 ? first : once?.session.retained(once.number + at)
       if (replay !== undefined) {
         others[at] = replay.response as unknown as AppliedWrite
         stored.add(replay.durable())
@@ -313,17 +314,18 @@ function applyAsOneDelta(
   handle: SpaceHandle,
   rows: readonly GroupRow[],
   run: (tx: Transaction, row: GroupRow) => Receipt<unknown>,
+  slice: Stopwatch,
 ): readonly Written[] | undefined {
   if (rows.length < 2) return undefined
   // A transaction would not see the keys that editors have just typed; see `NodeHooks.beforeTextOperation`.
   if (rows.some(([, type]) => type === 'text')) return undefined
   if (new Set(rows.map(([key]) => key)).size < rows.length) return undefined
+  const runInTime = (tx: Transaction, row: GroupRow): Receipt<unknown> => {
+    if (slice.exceeds(groupSliceMs)) throw new Error('the group is too slow for one step')
+    return run(tx, row)
+  }
   try {
-    const {
-      result: receipts,
-      version,
-      durable,
-    } = handle.transact((tx) => mapWithinTimeLimit(rows, (row) => run(tx, row)))
+    const { result: receipts, version, durable } = handle.transact((tx) => rows.map((row) => runInTime(tx, row)))
     return receipts.map(({ result, changed }) => ({
       result,
       changed,

@@ -4,17 +4,17 @@ import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { Service } from '../service.ts'
 
 const numbers = (length: number): number[] => Array.from({ length }, (_, at) => at)
 const steps = numbers(60)
+const fieldsOf = (value: number): object => Object.fromEntries(numbers(1_500).map((at) => [at, value]))
 
 /** Each step rewrites a wide record, and then appends its number to the log `steps`. */
 const slowGroup = {
   do: 'ops',
   space: 's',
   rows: steps.flatMap((step) => [
-    ['wide', 'record', 'replace', { fields: Object.fromEntries(numbers(800).map((at) => [at, step])) }],
+    ['wide', 'record', 'replace', { fields: fieldsOf(step) }],
     ['steps', 'log', 'append', { values: [step] }],
   ]),
 }
@@ -54,39 +54,25 @@ test('other callers run during a slow group, but later requests of its own strea
   expect(stepsDone(it.node)).toEqual([...steps, 'last'])
 })
 
-test.for(['retained', 'confirmed'])(
-  'a paused group repeats no write that another connection of its session has %s',
-  async (state) => {
-    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-    await using lost = await StreamClient.open(it.server.url)
-    await using next = await StreamClient.open(it.server.url)
-    for (const stream of [lost, next]) await stream.request({ do: 'session', session: 'a-session' })
-    const paused = holdNextPause(it.node)
-    const late = lost.request({ ...slowGroup, once: 1 })
-    const resume = await paused
-    expect(await next.request({ ...slowGroup, once: 1 })).toMatchObject({ ok: { durable: true } })
-    if (state === 'confirmed')
-      await next.request({ do: 'session', session: 'a-session', confirmed: slowGroup.rows.length })
-    resume()
-    await late
-    expect(stepsDone(it.node)).toEqual(steps)
-  },
-)
-
-test('after a pause, the remaining writes wait at their gate again', async () => {
+test('a group that is resent during its pause applies each write once, and none that it reports as rejected', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  await using stream = await StreamClient.open(it.server.url)
-  /** At each gate that has opened, the steps that were done plus those that it let pass. */
-  const totals: number[] = []
-  using _ = vi.spyOn(Service.prototype, 'gateWrites').mockImplementation((_caller, _space, operations) => {
-    const waits = [Promise.resolve()]
-    return () => {
-      const remaining = operations.filter(({ key }) => key === 'steps')
-      if (waits.length === 0) totals.push(stepsDone(it.node).length + remaining.length)
-      return waits.pop()
-    }
-  })
-  await stream.request(slowGroup)
-  expect(totals.length).toBeGreaterThan(1)
-  expect(new Set(totals)).toEqual(new Set([steps.length]))
+  await using lost = await StreamClient.open(it.server.url)
+  await using next = await StreamClient.open(it.server.url)
+  // The spend is rejected, but would succeed if it ran again after the grant.
+  const rows = [
+    ...slowGroup.rows,
+    ['money', 'budget', 'spend', { amount: 1 }],
+    ['money', 'budget', 'grant', { amount: 9 }],
+  ]
+  const paused = holdNextPause(it.node)
+  await lost.request({ do: 'session', session: 'a-session' })
+  lost.send({ id: 9, ...slowGroup, rows, once: 1 })
+  const resume = await paused
+  await next.request({ do: 'session', session: 'a-session' })
+  const { ok } = await next.request({ ...slowGroup, rows, once: 1 })
+  expect(ok).toMatchObject({ others: { [rows.length - 2]: { problem: { code: 'budget_exceeded' } } } })
+  resume()
+  await next.request({ do: 'status' })
+  expect(stepsDone(it.node)).toEqual(steps)
+  expect(it.node.space('s').budget('money').get().value).toMatchObject({ granted: 9, spent: 0 })
 })

@@ -92,6 +92,9 @@ interface Request {
   readonly begin: () => unknown
 }
 
+/** The only connection that may use each session: the one that opened it last. */
+const connectionBySession = new WeakMap<DedupSession, StreamConnection>()
+
 export class StreamConnection {
   readonly #host: StreamHost
   readonly #socket: WebSocket
@@ -436,11 +439,25 @@ export class StreamConnection {
     const owner = agent === undefined ? id : `agent:${encodeURIComponent(agent)}`
     if (this.#session?.name !== `${owner}/${session}`) {
       const opened = sessions.open(owner, session)
-      if (this.#session !== undefined) sessions.leave(this.#session)
+      this.#leaveSession()
       this.#session = opened
+      // The client has given up its earlier connection. A request that is still waiting there must not run, because it
+      // could apply a write that this connection has meanwhile reported as rejected.
+      const earlier = connectionBySession.get(opened)
+      if (earlier !== undefined) {
+        earlier.#socket.terminate()
+        earlier.#ended()
+      }
+      connectionBySession.set(opened, this)
     }
     this.#session.confirm(confirmed)
     return { kept: this.#session.size }
+  }
+
+  #leaveSession(): void {
+    if (this.#session === undefined) return
+    connectionBySession.delete(this.#session)
+    this.#host.sessions.leave(this.#session)
   }
 
   #watch(id: number, { presence = false, groups = false, ...args }: ArgumentsOf<'watch'>): object {
@@ -613,9 +630,10 @@ export class StreamConnection {
   }
 
   #ended(): void {
+    if (this.#isEnded) return
     this.#isEnded = true
     this.#disconnected.abort()
-    if (this.#session !== undefined) this.#host.sessions.leave(this.#session)
+    this.#leaveSession()
     clearInterval(this.#heartbeat)
     clearInterval(this.#keepalive)
     this.#stopRechecking()
