@@ -250,6 +250,19 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect(await ada.has('card/1')).toBe(false)
   })
 
+  test('a transaction writes each value as it was at the call', async () => {
+    await using it = await setUp()
+    const space = await it.open('ada')
+    await space.transact((tx) => {
+      const stock = { left: 10 }
+      for (const sold of [1, 2, 3]) {
+        stock.left -= sold
+        tx.log('stock').append(stock)
+      }
+    })
+    expect((await space.log('stock').get()).value).toEqual([{ left: 9 }, { left: 7 }, { left: 4 }])
+  })
+
   test('a program with an older schema is held to the newer one', async () => {
     await using it = await setUp()
     const withField = (version: number, name: string) =>

@@ -56,7 +56,8 @@ class StagedAccess implements Access<Remote> {
   run(key: string, type: string, op: string, args: Arguments): ClientReceipt<unknown> {
     checkJson(args)
     if (this.#schemas !== undefined) checkOperation(this.#schemas, key, type, op, args)
-    return this.#add({ ...args, key, type, op })
+    // The request is encoded only after the function has returned, which may change its arguments before then.
+    return this.#add({ ...(JSON.parse(JSON.stringify(args)) as Arguments), key, type, op })
   }
 
   remove(key: string): ClientReceipt {
