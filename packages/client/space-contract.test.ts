@@ -263,6 +263,15 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect((await space.log('stock').get()).value).toEqual([{ left: 9 }, { left: 7 }, { left: 4 }])
   })
 
+  test('the function form receives the fields that a query did not select', async () => {
+    await using it = await setUp()
+    const space = await it.open('ada', 0, board)
+    await space.record('card/1').set({ status: 'todo', priority: 50 })
+    const row = await space.first({ prefix: 'card/', select: ['status'] })
+    await row?.update((card) => ({ priority: (card?.priority ?? 0) + 1 }))
+    expect((await space.record('card/1').get()).value).toEqual({ status: 'todo', priority: 51 })
+  })
+
   test('a program with an older schema is held to the newer one', async () => {
     await using it = await setUp()
     const withField = (version: number, name: string) =>

@@ -106,7 +106,7 @@ export interface QueryRow<Key extends string = string, Fields = AnyFields> {
 
 /** A row as the application receives it. */
 export interface RecordRow<Key extends string = string, Fields = AnyFields, Record = Fields>
-  extends QueryRow<Key, Fields>, Updatable<Fields, Record> {}
+  extends QueryRow<Key, Fields>, Updatable<Record> {}
 
 export interface QueryPage<Row = QueryRow> extends QueryPlanReport {
   readonly rows: readonly Row[]

@@ -14,22 +14,22 @@ export type FieldsToSet<T> = T extends readonly unknown[] | Uint8Array
     : T
 
 /** Receives the record, or undefined if there is none. Returns the fields to set, or undefined to write nothing. */
-export type Updater<Value, Record = Value> = {
+export type Updater<Record> = {
   // A method, so that the compiler accepts a space with schemas where one without is expected.
-  decide(value: Value | undefined): FieldsToSet<Record> | undefined | PromiseLike<FieldsToSet<Record> | undefined>
+  decide(value: Record | undefined): FieldsToSet<Record> | undefined | PromiseLike<FieldsToSet<Record> | undefined>
 }['decide']
 
-/** A read of a record. `Value` is what was read, which may be only some fields of the `Record`. */
-export interface Updatable<Value, Record = Value> {
+/** A read of a record, or of some of its fields. */
+export interface Updatable<Record> {
   /**
    * Sets fields on the basis of this read, and resolves when they are durable. Throws `version_mismatch` if the node
    * knows that the record has changed since. A change that only a later merge reveals is a conflict.
    *
-   * Given a function, it reads again and calls the function again for as long as the record changes under it.
+   * A function receives the whole record, and is called again for as long as the record changes under it.
    *
    * The read follows its own updates: `value` and `version` advance, so it can be updated again.
    */
-  update(fields: FieldsToSet<Record> | Updater<Value, Record>): Promise<this>
+  update(fields: FieldsToSet<Record> | Updater<Record>): Promise<this>
 }
 
 interface RecordState {
@@ -88,8 +88,8 @@ class UpdatableRead implements Updatable<unknown> {
   }
 
   async #decide(decide: Updater<unknown>): Promise<this> {
-    // The function must not mistake an omitted value for an empty record.
-    if (this.isLarge === true) await this.#readAgain()
+    // A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
+    if (!('exists' in this)) await this.#readAgain()
     let endMs: number | undefined
     for (let backoffMs = initialBackoffMs; ; backoffMs = Math.min(2 * backoffMs, maxBackoffMs)) {
       // Another update may advance this read while the function runs.
