@@ -10,7 +10,7 @@ import type {
 } from '@skein/core/plugin'
 import { limits, SkeinError } from '@skein/core/base'
 import { binaryString, checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, invalidOption, type Access } from '@skein/core/handles'
+import { checkOperation, invalidOption, type Access, type Writer } from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -244,6 +244,10 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   until(signal: AbortSignal): RemoteSpaceAccess {
     return new RemoteSpaceAccess(this.mainSession, this.space, { ...this.settings, signal }, this.schemas)
+  }
+
+  writer(): Writer {
+    return { scope: this.mainSession, name: JSON.stringify([this.space, this.settings.agent]) }
   }
 
   readonly monotonicMs: typeof steadyMs = steadyMs

@@ -272,6 +272,18 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect((await space.record('card/1').get()).value).toEqual({ status: 'todo', priority: 51 })
   })
 
+  test('calls of hold by one agent exclude each other', async () => {
+    await using it = await setUp()
+    const space = await it.open('ada')
+    const finished = Promise.withResolvers<string>()
+    const first = space.claim('deploy').hold(() => finished.promise)
+    await expect(space.claim('deploy').hold(() => 'second')).rejects.toMatchObject({ code: 'claim_held' })
+    expect(await space.claim('review').hold(() => 'other')).toBe('other')
+    finished.resolve('first')
+    expect(await first).toBe('first')
+    expect(await space.claim('deploy').hold(() => 'third')).toBe('third')
+  })
+
   test('a program with an older schema is held to the newer one', async () => {
     await using it = await setUp()
     const withField = (version: number, name: string) =>

@@ -81,6 +81,7 @@ class StagedAccess implements Access<Remote> {
   readonly history = (): never => unsupported('history')
   readonly watchKey = (): never => unsupported('watch')
   readonly until = (): never => unsupported('hold')
+  readonly writer = (): never => unsupported('hold')
   readonly monotonicMs = (): never => unsupported('hold')
   readonly checkWaiting: typeof unsupported = unsupported
 }

@@ -66,7 +66,7 @@ const rejectedWrites = {
       'Reconsider the write in view of the current state. The details have the `version` of the entry and, unless it is large, its `value`; or the `revision` of the conflict.',
   },
   claim_held: {
-    meaning: 'Another agent holds the claim and it has not expired.',
+    meaning: 'Another agent, or another call of `hold`, holds the claim, and it has not expired.',
     retry: true,
     action: 'Wait until it is released or expires.',
   },

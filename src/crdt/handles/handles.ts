@@ -270,6 +270,7 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
     access.checkWaiting('hold')
     const claim = {
       key,
+      writer: access.writer(),
       nowMs: () => access.monotonicMs(),
       acquire: async (ttlMs: number) => (await this.acquire(ttlMs)) as Held,
       renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>

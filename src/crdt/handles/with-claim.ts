@@ -15,6 +15,7 @@ import { renewAfter, retryAfter, defaultLeaseMs } from '../../base/lease-timing.
 import { checkOptions } from '../../base/check-options.ts'
 import { maxTimerMs } from '../../base/async/awaitable-write.ts'
 import type { Timer } from '../../base/async/timers.ts'
+import type { Writer } from './access-interface.ts'
 
 export interface Held {
   readonly holder: string
@@ -25,6 +26,7 @@ export interface Held {
 /** A claim on an embedded or remote node. Each promise resolves when the change is durable. */
 interface Holdable {
   readonly key: string
+  readonly writer: Writer
   /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   nowMs(): number
   acquire(ttlMs: number): Promise<Held>
@@ -48,11 +50,29 @@ export interface HoldOptions {
 
 export type Work<T> = (signal: AbortSignal, fence: number) => T | Promise<T>
 
+/** The running calls of `hold`. The claim cannot exclude those of one agent, to which a second acquisition is a renewal. */
+const runningByScope = new WeakMap<Writer['scope'], Set<string>>()
+
 /**
- * Resolves with the work's result once the claim is released. Rejects with `claim_held` if another agent holds the claim, and
- * with any error that the work throws. If the claim was lost, it rejects with `stale_fence`, whatever the work returned.
+ * Resolves with the work's result once the claim is released. Rejects with `claim_held` if another agent or another call
+ * holds the claim, and with any error that the work throws. If the claim was lost, it rejects with `stale_fence`,
+ * whatever the work returned.
  */
 export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptions = {}): Promise<T> {
+  const { key, writer } = claim
+  const running = runningByScope.get(writer.scope) ?? new Set<string>()
+  const id = JSON.stringify([writer.name, key])
+  if (running.has(id))
+    throw new SkeinError('claim_held', `${key} is held by another call of hold by this agent`, { key })
+  runningByScope.set(writer.scope, running.add(id))
+  try {
+    return await acquireAndRun(claim, work, options)
+  } finally {
+    running.delete(id)
+  }
+}
+
+async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOptions): Promise<T> {
   const { ttlMs = defaultLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
   signal?.throwIfAborted()
   let requestedMs = 0

@@ -23,6 +23,7 @@ import type {
   Read,
   TextReadOptions,
   WatchOptions,
+  Writer,
 } from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
 import type { AnyFields, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
@@ -238,6 +239,10 @@ export abstract class EntryAccess implements Access<Embedded> {
 
   checkWaiting(call: string): void {
     throw unsupportedInTransaction(call)
+  }
+
+  writer(): Writer {
+    throw unsupportedInTransaction('hold')
   }
 
   monotonicMs(): number {
