@@ -224,12 +224,22 @@ export function countOption(call: Call, option: string, defaultCount: number = I
  * and `"5"` are strings. Digits that a JavaScript number cannot represent exactly are also taken as a string.
  */
 export function parseValue(text: string): Value {
+  let value: Value
   try {
-    return parseUntrustedJson(Buffer.from(text), JSON.stringify) as Value
+    value = parseUntrustedJson(Buffer.from(text), JSON.stringify) as Value
   } catch (error) {
     if (error instanceof SkeinError) throw error
     return text
   }
+  if (!hasInfinity(value)) return value
+  // Such as the commit hash 123e456. As a number, it would be sent as null.
+  if (typeof value === 'number') return text
+  throw new UsageError(`invalid value ${text}: its numbers must be finite`)
+}
+
+function hasInfinity(value: unknown): boolean {
+  if (typeof value === 'number') return !Number.isFinite(value)
+  return typeof value === 'object' && value !== null && Object.values(value).some(hasInfinity)
 }
 
 /**

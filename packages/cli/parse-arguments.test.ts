@@ -156,3 +156,8 @@ describe('the screen', () => {
     expect(oneLine('a\nb\tc')).toBe('a\\u000ab\\u0009c')
   })
 })
+
+test('a value that overflows a number is a string, and an error inside JSON', () => {
+  expect(parseValue('123e456')).toBe('123e456')
+  expect(() => parseValue('{"size": [1e999]}')).toThrow('must be finite')
+})
