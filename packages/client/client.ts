@@ -313,7 +313,10 @@ export class SkeinClient implements AsyncDisposable {
     return this.#session.waitForCapacity()
   }
 
-  /** Waits until every call so far has completed. Throws the error of the first failed write that was not awaited. */
+  /**
+   * Waits until every request so far has completed. Throws the error of the first failed write that was not awaited.
+   * It does not wait for the later requests of a call that makes several, such as `update` with a function.
+   */
   flush(): Promise<void> {
     return this.#session.unawaited.throwAfter(async () => {
       await this.#session.flush()

@@ -124,7 +124,7 @@ export interface WatchOptions {
   /** Resumes from the token of an earlier event. The watch delivers all later changes, or a gap event if it cannot. */
   readonly since?: string
   readonly signal?: AbortSignal
-  /** If true, each event includes the entry's value, so the watcher need not read the entry. */
+  /** If true, each event includes what a read of the entry returns at its delivery, which may include later writes. */
   readonly values?: boolean
   /** If true, only changes from other nodes are delivered. */
   readonly remote?: boolean
