@@ -3,7 +3,9 @@ import type * as Y from 'yjs'
 import { yjs } from './document-libraries.ts'
 import { estimateMemory } from './yjs-apply-updates.ts'
 import type { Update } from './yjs-check.ts'
+import { structsIn, typeIn } from './yjs-deleted-content.ts'
 import { contentRanges, deletedRanges, encodeStructs } from './yjs-encode.ts'
+import { editedRanges } from './yjs-id-ranges.ts'
 
 /** The bounds of one burst. Untuned: far more than a person types, and far less than one write may add to a document. */
 const maxKeys = 256
@@ -79,4 +81,20 @@ function continues(first: Y.Item, second: Y.Item): boolean {
     compareIDs(second.origin, first.lastId) &&
     compareIDs(second.rightOrigin, first.rightOrigin)
   )
+}
+
+/** Reports whether an update, which the document does not have yet, deletes a nested type such as a paragraph. */
+export function removesBlock(doc: Y.Doc, { deletions }: Update): boolean {
+  return deletions.some(({ client, clock, length }) =>
+    structsIn(doc, [client, clock, clock + length]).some(
+      (struct) => struct instanceof yjs().Item && !struct.deleted && typeIn(struct) !== undefined,
+    ),
+  )
+}
+
+/** Reports whether the document, which has just received an update, discarded one of its insertions. */
+export function hasDiscarded(doc: Y.Doc, update: Update): boolean {
+  const { inserted, deleted } = editedRanges([update])
+  const kept = inserted.all().flatMap((range) => deleted.without(range))
+  return kept.some((range) => structsIn(doc, range).some((struct) => struct.deleted))
 }

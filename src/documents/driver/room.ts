@@ -1,10 +1,12 @@
 /**
  * A room: the editors that write to one text at this node. A key is applied to the room's own copy of the document, the
- * *draft*, and relayed at once. It is stored later, with the other keys of its burst. The room maintains two invariants:
+ * *draft*, and relayed at once. It is stored later, with the other keys of its burst. The room maintains three invariants:
  *
  * - A burst depends only on stored content and on itself, so it can be stored at any time.
  * - A key that an editor has received is either stored, or in a burst, or that editor is disconnected. The room therefore
  *   also stores the keys of another node, if that node does not. A disconnected editor resends what the node lacks.
+ * - A key that removes a block, or may vanish with one, is stored at once. An editor that has both a removal and an unseen
+ *   insertion names the insertion as deleted in its next sync. Only the two original edits show that it was not deliberate.
  *
  * An update that the room cannot vouch for is not relayed, but written like any other, and forwarded if that succeeds.
  * See docs/internals/decisions/editors.md.
@@ -17,7 +19,7 @@ import { materializeText, parseUpdate, stateAsUpdate } from '../../crdt/types/te
 import { Feed, findMissing, UpdateSource } from '../../crdt/types/yjs-apply-updates.ts'
 import type { UnitId, Update } from '../../crdt/types/yjs-check.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
-import { Burst } from '../../crdt/types/yjs-burst.ts'
+import { Burst, hasDiscarded, removesBlock } from '../../crdt/types/yjs-burst.ts'
 import type { Typist } from '../key-channel.ts'
 import type { TextListener, TextSubscription } from './document-feeds.ts'
 
@@ -127,6 +129,12 @@ export class Room {
     this.#orEnd(() => {
       this.#subscription.flush()
       for (const author of this.#unsaved.keys()) this.#store(author)
+    })
+  }
+
+  #storeOwnBursts(): void {
+    this.#orEnd(() => {
+      for (const member of this.#members) this.#store(member)
     })
   }
 
@@ -241,7 +249,7 @@ export class Room {
   /** Applies an update to the draft. If that fails, the draft may have a part of the update, and is freed. */
   #apply(update: Update | Uint8Array): Outcome {
     if (this.#draft === undefined) return 'rejected'
-    const outcome = tryApply(this.#draft, update)
+    const outcome = tryApply(this.#draft, update, () => queueMicrotask(() => this.#storeOwnBursts()))
     this.#countDraft()
     if (outcome !== 'rejected' && this.#host.budget.freeBytes >= 0) return outcome
     this.#freeDraft()
@@ -305,11 +313,15 @@ export class Room {
 /** What an update is to a draft. */
 type Outcome = 'new' | 'known' | 'rejected'
 
-function tryApply(draft: Feed, update: Update | Uint8Array): Outcome {
+/** Calls `onVanished` if the update removes a block, or inserts into one that was removed. */
+function tryApply(draft: Feed, input: Update | Uint8Array, onVanished: () => void): Outcome {
   try {
-    const source = new UpdateSource(update instanceof Uint8Array ? parseUpdate(update) : update)
+    const update = input instanceof Uint8Array ? parseUpdate(input) : input
+    const isRemoval = removesBlock(draft.doc, update)
+    const source = new UpdateSource(update)
     const isNew = draft.add([source])
     if (source.flaw !== undefined || draft.pending(source)) return 'rejected'
+    if (isRemoval || (isNew && hasDiscarded(draft.doc, update))) onVanished()
     return isNew ? 'new' : 'known'
   } catch {
     return 'rejected'
