@@ -92,6 +92,9 @@ export class DedupSession {
    */
   #firstRejected = Infinity
   #deferred: DeferredWrites | undefined = undefined
+  #newestConnection = 0
+  /** Ends the newest connection, while that uses this session. */
+  #endConnection: (() => void) | undefined = undefined
 
   constructor(table: Sessions, name: string, caller: string, fingerprint: string | null, atMs: number) {
     this.#table = table
@@ -108,6 +111,21 @@ export class DedupSession {
   /** Whether the client has received all of its responses. */
   get isIdle(): boolean {
     return this.size === 0 && this.#evictedUpTo <= this.#confirmed
+  }
+
+  /**
+   * Gives the session to the newest connection that has opened it, and ends the other. The client has given that one up,
+   * and a late request on it could apply a write that the newest has reported as rejected.
+   */
+  claim(connection: number, end: () => void): void {
+    if (connection < this.#newestConnection) return end()
+    this.#endConnection?.()
+    this.#newestConnection = connection
+    this.#endConnection = end
+  }
+
+  release(connection: number): void {
+    if (connection === this.#newestConnection) this.#endConnection = undefined
   }
 
   get deferred(): DeferredWrites {

@@ -92,10 +92,11 @@ interface Request {
   readonly begin: () => unknown
 }
 
-/** The only connection that may use each session: the one that opened it last. */
-const connectionBySession = new WeakMap<DedupSession, StreamConnection>()
+let connectionsAccepted = 0
 
 export class StreamConnection {
+  /** A newer connection has a higher number. */
+  readonly #number = ++connectionsAccepted
   readonly #host: StreamHost
   readonly #socket: WebSocket
   readonly #admit: (requests: number) => Caller
@@ -248,6 +249,7 @@ export class StreamConnection {
         }
         this.#hasRequestPaused = false
         const completion = this.#execute(request)
+        if (this.#isEnded) return
         if (this.#hasRequestPaused && completion !== undefined) yield completion
       }
     }
@@ -441,22 +443,21 @@ export class StreamConnection {
       const opened = sessions.open(owner, session)
       this.#leaveSession()
       this.#session = opened
-      // The client has given up its earlier connection. A request that is still waiting there must not run, because it
-      // could apply a write that this connection has meanwhile reported as rejected.
-      const earlier = connectionBySession.get(opened)
-      if (earlier !== undefined) {
-        earlier.#socket.terminate()
-        earlier.#ended()
-      }
-      connectionBySession.set(opened, this)
+      opened.claim(this.#number, this.#supersede)
+      if (this.#isEnded) return { kept: 0 }
     }
     this.#session.confirm(confirmed)
     return { kept: this.#session.size }
   }
 
+  readonly #supersede = (): void => {
+    this.#socket.terminate()
+    this.#ended()
+  }
+
   #leaveSession(): void {
     if (this.#session === undefined) return
-    connectionBySession.delete(this.#session)
+    this.#session.release(this.#number)
     this.#host.sessions.leave(this.#session)
   }
 

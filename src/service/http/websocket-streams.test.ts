@@ -317,6 +317,21 @@ test('a resent group applies only the writes that were rejected before', async (
   expect(['k', 'n'].map((key) => it.node.space('s').counter(key).get().value)).toEqual([1, 1])
 })
 
+test('a late frame on an older connection neither takes the session back nor writes', async () => {
+  await using it = await serveNode(await memory())
+  await using older = await StreamClient.open(it.server.url)
+  await using newer = await StreamClient.open(it.server.url)
+  const session = { do: 'session', session: 'a-session' }
+  const spend = { do: 'op', space: 's', key: 'b', once: 1, operation: { type: 'budget', op: 'spend', amount: 5 } }
+  await newer.request(session)
+  expect(await newer.request(spend)).toMatchObject({ problem: { code: 'budget_exceeded' } })
+  await it.node.space('s').budget('b').grant(9)
+  older.send({ id: 1, ...session }, { id: 2, ...spend })
+  await older.closed
+  expect(it.node.space('s').budget('b').get().value.spent).toBe(0)
+  expect(await newer.request({ ...spend, once: 2 })).toMatchObject({ ok: { changed: true } })
+})
+
 test('each rejected write of a group is counted', async () => {
   const onRejected = vi.fn()
   await using it = await serveNode(await memory(), { onRejected })

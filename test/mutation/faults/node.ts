@@ -102,8 +102,8 @@ export const nodeFaults: readonly Fault[] = [
   },
   {
     name: 'stream: a session stays open on its earlier connection',
-    file: 'src/service/http/stream-connection.ts',
-    find: '      connectionBySession.set(opened, this)\n',
+    file: 'src/service/dedup/sessions.ts',
+    find: '    this.#endConnection?.()\n',
     replace: '',
     tests: ['src/service/http/slow-groups'],
   },
