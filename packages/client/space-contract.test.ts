@@ -284,6 +284,16 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect(await space.claim('deploy').hold(() => 'third')).toBe('third')
   })
 
+  test('a hold that is aborted while it acquires does not release the claim of the next', async () => {
+    await using it = await setUp()
+    const claim = (await it.open('ada')).claim('deploy')
+    const abort = new AbortController()
+    const aborted = claim.hold(() => 'never', { signal: abort.signal })
+    abort.abort()
+    await expect(aborted).rejects.toThrow('abort')
+    expect(await claim.hold(async () => (await claim.get()).value.holder)).toBe('ada')
+  })
+
   test('a program with an older schema is held to the newer one', async () => {
     await using it = await setUp()
     const withField = (version: number, name: string) =>

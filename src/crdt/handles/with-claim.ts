@@ -51,7 +51,7 @@ export interface HoldOptions {
 export type Work<T> = (signal: AbortSignal, fence: number) => T | Promise<T>
 
 /** The running calls of `hold`. The claim cannot exclude those of one agent, to which a second acquisition is a renewal. */
-const runningByScope = new WeakMap<Writer['scope'], Set<string>>()
+const runningByScope = new WeakMap<Writer['scope'], Map<string, Holdable>>()
 
 /**
  * Resolves with the work's result once the claim is released. Rejects with `claim_held` if another agent or another call
@@ -60,13 +60,17 @@ const runningByScope = new WeakMap<Writer['scope'], Set<string>>()
  */
 export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptions = {}): Promise<T> {
   const { key, writer } = claim
-  const running = runningByScope.get(writer.scope) ?? new Set<string>()
+  const running = runningByScope.get(writer.scope) ?? new Map<string, Holdable>()
   const id = JSON.stringify([writer.name, key])
   if (running.has(id))
     throw new SkeinError('claim_held', `${key} is held by another call of hold by this agent`, { key })
-  runningByScope.set(writer.scope, running.add(id))
+  runningByScope.set(writer.scope, running.set(id, claim))
+  // An aborted call releases its claim late. By then, the next call may have renewed it.
+  const release = async (fence: number): Promise<void> => {
+    if ((running.get(id) ?? claim) === claim) await claim.release(fence)
+  }
   try {
-    return await acquireAndRun(claim, work, options)
+    return await acquireAndRun({ ...claim, release }, work, options)
   } finally {
     running.delete(id)
   }
