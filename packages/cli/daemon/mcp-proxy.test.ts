@@ -305,3 +305,11 @@ test('a client keeps its session and subscriptions across a node restart, and an
   expect(await subscriber.call('add_task', { task: 'ask/1', input: 1 })).toEqual({ task: 'ask/1', added: true })
   await expect.poll(() => updatedUris).toHaveLength(1)
 })
+
+test('an integer that would be rounded is rejected, as over HTTP', async () => {
+  await using client = await agent('claude-code', [])
+  const { rawJSON } = JSON as unknown as { rawJSON(this: void, text: string): unknown }
+  const fields = { id: rawJSON('1234567890123456789') }
+  expect(await client.call('set_record', { key: 'message/1', fields })).toMatchObject({ error: 'invalid_argument' })
+  expect(await client.call('get_record', { key: 'message/1' })).toMatchObject({ exists: false })
+})

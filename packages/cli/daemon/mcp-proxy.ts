@@ -7,7 +7,7 @@
  */
 import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
+import { errorTable, limits, parseUntrustedJson, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
 import type { Plugin } from '@skein/core/plugin'
 import { Client, responseTimeoutMs } from '../http-client.ts'
 import type { Call } from '../command.ts'
@@ -32,6 +32,8 @@ interface Message {
  * discards the duplicate responses.
  */
 const sessionMethods = new Set(['initialize', 'notifications/initialized', 'resources/subscribe'])
+
+const maxQuotedDigits = 40
 
 /** `plugins` have the tool sets that the node offers in addition to those of `skein up`. */
 export async function serve(call: Call, plugins: readonly Plugin[] = []): Promise<undefined> {
@@ -83,6 +85,11 @@ export async function serve(call: Call, plugins: readonly Plugin[] = []): Promis
         fail(id, 'too_large', `a call must be at most ${limits.requestBytes} bytes`)
         continue
       }
+      const rounded = method === 'tools/call' ? findRoundedInteger(text) : undefined
+      if (rounded !== undefined && id !== undefined) {
+        fail(id, 'invalid_argument', `${rounded} has too many digits to be represented exactly; send it as a string`)
+        continue
+      }
       if (method !== undefined && sessionMethods.has(method)) sessionMessages.set(`${method} ${params?.uri}`, line)
       if (method === 'resources/unsubscribe') sessionMessages.delete(`resources/subscribe ${params?.uri}`)
       if (method !== undefined && id !== undefined) pending.set(id, { method, line })
@@ -99,6 +106,17 @@ export async function serve(call: Call, plugins: readonly Plugin[] = []): Promis
   server.end()
   await responseLoop
   return undefined
+}
+
+/** The MCP library would round such an integer, for instance a 64-bit id, and the tool would store another number. */
+function findRoundedInteger(json: string): string | undefined {
+  let found: string | undefined
+  try {
+    parseUntrustedJson(Buffer.from(json), (number) => (found ??= number))
+  } catch {
+    // The node reports a call that is too large.
+  }
+  return found?.slice(0, maxQuotedDigits)
 }
 
 interface Server {
