@@ -119,7 +119,9 @@ test.each([
   expect(await call(ada, 'delete_record', { key })).toEqual({ deleted: true })
   expect(await set(bob, { status: 'done' })).toMatchObject(stale('was deleted'))
   expect(await call(bob, 'get_record', { key })).toEqual({ key, exists: false })
+  expect(await call(bob, 'set_record', { key, remove: ['status'] })).toEqual({ unchanged: true })
   expect(await set(bob, todo)).toEqual({ created: true })
+  expect(await call(bob, 'set_record', { key, remove: ['misspelt'] })).toEqual({ unchanged: true })
 })
 
 test('[M75] a row or a change counts as a read only if it shows the whole record', async () => {

@@ -30,7 +30,7 @@ export const recordTools: readonly Tool[] = [
       'Create a record, or change fields of one that you have read. Other fields stay. Writes nothing if it has changed since your read.',
     input: object({
       key: string,
-      'fields?': anyFields,
+      'fields?': { ...anyFields, description: 'Nested, such as {"owner": {"age": 3}}' },
       'remove?': { ...listOf(string), description: 'Fields to remove, such as ["owner.age"]' },
       'space?': string,
     }),
@@ -40,8 +40,9 @@ export const recordTools: readonly Tool[] = [
       const unset = remove.map((name) => name.split('.'))
       const operation = { type: 'record', op: 'set', fields, ...(unset.length > 0 && { unset }) }
       const read = context.lastRead({ space, key })
-      const { version } = await context.write('op', { space, key, operation, basedOn: read })
-      return { [read === '' ? 'created' : 'updated']: true, ...context.markRead({ space, key }, version) }
+      const { version, changed } = await context.write('op', { space, key, operation, basedOn: read })
+      const outcome = !changed ? 'unchanged' : read === '' ? 'created' : 'updated'
+      return { [outcome]: true, ...context.markRead({ space, key }, version) }
     },
   }),
   tool({
