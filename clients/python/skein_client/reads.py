@@ -89,7 +89,7 @@ class Read(BaseRead):
         advanced. Raises `version_mismatch` if the node knows that the record has changed since, or one of the other
         entries in `based_on`. A change that only a later merge reveals is a conflict.
 
-        Given a function, it reads again and calls the function again for as long as the record changes under it.
+        A function receives the whole record, and is called again for as long as the record changes under it.
         """
         self._check_updatable()
         if not callable(fields):
@@ -117,7 +117,8 @@ class Attempts:
         if self._end is not None:
             pause(random.uniform(0, self._backoff_s))
             self._backoff_s = min(2 * self._backoff_s, MAX_BACKOFF_S)
-        if self._end is not None or self._read.get("isLarge"):
+        # A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
+        if self._end is not None or "exists" not in self._read:
             self._read._read_again()
         self._basis = dict(self._read)
         return deepcopy(self._basis.get("value"))

@@ -162,6 +162,13 @@ class Contract:
         self.assertEqual(await self.value(agents[0], "total"), {"n": 12})
         self.assertGreater(len(calls), 12)
 
+    async def test_the_function_form_receives_the_fields_that_a_query_did_not_select(self):
+        ada = self.open("ada")
+        await self.do(ada.set("card/1", {"status": "todo", "attempts": 5}))
+        row = await self.do(ada.first("card/", select=["status"]))
+        await self.do(row.update(lambda card: {"attempts": card.get("attempts", 0) + 1}))
+        self.assertEqual(await self.value(ada, "card/1"), {"status": "todo", "attempts": 6})
+
     async def test_concurrent_updates_of_one_read_do_not_overwrite_each_other(self):
         ada = self.open("ada")
         await self.do(ada.set("total", {"n": 0}))
