@@ -40,13 +40,14 @@ if hasattr(os, "register_at_fork"):  # not on Windows
     os.register_at_fork(after_in_child=_make_threads)
 
 
-async def _run(stop: Stop, call: Callable[[], T]) -> T:
-    def scoped() -> T:
-        with stop.scope():
-            return call()
+def _in_scope(stop: Stop, call: Callable[[], T]) -> T:
+    with stop.scope():
+        return call()
 
+
+async def _run(stop: Stop, call: Callable[[], T]) -> T:
     try:
-        return await asyncio.get_running_loop().run_in_executor(_threads, scoped)
+        return await asyncio.get_running_loop().run_in_executor(_threads, _in_scope, stop, call)
     except asyncio.CancelledError:
         stop.set()
         raise
@@ -74,17 +75,33 @@ def blocking(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
 
 def iterated(method: Callable[Concatenate[S, P], Iterator[T]]) -> Callable[Concatenate[Any, P], AsyncIterator[T]]:
     @wraps(method)
-    async def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
-        stop = Stop()
-        items = method(getattr(self, "_blocking", self), *args, **kwargs)
-        end: Any = object()
-        try:
-            while (item := await _run(stop, lambda: next(items, end))) is not end:
-                yield item
-        finally:
-            stop.set()
+    def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
+        return _iterate(Stop(), partial(method, getattr(self, "_blocking", self), *args, **kwargs))
 
     return call
+
+
+def _watched(method: Callable[Concatenate[Space, P], Iterator[T]]) -> Callable[Concatenate[Any, P], AsyncIterator[T]]:
+    """Like `iterated`, but calls the method at once, and before any later request of the client."""
+
+    @wraps(method)
+    def call(self: AsyncSpace, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
+        stop = Stop()
+        start = _threads.submit(_in_scope, stop, partial(method, self._blocking, *args, **kwargs))
+        self._blocking._nodes.run_after(start)
+        return _iterate(stop, start.result)
+
+    return call
+
+
+async def _iterate(stop: Stop, begin: Callable[[], Iterator[T]]) -> AsyncIterator[T]:
+    end: Any = object()
+    try:
+        items = await _run(stop, begin)
+        while (item := await _run(stop, lambda: next(items, end))) is not end:
+            yield item
+    finally:
+        stop.set()
 
 
 def connect_async(
@@ -190,7 +207,7 @@ class AsyncSpace:
     write = awaited(Space.write)
     delete = awaited(Space.delete)
     transact = awaited(Space.transact)
-    watch = iterated(_converted(Space.watch, _reads))
+    watch = _watched(_converted(Space.watch, _reads))
 
 
 class AsyncRecord:

@@ -309,7 +309,7 @@ class Space:
         select: Sequence[str] | None = None,
     ) -> Generator[Read, None, None]:
         """
-        Yields changes from now on, or after the event whose token is `since`. Resumes after a lost connection, and may
+        Yields the changes after this call, or after the event whose token is `since`. Resumes after a lost connection, and may
         deliver an event twice. With `values`, each event carries its entry's `value`, if `get` can read it. With
         `remote`, only changes from other nodes are yielded. An event's `kind` is `change`, or `gap` if events were
         lost: then reread all entries.
@@ -321,10 +321,15 @@ class Space:
         query.update({name: "true" for name, is_enabled in (("values", values), ("remote", remote)) if is_enabled})
         if where is not None or initial:
             live = {**query, "where": json.dumps(where or {}), "initial": json.dumps(initial)}
-            for event in live_events(self._nodes.events(self.name, path("watch"), live), initial, since is not None):
-                yield Read(self, event)
-            return
-        for event in self._nodes.events(self.name, path("watch"), query):
+            events = live_events(self._nodes.events(self.name, path("watch"), live), initial, since is not None)
+            return (Read(self, event) for event in events)
+        events = self._nodes.events(self.name, path("watch"), query)
+        if since is None:
+            next(events)  # A generator sends nothing before its first item, but the watch must start at the call.
+        return self._changes(events, values)
+
+    def _changes(self, events: Iterator[Any], values: bool) -> Generator[Read, None, None]:
+        for event in filter(None, events):
             # The node omits large values and documents.
             if values and event["kind"] == "change" and not event["deleted"] and "value" not in event:
                 try:

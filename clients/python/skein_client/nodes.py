@@ -10,6 +10,7 @@ import os
 import random
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future, wait
 from threading import Lock
 from typing import Any
 
@@ -39,6 +40,12 @@ class Nodes:
         self._holders: dict[str, Node] = {}
         """The nodes for the spaces that another node has rejected with `not_held`."""
         self._writes = _OwnWrites()
+        self._starting: set[Future[Any]] = set()
+
+    def run_after(self, start: Future[Any]) -> None:
+        """Makes later requests wait until another thread has started a watch, which must not miss their writes."""
+        self._starting.add(start)
+        start.add_done_callback(self._starting.discard)
 
     def get(self, space: str | None, target: str, query: Mapping[str, Any] = {}) -> Any:
         return self.execute(Request("GET", target, query=query, space=space))
@@ -75,6 +82,7 @@ class Nodes:
         Returns the response body. Raises `SkeinError` if a node rejects the request, if no node responds in time, or if
         a write does not meet its write concern.
         """
+        wait(self._starting.copy())
         call = _Call(request, self.timeout_ms)
         while True:
             node, connection = self._connect(call)
@@ -95,7 +103,8 @@ class Nodes:
     def events(self, space: str, target: str, query: Mapping[str, Any]) -> Iterator[Any]:
         """
         Yields server-sent events. After a lost connection, reconnects and resumes after the last event. A node that
-        cannot resume from another node's token sends `gap`, or `reset` in a live query.
+        cannot resume from another node's token sends `gap`, or `reset` in a live query. None means that a plain watch
+        has started or resumed.
         """
         call = _Call(Request("GET", target, query=query, space=space), self.timeout_ms)
         since: dict[str, str] = {}
@@ -115,7 +124,9 @@ class Nodes:
                             return
                         if name == "end" or (name == "gap" and event["cause"] == "slow"):
                             break  # The node still has the missed events, and sends them after a reconnect.
-                        if name is not None:
+                        if name is None:
+                            yield None
+                        else:
                             yield event
                             call = _Call(call.request, self.timeout_ms)
                 raise NoResponse("the stream ended")

@@ -8,6 +8,7 @@ import copy
 import inspect
 import json
 import os
+import threading
 import time
 import unittest
 from unittest.mock import patch
@@ -168,6 +169,17 @@ class Contract:
         row = await self.do(ada.first("card/", select=["status"]))
         await self.do(row.update(lambda card: {"attempts": card.get("attempts", 0) + 1}))
         self.assertEqual(await self.value(ada, "card/1"), {"status": "todo", "attempts": 6})
+
+    async def test_a_watch_starts_at_the_call(self):
+        ada = self.open("ada")
+        await self.do(ada.set("card/0", {"status": "todo"}))
+        changes = ada.watch("card/")
+        await self.do(ada.set("card/1", {"status": "todo"}))
+        # Without this write, a watch that missed the first would wait forever.
+        later = threading.Timer(2, connect(NODES[0]).space(self.name).set, ["card/2", {"status": "todo"}])
+        later.start()
+        self.addCleanup(later.cancel)
+        self.assertEqual((await self.head(changes))["key"], "card/1")
 
     async def test_concurrent_updates_of_one_read_do_not_overwrite_each_other(self):
         ada = self.open("ada")
