@@ -115,6 +115,20 @@ export const nodeFaults: readonly Fault[] = [
     tests: ['src/service/http/slow-groups'],
   },
   {
+    name: 'editors: the removal of a block waits in a burst',
+    file: 'src/documents/driver/room.ts',
+    find: 'if (isRemoval || (isNew',
+    replace: 'if ((isNew',
+    tests: ['src/documents/operations/sync/yjs/removed-blocks'],
+  },
+  {
+    name: 'editors: a key that lands in a removed block waits in a burst',
+    file: 'src/documents/driver/room.ts',
+    find: 'isNew && hasDiscarded(draft.doc, update)',
+    replace: 'false',
+    tests: ['src/documents/operations/sync/yjs/removed-blocks'],
+  },
+  {
     name: 'http: a transaction has no time limit',
     file: 'src/service/entries/client-transaction.ts',
     find: 'stopwatch.exceeds(limit + slowestMs)',
