@@ -10,13 +10,17 @@ const cpuMs = (): number => {
 /** The duration of `fixedLoop` on the reference machine, to which all times are scaled. */
 const referenceMs = 10
 
+/** A thread's processor time advances in ticks of up to 4 ms, so the time of a single loop can be half its true value. */
+const loopsPerSample = 10
+
 /** Holds the loop's result, so that the compiler cannot eliminate the loop. */
 let text = ''
 
 function fixedLoop(): number {
   const fromMs = cpuMs()
-  for (let at = 0; at < 24_000; at++) text = JSON.stringify({ at, text: text.slice(-40) })
-  return cpuMs() - fromMs
+  for (let loop = 0; loop < loopsPerSample; loop++)
+    for (let at = 0; at < 24_000; at++) text = JSON.stringify({ at, text: text.slice(-40) })
+  return (cpuMs() - fromMs) / loopsPerSample
 }
 
 /** Fires in every iteration that is longer than its period. Unlike `setImmediate`, it lets an idle node sleep. */
@@ -31,7 +35,7 @@ function sample(): void {
 
 process.on('message', (asked) => {
   if (asked === 'calibrate') {
-    loopMs = Math.min(loopMs, ...Array.from({ length: 5 }, fixedLoop))
+    loopMs = Math.min(loopMs, ...Array.from({ length: 2 }, fixedLoop))
     process.send?.({ loopMs })
   } else if (asked === 'begin') {
     longestMs = 0
