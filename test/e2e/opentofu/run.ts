@@ -297,6 +297,24 @@ async function watch(signal: AbortSignal): Promise<void> {
   }
 }
 
+/** The approvals so far, by the summary of the question, which names the agent. */
+const approvals = new Map<string, number>()
+
+/**
+ * A kill of Skein interrupts `tofu`, which marks a machine that it was creating as tainted. Skein must then ask before
+ * it replaces that machine. This approves one such question for each agent and kill, as an operator would.
+ */
+async function areReadyAfterKills(): Promise<boolean> {
+  for (const { id, summary } of await escalations()) {
+    const earlier = approvals.get(summary) ?? 0
+    if (earlier >= kills.skein || !summary.startsWith('This replaces the machine of')) continue
+    approvals.set(summary, earlier + 1)
+    say(`approved after an interrupted apply: "${summary}"`)
+    await tasksCommand('decide', 'cloud', id, 'repair')
+  }
+  return areReady()
+}
+
 const idsOf = async (): Promise<string> =>
   (await cloud.machines())
     .map(({ id }) => id)
@@ -311,7 +329,7 @@ try {
   await apply()
   for (let kill = 0; kill < count; kill++) await killDuringApply()
   say(
-    `created after ${await until('three machines', areReady)}: ${(await cloud.machines()).length} machines, ${await cloud.others()} others`,
+    `created after ${await until('three machines', areReadyAfterKills)}: ${(await cloud.machines()).length} machines, ${await cloud.others()} others`,
   )
 
   const [gone] = await cloud.machines()
@@ -333,7 +351,7 @@ try {
   for (const { id } of asked) await tasksCommand('decide', 'cloud', id, 'repair')
   for (let kill = 0; kill < count; kill++) await killDuringApply()
   const isReplaced = async (): Promise<boolean> =>
-    (await areReady()) && (await cloud.machines()).every(({ id }) => !before.includes(id))
+    (await areReadyAfterKills()) && (await cloud.machines()).every(({ id }) => !before.includes(id))
   say(`replaced after three answers and ${await until('three new machines', isReplaced)}`)
 
   for (const agent of agents) await at('delete', agent, '--yes')
