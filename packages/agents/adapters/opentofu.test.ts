@@ -1,5 +1,5 @@
 /** Tests the adapter with the real `tofu` and its built-in resources, which need no provider. */
-import { constants, mkdir, open, writeFile, type FileHandle } from 'node:fs/promises'
+import { constants, mkdir, open, readFile, writeFile, type FileHandle } from 'node:fs/promises'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { test } from 'vitest'
 import { adapterSuite } from '../../testing/index.ts'
@@ -90,3 +90,15 @@ test.skipIf(!isHere)(
     expect((await states.read('ada'))?.state).not.toBe('')
   },
 )
+
+test.skipIf(!isHere)('concurrent changes initialize their module once', async ({ expect }) => {
+  const { folder, options } = await openAdapter()
+  await using _ = folder
+  const tofu = execFileSync('sh', ['-c', 'command -v tofu'], { encoding: 'utf8' }).trim()
+  const wrapper = `#!/bin/sh\necho "$2" >> '${folder.path('calls')}'\nexec '${tofu}' "$@"\n`
+  await writeFile(folder.path('tofu'), wrapper, { mode: 0o700 })
+  const adapter = openTofu({ ...options, env: { PATH: `${folder.dir}:${process.env['PATH']}` } })
+  const attempt = { signal: new AbortController().signal, idempotencyKey: 'a', fence: 1 }
+  await Promise.all(['ada', 'ben', 'cleo', 'dan'].map(async (id) => adapter.create?.(id, { due: null }, attempt)))
+  expect((await readFile(folder.path('calls'), 'utf8')).match(/init/g)).toHaveLength(1)
+})

@@ -283,8 +283,8 @@ class OpenTofu implements ResourceAdapter {
     const digest = digestOf(await Promise.all(paths.map((path) => readFile(path, 'utf8'))))
     let init = this.#inits.get(digest)
     if (init === undefined) {
-      await mkdir(join(this.#folder, '.init'), { recursive: true, mode: 0o700 })
-      init = this.#tofu(join(this.#folder, '.init'), ['init'], signal)
+      const folder = join(this.#folder, '.init')
+      init = mkdir(folder, { recursive: true, mode: 0o700 }).then(() => this.#tofu(folder, ['init'], signal))
       this.#inits.set(digest, init)
       init.catch(() => this.#inits.delete(digest))
     }
