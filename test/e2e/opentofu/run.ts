@@ -320,22 +320,31 @@ const idsOf = async (): Promise<string> =>
     .map(({ id }) => id)
     .sort()
     .join(' ')
-const count = Number(values.short ? 1 : 4)
+
+/** Requests an observation instead of waiting up to five minutes for the next sweep. */
+const observe = (request: string): Promise<CliResult> =>
+  tasksCommand('add', 'cloud', `skein:outside-machine:look/${request}`, JSON.stringify({ request }))
+
+async function killDuringApplies(): Promise<void> {
+  for (let kill = 0; kill < (values.short ? 1 : 4); kill++) await killDuringApply()
+  // A controller that is killed just after a repair has not scheduled the observation of its result yet.
+  await observe(`after-${kills.skein}-kills`)
+}
+
 const watching = new AbortController()
 try {
   void watch(watching.signal)
   await start()
   plan(cloud.variables)
   await apply()
-  for (let kill = 0; kill < count; kill++) await killDuringApply()
+  await killDuringApplies()
   say(
     `created after ${await until('three machines', areReadyAfterKills)}: ${(await cloud.machines()).length} machines, ${await cloud.others()} others`,
   )
 
   const [gone] = await cloud.machines()
   await cloud.remove(gone?.id ?? '')
-  // Request an observation instead of waiting up to five minutes for the next sweep.
-  await tasksCommand('add', 'cloud', 'skein:outside-machine:look/removed', JSON.stringify({ request: 'removed' }))
+  await observe('removed')
   say(
     `a machine that was removed by hand is back after ${await until('the machine', async () => (await cloud.machines()).length === 3 && (await areReady()))}`,
   )
@@ -349,7 +358,7 @@ try {
   await sleep(5_000)
   if ((await idsOf()) !== before) violations.add('a machine was replaced without approval')
   for (const { id } of asked) await tasksCommand('decide', 'cloud', id, 'repair')
-  for (let kill = 0; kill < count; kill++) await killDuringApply()
+  await killDuringApplies()
   const isReplaced = async (): Promise<boolean> =>
     (await areReadyAfterKills()) && (await cloud.machines()).every(({ id }) => !before.includes(id))
   say(`replaced after three answers and ${await until('three new machines', isReplaced)}`)
