@@ -150,6 +150,8 @@ export class Room {
       this.#subscription.flush()
       if (this.#isClosed || key.bytes.length > maxKeyBytes || !this.#host.acceptsWrites()) return
       if (!this.#fitsBurst(author, key) || !this.#storeDependencies(author, key) || !this.#prepareDraft()) return
+      // An edit that both creates and removes a block records neither, although others may have typed in it.
+      if (typeof author !== 'string' && removesBlock((this.#draft as Feed).doc, key)) this.#store(author)
       outcome = this.#apply(key)
       if (outcome !== 'rejected') this.#burstOf(author, typist).add(key)
     })

@@ -8,6 +8,7 @@ import { paragraph } from '../../../../../test/support/conflicts/editors.test-ki
 import { serveTwo } from '../../../../../test/support/service/two-servers.test-kit.ts'
 import { connectBare, connectEditor, message, until } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { limits } from '../../../../base/limits.ts'
+import type { SkeinNode } from '../../../../node/node.ts'
 
 const bodyOf = (doc: Y.Doc): Y.XmlFragment => doc.getXmlFragment('default')
 
@@ -17,6 +18,12 @@ function updateOf(base: Y.Doc, edit: (body: Y.XmlFragment) => void): Uint8Array 
   Y.applyUpdate(copy, Y.encodeStateAsUpdate(base))
   edit(bodyOf(copy))
   return Y.encodeStateAsUpdate(copy, Y.encodeStateVector(base))
+}
+
+async function versionsInConflicts({ conflicts }: SkeinNode): Promise<string> {
+  const open = await Array.fromAsync(conflicts.list(), async ({ id }) => conflicts.get(id))
+  const sides = open.flatMap((conflict) => conflict?.passages ?? []).flatMap((passage) => passage.sides)
+  return sides.map(({ text }) => text).join('\n')
 }
 
 test.for([
@@ -58,7 +65,29 @@ test.for([
   first.rooms.closing()
   await fleet.converged()
 
-  const conflicts = await Array.fromAsync(first.conflicts.list(), async ({ id }) => first.conflicts.get(id))
-  const versions = conflicts.flatMap((conflict) => conflict?.passages ?? []).flatMap(({ sides }) => sides)
-  expect(versions.map((side) => side.text).join('\n')).toContain('precious')
+  expect(await versionsInConflicts(first)).toContain('precious')
+})
+
+test('a conflict shows a word in a paragraph that its creator removes within the same burst', async () => {
+  await using stack = new AsyncDisposableStack()
+  const { fleet, urls } = stack.use(await serveTwo())
+  await fleet.nodes[0].space('docs').text('notes').insert(0, '>')
+  await fleet.converged()
+  const ada = stack.use(connectEditor('hocuspocus', urls[0]))
+  const bob = stack.use(connectEditor('hocuspocus', urls[1]))
+  await until(() => expect([ada.isSaved, bob.isSaved]).toEqual([true, true]))
+  stack.use(vi.spyOn(limits, 'burstMs', 'get').mockReturnValue(3_600_000 as never))
+
+  bodyOf(ada.doc).insert(0, [paragraph({ insert: 'doomed' })])
+  await until(() => expect(bodyOf(bob.doc).length).toBe(1))
+  await fleet.partition([0], [1])
+  ;((bodyOf(bob.doc).get(0) as Y.XmlElement).get(0) as Y.XmlText).insert(0, 'precious ')
+  bodyOf(ada.doc).delete(0, 1)
+  await until(() => {
+    fleet.nodes[1].rooms.closing()
+    expect([ada.isSaved, bob.isSaved]).toEqual([true, true])
+  })
+  await fleet.heal()
+  await fleet.converged()
+  expect(await versionsInConflicts(fleet.nodes[0])).toContain('precious')
 })
