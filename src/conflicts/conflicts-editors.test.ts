@@ -526,3 +526,30 @@ test('[M61] a version is not picked if its image would return empty', () => {
   expect(JSON.stringify(versionsOf(onlyConflict(history)))).toContain('Two. Mine.')
   expect(() => keep(a, onlyConflict(history), 'ada')).toThrow('no longer stored')
 })
+
+test('vanished text is still shown after two clients have resent the removal of its paragraph', () => {
+  const [history, a, b] = start('')
+  const eva = new YjsClient(history, a, 'eva')
+  const quote = new Y.XmlElement('blockquote')
+  quote.insert(0, [paragraph({ insert: 'kept' }), paragraph({ insert: 'doomed' })])
+  eva.fragment.insert(0, [quote])
+  history.heal()
+  const bob = new YjsClient(history, b, 'bob')
+  bob.disconnect()
+  ;(bob.fragment.get(0) as Y.XmlElement).delete(1, 1)
+  ;((quote.get(1) as Y.XmlElement).get(0) as Y.XmlText).insert(0, 'precious ')
+  history.heal()
+  bob.connect(b)
+  const ada = new YjsClient(history, b, 'ada')
+  // Both move to a node that lacks the removal. Their updates name the vanished text as deleted.
+  for (const client of [ada, bob]) {
+    client.disconnect()
+    client.text.insert(0, 'offline')
+    client.connect(a)
+  }
+  history.heal()
+  // Without the enclosing block, no version of a passage has the text.
+  eva.pull()
+  eva.fragment.delete(0, 1)
+  expect(JSON.stringify(versionsOf(onlyConflict(history)))).toContain('precious')
+})

@@ -217,8 +217,9 @@ class TextDispute {
         passage.changesToKeep(writer).deleted.all(),
       ),
     )
-    // A client that resends the deletion of a block also names the text that vanished with it.
-    const isDeliberate = (record: EditRecord): boolean => !record.isSync || record.removed.length === 0
+    // A client that resends the deletion of a block also names the text that vanished with it. If its node had that
+    // deletion already, the record shows only the text.
+    const isDeliberate = (record: EditRecord): boolean => !record.isSync
     const { records } = EditJournal.of(this.#space.entry(journalKey(this.text.key)).cells(journalType.id))
     const deleted = records.filter(isDeliberate).flatMap((record) => record.deleted)
     const { doc, authors } = materializeText(this.#space.entry(this.text.key).cells(text.id))
