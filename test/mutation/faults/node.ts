@@ -129,6 +129,13 @@ export const nodeFaults: readonly Fault[] = [
     tests: ['src/documents/operations/sync/yjs/removed-blocks'],
   },
   {
+    name: 'editors: one burst creates and removes a block',
+    file: 'src/documents/driver/room.ts',
+    find: "typeof author !== 'string' && removesBlock(",
+    replace: 'false && removesBlock(',
+    tests: ['src/documents/operations/sync/yjs/removed-blocks'],
+  },
+  {
     name: 'http: a transaction has no time limit',
     file: 'src/service/entries/client-transaction.ts',
     find: 'stopwatch.exceeds(limit + slowestMs)',
