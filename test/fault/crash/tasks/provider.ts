@@ -27,7 +27,8 @@ const maxDelayMs = 200
 export class Provider implements AsyncDisposable {
   readonly #orders = new Map<string, Order>()
   readonly #random: Prng
-  readonly #server = createServer((request, response) => this.#handle(request, response))
+  /** It keeps idle connections: closing one can race with a request, which would be a fault that the case did not plan. */
+  readonly #server = createServer({ keepAliveTimeout: 0 }, (request, response) => this.#handle(request, response))
   #made = 0
 
   constructor(random: Prng) {
