@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { History, clash, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { runHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
-import { seeds, sized } from '../../test/support/random-runs.ts'
+import { firstSeed, isFullSize, seeds, sized } from '../../test/support/random-runs.ts'
 import { record } from '../crdt/types/record.ts'
 
 const rareEvents = [
@@ -14,6 +14,8 @@ const rareEvents = [
 test('[M1] [M16] [M17] the six properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
   for (const seed of seeds(8, 200)) runHistory(seed, counts)
+  // Eight histories from an arbitrary seed need not contain every event.
+  if (!isFullSize && firstSeed !== 1) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(
     expect.arrayContaining([
