@@ -134,7 +134,7 @@ export function linesOf(text: string): string[] {
       line
         .replaceAll(/\d{4}-[\d-]+T[\d:.]+Z/g, 'TIME')
         .replaceAll(/\b(?:[0-9a-f]{16}){1,2}\b|(?<=--plan )\w+/g, 'ID')
-        .replaceAll(/\b[\d.]+ (?:ms|s|min|h)\b/g, 'SPAN')
+        .replaceAll(/\b\d[\d.,]* (?:ms|s|min|h)\b/g, 'SPAN')
         .replaceAll(/\S*bin\/(skein[\w-]*)\.js/g, '$1')
         .replaceAll(/\s+/g, ' ')
         .trim(),
