@@ -250,6 +250,50 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect(await ada.has('card/1')).toBe(false)
   })
 
+  test('a transaction writes each value as it was at the call', async () => {
+    await using it = await setUp()
+    const space = await it.open('ada')
+    await space.transact((tx) => {
+      const stock = { left: 10 }
+      for (const sold of [1, 2, 3]) {
+        stock.left -= sold
+        tx.log('stock').append(stock)
+      }
+    })
+    expect((await space.log('stock').get()).value).toEqual([{ left: 9 }, { left: 7 }, { left: 4 }])
+  })
+
+  test('the function form receives the fields that a query did not select', async () => {
+    await using it = await setUp()
+    const space = await it.open('ada', 0, board)
+    await space.record('card/1').set({ status: 'todo', priority: 50 })
+    const row = await space.first({ prefix: 'card/', select: ['status'] })
+    await row?.update((card) => ({ priority: (card?.priority ?? 0) + 1 }))
+    expect((await space.record('card/1').get()).value).toEqual({ status: 'todo', priority: 51 })
+  })
+
+  test('calls of hold by one agent exclude each other', async () => {
+    await using it = await setUp()
+    const space = await it.open('ada')
+    const finished = Promise.withResolvers<string>()
+    const first = space.claim('deploy').hold(() => finished.promise)
+    await expect(space.claim('deploy').hold(() => 'second')).rejects.toMatchObject({ code: 'claim_held' })
+    expect(await space.claim('review').hold(() => 'other')).toBe('other')
+    finished.resolve('first')
+    expect(await first).toBe('first')
+    expect(await space.claim('deploy').hold(() => 'third')).toBe('third')
+  })
+
+  test('a hold that is aborted while it acquires does not release the claim of the next', async () => {
+    await using it = await setUp()
+    const claim = (await it.open('ada')).claim('deploy')
+    const abort = new AbortController()
+    const aborted = claim.hold(() => 'never', { signal: abort.signal })
+    abort.abort()
+    await expect(aborted).rejects.toThrow('abort')
+    expect(await claim.hold(async () => (await claim.get()).value.holder)).toBe('ada')
+  })
+
   test('a program with an older schema is held to the newer one', async () => {
     await using it = await setUp()
     const withField = (version: number, name: string) =>

@@ -92,7 +92,11 @@ interface Request {
   readonly begin: () => unknown
 }
 
+let connectionsAccepted = 0
+
 export class StreamConnection {
+  /** A newer connection has a higher number. */
+  readonly #number = ++connectionsAccepted
   readonly #host: StreamHost
   readonly #socket: WebSocket
   readonly #admit: (requests: number) => Caller
@@ -116,6 +120,8 @@ export class StreamConnection {
   /** In-flight requests that may block for a long time, by id. */
   readonly #waits = new Map<number, AbortController>()
   readonly #disconnected = new AbortController()
+  /** Whether the request that started last has paused. Later requests must then not overtake it. */
+  #hasRequestPaused = false
   #isPaused = false
   #isAlive = true
   #isClosing = false
@@ -241,7 +247,10 @@ export class StreamConnection {
           yield pause
           yield scheduler.enter(this.#caller.id)
         }
-        this.#execute(request)
+        this.#hasRequestPaused = false
+        const completion = this.#execute(request)
+        if (this.#isEnded) return
+        if (this.#hasRequestPaused && completion !== undefined) yield completion
       }
     }
   }
@@ -313,6 +322,7 @@ export class StreamConnection {
       session: this.#session,
       requestId: id,
       ownWrites,
+      onPause: () => void (this.#hasRequestPaused = true),
     }
     const { ready, gate, run } = admit(operation, call, args, (make) => this.#whenWritable(make))
     const isLongPoll = operation.waits !== undefined
@@ -365,7 +375,8 @@ export class StreamConnection {
 
   // Responding
 
-  #execute({ id, begin }: Request): void {
+  /** Returns a promise of the request's completion, unless it has completed already. */
+  #execute({ id, begin }: Request): Promise<void> | void {
     this.#inFlight++
     let result: unknown
     try {
@@ -373,12 +384,11 @@ export class StreamConnection {
     } catch (error) {
       return this.#failed(id, error)
     }
-    if (result instanceof Promise) {
-      result.then(
-        (ok) => this.#succeeded(id, ok),
-        (error: unknown) => this.#failed(id, error),
-      )
-    } else this.#succeeded(id, result)
+    if (!(result instanceof Promise)) return this.#succeeded(id, result)
+    return result.then(
+      (ok) => this.#succeeded(id, ok),
+      (error: unknown) => this.#failed(id, error),
+    )
   }
 
   /** Builds a potentially large response once the output buffer has capacity. */
@@ -431,11 +441,24 @@ export class StreamConnection {
     const owner = agent === undefined ? id : `agent:${encodeURIComponent(agent)}`
     if (this.#session?.name !== `${owner}/${session}`) {
       const opened = sessions.open(owner, session)
-      if (this.#session !== undefined) sessions.leave(this.#session)
+      this.#leaveSession()
       this.#session = opened
+      opened.claim(this.#number, this.#supersede)
+      if (this.#isEnded) return { kept: 0 }
     }
     this.#session.confirm(confirmed)
     return { kept: this.#session.size }
+  }
+
+  readonly #supersede = (): void => {
+    this.#socket.terminate()
+    this.#ended()
+  }
+
+  #leaveSession(): void {
+    if (this.#session === undefined) return
+    this.#session.release(this.#number)
+    this.#host.sessions.leave(this.#session)
   }
 
   #watch(id: number, { presence = false, groups = false, ...args }: ArgumentsOf<'watch'>): object {
@@ -608,9 +631,10 @@ export class StreamConnection {
   }
 
   #ended(): void {
+    if (this.#isEnded) return
     this.#isEnded = true
     this.#disconnected.abort()
-    if (this.#session !== undefined) this.#host.sessions.leave(this.#session)
+    this.#leaveSession()
     clearInterval(this.#heartbeat)
     clearInterval(this.#keepalive)
     this.#stopRechecking()

@@ -317,15 +317,19 @@ test('a resent group applies only the writes that were rejected before', async (
   expect(['k', 'n'].map((key) => it.node.space('s').counter(key).get().value)).toEqual([1, 1])
 })
 
-test('a group with a slow operation is rejected as a whole', async () => {
+test('a late frame on an older connection neither takes the session back nor writes', async () => {
   await using it = await serveNode(await memory())
-  await using stream = await StreamClient.open(it.server.url)
-  const rows = [
-    ['a', 'register', 'set', { value: 1 }],
-    ['t', 'text', 'replace', { find: '', text: 'a' }],
-  ]
-  expect(await stream.request({ do: 'ops', space: 's', rows })).toMatchObject({ problem: { code: 'invalid_argument' } })
-  expect(it.node.space('s').has('a')).toBe(false)
+  await using older = await StreamClient.open(it.server.url)
+  await using newer = await StreamClient.open(it.server.url)
+  const session = { do: 'session', session: 'a-session' }
+  const spend = { do: 'op', space: 's', key: 'b', once: 1, operation: { type: 'budget', op: 'spend', amount: 5 } }
+  await newer.request(session)
+  expect(await newer.request(spend)).toMatchObject({ problem: { code: 'budget_exceeded' } })
+  await it.node.space('s').budget('b').grant(9)
+  older.send({ id: 1, ...session }, { id: 2, ...spend })
+  await older.closed
+  expect(it.node.space('s').budget('b').get().value.spent).toBe(0)
+  expect(await newer.request({ ...spend, once: 2 })).toMatchObject({ ok: { changed: true } })
 })
 
 test('each rejected write of a group is counted', async () => {
