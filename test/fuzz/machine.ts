@@ -127,7 +127,8 @@ class Bench {
     for (;;) {
       const at = Math.min(...this.nodes.map(({ machine }) => machine.wakeAt))
       if (at > until) break
-      this.nowMs = Math.max(this.nowMs + 1, at)
+      // A timer may have a fractional jitter, but a clock, which a hello reports, has whole milliseconds.
+      this.nowMs = Math.max(this.nowMs + 1, Math.ceil(at))
       for (const node of this.nodes) if (node.machine.wakeAt <= this.nowMs) this.feed(node, { kind: 'timer' })
     }
     this.nowMs = Math.max(this.nowMs, until)
