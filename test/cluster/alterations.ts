@@ -1,6 +1,8 @@
 /**
  * Source patches with which a node can be started: a later version, or an injected bug that the checker must detect.
  */
+import type { Check } from './guarantees.ts'
+
 export interface Edit {
   readonly file: string
   readonly from: string
@@ -11,6 +13,8 @@ export interface Alteration {
   readonly description: string
   /** The suite that must detect the bug, if that is not `cluster`. */
   readonly suite?: 'editors'
+  /** The check of the `cluster` suite that must detect it. */
+  readonly check?: Check
   readonly edits: readonly Edit[]
 }
 
@@ -32,6 +36,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'early-ack': {
     description: 'acknowledges writes before they are stored, with a slow store',
+    check: 'set',
     edits: [
       {
         file: 'src/node/driver/group-commit.ts',
@@ -52,6 +57,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'lost-delta': {
     description: 'sometimes ignores the content of a delta from another node',
+    check: 'equal entries',
     edits: [
       {
         file: 'src/replica/space.ts',
@@ -62,6 +68,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'stale-read': {
     description: 'answers a read with a token without waiting for that write',
+    check: 'register',
     edits: [
       {
         file: 'src/service/service.ts',
@@ -72,6 +79,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'same-fence': {
     description: 'gives a new holder the fence of the previous one',
+    check: 'fence',
     edits: [
       {
         file: 'src/crdt/types/claim.ts',
@@ -82,6 +90,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'done-twice': {
     description: 'forgets its answers, and applies a write twice if its answer was lost',
+    check: 'private entry',
     edits: [
       {
         file: 'src/service/dedup/sessions.ts',
@@ -92,11 +101,67 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'free-spending': {
     description: 'spends rights that it does not have',
+    check: 'budget',
     edits: [
       {
         file: 'src/crdt/types/budget.ts',
         from: 'edit.requireConfirmedRights(amount)\n      edit.account = { ...edit.account, spent:',
         to: 'edit.account = { ...edit.account, spent:',
+      },
+    ],
+  },
+  'any-order': {
+    description: 'applies a delta before those of other nodes that its writer had seen',
+    check: 'causal order',
+    edits: [
+      {
+        file: 'src/replica/space-causal-state.ts',
+        from: 'if (!covers(this.vector, dot) && !covers(this.reach, dot)) return false',
+        to: 'void dot',
+      },
+    ],
+  },
+  'half-transaction': {
+    description: 'skips the operation of a transaction that it should reject, and applies the others',
+    check: 'transaction',
+    edits: [
+      {
+        file: 'src/service/entries/client-transaction.ts',
+        from: 'return operations.map((operation, done) => {',
+        to: "return operations.filter(({ op }) => op !== 'remove').map((operation, done) => {",
+      },
+    ],
+  },
+  'early-reached': {
+    description: 'reports that a write has reached a peer without waiting for it',
+    check: 'set',
+    edits: [
+      {
+        file: 'src/service/entries/write-concern.ts',
+        from: 'reached: await fleet.reached(space, dots, wait.for, leftMs) }',
+        to: 'reached: { met: true, reached: [], missing: [] } }',
+      },
+    ],
+  },
+  'blind-update': {
+    description: 'lets an update replace the values that its read did not show',
+    check: 'lost update',
+    edits: [
+      {
+        file: 'src/conflicts/driver/conflict-hooks.ts',
+        from: "if (version !== '*') conflicts.spareHiddenValues(change, key)",
+        to: 'if (false) conflicts.spareHiddenValues(change, key)',
+      },
+    ],
+  },
+  'greedy-pick': {
+    description: 'lets a pick remove the values of the picked side too',
+    check: 'pick',
+    edits: [
+      {
+        file: 'src/conflicts/resolve/pick.ts',
+        from: 'for (const value of lost) change.repair(',
+        to: 'for (const value of [...lost, ...kept]) change.repair(',
       },
     ],
   },

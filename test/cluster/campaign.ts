@@ -1,18 +1,28 @@
 /**
- * One campaign: clients run while faults are injected. Then all faults heal, every node is read, and the checker
- * verifies the history.
+ * One campaign: callers work while faults are injected, and go on while the fleet heals. Every node is read before
+ * they stop and again afterwards, and the checker verifies the history.
  */
 import { join } from 'node:path'
 import { mkdirSync, writeFileSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { prng } from '../../src/base/prng.ts'
-import { check, type Anomaly } from './checker.ts'
+import {
+  advanceJob,
+  decideConflict,
+  holdClaim,
+  listAll,
+  updateCard,
+  usePrivateEntry,
+  useSharedEntries,
+} from './activities.ts'
+import { Agent, type AgentSettings } from './agent.ts'
+import { check } from './checker.ts'
+import type { Anomaly } from './checks/operations.ts'
 import { TestCluster, type TransportKind, type NetworkKind } from './cluster.ts'
-import { Nemesis, maxSkewMs, plan, type PlannedFault } from './faults.ts'
-import { History } from './history.ts'
-import { LongLivedClient } from './long-lived-clients.ts'
-import { Client, budgets, readAll, type SharedKeys } from './workload.ts'
+import { Nemesis, maxSkewMs, plan } from './faults.ts'
+import { History, type Work } from './history.ts'
+import { fillArchive, Newcomer } from './newcomer.ts'
+import { Client, budgets, counters, readAll, sets, space, type SharedKeys } from './workload.ts'
 
 export interface CampaignSettings {
   readonly seed: number
@@ -29,12 +39,26 @@ export interface Campaign {
   /** Problems that the history does not show: nodes that exited, or that did not converge. */
   readonly problems: readonly string[]
   readonly stats: Readonly<Record<string, number>>
-  readonly planned: readonly PlannedFault[]
+  /** What the nemesis did and when, in the time of the history. */
+  readonly faults: readonly string[]
 }
 
 /** Twice the maximum redial delay after a partition. Must be less than `faultFreeMs` in faults.ts. */
 const propagationMs = 30_000
 const convergenceTimeoutMs = 60_000
+/** Shorter than many faults. */
+const impatientTimeoutMs = 3_000
+/** A run in which one of these never succeeds proves too little to pass. */
+const requiredWork: readonly Work['f'][] = [
+  'add',
+  'advance',
+  'append',
+  'call',
+  'read-archive',
+  'ready',
+  'transfer',
+  'update',
+]
 
 export async function campaign({
   seed,
@@ -48,11 +72,13 @@ export async function campaign({
   mkdirSync(home, { recursive: true })
   const random = prng(seed)
   const withClocks = random.fork(3).chance(0.5)
-  const planned = plan(random.fork(1), nodes, lengthMs, withClocks)
+  const team = agentsOf(nodes)
+  const planned = plan(random.fork(1), { nodes, agents: team.length, lengthMs, withClocks })
   writeFileSync(join(home, 'faults.json'), `${JSON.stringify(planned, undefined, 1)}\n`)
   const history = new History(join(home, 'history.jsonl'))
   const cluster = await TestCluster.open({
     count: nodes,
+    hasGuest: true,
     home,
     random: random.fork(2),
     alteration,
@@ -63,58 +89,103 @@ export async function campaign({
   const problems: string[] = []
   const shared: SharedKeys = { registers: [] }
   const clients = Array.from(
-    { length: nodes + 2 },
+    { length: nodes },
     (_, number) => new Client(number, cluster, history, random.fork(100 + number), shared),
   )
   const reader = new Client(clients.length, cluster, history, random.fork(99), shared)
+  const agents = team.map((settings) => new Agent(settings, cluster, history, random.fork(200 + settings.number)))
+  const newcomer = new Newcomer(cluster.member(nodes), history, random.fork(4))
   const nemesis = new Nemesis(cluster, history)
   const stats: Record<string, number> = {}
   let isStopped = false
-  let longLived: readonly LongLivedClient[] = []
   let work: readonly Promise<unknown>[] = []
   try {
     await cluster.startAll()
+    await cluster.awaitFullMesh()
+    await fillArchive(cluster.member(0).handle, random.fork(5))
     for (let node = 0; node < nodes; node++) {
       for (const key of budgets) await reader.do({ f: 'grant', key, amount: 20 }, { node })
     }
-    longLived = await Promise.all(
-      cluster.members.map((member) => LongLivedClient.open(member, history, random.fork(200 + member.index), shared)),
-    )
-    const sessions = longLived.map((client) => client.run(() => isStopped))
-    work = [...clients.map((client) => client.run(() => isStopped)), ...sessions]
-    const faults = nemesis.run(planned)
-    await Promise.all([faults, sleep(lengthMs)])
+    await cluster.converged({ timeoutMs: convergenceTimeoutMs })
+    await Promise.all(agents.map((agent) => agent.start()))
+    work = [...clients, newcomer].map((caller) => caller.run(() => isStopped))
+    await nemesis.run(planned)
     history.fault('everything is healed')
-    isStopped = true
-    await Promise.all(work)
-    for (const problem of await Promise.all(sessions)) if (problem !== undefined) problems.push(problem)
     const healedMs = performance.now()
+    problems.push(...(await readWhileBusy(cluster, history, reader)))
+    stats['ms to sync under load'] = Math.round(performance.now() - healedMs)
+    isStopped = true
+    problems.push(...(await Promise.all(agents.map((agent) => agent.stop()))).flat())
+    await Promise.all(work)
+    const stoppedMs = performance.now()
     problems.push(...(await cluster.convergenceProblems(convergenceTimeoutMs)))
-    stats['ms to converge'] = Math.round(performance.now() - healedMs)
-    for (const problem of await Promise.all(longLived.map((client) => client.missed()))) {
-      if (problem !== undefined) problems.push(problem)
+    stats['ms to converge'] = Math.round(performance.now() - stoppedMs)
+    problems.push(...(await Promise.all(agents.map((agent) => agent.missedChanges()))).flat())
+    await readAll(reader, cluster.members.length, shared.registers)
+    for (const { index, run, handle } of cluster.members) {
+      const id = history.invoke('reader', index, run, { f: 'read-all', key: space }, { final: true })
+      history.end(id, 'ok', { result: { listing: await listAll(handle) } })
     }
-    await readAll(reader, nodes, shared.registers)
     problems.push(...cluster.crashes)
   } catch (error) {
     // Most likely a node that does not start. The history until then is still checked.
     problems.push(`the run ended early: ${stackOf(error)}`)
   } finally {
     isStopped = true
+    await Promise.all(agents.map((agent) => agent.close()))
     await cluster.close()
-    await Promise.all(longLived.map((client) => client.close()))
     await Promise.allSettled(work)
     history.close()
   }
   const { wallClockShiftMs } = history
   const maxClockSkewMs = wallClockShiftMs + (withClocks ? 2 * maxSkewMs : 0)
-  const verdict = check(history.events, { nodes, propagationMs, maxClockSkewMs })
+  const verdict = check(history.events, { nodes: cluster.members.length, propagationMs, maxClockSkewMs })
+  for (const f of requiredWork) {
+    if (verdict.stats[`ok: ${f}`] === undefined) problems.push(`no ${f} succeeded, so its checks judged nothing`)
+  }
   stats['ms the wall clock moved'] = wallClockShiftMs
   for (const [name, number] of nemesis.stats) stats[`fault: ${name}`] = number
   if (cluster.network instanceof Proxies) {
     for (const [name, count] of Object.entries<number>({ ...cluster.network.stats })) stats[`network: ${name}`] = count
   }
-  return { anomalies: verdict.anomalies, problems, stats: { ...verdict.stats, ...stats }, planned }
+  const faults = history.events.flatMap((event) =>
+    event.type === 'fault' ? [`${event.ms.toFixed(0)} ms: ${event.message}`] : [],
+  )
+  return { anomalies: verdict.anomalies, problems, stats: { ...verdict.stats, ...stats }, faults }
+}
+
+/** One agent stays with each host, and the first of them decides conflicts. Two more may use any host. */
+function agentsOf(nodes: number): AgentSettings[] {
+  const hosts = Array.from({ length: nodes }, (_, node) => node)
+  const common = [useSharedEntries, useSharedEntries, updateCard, updateCard, holdClaim]
+  const staying = hosts.map((node) => ({
+    nodes: [node],
+    // Some calls wait out every fault and are resent, and others are given up.
+    timeoutMs: node % 2 === 0 ? Infinity : impatientTimeoutMs,
+    activities: [...common, usePrivateEntry, usePrivateEntry, usePrivateEntry, ...(node === 0 ? [decideConflict] : [])],
+  }))
+  const roaming = [hosts, hosts.toReversed()].map((order) => ({
+    nodes: order,
+    timeoutMs: 10_000,
+    activities: [...common, advanceJob, advanceJob, advanceJob],
+  }))
+  return [...staying, ...roaming].map((settings, number) => ({ ...settings, number }))
+}
+
+/** Judges the heal while all callers keep writing: each node must sync with all others, and then show their writes. */
+async function readWhileBusy(cluster: TestCluster, history: History, reader: Client): Promise<string[]> {
+  const bound = { syncedMs: history.nowMs }
+  const problems = cluster.members.map(async ({ index: node, handle }) => {
+    try {
+      await handle.synced({ peers: cluster.members.length - 1, timeoutMs: convergenceTimeoutMs })
+    } catch (error) {
+      return [`node ${node} did not sync while agents kept writing: ${(error as Error).message}`]
+    }
+    for (const key of sets) await reader.do({ f: 'read-set', key }, { node, bound })
+    for (const key of counters) await reader.do({ f: 'read-counter', key }, { node, bound })
+    return []
+  })
+  return (await Promise.all(problems)).flat()
 }
 
 export function stackOf(error: unknown): string {

@@ -2,11 +2,13 @@
  * Tests of the checker that verifies the cluster runs: a correct history has no finding, and each kind of error is found
  * under its name. `npm run test:suite -- cluster --inject …` does the same with real nodes.
  */
+import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { alterations } from './alterations.ts'
 import { check, type Verdict } from './checker.ts'
-import type { Event, Outcome, Result, Work } from './history.ts'
-import { readFileSync } from 'node:fs'
+import type { Call } from './checks/entry-model.ts'
+import { guarantees } from './guarantees.ts'
+import type { Event, Fields, ListedEntry, Listing, Outcome, ReadBound, Result, Work } from './history.ts'
 
 const propagationMs = 1_000
 
@@ -18,14 +20,15 @@ type Line = readonly [
   outcome: Outcome,
   work: Work,
   result?: Result,
-  more?: { readonly final?: true; readonly run?: number },
+  more?: ReadBound & { readonly run?: number; readonly reason?: string },
 ]
 
 function judged(lines: readonly Line[], faults: readonly Event[] = []): Verdict {
   const events: Event[] = [...faults]
   for (const [id, [ms, forMs, node, outcome, work, result, more]] of lines.entries()) {
-    events.push({ type: 'invoke', id, ms, client: 'c0', node, run: 1, work, ...more })
-    events.push({ type: outcome, id, ms: ms + forMs, ...(result && { result }) })
+    const { reason, ...invocation } = more ?? {}
+    events.push({ type: 'invoke', id, ms, client: 'c0', node, run: 1, work, ...invocation })
+    events.push({ type: outcome, id, ms: ms + forMs, ...(result && { result }), ...(reason && { reason }) })
   }
   const order = { invoke: 0, ok: 1, fail: 1, info: 1, fault: 2 }
   events.sort((a, b) => a.ms - b.ms || order[a.type] - order[b.type])
@@ -51,6 +54,19 @@ const grant = (amount: number): Work => ({ f: 'grant', key: 'b', amount })
 const spend = (amount: number): Work => ({ f: 'spend', key: 'b', amount })
 const readBudget: Work = { f: 'read-budget', key: 'b' }
 const held = (fence: number): Result => ({ fence, ttlMs: 5_000 })
+const entry = (type: string, value: unknown): ListedEntry => ({ type, value, concurrent: [], hasConflict: false })
+const readAll = (node: number, listing: Partial<Listing>): Line => [
+  900,
+  5,
+  node,
+  'ok',
+  { f: 'read-all', key: 'work' },
+  { listing: { entries: {}, conflicts: {}, ...listing } },
+  final,
+]
+/** The final listings of both nodes. */
+const endsWith = (entries: Listing['entries'], conflicts: Listing['conflicts'] = {}): Line[] =>
+  [0, 1].map((node) => readAll(node, { entries, conflicts }))
 
 test('a correct history has no findings', () => {
   const lines: readonly Line[] = [
@@ -225,7 +241,127 @@ test('finds an overspent budget, and one that lost a grant or a spending', () =>
 })
 
 test('finds a node that does not respond at the end', () => {
-  expect(found([[900, 5, 0, 'ok', readSet, { elements: [] }, final]])).toEqual(['answers'])
+  expect(found([[900, 5, 0, 'ok', readSet, { elements: [] }, final]])).toEqual(['final reads'])
+})
+
+test('finds nodes whose entries or conflicts differ at the end', () => {
+  const entries = { k: entry('register', 1) }
+  expect(found(endsWith(entries))).toEqual([])
+  expect(found([readAll(0, {}), readAll(1, { entries })])).toEqual(['equal entries'])
+  expect(found([readAll(0, { conflicts: { k: [{ a: 1 }, { a: 2 }] } }), readAll(1, {})])).toEqual(['equal conflicts'])
+})
+
+test('a node that has synced must show what was acknowledged before, while writes go on', () => {
+  const adds: Line[] = [
+    [10, 5, 0, 'ok', add('a')],
+    [30, 5, 0, 'ok', add('b')],
+  ]
+  expect(found([...adds, [50, 5, 1, 'ok', readSet, { elements: ['a'] }, { syncedMs: 20 }]])).toEqual([])
+  expect(found([...adds, [50, 5, 1, 'ok', readSet, { elements: [] }, { syncedMs: 20 }]])).toEqual(['set'])
+})
+
+test('finds an element that is visible without one that its node had acknowledged or shown before', () => {
+  const cause: Line = [10, 5, 0, 'ok', add('a')]
+  const sawCause: Line = [20, 5, 1, 'ok', readSet, { elements: ['a'] }]
+  const showsEffect: Line = [50, 5, 2, 'ok', readSet, { elements: ['b'] }]
+  expect(found([cause, [30, 5, 0, 'ok', add('b')], showsEffect])).toEqual(['causal order'])
+  expect(found([cause, sawCause, [30, 5, 1, 'ok', add('b')], showsEffect])).toEqual(['causal order'])
+  expect(found([cause, [30, 5, 1, 'ok', add('b')], showsEffect])).toEqual([])
+})
+
+test('finds a part of a transaction, and a rejected one that was applied', () => {
+  const transfer: Work = { f: 'transfer', key: 'a', to: 'b', amount: 5, isInvalid: false }
+  const applied = endsWith({ a: entry('counter', -5), b: entry('counter', 5) })
+  expect(found([[10, 5, 0, 'ok', transfer], ...applied])).toEqual([])
+  expect(found([[10, 5, 0, 'info', transfer], ...applied])).toEqual([])
+  expect(found([[10, 5, 0, 'fail', transfer], ...applied])).toEqual(['transaction'])
+  expect(found([[10, 5, 0, 'ok', { f: 'read-accounts', key: '' }, { balances: { a: -5 } }]])).toEqual(['transaction'])
+})
+
+test('finds answers that no run of the calls on a private entry gives', () => {
+  const call = (outcome: Outcome, made: Call, changed = true, reason = 'out_of_range'): Line => [
+    10,
+    5,
+    0,
+    outcome,
+    { f: 'call', key: 'k', call: made },
+    { changed },
+    { reason },
+  ]
+  const remove: Call = { type: 'any', op: 'delete' }
+  const insert: Call = { type: 'list', op: 'insert', at: 0, value: 'x' }
+  const pop: Call = { type: 'list', op: 'remove', at: 0 }
+  const [present, absent] = [endsWith({ k: entry('list', ['x']) }), endsWith({})]
+  expect(found([call('ok', remove, false), call('ok', insert), ...present])).toEqual([])
+  expect(found([call('ok', remove, false), call('ok', insert), ...absent])).toEqual(['private entry'])
+  expect(found([call('ok', remove, true), call('ok', insert)])).toEqual(['private entry'])
+  expect(found([call('ok', pop), call('ok', insert)])).toEqual(['private entry'])
+  expect(found([call('fail', pop), call('ok', insert), ...present])).toEqual([])
+  expect(found([call('ok', insert), call('fail', pop)])).toEqual(['private entry'])
+  expect(found([call('ok', insert), call('fail', pop, false, 'busy'), ...present])).toEqual([])
+  // An unknown call may have run, but not after a later one.
+  for (const end of [present, absent]) expect(found([call('info', insert), ...end])).toEqual([])
+  expect(found([call('info', remove), call('ok', insert), ...absent])).toEqual(['private entry'])
+})
+
+test('finds a write that was given up and silently wins over a later one', () => {
+  const steps: Line[] = [
+    [10, 5, 0, 'info', { f: 'advance', key: 'j', step: 1 }],
+    [20, 5, 1, 'ok', { f: 'advance', key: 'j', step: 2 }],
+  ]
+  const first = entry('record', { step: 1 })
+  const second = endsWith({ j: entry('record', { step: 2 }) })
+  expect(found([...steps, ...second])).toEqual([])
+  expect(found([...steps, ...endsWith({ j: first })])).toEqual(['own writes'])
+  expect(found([...steps, ...endsWith({ j: { ...first, concurrent: [2], hasConflict: true } })])).toEqual([])
+  expect(found([...steps, [30, 5, 0, 'ok', { f: 'read-job', key: 'j' }, { job: first }]])).toEqual(['own writes'])
+  expect(found([...steps, [30, 5, 1, 'ok', { f: 'delete-job', key: 'j' }], ...second])).toEqual(['own writes'])
+})
+
+test('finds an item that was appended twice, lost, or kept although it was rejected', () => {
+  const judge = (outcome: Outcome, items: readonly string[]): string[] =>
+    found([[10, 5, 0, outcome, { f: 'append', key: 'l', item: 'x' }], ...endsWith({ l: entry('log', items) })])
+  expect([judge('ok', ['x']), judge('info', ['x']), judge('info', []), judge('fail', [])].flat()).toEqual([])
+  expect([judge('ok', []), judge('info', ['x', 'x']), judge('fail', ['x'])].flat()).toEqual(['once', 'once', 'once'])
+})
+
+test('finds a new node that is ready, answers or creates without the data', () => {
+  const ready: Work = { f: 'ready', key: 'archive', entries: 9 }
+  expect(found([[10, 5, 2, 'ok', ready, { number: 9 }]])).toEqual([])
+  expect(found([[10, 5, 2, 'ok', ready, { number: 0 }]])).toEqual(['new node'])
+  expect(found([[10, 5, 2, 'ok', { f: 'read-archive', key: 'k' }, { exists: false }]])).toEqual(['new node'])
+  expect(found([[10, 5, 2, 'ok', { f: 'create', key: 'k' }]])).toEqual(['new node'])
+})
+
+test('finds an update that is lost without a conflict, or to a pick that was not shown it', () => {
+  const update = (node: number, fields: Fields): Line => [
+    10,
+    5,
+    node,
+    'ok',
+    { f: 'update', key: 'c', read: {}, fields },
+  ]
+  const race = [update(0, { owner: 'a' }), update(1, { owner: 'b', note: 'n' })]
+  const pick: Line = [20, 5, 0, 'ok', { f: 'pick', key: 'c', discarded: [{ owner: 'b' }] }]
+  const c = entry('record', { owner: 'a', note: 'n' })
+  expect(found([...race, ...endsWith({ c }, { c: [{ owner: 'a' }, { owner: 'b' }] })])).toEqual([])
+  expect(found([...race, ...endsWith({ c })])).toEqual(['lost update'])
+  expect(found([...race, pick, ...endsWith({ c })])).toEqual([])
+  expect(found([...race, pick, ...endsWith({ c: entry('record', { owner: 'a' }) })])).toEqual(['pick'])
+})
+
+test("every row of the README's table of guarantees has its checks, and an injected bug for one of them", () => {
+  const readme = readFileSync(new URL('../../README.md', import.meta.url), 'utf8')
+  const table = /^\| Guarantee \|.*\n.*\n((?:\|.*\n)+)/m.exec(readme)?.[1] ?? ''
+  const starts = Object.keys(guarantees)
+  const rows = table.trimEnd().split('\n')
+  expect(rows.map((row) => starts.find((start) => row.startsWith(`| ${start}`)) ?? row)).toEqual(starts)
+  const injected = Object.values(alterations).map((alteration) => alteration.check)
+  for (const [row, checks] of Object.entries(guarantees))
+    expect(
+      injected.some((name) => name !== undefined && name in checks),
+      row,
+    ).toBe(true)
 })
 
 test('every injected bug still matches one place in the source', () => {

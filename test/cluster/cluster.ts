@@ -11,6 +11,7 @@ import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { Reaper } from '../../packages/testing/cluster/reaper.ts'
 import type { Prng } from '../../src/base/prng.ts'
 import { newJoinToken } from '../../src/node/security/join-token.ts'
+import { ClientLinks } from './client-links.ts'
 import { currentProgram, TestMember } from './member.ts'
 import { Namespaces } from './namespaces.ts'
 
@@ -19,6 +20,8 @@ export type TransportKind = NodeEndpoint['transport']
 
 export interface TestClusterSettings {
   readonly count: number
+  /** Adds a further node, the guest, whose disk the test may take away. */
+  readonly hasGuest?: boolean
   /** The directory for the data and logs of the nodes. It is kept. */
   readonly home: string
   /** Draws the jitter and packet loss of the proxies. */
@@ -41,10 +44,14 @@ export interface CommandOutput {
 
 export class TestCluster extends Cluster<SkeinClient> {
   readonly members: readonly TestMember[]
+  /** The members without the guest, which is the last. */
+  readonly hosts: readonly TestMember[]
   readonly network: Network
+  readonly clientLinks: ClientLinks
 
   private constructor(
     members: readonly TestMember[],
+    hosts: number,
     network: Network,
     reaper: Reaper,
     dir: string,
@@ -52,12 +59,15 @@ export class TestCluster extends Cluster<SkeinClient> {
   ) {
     super({ members, network, reaper, dir, joinToken })
     this.members = members
+    this.hosts = members.slice(0, hosts)
     this.network = network
+    this.clientLinks = new ClientLinks()
   }
 
   /** Prepares a cluster without starting its nodes, so that the test can first change their programs or directories. */
   static async open(settings: TestClusterSettings): Promise<TestCluster> {
-    const { count, home, random, alteration, transport = 'ws', hasAdjustableClocks = false, args } = settings
+    const { home, random, alteration, transport = 'ws', hasAdjustableClocks = false, args } = settings
+    const count = settings.count + (settings.hasGuest === true ? 1 : 0)
     const network =
       settings.network === 'namespaces' ? new Namespaces(count) : new Proxies(() => random.uint32() / 2 ** 32)
     const reaper = new Reaper(undefined)
@@ -68,11 +78,32 @@ export class TestCluster extends Cluster<SkeinClient> {
       const config = { index, home: join(home, `node-${index}`), endpoint, joinToken, reaper, options }
       return new TestMember(config, { alteration, namespace, hasAdjustableClock: hasAdjustableClocks })
     })
-    return new TestCluster(members, network, reaper, home, joinToken)
+    return new TestCluster(members, settings.count, network, reaper, home, joinToken)
   }
 
   async startAll(): Promise<void> {
     await Promise.all(this.members.map(({ index }) => this.restart(index)))
+  }
+
+  override async kill(index: number): Promise<void> {
+    await super.kill(index)
+    this.clientLinks.route(index, undefined)
+  }
+
+  override async stop(index: number): Promise<void> {
+    await super.stop(index)
+    this.clientLinks.route(index, undefined)
+  }
+
+  override async restart(index: number): Promise<SkeinClient> {
+    await this.stop(index)
+    const client = await super.restart(index)
+    this.clientLinks.route(index, this.member(index).url)
+    return client
+  }
+
+  override async close(): Promise<void> {
+    await Promise.all([super.close(), this.clientLinks.close()])
   }
 
   member(index: number): TestMember {

@@ -1,10 +1,12 @@
 /**
  * The faults of a run, drawn from the seed before it begins: a list with their times, which is printed if a check
- * fails. Faults overlap. From time to time there is a period without any, for checks that only hold then.
+ * fails. Faults overlap. They strike the hosts, the agents' connections, and the guest node. From time to time the
+ * hosts have a period without any, for checks that only hold then.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '../../src/base/prng.ts'
 import { healthyLink } from '../../packages/testing/cluster/network.ts'
+import { clientFaults, type ClientFault } from './client-links.ts'
 import type { TestCluster } from './cluster.ts'
 import type { History } from './history.ts'
 
@@ -36,6 +38,7 @@ export type Fault =
       readonly side: readonly number[]
       readonly otherSide: readonly number[]
     }
+  | { readonly kind: ClientFault; readonly agent: number }
 
 export interface PlannedFault {
   readonly atMs: number
@@ -46,23 +49,79 @@ export interface PlannedFault {
 /** Long enough for partitioned links to be redialled, and for a few claims after that. */
 const faultFreeMs = 38_000
 
+const minGuestLifeMs = 6_000
+
 /** Less than the minute at which nodes reject each other. */
 export const maxSkewMs = 20_000
 
-export function plan(random: Prng, nodes: number, lengthMs: number, withClocks: boolean): PlannedFault[] {
+export interface PlanSettings {
+  /** The number of hosts, which is also the index of the guest. */
+  readonly nodes: number
+  readonly agents: number
+  readonly lengthMs: number
+  readonly withClocks: boolean
+}
+
+/** One life of the guest. It starts with an empty disk behind slow links, and is then interrupted. */
+export interface GuestLife {
+  readonly slowness: readonly Fault[]
+  /** Each `atMs` counts from the end of the previous interruption, or from when the guest has started. */
+  readonly interruptions: readonly PlannedFault[]
+  /** The time from the last interruption to the end of this life, half of it with fast links. */
+  readonly restMs: number
+}
+
+export interface Plan {
+  readonly lengthMs: number
+  readonly faults: readonly PlannedFault[]
+  /** They follow each other until the time is over. */
+  readonly lives: readonly GuestLife[]
+}
+
+export function plan(random: Prng, settings: PlanSettings): Plan {
+  const { lengthMs, nodes } = settings
+  const faults = [...planHosts(random.fork(0), settings), ...planAgents(random.fork(1), settings)]
+  const lives = Array.from({ length: Math.ceil(lengthMs / minGuestLifeMs) }, () => planGuestLife(random, nodes))
+  return { lengthMs, faults: faults.sort((a, b) => a.atMs - b.atMs), lives }
+}
+
+function planHosts(random: Prng, { nodes, lengthMs, withClocks }: PlanSettings): PlannedFault[] {
   const all = Array.from({ length: nodes }, (_, node) => node)
   const planned: PlannedFault[] = []
   const faultFreeFromMs = lengthMs > 2 * faultFreeMs ? Math.floor(lengthMs * 0.45) : Infinity
   for (let atMs = 1_500; atMs < lengthMs - 1_000; atMs += 500 + random.below(3_000)) {
     const forMs = 1_000 + random.below(6_000)
     if (atMs + forMs > faultFreeFromMs && atMs < faultFreeFromMs + faultFreeMs) continue
-    planned.push({
-      atMs,
-      forMs: Math.round(Math.min(forMs, lengthMs - atMs)),
-      fault: drawFault(random, all, withClocks),
-    })
+    planned.push({ atMs, forMs, fault: drawFault(random, all, withClocks) })
   }
   return planned
+}
+
+function planAgents(random: Prng, { agents, lengthMs }: PlanSettings): PlannedFault[] {
+  const planned: PlannedFault[] = []
+  for (let atMs = 1_000; atMs < lengthMs; atMs += 200 + random.below(1_600)) {
+    // Half are brief. The others may outlast a client's patience with a silent node.
+    const forMs = 100 + random.below(random.chance(0.5) ? 1_000 : 6_000)
+    planned.push({ atMs, forMs, fault: { kind: random.pick(clientFaults), agent: random.below(agents) } })
+  }
+  return planned
+}
+
+/** Some interruptions last until the guest and the hosts count each other as dead. */
+function planGuestLife(random: Prng, node: number): GuestLife {
+  const hosts = Array.from({ length: node }, (_, host) => host)
+  const interruptions = Array.from({ length: 1 + random.below(3) }, (): PlannedFault => {
+    const mode = random.chance(0.5) ? 'blackhole' : 'reset'
+    const fault: Fault = random.chance(0.2)
+      ? { kind: random.pick(['kill', 'pause'] as const), node }
+      : { kind: 'partition', side: [node], otherSide: hosts, mode, oneWay: false }
+    return { atMs: random.below(4_000), forMs: 1_000 + random.below(14_000), fault }
+  })
+  const slowness: Fault[] = [
+    { kind: 'delay', node, delayMs: random.below(150), jitterMs: 0 },
+    { kind: 'throttle', node, bytesPerSecond: 50_000 + random.below(200_000) },
+  ]
+  return { slowness, interruptions, restMs: minGuestLifeMs + random.below(10_000) }
 }
 
 function drawFault(random: Prng, all: readonly number[], withClocks: boolean): Fault {
@@ -75,7 +134,7 @@ function drawFault(random: Prng, all: readonly number[], withClocks: boolean): F
   const choice = random.below(20)
   if (choice < 4) return { kind: 'kill', node }
   if (choice < 5) return { kind: 'stop', node }
-  if (choice < 7) return { kind: 'pause', node }
+  if (choice < 8) return { kind: 'pause', node }
   if (choice < 12) {
     return {
       kind: 'partition',
@@ -106,43 +165,82 @@ export class Nemesis {
   readonly #cluster: TestCluster
   readonly #history: History
   readonly stats: Map<string, number> = new Map<string, number>()
-  /** All faults that have begun and not ended. */
+  /** The faults of the hosts that have begun and not ended. */
   readonly #active = new Set<Fault>()
   readonly #networkFaults = new Set<Fault>()
   /** Nodes that are down or paused because of a fault. */
   readonly #busy = new Set<number>()
+  #endMs = 0
 
   constructor(cluster: TestCluster, history: History) {
     this.#cluster = cluster
     this.#history = history
   }
 
-  /** Resolves when the last fault has ended and every node is up. */
-  async run(planned: readonly PlannedFault[]): Promise<void> {
+  /** Resolves when the time is over, the last fault has ended, and every node is up. */
+  async run({ lengthMs, faults, lives }: Plan): Promise<void> {
     const startMs = performance.now()
-    const running: Promise<void>[] = []
+    this.#endMs = startMs + lengthMs
     this.#history.fault('the run begins', true)
-    for (const { atMs, forMs, fault } of planned) {
-      await sleep(Math.max(0, startMs + atMs - performance.now()))
-      running.push(this.#runFault(fault, forMs))
-    }
-    await Promise.all(running)
+    const running = faults.map(async ({ atMs, forMs, fault }) => {
+      await sleep(atMs)
+      await this.#runFault(fault, forMs)
+    })
+    await Promise.all([...running, this.#runGuest(lives), sleep(lengthMs)])
   }
 
-  async #runFault(fault: Fault, forMs: number): Promise<void> {
+  /** Shortens a duration so that it ends with the run. */
+  #clip(forMs: number): number {
+    return Math.round(Math.max(0, Math.min(forMs, this.#endMs - performance.now())))
+  }
+
+  async #runGuest(lives: readonly GuestLife[]): Promise<void> {
+    const cluster = this.#cluster
+    const guest = cluster.member(cluster.hosts.length)
+    for (const { slowness, interruptions, restMs } of lives) {
+      if (this.#clip(minGuestLifeMs) < minGuestLifeMs) return
+      this.#count('new node')
+      this.#history.fault(`the guest loses its disk, and starts behind ${JSON.stringify(slowness)}`)
+      await cluster.kill(guest.index)
+      guest.loseDisk()
+      await this.#withNetworkFaults(slowness, async () => {
+        await cluster.restart(guest.index)
+        for (const { atMs, forMs, fault } of interruptions) {
+          await sleep(this.#clip(atMs))
+          await this.#runFault(fault, forMs)
+        }
+        await sleep(this.#clip(restMs / 2))
+      })
+      await sleep(this.#clip(restMs / 2))
+    }
+  }
+
+  #count(kind: string): void {
+    this.stats.set(kind, (this.stats.get(kind) ?? 0) + 1)
+  }
+
+  async #runFault(fault: Fault, plannedMs: number): Promise<void> {
+    const forMs = this.#clip(plannedMs)
+    if (forMs === 0) return
     const isOnNode = 'node' in fault && !['delay', 'throttle', 'clock'].includes(fault.kind)
     if (isOnNode && this.#busy.has(fault.node)) return
     if (isOnNode) this.#busy.add(fault.node)
-    this.stats.set(fault.kind, (this.stats.get(fault.kind) ?? 0) + 1)
-    this.#active.add(fault)
-    this.#history.fault(`${JSON.stringify(fault)} begins, for ${forMs} ms`, false)
+    this.#count(fault.kind)
+    if (this.#strikesHosts(fault)) this.#active.add(fault)
+    this.#history.fault(`${JSON.stringify(fault)} begins, for ${forMs} ms`, this.#active.size === 0)
     try {
       await this.#inject(fault, forMs)
     } finally {
       this.#active.delete(fault)
       if (isOnNode) this.#busy.delete(fault.node)
-      this.#history.fault(`${JSON.stringify(fault)} is over`, this.#active.size === 0 ? true : undefined)
+      this.#history.fault(`${JSON.stringify(fault)} is over`, this.#active.size === 0)
     }
+  }
+
+  #strikesHosts(fault: Fault): boolean {
+    if ('agent' in fault) return false
+    const nodes = 'node' in fault ? [fault.node] : fault.side
+    return nodes.some((node) => node < this.#cluster.hosts.length)
   }
 
   async #inject(fault: Fault, forMs: number): Promise<void> {
@@ -157,6 +255,10 @@ export class Nemesis {
         cluster.member(fault.node).pause()
         await sleep(forMs)
         return cluster.member(fault.node).resume()
+      case 'lost responses':
+      case 'late responses':
+      case 'late requests':
+        return cluster.clientLinks.disturb(fault.agent, fault.kind, forMs)
       case 'clock':
         cluster.member(fault.node).skew(fault.offsetMs)
         await sleep(forMs)
@@ -164,9 +266,9 @@ export class Nemesis {
       case 'partition':
       case 'delay':
       case 'throttle':
-        return this.#withNetworkFault(fault, () => sleep(forMs))
+        return this.#withNetworkFaults([fault], () => sleep(forMs))
       case 'flap':
-        return this.#withNetworkFault(fault, async (setUp) => {
+        return this.#withNetworkFaults([fault], async (setUp) => {
           const untilMs = performance.now() + forMs
           for (let isUp = false; performance.now() < untilMs; isUp = !isUp) {
             setUp(isUp)
@@ -174,7 +276,7 @@ export class Nemesis {
           }
         })
       case 'partition and kill':
-        return this.#withNetworkFault(fault, async () => {
+        return this.#withNetworkFaults([fault], async () => {
           await sleep(forMs / 2)
           await cluster.kill(fault.node)
           await sleep(forMs / 4)
@@ -184,25 +286,28 @@ export class Nemesis {
     }
   }
 
-  async #withNetworkFault(fault: Fault, during: (setUp: (isUp: boolean) => void) => Promise<unknown>): Promise<void> {
-    this.#networkFaults.add(fault)
-    const up = new Set<Fault>()
+  /** Applies the faults while `during` runs, which may suspend them with `setUp`. */
+  async #withNetworkFaults(
+    faults: readonly Fault[],
+    during: (setUp: (isUp: boolean) => void) => Promise<unknown>,
+  ): Promise<void> {
     const setUp = (isUp: boolean): void => {
-      if (isUp) up.add(fault)
-      else up.delete(fault)
-      this.#applyRules(up)
+      for (const fault of faults) {
+        if (isUp) this.#networkFaults.delete(fault)
+        else this.#networkFaults.add(fault)
+      }
+      this.#applyRules()
     }
-    this.#applyRules(up)
+    setUp(false)
     try {
       await during(setUp)
     } finally {
-      this.#networkFaults.delete(fault)
-      this.#applyRules(up)
+      setUp(true)
     }
   }
 
   /** The combined link rules of all active faults. Partitions take precedence over slowness. */
-  #applyRules(up: ReadonlySet<Fault>): void {
+  #applyRules(): void {
     const { network, members } = this.#cluster
     const nodes = members.map(({ index }) => index)
     for (const from of nodes) {
@@ -210,7 +315,6 @@ export class Nemesis {
         if (from === to) continue
         let rule = healthyLink
         for (const fault of this.#networkFaults) {
-          if (up.has(fault)) continue
           if (fault.kind === 'delay' && (fault.node === from || fault.node === to)) {
             rule = { ...rule, delayMs: fault.delayMs, jitterMs: fault.jitterMs }
           }
@@ -219,7 +323,7 @@ export class Nemesis {
           }
         }
         for (const fault of this.#networkFaults) {
-          if (!('side' in fault) || up.has(fault)) continue
+          if (!('side' in fault)) continue
           const isForward = fault.side.includes(from) && fault.otherSide.includes(to)
           const isBackward = fault.side.includes(to) && fault.otherSide.includes(from)
           const isOneWay = fault.kind === 'partition' && fault.oneWay

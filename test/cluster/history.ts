@@ -4,8 +4,14 @@
  * list. The form is that of Jepsen's histories. This file knows nothing of the product.
  */
 import { closeSync, openSync, writeSync } from 'node:fs'
+import type { Call, Entry } from './checks/entry-model.ts'
 
-export type Work =
+export type Fields = Readonly<Record<string, unknown>>
+
+export type Work = SharedWork | AgentWork | NewcomerWork
+
+/** Work on the sets, counters, registers, claims and budgets that all callers share. */
+export type SharedWork =
   | { readonly f: 'add'; readonly key: string; readonly element: string }
   | { readonly f: 'read-set'; readonly key: string }
   | { readonly f: 'incr'; readonly key: string; readonly by: number }
@@ -24,7 +30,57 @@ export type Work =
   | { readonly f: 'spend'; readonly key: string; readonly amount: number }
   | { readonly f: 'read-budget'; readonly key: string }
 
+/** Work that only the agents of `agent.ts` do. */
+export type AgentWork =
+  /** A call on an entry that no other client uses. */
+  | { readonly f: 'call'; readonly key: string; readonly call: Call }
+  | { readonly f: 'read-private'; readonly key: string }
+  /** A job is a record that one client moves through ascending steps. Nothing follows its deletion. */
+  | { readonly f: 'advance'; readonly key: string; readonly step: number }
+  | { readonly f: 'read-job' | 'delete-job'; readonly key: string }
+  | { readonly f: 'append'; readonly key: string; readonly item: string }
+  /** A transaction on two counters. An invalid one ends with an operation that the node must reject. */
+  | {
+      readonly f: 'transfer'
+      readonly key: string
+      readonly to: string
+      readonly amount: number
+      readonly isInvalid: boolean
+    }
+  | { readonly f: 'read-accounts'; readonly key: string }
+  /** A write to a card, based on a read that showed `read`. Each value is written once. */
+  | { readonly f: 'update'; readonly key: string; readonly read: Fields; readonly fields: Fields }
+  /** A decision of a card's conflict. `discarded` has the values that it showed on the other sides. */
+  | { readonly f: 'pick'; readonly key: string; readonly discarded: readonly Fields[] }
+  | { readonly f: 'read-all'; readonly key: string }
+
+/** Work on the archive, a space that the fleet filled before any new node started. */
+export type NewcomerWork =
+  /** Succeeds if the node says that it is ready, with the number of entries that it has then. */
+  | { readonly f: 'ready'; readonly key: string; readonly entries: number }
+  | { readonly f: 'read-archive' | 'create'; readonly key: string }
+
+export interface ListedEntry {
+  readonly type: string
+  readonly value: unknown
+  /** The values of the concurrent writes that `value` does not show. */
+  readonly concurrent: readonly unknown[]
+  readonly hasConflict: boolean
+}
+
+/** Everything in the agents' space, by key. Of an open conflict it has the values of all sides. */
+export interface Listing {
+  readonly entries: Readonly<Record<string, ListedEntry>>
+  readonly conflicts: Readonly<Record<string, readonly Fields[]>>
+}
+
 export interface Result {
+  readonly entry?: Entry
+  readonly job?: ListedEntry
+  readonly listing?: Listing
+  readonly balances?: Readonly<Record<string, number>>
+  readonly changed?: boolean
+  readonly exists?: boolean
   readonly elements?: readonly string[]
   readonly sum?: number
   readonly number?: number
@@ -41,7 +97,15 @@ export interface Result {
 
 export type Outcome = 'ok' | 'fail' | 'info'
 
-export interface Invoked {
+/** What a read is entitled to, beyond the writes of its own node. */
+export interface ReadBound {
+  /** A read after all writes have ended, and the nodes have converged. */
+  readonly final?: true
+  /** The node has since reported that it is synced with all others, so it has what was acknowledged by this time. */
+  readonly syncedMs?: number
+}
+
+export interface Invoked extends ReadBound {
   readonly type: 'invoke'
   readonly id: number
   readonly ms: number
@@ -49,18 +113,22 @@ export interface Invoked {
   readonly node: number
   /** How many times that node had been started. */
   readonly run: number
-  /** A read after all faults have ended. */
-  readonly final?: true
   readonly work: Work
 }
 
-export interface Ended {
-  readonly type: Outcome
-  readonly id: number
-  readonly ms: number
+export interface Answer {
   readonly result?: Result
   /** The reason for the failure. */
   readonly reason?: string
+  /** The node that answered and its run, for a client that may have reconnected since the invocation. */
+  readonly node?: number
+  readonly run?: number
+}
+
+export interface Ended extends Answer {
+  readonly type: Outcome
+  readonly id: number
+  readonly ms: number
 }
 
 export interface Fault {
@@ -95,14 +163,14 @@ export class History {
     return Math.max(0, Math.ceil(this.#aheadMs.max - this.#aheadMs.min))
   }
 
-  invoke(client: string, node: number, run: number, work: Work, isFinal = false): number {
+  invoke(client: string, node: number, run: number, work: Work, bound: ReadBound = {}): number {
     const id = this.#next++
-    this.#add({ type: 'invoke', id, ms: this.nowMs, client, node, run, ...(isFinal && { final: true }), work })
+    this.#add({ type: 'invoke', id, ms: this.nowMs, client, node, run, ...bound, work })
     return id
   }
 
-  end(id: number, type: Outcome, { result, reason }: { readonly result?: Result; readonly reason?: string }): void {
-    this.#add({ type, id, ms: this.nowMs, ...(result && { result }), ...(reason !== undefined && { reason }) })
+  end(id: number, type: Outcome, answer: Answer): void {
+    this.#add({ type, id, ms: this.nowMs, ...answer })
   }
 
   fault(message: string, calm?: boolean): void {

@@ -10,14 +10,13 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { alterations } from './alterations.ts'
 import { campaign } from './campaign.ts'
-import { checks, type Anomaly, type Operation } from './checker.ts'
+import type { Anomaly, Operation } from './checks/operations.ts'
 import type { TransportKind, NetworkKind } from './cluster.ts'
+import { checks } from './guarantees.ts'
 import { namespacesUnavailableReason } from './namespaces.ts'
 import { runOperationsScenario } from './scenario.ts'
 
-const injectableBugs = Object.keys(alterations).filter(
-  (name) => name !== 'later-version' && alterations[name]?.suite === undefined,
-)
+const injectableBugs = Object.keys(alterations).filter((name) => alterations[name]?.check !== undefined)
 
 const help = `npm run test:suite -- cluster [options]
 
@@ -109,7 +108,8 @@ const shortestCampaignMs = 15_000
 const firstCampaignMs = 20_000
 /** The time to start, converge and read everything, in addition to the faults. Untuned. */
 const overheadMs = 10_000
-const maxShownAnomalies = 12
+/** Of each check. */
+const maxShownAnomalies = 3
 
 function print(line: string): void {
   process.stdout.write(`${line}\n`)
@@ -122,19 +122,21 @@ function accumulate(sums: Record<string, number>, stats: Readonly<Record<string,
   }
 }
 
-function formatOperation({ id, ms, endMs, client, node, run, work, outcome, result }: Operation): string {
-  const { elements, ...rest } = result
-  const shown = { ...rest, ...(elements && { elements: elements.length }) }
+function formatOperation({ id, ms, endMs, client, node, run, work, outcome, result, reason }: Operation): string {
+  const { elements, listing: _listing, ...rest } = result
+  const shown = { ...rest, reason, ...(elements && { elements: elements.length }) }
   const times = `${ms.toFixed(1)} to ${Number.isFinite(endMs) ? endMs.toFixed(1) : 'never'} ms`
   return `    #${id} ${client} on node ${node}, run ${run}, ${times}: ${JSON.stringify(work)} ${outcome} ${JSON.stringify(shown)}`
 }
 
 function printAnomalies(anomalies: readonly Anomaly[]): void {
-  for (const { check, message, evidence } of anomalies.slice(0, maxShownAnomalies)) {
-    print(`\n  ANOMALY of "${check}": ${checks[check]}\n    ${message}`)
-    for (const op of evidence) print(formatOperation(op))
+  for (const [check, found] of Map.groupBy(anomalies, (anomaly) => anomaly.check)) {
+    print(`\n  ANOMALY of "${check}", ${found.length} in all: ${checks[check]}`)
+    for (const { message, evidence } of found.slice(0, maxShownAnomalies)) {
+      print(`\n    ${message}`)
+      for (const op of evidence) print(formatOperation(op))
+    }
   }
-  if (anomalies.length > maxShownAnomalies) print(`\n  and ${anomalies.length - maxShownAnomalies} more`)
 }
 
 class Runs {
@@ -180,7 +182,7 @@ class Runs {
       `\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${network}, ${transport}`,
     )
     const { inject } = this.#settings
-    const { anomalies, problems, stats, planned } = await campaign({
+    const { anomalies, problems, stats, faults } = await campaign({
       seed,
       nodes,
       lengthMs,
@@ -196,8 +198,8 @@ class Runs {
     )
     printAnomalies(anomalies)
     if (anomalies.length + problems.length > 0) {
-      print('\n  faults, in milliseconds since clients began:')
-      for (const { atMs, forMs, fault } of planned) print(`    ${atMs} for ${forMs}: ${JSON.stringify(fault)}`)
+      print('\n  faults:')
+      for (const fault of faults) print(`    ${fault}`)
     }
     this.found += anomalies.length
     const minutes = (lengthMs + overheadMs) / 60_000

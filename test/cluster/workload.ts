@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '../../src/base/prng.ts'
 import type { TestCluster } from './cluster.ts'
-import type { History, Outcome, Result, Work } from './history.ts'
+import type { History, Outcome, ReadBound, Result, SharedWork } from './history.ts'
 import { healthyTimeoutMs, type RequestOutcome } from './http.ts'
 
 export const sets: readonly string[] = ['seen-0', 'seen-1', 'seen-2']
@@ -15,7 +15,7 @@ export const claims: readonly string[] = ['lease-0', 'lease-1', 'lease-2']
 export const budgets: readonly string[] = ['budget-0']
 export const space = 'work'
 
-const claimMs = 4_000
+export const claimMs = 4_000
 /** The pause between two operations of one client. */
 const pauseMs = 25
 const tokenTimeoutMs = 1_500
@@ -165,18 +165,18 @@ export class Client {
    * A random node, mostly the own one. So clients sometimes change nodes, and check that their reads do not go back.
    */
   #node(): number {
-    const { members } = this.#cluster
-    return this.#random.chance(0.6) ? this.#number % members.length : this.#random.below(members.length)
+    const { length } = this.#cluster.hosts
+    return this.#random.chance(0.6) ? this.#number % length : this.#random.below(length)
   }
 
   async do(
-    work: Work,
-    { node = this.#node(), after, final = false }: { node?: number; after?: string | undefined; final?: boolean } = {},
+    work: SharedWork,
+    { node = this.#node(), after, bound }: { node?: number; after?: string | undefined; bound?: ReadBound } = {},
   ): Promise<Completion> {
     const member = this.#cluster.member(node)
-    const id = this.#history.invoke(this.#name, node, member.run, work, final)
+    const id = this.#history.invoke(this.#name, node, member.run, work, bound)
     const request: Requester = (method, path, options) =>
-      member.request(method, path, { ...options, ...(final && { timeoutMs: healthyTimeoutMs }) })
+      member.request(method, path, { ...options, ...(bound && { timeoutMs: healthyTimeoutMs }) })
     const response = await send(request, work, after)
     const done = outcomeOf(response, work)
     const reason = done.outcome === 'ok' ? {} : { reason: reasonOf(response) }
@@ -197,7 +197,7 @@ type Requester = (
   options: { body?: unknown; headers?: Readonly<Record<string, string>>; timeoutMs?: number },
 ) => Promise<RequestOutcome>
 
-function send(request: Requester, work: Work, after: string | undefined): Promise<RequestOutcome> {
+function send(request: Requester, work: SharedWork, after: string | undefined): Promise<RequestOutcome> {
   const entry = `/v1/spaces/${space}/entries/${work.key}`
   const write = (body: Readonly<Record<string, unknown>>, agent?: string): Promise<RequestOutcome> =>
     request('POST', `${entry}/ops`, { body, ...(agent !== undefined && { headers: { 'skein-agent': agent } }) })
@@ -236,7 +236,7 @@ function send(request: Requester, work: Work, after: string | undefined): Promis
 }
 
 /** A write is acknowledged by 200 with `durable`. 202 means that it may not be on disk yet. */
-function outcomeOf(response: RequestOutcome, work: Work): Completion {
+function outcomeOf(response: RequestOutcome, work: SharedWork): Completion {
   if (response.kind === 'refused') return { outcome: 'fail', result: {}, version: '' }
   if (response.kind === 'lost') return { outcome: 'info', result: {}, version: '' }
   const { status, body } = response
@@ -254,13 +254,13 @@ function outcomeOf(response: RequestOutcome, work: Work): Completion {
   return { outcome, result: {}, version: '' }
 }
 
-function reasonOf(response: RequestOutcome): string {
+export function reasonOf(response: RequestOutcome): string {
   if (response.kind === 'response')
     return `${response.status} ${typeof response.body['code'] === 'string' ? response.body['code'] : ''}`
   return response.kind === 'lost' ? response.reason : 'connection refused'
 }
 
-function emptyResult(work: Work): Result {
+function emptyResult(work: SharedWork): Result {
   if (work.f === 'read-set') return { elements: [] }
   if (work.f === 'read-counter') return { sum: 0 }
   if (work.f === 'read') return { number: 0 }
@@ -268,7 +268,7 @@ function emptyResult(work: Work): Result {
   return { granted: 0, spent: 0, overspent: 0 }
 }
 
-function readResult(work: Work, value: unknown): Result {
+function readResult(work: SharedWork, value: unknown): Result {
   if (work.f === 'read-set') return { elements: (value as readonly unknown[]).map(String) }
   if (work.f === 'read-counter') return { sum: Number(value) }
   if (work.f === 'read') return { number: Number(value) }
@@ -281,7 +281,7 @@ function readResult(work: Work, value: unknown): Result {
   return { granted: granted ?? Number.NaN, spent: spent ?? Number.NaN, overspent: overspent ?? Number.NaN }
 }
 
-function writeResult(work: Work, result: unknown): Result {
+function writeResult(work: SharedWork, result: unknown): Result {
   if (work.f !== 'acquire' && work.f !== 'renew') return {}
   const { fence, until } = result as { readonly fence: number; readonly until: number }
   return { fence, ttlMs: claimMs, until, owner: work.owner }
@@ -289,17 +289,17 @@ function writeResult(work: Work, result: unknown): Result {
 
 /** Reads everything on every node. */
 export async function readAll(client: Client, nodes: number, registers: readonly string[]): Promise<void> {
-  const works: Work[] = [
-    ...sets.map((key): Work => ({ f: 'read-set', key })),
-    ...counters.map((key): Work => ({ f: 'read-counter', key })),
-    ...claims.map((key): Work => ({ f: 'read-claim', key })),
-    ...budgets.map((key): Work => ({ f: 'read-budget', key })),
-    ...registers.map((key): Work => ({ f: 'read', key, session: `final-${key}` })),
+  const works: SharedWork[] = [
+    ...sets.map((key): SharedWork => ({ f: 'read-set', key })),
+    ...counters.map((key): SharedWork => ({ f: 'read-counter', key })),
+    ...claims.map((key): SharedWork => ({ f: 'read-claim', key })),
+    ...budgets.map((key): SharedWork => ({ f: 'read-budget', key })),
+    ...registers.map((key): SharedWork => ({ f: 'read', key, session: `final-${key}` })),
   ]
   for (let node = 0; node < nodes; node++) {
     for (const work of works) {
       const named = work.f === 'read' ? { ...work, session: `${work.session}-${node}` } : work
-      await client.do(named, { node, final: true })
+      await client.do(named, { node, bound: { final: true } })
     }
   }
 }

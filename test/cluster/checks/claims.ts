@@ -1,0 +1,172 @@
+/** Checks the answers to claims: their fences, and who holds them. */
+import type { Event } from '../history.ts'
+import {
+  byKey,
+  isOk,
+  mayBeDone,
+  of,
+  type Anomaly,
+  type CheckerSettings,
+  type Count,
+  type Operation,
+} from './operations.ts'
+
+export function fences(operations: readonly Operation[]): Anomaly[] {
+  const found: Anomaly[] = []
+  const all = of(operations, 'acquire', 'renew', 'read-claim').filter(isOk)
+  for (const [name, here] of Map.groupBy(all, ({ work, node }) => `${work.key} ${node}`)) {
+    /**
+     * The acknowledged operation with the highest fence that ended before. It is durable, so restarts do not matter.
+     */
+    const granted = here.filter(({ work }) => work.f !== 'read-claim')
+    const own = of(operations, 'acquire', 'renew').filter(
+      (other) => isOk(other) && other.work.key === here[0]?.work.key,
+    )
+    for (const op of here) {
+      const fence = op.result.fence ?? 0
+      const before = granted.filter(({ endMs }) => endMs < op.ms)
+      const highest = before.reduce<Operation | undefined>(
+        (max, other) => ((other.result.fence ?? 0) > (max?.result.fence ?? 0) ? other : max),
+        undefined,
+      )
+      if (highest === undefined) continue
+      const max = highest.result.fence ?? 0
+      const { work } = op
+      // An owner that got the claim from another node renews it here.
+      const isNew =
+        work.f === 'acquire' &&
+        !own.some(
+          (other) =>
+            other !== op && other.ms < op.endMs && other.result.fence === fence && other.work.owner === work.owner,
+        )
+      if (fence > max || (fence === max && !isNew)) continue
+      const message = `${name.split(' ')[0] ?? ''} on node ${op.node}: fence ${fence} ${isNew ? 'is issued' : 'is shown'} after ${max}`
+      found.push({ check: 'fence', message, evidence: [highest, op] })
+    }
+  }
+  const finals = of(operations, 'read-claim').filter((op) => isOk(op) && op.final === true)
+  for (const [key, reads] of byKey(finals)) {
+    const issued = all.filter(({ work }) => work.key === key && work.f !== 'read-claim')
+    const highest = issued.reduce((max, { result }) => Math.max(max, result.fence ?? 0), 0)
+    for (const read of reads) {
+      if ((read.result.fence ?? 0) >= highest) continue
+      const evidence = [...issued.filter(({ result }) => result.fence === highest).slice(0, 1), read]
+      found.push({
+        check: 'fence',
+        message: `${key} ends at fence ${read.result.fence ?? 0} on node ${read.node}, and ${highest} was issued`,
+        evidence,
+      })
+    }
+  }
+  return found
+}
+
+interface Span {
+  readonly fromMs: number
+  readonly toMs: number
+}
+
+function faultFreeSpans(events: readonly Event[]): Span[] {
+  const spans: Span[] = []
+  let fromMs: number | undefined
+  for (const event of events) {
+    if (event.type !== 'fault') continue
+    if (event.calm === true) fromMs ??= event.ms
+    else if (event.calm === false && fromMs !== undefined) {
+      spans.push({ fromMs, toMs: event.ms })
+      fromMs = undefined
+    }
+  }
+  if (fromMs !== undefined) spans.push({ fromMs, toMs: Infinity })
+  return spans
+}
+
+/** The interval in which an owner certainly held a claim: from the response until the claim expires or is released. */
+interface Tenure {
+  readonly op: Operation
+  readonly owner: string
+  readonly fence: number
+  readonly toMs: number
+  /** It is the first with this fence and this owner. */
+  readonly isNew: boolean
+}
+
+function tenuresOf(operations: readonly Operation[], key: string, maxClockSkewMs: number): Tenure[] {
+  const own = operations.filter(({ work }) => work.key === key)
+  const releases = of(own, 'release')
+  const firsts = new Map<string, Operation>()
+  return of(own, 'acquire', 'renew')
+    .filter(isOk)
+    .map((op) => {
+      const { owner } = op.work
+      const fence = op.result.fence ?? 0
+      // A release counts even if it came first, on a node from which this one had not heard.
+      const release = releases.find(({ work }) => work.owner === owner && work.fence === fence)
+      const expiresMs = op.ms + (op.result.ttlMs ?? 0) - maxClockSkewMs
+      const name = `${owner} ${fence}`
+      const first = firsts.get(name) ?? op
+      firsts.set(name, first)
+      const toMs = Math.min(expiresMs, release?.ms ?? Infinity)
+      return { op, owner, fence, toMs, isNew: first === op }
+    })
+}
+
+/**
+ * A claim is not a lock during a partition. So two holders, or a fence that was used twice, are accepted unless both
+ * requests were within one time without faults, with enough time between them for the first to spread.
+ */
+export function holders(
+  operations: readonly Operation[],
+  events: readonly Event[],
+  { propagationMs, maxClockSkewMs }: CheckerSettings,
+  count: Count,
+): Anomaly[] {
+  const found: Anomaly[] = []
+  const calm = faultFreeSpans(events)
+  const isKnown = (first: Operation, second: Operation): boolean =>
+    isOk(first) &&
+    (first.node === second.node
+      ? first.endMs < second.ms
+      : calm.some(
+          ({ fromMs, toMs }) => second.ms <= toMs && Math.max(first.endMs, fromMs) + propagationMs <= second.ms,
+        ))
+  for (const key of new Set(of(operations, 'acquire').map(({ work }) => work.key))) {
+    const tenures = tenuresOf(operations, key, maxClockSkewMs)
+    const takers = of(operations, 'acquire', 'renew').filter((op) => op.work.key === key && mayBeDone(op))
+    /**
+     * Reports whether another holder took over the claim when a partition healed, with neither having seen the other
+     * before.
+     */
+    const isSuperseded = (first: Tenure, byMs: number): boolean =>
+      takers.some(
+        (other) =>
+          other.work.owner !== first.owner &&
+          other.ms < byMs &&
+          (!isOk(other) || (other.result.fence ?? 0) >= first.fence) &&
+          !isKnown(first.op, other) &&
+          !isKnown(other, first.op),
+      )
+    for (const first of tenures) {
+      for (const second of tenures) {
+        // A holder that acquires its own claim again renews it, and takes it from no other holder.
+        if (second.owner === first.owner || !second.isNew || second.op.ms < first.op.ms) continue
+        const isExcused = !isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs)
+        if (second.op.endMs < first.toMs) {
+          count(isExcused ? 'two holders, excused' : 'two holders')
+          if (!isExcused) {
+            const message = `${first.owner} holds ${key} with fence ${first.fence} until ${Math.round(first.toMs)} ms, and ${second.owner} acquires it with ${second.fence}`
+            found.push({ check: 'two holders', message, evidence: [first.op, second.op] })
+          }
+        }
+        if (first.fence === second.fence && first.isNew) {
+          count(isExcused ? 'one fence twice, excused' : 'one fence twice')
+          if (!isExcused) {
+            const message = `${first.owner} and ${second.owner} both got fence ${first.fence} of ${key}`
+            found.push({ check: 'one fence', message, evidence: [first.op, second.op] })
+          }
+        }
+      }
+    }
+  }
+  return found
+}

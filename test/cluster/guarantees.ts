@@ -1,0 +1,52 @@
+/**
+ * The README's table of guarantees, row by row, with the checks that judge each. `checker.test.ts` fails if the two
+ * differ, or if a row has no injected bug.
+ */
+
+export const guarantees = {
+  'Replicas that have received the same writes are equal': {
+    'equal entries': 'At the end, all nodes list the same entries.',
+    'final reads': 'Every node answers all final reads.',
+  },
+  'Within a space, writes become visible in causal order': {
+    'causal order': 'A read that shows an element shows whatever its node had shown or acknowledged before adding it.',
+    transaction: 'No read shows a part of a transaction, and a rejected one changes nothing.',
+  },
+  'An awaited write survives a crash': {
+    set: 'A node that has synced has all acknowledged elements, and no element that was never added.',
+    'set reads': 'A node never loses an element that it has shown or acknowledged.',
+    counter:
+      'A counter is the sum of the acknowledged additions, with or without unknown ones, and equal on all nodes.',
+  },
+  'Every answer is true': {
+    'private entry': 'An entry that one client uses through one node answers as if the calls ran once, in their order.',
+    once: 'An acknowledged write is applied once, a rejected one never, and any other at most once.',
+    'own writes': "After a change of node, a client's earlier write does not silently win over its later one.",
+    register: 'A read with a token returns the value of that token, or a newer one.',
+    fence: 'On one node fences never decrease, and a new holder gets a higher one.',
+    'two holders': 'Two agents hold a claim at once only during a fault between their nodes.',
+    'one fence': 'Two agents get the same fence only during a fault between their nodes.',
+  },
+  'A new node is not ready': {
+    'new node': "A new node has the fleet's data before it is ready, answers that an entry is absent, or creates one.",
+  },
+  "Concurrent writes of different values to a record's field are a conflict": {
+    'lost update': 'An acknowledged update is in the final value or in a conflict, unless a later writer had read it.',
+    'equal conflicts': 'At the end, all nodes list the same conflicts, with the same values.',
+  },
+  'Picking a side changes only what is disputed': {
+    pick: 'A pick discards only the values that the decider was shown on the other sides.',
+  },
+  'A [budget]': {
+    budget: 'A budget is never overspent.',
+    'final budget': 'Every node counts each grant and each spending once.',
+  },
+} as const
+
+export type Guarantee = keyof typeof guarantees
+export type Check = { [Row in Guarantee]: keyof (typeof guarantees)[Row] }[Guarantee]
+
+/** What each check requires. */
+export const checks = Object.fromEntries(Object.values(guarantees).flatMap((row) => Object.entries(row))) as Readonly<
+  Record<Check, string>
+>
