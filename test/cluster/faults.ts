@@ -62,9 +62,9 @@ export interface PlanSettings {
   readonly withClocks: boolean
 }
 
-/** One life of the guest. It starts with an empty disk behind slow links, and is then interrupted. */
+/** One life of the guest. It starts with an empty disk behind slow links, often to one host only, and is then interrupted. */
 export interface GuestLife {
-  readonly slowness: readonly Fault[]
+  readonly links: readonly Fault[]
   /** Each `atMs` counts from the end of the previous interruption, or from when the guest has started. */
   readonly interruptions: readonly PlannedFault[]
   /** The time from the last interruption to the end of this life, half of it with fast links. */
@@ -117,11 +117,16 @@ function planGuestLife(random: Prng, node: number): GuestLife {
       : { kind: 'partition', side: [node], otherSide: hosts, mode, oneWay: false }
     return { atMs: random.below(4_000), forMs: 1_000 + random.below(14_000), fault }
   })
-  const slowness: Fault[] = [
+  const links: Fault[] = [
     { kind: 'delay', node, delayMs: random.below(150), jitterMs: 0 },
     { kind: 'throttle', node, bytesPerSecond: 50_000 + random.below(200_000) },
   ]
-  return { slowness, interruptions, restMs: minGuestLifeMs + random.below(10_000) }
+  if (random.chance(0.6)) {
+    const seed = random.pick(hosts)
+    const otherSide = hosts.filter((host) => host !== seed)
+    links.push({ kind: 'partition', side: [node], otherSide, mode: 'reset', oneWay: false })
+  }
+  return { links, interruptions, restMs: minGuestLifeMs + random.below(10_000) }
 }
 
 function drawFault(random: Prng, all: readonly number[], withClocks: boolean): Fault {
@@ -197,13 +202,13 @@ export class Nemesis {
   async #runGuest(lives: readonly GuestLife[]): Promise<void> {
     const cluster = this.#cluster
     const guest = cluster.member(cluster.hosts.length)
-    for (const { slowness, interruptions, restMs } of lives) {
+    for (const { links, interruptions, restMs } of lives) {
       if (this.#clip(minGuestLifeMs) < minGuestLifeMs) return
       this.#count('new node')
-      this.#history.fault(`the guest loses its disk, and starts behind ${JSON.stringify(slowness)}`)
+      this.#history.fault(`the guest loses its disk, and starts behind ${JSON.stringify(links)}`)
       await cluster.kill(guest.index)
       guest.loseDisk()
-      await this.#withNetworkFaults(slowness, async () => {
+      await this.#withNetworkFaults(links, async () => {
         await cluster.restart(guest.index)
         for (const { atMs, forMs, fault } of interruptions) {
           await sleep(this.#clip(atMs))
@@ -306,7 +311,7 @@ export class Nemesis {
     }
   }
 
-  /** The combined link rules of all active faults. Partitions take precedence over slowness. */
+  /** The combined link rules of all active faults. Partitions take precedence over links. */
   #applyRules(): void {
     const { network, members } = this.#cluster
     const nodes = members.map(({ index }) => index)
