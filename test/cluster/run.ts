@@ -26,9 +26,12 @@ const help = `npm run test:suite -- cluster [options]
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
   --network N    proxies or namespaces, for campaigns (default: every third in namespaces, if they are available)
   --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
-  --inject BUG   injects a bug that must be detected: ${injectableBugs.join(', ')}
+  --inject BUG   injects one of the bugs below
   --keep         keeps the directories of successful runs too
   --help
+
+Bugs, and the check that must detect each:
+${injectableBugs.map((name) => `  ${name.padEnd(17)} ${alterations[name]?.description}: "${alterations[name]?.check}"`).join('\n')}
 
 Exits with 0 if all checks pass, 1 if one fails, and 2 for invalid options.
 `
