@@ -49,7 +49,8 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
 }
 
 const membershipRemedies = {
-  waiting: 'Start its seeds, or correct its --join. A new fleet starts once all its seeds are running.',
+  waiting:
+    'Start the nodes that it waits for, or correct its --join. A new fleet starts once all its seeds are running. If a host is permanently gone: `skein peers forget NODE`',
   refused: 'Correct its join token or its --join, and restart it.',
   'catching-up': 'Wait.',
   evicted: 'Stop it. To readmit it instead, start it with the current join token.',

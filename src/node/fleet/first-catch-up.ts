@@ -6,7 +6,8 @@
  * A node with seeds joins in two phases, neither of which has a time limit:
  * 1. Discovery: the node does not know which spaces exist. The phase ends when a member that has joined has announced
  *    its spaces, or when the node founds a fleet. It resumes if the node loses its links to all such members.
- * 2. Transfer: each discovered space is incomplete until this node has everything that its linked holders reported.
+ * 2. Transfer: each discovered space is incomplete until this node has everything that its linked holders reported. If
+ *    the hosts that had it are gone, the node waits until one returns, or all are retired.
  *
  * A node that has joined fetches further spaces as in phase 2. There, an incomplete space with no linked holder answers
  * from its local state, so that the node keeps working in a partition.
@@ -15,12 +16,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
-import { countText } from '../../base/text/format.ts'
+import { countText, listText } from '../../base/text/format.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Joining, NodeId } from '../../wire/frame-types.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
+import type { Peer } from '../machine/links.ts'
 import type { Peers } from './peer-status.ts'
 import type { Fleet } from './replication-progress.ts'
 import { matchesSpacePattern } from './space-patterns.ts'
@@ -41,6 +43,7 @@ const pollIntervalMs = 5
 /** How often, and with how many dials at most, a joining node looks for further nodes behind a DNS name. Untuned. */
 const searchIntervalMs = 500
 const maxSearchDials = 4
+const maxNamedHolders = 3
 
 /** Why a node has not joined its fleet yet. */
 interface JoinObstacle {
@@ -65,7 +68,7 @@ interface CatchUpHost extends Pick<
   refusal(): string | undefined
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
   readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders'>
-  readonly peers: Pick<Peers, 'hasKnownHosts'>
+  readonly peers: Pick<Peers, 'hasKnownHosts' | 'isMember' | 'nameOf'>
   persist(): void
 }
 
@@ -105,7 +108,8 @@ export class FirstCatchUp {
     const joinedWith = Array.isArray(row['joinedWith']) ? asList(row['joinedWith']).map(String) : undefined
     this.#joinedWith = joinedWith
     this.#isRejoining = joinedWith !== undefined && this.#setting !== undefined
-    if (hasSeeds() || (joinedWith !== undefined && peers.hasKnownHosts))
+    // An interrupted join continues even if the node is started without its seeds.
+    if (hasSeeds() || (joinedWith === undefined ? this.#incomplete.size > 0 : peers.hasKnownHosts))
       this.#unjoined = (this.#setting ?? []).filter((pattern) => joinedWith?.includes(pattern) !== true)
   }
 
@@ -137,9 +141,12 @@ export class FirstCatchUp {
   /** Says why this node has not joined. Undefined once it has. */
   get obstacle(): JoinObstacle | undefined {
     if (this.hasJoined) return undefined
+    const absence = this.#describeAbsentHolders()
     if (!this.#seesFleet) {
-      return { state: this.#node.machine.links.isRefusedBySeed ? 'refused' : 'waiting', reason: this.#describeSeeds() }
+      const reason = [this.#describeSeeds(), absence ?? []].flat().join('; ')
+      return { state: this.#node.machine.links.isRefusedBySeed ? 'refused' : 'waiting', reason }
     }
+    if (absence !== undefined) return { state: 'waiting', reason: absence }
     const spaces = this.#isDiscovering ? 'the list of spaces' : countText(this.#unfetched().length, 'space')
     return { state: 'catching-up', reason: `it is still fetching ${spaces}` }
   }
@@ -163,10 +170,17 @@ export class FirstCatchUp {
 
   /** Whether this node has founded its fleet, or has the list of spaces of a linked member that has joined. */
   get #seesFleet(): boolean {
-    const peers = [...this.#node.machine.links.peers]
-    return (
-      this.#isFounder || peers.some(({ spaces, joiningSeeds }) => spaces !== undefined && joiningSeeds === undefined)
-    )
+    const isJoined = ({ node, joiningSeeds }: Peer): boolean => joiningSeeds === undefined && this.#isUsable(node)
+    return this.#isFounder || [...this.#node.machine.links.peers].some(isJoined)
+  }
+
+  /**
+   * Reports whether a peer has listed its spaces on a link, and is not dead. The link to a frozen peer outlasts that
+   * verdict, and the link to one that returns is up before the verdict is revised.
+   */
+  #isUsable(node: NodeId): boolean {
+    const { links, membership } = this.#node.machine
+    return links.peer(node)?.spaces !== undefined && membership.member(node)?.state !== 'dead'
   }
 
   get #isDiscovering(): boolean {
@@ -181,8 +195,11 @@ export class FirstCatchUp {
       if (!this.#node.isOpen()) return
       await fleet.discover(rollCallTimeoutMs, (node) => !machine.isDiskless(node))
       this.#hasCalledRoll = true
-      this.announced()
-      await this.#pollUntil(() => this.#isDiscovering || this.#unfetched().length === 0, Infinity)
+      await this.#pollUntil(() => {
+        // A space also gets a source without an announcement, when a holder revives, joins or is retired.
+        this.announced()
+        return this.#isDiscovering || ![...this.#incomplete].some((space) => this.#isAwaited(space))
+      }, Infinity)
       if (this.#node.isOpen() && !this.#isDiscovering) return this.#joined()
     }
   }
@@ -209,16 +226,21 @@ export class FirstCatchUp {
       this.#announcedSeeds = seeds
       if (this.announcement !== undefined) this.#tellPeers(this.announcement)
     }
-    this.#isFounder = mayFound(id as NodeId, (node) =>
-      node === id ? seeds : (machine.links.peer(node)?.joiningSeeds ?? []),
-    )
+    this.#isFounder = mayFound(id as NodeId, (node) => {
+      if (node === id) return seeds
+      return this.#isUsable(node) ? (machine.links.peer(node)?.joiningSeeds ?? []) : []
+    })
     return this.#isFounder
   }
 
-  /** Returns this node and the nodes behind its seeds, or none unless all of those have answered. */
+  /**
+   * Returns this node and the nodes behind its seeds, or none unless all of those have answered. A host that has listed
+   * a space counts as a silent seed once it is gone, even if no address leads to it any more.
+   */
   #ownSeeds(): NodeId[] {
     const { id, seeds, machine } = this.#node
     if (seeds().some((address) => this.#countSilent(address) > 0)) return []
+    if ([...this.#incomplete].some((space) => this.#absentHoldersOf(space).length > 0)) return []
     return [...new Set([id as NodeId, ...seeds().flatMap((address) => machine.links.nodesAt(address))])]
   }
 
@@ -258,12 +280,28 @@ export class FirstCatchUp {
     return machine.links.count > 0 ? 'the peers that it reaches have not joined either' : 'it reaches no member'
   }
 
+  /** Names the spaces that the join waits for and cannot fetch, if there are any. */
+  #describeAbsentHolders(): string | undefined {
+    const spaces = [...this.#incomplete].filter(
+      (space) => this.#absentHoldersOf(space).length > 0 && this.#joinedHoldersOf(space).length === 0,
+    )
+    if (spaces.length === 0) return undefined
+    const holders = new Set(spaces.flatMap((space) => this.#absentHoldersOf(space)))
+    const names = listText([...holders].map((node) => this.#node.peers.nameOf(node)).sort(), maxNamedHolders)
+    return `it has yet to fetch ${countText(spaces.length, 'space')} from ${names}, which it cannot reach`
+  }
+
   /** Reports whether an entry that is missing from the space may only be waiting for the first catch-up. */
   isUnderWay(name: string): boolean {
     if (this.hasJoined && this.#incomplete.size === 0) return false
     if (this.#isUndiscovered(name)) return true
     const space = this.#node.replica.find(name)
-    return space !== undefined && this.#incomplete.has(space) && this.#sourcesOf(space).length > 0
+    return space !== undefined && this.#incomplete.has(space) && this.#isAwaited(space)
+  }
+
+  /** Reports whether the rest of an incomplete space can be fetched now, or the join must wait until it can. */
+  #isAwaited(space: Space): boolean {
+    return !space.deleted && (this.#sourcesOf(space).length > 0 || this.#absentHoldersOf(space).length > 0)
   }
 
   /** Reports whether this node does not know if its fleet has the space, or has no way to fetch the rest of it. */
@@ -370,15 +408,36 @@ export class FirstCatchUp {
 
   /**
    * Returns the linked holders from which this node must fetch the space: the hosts that have joined, or else the other
-   * members that have, or else all. A killed job therefore delays nothing that a host has.
+   * members that have. A killed job therefore delays nothing that a host has. Holders that have not joined may have as
+   * little as this node, so they suffice only if no other is absent.
    */
   #sourcesOf(space: Space): NodeId[] {
     if (this.#isUndiscovered(space.name)) return []
-    const { machine, fleet } = this.#node
-    const holders = fleet.linkedHolders(space).filter((node) => machine.membership.member(node)?.state !== 'dead')
-    const joined = holders.filter((node) => machine.links.peer(node)?.joiningSeeds === undefined)
-    const hosts = joined.filter((node) => !machine.isDiskless(node))
-    return [hosts, joined].find(({ length }) => length > 0) ?? holders
+    const joined = this.#joinedHoldersOf(space)
+    const hosts = joined.filter((node) => !this.#node.machine.isDiskless(node))
+    if (joined.length > 0) return hosts.length > 0 ? hosts : joined
+    return this.#absentHoldersOf(space).length > 0 ? [] : this.#holdersOf(space)
+  }
+
+  #holdersOf(space: Space): NodeId[] {
+    return this.#node.fleet.linkedHolders(space).filter((node) => this.#isUsable(node))
+  }
+
+  #joinedHoldersOf(space: Space): NodeId[] {
+    return this.#holdersOf(space).filter((node) => this.#node.machine.links.peer(node)?.joiningSeeds === undefined)
+  }
+
+  /**
+   * Returns the hosts that have listed a space for which this node has yet to join, in this run or an earlier one, and
+   * that it cannot fetch from now. Retired hosts do not count.
+   */
+  #absentHoldersOf(space: Space): NodeId[] {
+    if (space.deleted || !matchesSpacePattern(this.#unjoined, space.name)) return []
+    const { machine, peers } = this.#node
+    return ([...space.replicaSet] as NodeId[]).filter(
+      (node) =>
+        !this.#isUsable(node) && peers.isMember(node) && !machine.isDiskless(node) && !machine.retired.has(node),
+    )
   }
 
   /** Returns the incomplete spaces that can be fetched now. */

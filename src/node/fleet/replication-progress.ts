@@ -614,17 +614,23 @@ export class Fleet {
     const hasAnswered = (node: NodeId): boolean => round !== undefined && this.#rollCall.hasAnswered(node, round)
     /** The stages for which requests have been sent. */
     const bySpace = new Map<Space, (typeof stages)[number]>()
+    const isJoining = (node: NodeId): boolean => machine.links.peer(node)?.joiningSeeds !== undefined
+    /** The members that reported before they had joined. Such a report says nothing about what they joined with. */
+    const earlyReporters = new Set<NodeId>()
+    const isOutdated = (node: NodeId): boolean => earlyReporters.has(node) && !isJoining(node)
     const listener = (event: MachineEvent): void => {
       if (event.kind !== 'peer-report') return
       const { report } = event
       const stage = bySpace.get(report.space)
       if (stage === undefined) return
       const { peer } = report
+      if (isJoining(peer)) earlyReporters.add(peer)
       if (report.kind === 'stored') {
-        const vector = withDots(report.vector, report.unstored ?? [])
+        // The member may have answered the round on an earlier link, so only this shows that the vector is whole.
+        if (report.unstored === undefined) return
+        const vector = withDots(report.vector, report.unstored)
         stage.reported.set(peer, vector)
-        if (report.unstored !== undefined && hasAnswered(peer) && !stage.targets.has(peer))
-          stage.targets.set(peer, vector)
+        if (hasAnswered(peer) && !stage.targets.has(peer)) stage.targets.set(peer, vector)
       } else if (report.found === 'equal' && report.durable) stage.reported.set(peer, new Map(report.space.vector))
     }
     const isInSync = ({ space, dots, reported, targets }: (typeof stages)[number], node: NodeId): boolean => {
@@ -643,7 +649,7 @@ export class Fleet {
       const replicas = replicasOf(stage.space)
       const isOnlyCopy = peers === 'all' && replicas.length === 0 && this.#needsCopy(stage.dots)
       // Any exchange can end the first catch-up, so that a read after `synced` does not fail.
-      this.#node.firstCatchUp().exchanged(stage.space, (node) => isInSync(stage, node))
+      this.#node.firstCatchUp().exchanged(stage.space, (node) => !isOutdated(node) && isInSync(stage, node))
       return unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
     }
     using requests = new SpaceRequests<(typeof stages)[number]>(machine.links)
