@@ -35,7 +35,7 @@ export const joinTokenCommands: readonly Command[] = [
     name: 'join-token rotate',
     summary: 'replace the join token, without a restart',
     description:
-      'Run it once, on any node. The old token admits no further node. Members stay members, and need no change. New and diskless nodes need the new token: see `skein join-token export`. Exits with 1 while a member has not confirmed.',
+      'Run it once, on any member. The old token admits no further node. Members stay members, and need no change. New and diskless nodes need the new token: see `skein join-token export`. Exits with 1 while a member has not confirmed, or is left out.',
     options: rotateOptions,
     examples: ['skein join-token rotate', 'skein join-token rotate --token-file new.token'],
     async run(call) {
@@ -61,6 +61,7 @@ export const joinTokenCommands: readonly Command[] = [
   {
     name: 'join-token status',
     summary: 'show which members have confirmed the last rotation',
+    description: 'Exits with 1 while a member has not confirmed or is left out, or if the token must be rotated again.',
     examples: ['skein join-token status'],
     run: async (call) => formatStatus(await call.client().call('joinTokenStatus')),
   },
@@ -114,14 +115,20 @@ async function rotateArguments(call: Call): Promise<{ readonly token?: string; r
 
 function formatStatus(status: JoinTokenStatus): CommandResult {
   const { tokens, generation, confirmed, pending, departed, evicted, configured } = status
+  // A node of version 0.5 reports neither.
+  const { exposed = [], leftOut = [] }: Partial<JoinTokenStatus> = status
   const list = (label: string, nodes: JoinTokenStatus['confirmed']): string[] =>
     nodes.map(({ node, name }) => oneLine(`${label.padEnd(10)} ${node}  ${name}`))
-  const total = confirmed.length + pending.length
+  const total = confirmed.length + pending.length + leftOut.length
   const summary =
     generation === 0 ? 'This node knows of no rotation.' : `${confirmed.length} of ${total} members have confirmed it.`
   const notes = [
     pending.length > 0 &&
       `A pending member learns of the rotation when it reaches a confirmed one, and accepts the old token and evicted nodes until then. Follow it with \`${programName} join-token status\`, or evict it if it must not return.`,
+    leftOut.length > 0 &&
+      `A node that is left out joined with the old token, unknown to the node that replaced it. That node readmits it when it hears of it, but not after an eviction. If you know the node, start it with the current token. Otherwise run \`${programName} peers forget NODE\`.`,
+    exposed.length > 0 &&
+      `An evicted node may know ${exposed.join(' and ')}, from a rotation that was concurrent with its eviction. Members that have heard of both admit no new node with that. Check the members above, and run \`${programName} join-token rotate\` again.`,
     configured === 'replaced' &&
       `A confirmed or pending member needs no change if it has a data directory. Give any other node the token that \`${programName} join-token export FILE\` writes, and renew the token of \`${programName} join-token metrics\`.`,
     configured === 'foreign' &&
@@ -130,14 +137,16 @@ function formatStatus(status: JoinTokenStatus): CommandResult {
   const lines = [
     ...list('confirmed', confirmed),
     ...list('pending', pending),
+    ...list('left out', leftOut),
     ...list('departed', departed),
     ...list('evicted', evicted),
   ]
+  const heading = tokens.length === 0 ? 'No join token admits new nodes.' : `The join token is ${tokens.join(' or ')}.`
   return {
     data: status,
-    text: [`The join token is ${tokens.join(' or ')}. ${summary}`, ...lines].join('\n'),
+    text: [`${heading} ${summary}`, ...lines].join('\n'),
     ...(notes.length > 0 && { note: notes.join('\n') }),
-    ok: pending.length === 0,
+    ok: pending.length + leftOut.length + exposed.length === 0,
   }
 }
 

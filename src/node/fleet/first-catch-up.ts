@@ -133,6 +133,11 @@ export class FirstCatchUp {
     return this.#unjoined.length === 0
   }
 
+  /** Whether this node has yet to join a fleet for the first time. */
+  get isNew(): boolean {
+    return !this.hasJoined && this.#joinedWith === undefined
+  }
+
   /** Whether this node had joined a fleet before it started. */
   get isRejoining(): boolean {
     return this.#isRejoining
@@ -153,8 +158,7 @@ export class FirstCatchUp {
 
   /** What the peers must be told while this node has never joined. */
   get announcement(): Joining | undefined {
-    if (this.hasJoined || this.#joinedWith !== undefined) return undefined
-    return { kind: 'joining', hasJoined: false, seeds: this.#announcedSeeds }
+    return this.isNew ? { kind: 'joining', hasJoined: false, seeds: this.#announcedSeeds } : undefined
   }
 
   /** Waits until this node has joined. Rejects with `replication_timeout`, which says why it has not. */

@@ -18,6 +18,7 @@ import type { Peer } from '../machine/links.ts'
 import type { Admission } from '../security/admission.ts'
 import { isMetricsToken, joinTokenName, newJoinToken, parseJoinToken } from '../security/join-token.ts'
 import { nodeOfKey } from '../security/member-keys.ts'
+import type { FirstCatchUp } from './first-catch-up.ts'
 import type { Peers } from './peer-status.ts'
 
 const namedNodes = listOf(object({ node: string, name: string }))
@@ -26,7 +27,12 @@ export const joinTokenStatus = object({
   tokens: {
     ...listOf(string),
     description:
-      'The fingerprint of the join token. After concurrent rotations, there is one for each, and all are valid.',
+      'The fingerprint of the join token that admits new nodes. After concurrent rotations, there may be several, or none.',
+  },
+  exposed: {
+    ...listOf(string),
+    description:
+      'The tokens that were made concurrently with an eviction. The evicted node may know them, so they admit no new node. Rotate again.',
   },
   generation: { ...integer, description: 'The number of rotations that this node knows of.' },
   confirmed: { ...namedNodes, description: 'The members that have stored the last rotation.' },
@@ -37,6 +43,10 @@ export const joinTokenStatus = object({
   departed: {
     ...namedNodes,
     description: 'The members that have closed or were retired within the last minute. Their keys are still valid.',
+  },
+  leftOut: {
+    ...namedNodes,
+    description: 'The members that are refused, because the author of a rotation did not know of them.',
   },
   evicted: { ...namedNodes, description: 'The nodes that the last rotation evicted.' },
   configured: oneOf(
@@ -68,6 +78,7 @@ interface JoinTokensHost extends Pick<
 > {
   readonly driver: Pick<Driver, 'feed'>
   readonly peers: Pick<Peers, 'names' | 'nameOf' | 'identify'>
+  readonly firstCatchUp: Pick<FirstCatchUp, 'isNew' | 'checkJoined'>
   /** Called when this node learns of its own eviction. */
   evicted(): void
 }
@@ -105,27 +116,34 @@ export class JoinTokens {
     if (admission === undefined) return
     admission.onChange = () => this.#changed(admission)
     admission.hasDeparted = (member) => this.#hasDeparted(member)
+    admission.isNew = () => this.#node.firstCatchUp.isNew
     this.#changed(admission)
   }
 
-  /** Reports which members have confirmed the last rotation. Throws `misconfigured` without a join token. */
+  /**
+   * Reports which members have confirmed the last rotation. Throws `misconfigured` without a join token, and
+   * `catching_up` on a node that has never joined, which cannot know.
+   */
   status(): JoinTokenStatus {
-    const { keys, configuredState } = this.#admission
+    const { keys, configured, configuredState } = this.#admission
+    if (this.#node.firstCatchUp.isNew) this.#node.firstCatchUp.checkJoined('cannot tell which join token is current')
     const { peers, machine } = this.#node
     const names = new Map([...machine.retired.all.map(({ node, name }) => [node, name] as const), ...peers.names()])
     const named = (nodes: readonly NodeId[]): JoinTokenStatus['confirmed'] =>
       [...new Set(nodes)].sort().map((node) => ({ node, name: peers.nameOf(node, names) || node }))
     const pending = this.#pending
     const members = this.#present.map(({ key }) => nodeOfKey(key))
-    const { tokens, rotations, generation } = keys
+    const { tokens, admittingTokens, exposedTokens, rotations, generation } = keys
     return {
-      tokens: tokens.map(joinTokenName).sort(),
+      tokens: admittingTokens.map(joinTokenName).sort(),
+      exposed: exposedTokens.map(joinTokenName).sort(),
       generation,
       confirmed: named(members.filter((node) => !pending.includes(node))),
       pending: named(pending),
       departed: named(keys.members.filter((member) => this.#hasDeparted(member)).map(({ key }) => nodeOfKey(key))),
+      leftOut: named(this.#leftOut.map(({ key }) => nodeOfKey(key))),
       evicted: named(rotations.flatMap(({ token, evicted }) => (tokens.includes(token) ? evicted : []))),
-      configured: configuredState,
+      configured: exposedTokens.includes(configured.publicKey) ? 'replaced' : configuredState,
     }
   }
 
@@ -136,7 +154,10 @@ export class JoinTokens {
   export(): string {
     const { currentToken, keys } = this.#admission
     if (currentToken !== undefined) return currentToken.text
-    const authors = keys.rotations.filter(({ token }) => keys.tokens.includes(token)).map(({ author }) => author.key)
+    const tokens = keys.admittingTokens
+    if (tokens.length === 0)
+      throw new SkeinError('not_found', 'after concurrent evictions, no join token admits new nodes: rotate it')
+    const authors = keys.rotations.filter(({ token }) => tokens.includes(token)).map(({ author }) => author.key)
     const names = authors.map((key) => this.#node.peers.nameOf(nodeOfKey(key))).join(' or ')
     throw new SkeinError(
       'not_found',
@@ -146,7 +167,8 @@ export class JoinTokens {
 
   /**
    * Replaces the join token, without closing a link between members. Resolves once the live members have confirmed, or
-   * the timeout has passed. A member that is offline learns of it when it returns.
+   * the timeout has passed. A member that is offline learns of it when it returns. Throws `catching_up` until this node
+   * has joined its fleet.
    */
   async rotate(options: RotateOptions = {}): Promise<JoinTokenStatus> {
     return this.evict([], options)
@@ -171,7 +193,8 @@ export class JoinTokens {
     const { keys, configured, configuredState } = admission
     if (this.exclusion !== undefined)
       throw new SkeinError(this.exclusion.isEvicted ? 'evicted' : 'misconfigured', this.exclusion.reason)
-    const listed = keys.members.map(({ key }) => nodeOfKey(key))
+    this.#node.firstCatchUp.checkJoined('cannot replace the join token')
+    const listed = keys.frame.members.map(({ key }) => nodeOfKey(key))
     const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
     check?.(evicted)
     if (keys.isFull || evicted.length > wireLimits.retiredMembers) {
@@ -183,7 +206,8 @@ export class JoinTokens {
       const message = `the fleet has already used the token ${joinTokenName(token.publicKey)}: create a new one`
       throw new SkeinError('invalid_argument', message)
     }
-    const kept = new Map(this.#present.map((member) => [member.key, member]))
+    const readmitted = keys.readmissible.filter((member) => !this.#hasDeparted(member))
+    const kept = new Map([...this.#present, ...readmitted].map((member) => [member.key, member]))
     admission.rotate({
       token,
       agent,
@@ -209,7 +233,7 @@ export class JoinTokens {
 
   /** @internal */
   isMetricsToken(text: string): boolean {
-    return isMetricsToken(text, this.#config.admission?.keys.tokens ?? [])
+    return isMetricsToken(text, this.#config.admission?.keys.admittingTokens ?? [])
   }
 
   get #admission(): Admission {
@@ -222,6 +246,11 @@ export class JoinTokens {
   /** The keys of the members that have not departed. */
   get #present(): MemberKey[] {
     return this.#config.admission?.keys.members.filter((member) => !this.#hasDeparted(member)) ?? []
+  }
+
+  /** The keys of the former members that are refused although they were not evicted, and have not departed. */
+  get #leftOut(): MemberKey[] {
+    return this.#config.admission?.keys.leftOut.filter((member) => !this.#hasDeparted(member)) ?? []
   }
 
   /** A host departs by being retired, and a diskless member by closing or being dropped. */
@@ -241,11 +270,16 @@ export class JoinTokens {
     return this.#config.admission?.refusalOf(toHex(key))
   }
 
+  /** @internal Returns why the last attempt to link with a member ended in a refusal, if it did. */
+  lastRefusalOf(node: NodeId): string | undefined {
+    return this.#config.admission?.lastRefusalOf(node)
+  }
+
   /** @internal Called when a link has come up. */
   linked(peer: Peer): void {
     const { admission } = this.#config
     if (admission === undefined) return
-    this.#send([peer], { ...admission.keys.frame, members: this.#present })
+    this.#sendState([peer], admission, this.#present)
     // Forward a new key at once, so that a rotation on another node does not leave it out.
     if (this.#unsent.length > 0) this.#flush()
   }
@@ -277,7 +311,7 @@ export class JoinTokens {
     this.#save(admission)
     // An evicted peer gets the rotation too, so that it stops. It must not get the retirements, which it would override.
     const peers = [...machine.links.peers]
-    this.#send(peers, admission.keys.frame)
+    this.#sendState(peers, admission, admission.keys.members)
     this.#unsent = []
     for (const peer of peers) this.#closeIfRefused(admission, peer)
     if (machine.replica.broken === undefined) for (const rotation of rotations) this.#record(rotation)
@@ -314,7 +348,7 @@ export class JoinTokens {
     if (this.#isUnsaved) this.#save(admission)
     const news = this.#unsent.splice(0).slice(-wireLimits.memberKeys)
     // Two nodes that have both forgotten a key would otherwise pass it back and forth.
-    const members = news.filter(({ key }) => admission.keys.isMember(key))
+    const members = news.filter(({ key }) => admission.keys.hasKey(key))
     const frame = { kind: 'member-keys', tokens: admission.keys.tokens, rotations: [], members } as const
     if (members.length > 0) this.#send([...this.#node.machine.links.peers], frame)
   }
@@ -332,9 +366,14 @@ export class JoinTokens {
 
   #forgetDeparted({ keys }: Admission): void {
     const nowMs = performance.now()
-    const departed = keys.members.filter((member) => this.#hasDeparted(member))
+    const departed = [...keys.members, ...keys.leftOut].filter((member) => this.#hasDeparted(member))
     this.#departedMs = new Map(departed.map(({ key }) => [key, this.#departedMs.get(key) ?? nowMs]))
     for (const [key, sinceMs] of this.#departedMs) if (nowMs - sinceMs > departedKeyMs) keys.forget(key)
+  }
+
+  /** The keys that were left out go too, so that they reach a node that can vouch for them. */
+  #sendState(peers: readonly Peer[], { keys }: Admission, members: readonly MemberKey[]): void {
+    this.#send(peers, { ...keys.frame, members: [...members, ...this.#leftOut].slice(0, wireLimits.memberKeys) })
   }
 
   #send(peers: readonly Peer[], frame: MemberKeysFrame): void {

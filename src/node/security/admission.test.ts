@@ -90,6 +90,7 @@ test('[K16] the old token admits neither the evicted node nor a new identity, an
   const [a, , evicted] = createFleet(3) as Fleet3
   const token = rotate(a, [evicted])
   const newcomer = createNode()
+  newcomer.isNew = () => true
   expect([link(a, evicted), link(a, newcomer)]).toEqual([false, false])
   expect(evicted.exclusion).toEqual({
     isEvicted: true,
@@ -147,15 +148,76 @@ test('[K16] a replay does not bring back the rotation that was forgotten last', 
   expect(a.keys.rotations).toHaveLength(limits.missedRotations)
 })
 
-test('[K18] concurrent evictions both hold, and both new tokens admit new nodes', () => {
+test('[K18] concurrent evictions both hold, and no token admits new nodes until the next rotation', () => {
   const [a, x, b, y] = createFleet(4) as Fleet4
   const tokens = [rotate(a, [y]), rotate(b, [x])]
   expect([link(a, x), link(b, y), link(a, b)]).toEqual([true, true, true])
   expect([a, b].flatMap((node) => [link(node, x), link(node, y)])).toEqual([false, false, false, false])
-  const newcomers = tokens.map((token) => createNode(token))
-  expect(newcomers.map((node) => link(a, node))).toEqual([true, true])
-  expect(linkAll([b, ...newcomers])).toEqual([true, true, true])
+  expect(tokens.map((token) => link(a, createNode(token)))).toEqual([false, false])
+  expect(linkAll([a, b, createNode(rotate(a))])).toEqual([true, true, true])
 })
+
+test('[K18] the tokens of concurrent rotations that evict no node all admit new nodes', () => {
+  const [a, b] = createFleet(2) as [Admission, Admission]
+  const tokens = [rotate(a), rotate(b)]
+  expect(linkAll([a, b, ...tokens.map((token) => createNode(token))])).not.toContain(false)
+})
+
+test('[K18] a token of which an eviction did not know keeps its members, and neither admits nor rotates', () => {
+  const [a, b, evicted] = createFleet(3) as Fleet3
+  const missed = rotate(b)
+  const member = createNode(missed)
+  linkAll([b, member, evicted])
+  const token = rotate(a, [evicted])
+  const [puppet, usurper] = [createNode(missed), createNode(missed)]
+  linkAll([evicted, puppet, usurper])
+  rotate(usurper)
+  // The first of them brings the rotation that `a` has missed.
+  expect([link(a, puppet), link(a, usurper), link(a, puppet)]).toEqual([false, false, false])
+  expect(linkAll([a, b, member])).toEqual([true, true, true])
+  expect([a, b, member].map((node) => link(node, createNode(missed)))).toEqual([false, false, false])
+  expect([a.keys.admittingTokens, link(b, createNode(token))]).toEqual([[token.publicKey], true])
+})
+
+test.for([1, 3])('[K25] a fleet of %i ignores the rotation of a node that ran alone', (size) => {
+  const fleet = createFleet(size)
+  const lone = createNode()
+  rotate(lone)
+  for (const member of fleet) expect([link(member, lone), member.exclusion]).toEqual([false, undefined])
+  expect(linkAll([...fleet, createNode()])).not.toContain(false)
+})
+
+test('[K25] a fleet ignores the rotation of a member that knows too few of its hosts', () => {
+  const [absent, replaced] = createFleet(2) as [Admission, Admission]
+  const fleet = [createNode(), createNode()]
+  linkAll([replaced, ...fleet])
+  rotate(absent)
+  for (const member of fleet) {
+    member.hasDeparted = ({ key }) => key === keyOf(replaced)
+    expect([link(member, absent), member.exclusion]).toEqual([false, undefined])
+  }
+})
+
+test.for(['rotation', 'eviction'])(
+  '[K25] a host that joined unknown to the author is readmitted only after a rotation: %s',
+  (kind) => {
+    const author = new Admission(firstToken, ephemeralIdentity())
+    const [relay, witness, third] = createFleet(3) as Fleet3
+    link(author, relay)
+    const [unknown, stale] = [createNode(), createNode()]
+    link(witness, unknown)
+    const evicted = kind === 'eviction' ? [nodeOfKey(keyOf(third))] : []
+    const kept = author.keys.members.filter(({ key }) => !evicted.includes(nodeOfKey(key)))
+    author.rotate({ token: createToken(), agent: 'ann', kept, evicted })
+    // The author never meets the only member that knows the host.
+    for (const peer of [author, witness, author, author, witness]) {
+      link(relay, peer)
+      expect(link(peer, stale)).toBe(false)
+    }
+    expect([link(witness, unknown), link(author, unknown)]).toEqual([kind === 'rotation', kind === 'rotation'])
+    expect(author.keys.leftOut.map(({ key }) => key)).toEqual(kind === 'rotation' ? [] : [keyOf(unknown)])
+  },
+)
 
 test('[K18] a token is void if its author was evicted at the same time', () => {
   const [a, b, evicted] = createFleet(3) as Fleet3

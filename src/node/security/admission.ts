@@ -15,10 +15,11 @@ import { join } from 'node:path'
 import { toHex, utf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { oneLine } from '../../base/text/format.ts'
+import { wireLimits } from '../../base/wire-limits.ts'
 import type { AdmissionExchange, Identity, LinkAdmission } from '../../transport/transport-interface.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import { compressedCode } from '../../wire/compression.ts'
-import type { MemberKey, MemberKeysFrame, PublicKey } from '../../wire/frame-types.ts'
+import type { MemberKey, MemberKeysFrame, NodeId, PublicKey } from '../../wire/frame-types.ts'
 import { parseJoinToken, type JoinToken } from './join-token.ts'
 import {
   fitInFrame,
@@ -52,6 +53,8 @@ export class Admission implements LinkAdmission {
   onChange: () => void = () => undefined
   /** The keys of departed members are not offered, because a node that has forgotten one would learn it again. */
   hasDeparted: (member: MemberKey) => boolean = () => false
+  /** Whether the node has yet to join a fleet for the first time. */
+  isNew: () => boolean = () => false
   readonly #self: PublicKey
   readonly #dir: string | undefined
   readonly #ownVoucher: MemberKey
@@ -61,6 +64,8 @@ export class Admission implements LinkAdmission {
   /** Whether the configured token has been a token of this fleet. That outlasts the rotation which replaced it. */
   #wasConfiguredKnown = false
   #news: News[] = []
+  /** The present and former members with which the last exchange ended in a refusal, and its reason. */
+  readonly #refusals = new Map<NodeId, string>()
 
   /** A node without `dir` keeps its state in memory. */
   constructor(configured: JoinToken, identity: Identity, dir?: string) {
@@ -77,9 +82,9 @@ export class Admission implements LinkAdmission {
     return this.#keys
   }
 
-  /** A current token, if this node has one. */
+  /** A token that admits new nodes, if this node has one. */
   get currentToken(): JoinToken | undefined {
-    const { tokens } = this.#keys
+    const tokens = this.#keys.admittingTokens
     return [this.#created, this.configured].find((token) => token !== undefined && tokens.includes(token.publicKey))
   }
 
@@ -122,8 +127,22 @@ export class Admission implements LinkAdmission {
     return `${node} was evicted from its fleet by ${eviction.agent} on node ${nodeOfKey(eviction.author.key)}`
   }
 
+  /** Returns why the last exchange with a node failed, if either end refused the other. */
+  lastRefusalOf(node: NodeId): string | undefined {
+    return this.#refusals.get(node)
+  }
+
   *exchange(peerKey: Uint8Array): AdmissionExchange {
     const peer = toHex(peerKey)
+    const refusal = yield* this.#exchange(peer)
+    const node = nodeOfKey(peer)
+    this.#refusals.delete(node)
+    if (refusal !== undefined && this.#keys.hasKey(peer) && this.#refusals.size < wireLimits.memberKeys)
+      this.#refusals.set(node, refusal)
+    return refusal
+  }
+
+  *#exchange(peer: PublicKey): AdmissionExchange {
     const own = this.#keys.vouchersOf(this.#self).filter(({ token }) => token !== this.configured.publicKey)
     const introduction = parseFrame(yield this.#encode({ rotations: [], members: [this.#ownVoucher, ...own] }))
     if (introduction === undefined) return 'the peer sent an invalid introduction'
@@ -137,7 +156,9 @@ export class Admission implements LinkAdmission {
     if (refusal !== undefined && isStranger && !this.#keys.isMember(peer))
       refusal = `${this.#nameBoth(peer)} have different join tokens`
     const verdict = yield utf8(refusal ?? '')
-    if (refusal !== undefined || verdict.length === 0) return refusal ?? this.refusalOf(peer)
+    // A new node that has rotated while it ran alone takes the fleet for stale, and would advise to restart its members.
+    const isAhead = this.isNew() && !isStranger && this.#created !== undefined
+    if ((refusal !== undefined && !isAhead) || verdict.length === 0) return refusal ?? this.refusalOf(peer)
     return oneLine(new TextDecoder().decode(verdict.subarray(0, maxVerdictLength)))
   }
 
@@ -159,20 +180,58 @@ export class Admission implements LinkAdmission {
     const lacksHistory = (): boolean => !this.#keys.rotations.some(({ token }) => token === this.configured.publicKey)
     this.#wasConfiguredKnown ||= state !== 'foreign'
     const before = this.#keys.members
-    const { rotations } = this.#keys.merge({ rotations: frame.rotations, members: [] })
+    const isFromMember = this.#keys.isMember(peer)
+    const obeyed = this.#wouldStrandFleet(frame, isFromMember) ? [] : frame.rotations
+    const { rotations } = this.#keys.merge({ rotations: obeyed, members: [] }, isFromMember)
     // A node cannot verify the rotations that led to its configured token if it was not there at the time. It takes them
     // from a peer for which that token vouches.
     const isAdopted = state !== 'replaced' && lacksHistory() && this.#explainsConfigured(peer, frame)
     if (isAdopted) this.#keys = new MemberKeys({ ...frame, members: [] })
-    const members = this.#mergeVouchers(peer, frame, rotations.length > 0 ? before : undefined)
-    this.#changed({ rotations: isAdopted ? [] : rotations, members, isAdopted })
+    const members = this.#mergeVouchers(peer, frame, rotations.length > 0 ? before : undefined, isAdopted)
+    this.#changed({ rotations: isAdopted ? [] : rotations, members: [...members, ...this.#readmit()], isAdopted })
+  }
+
+  /**
+   * Reports whether the new rotations of a frame leave out this node and most of its fleet's hosts without naming them.
+   * Their author is then the outsider: it ran alone, or was away while the hosts were replaced.
+   */
+  #wouldStrandFleet({ rotations, members }: Statements, isFromMember: boolean): boolean {
+    const keys = this.#keys
+    const known = new Set(keys.rotations.map(({ token }) => token))
+    if (this.isNew() || !keys.isMember(this.#self) || rotations.every(({ token }) => known.has(token))) return false
+    const after = new MemberKeys(keys.frame)
+    const own = [this.#ownVoucher, ...members.filter(({ key }) => key === this.#self)]
+    after.merge({ rotations, members: own }, isFromMember)
+    const leftOut = new Set(after.leftOut.map(({ key }) => key))
+    if (!leftOut.has(this.#self)) return false
+    after.merge({ rotations: [], members })
+    const hosts = keys.members.filter((member) => !member.isDiskless && !this.hasDeparted(member))
+    const unnamed = [...new Set([this.#self, ...hosts.map(({ key }) => key)])].filter((key) => leftOut.has(key))
+    return 2 * unnamed.filter((key) => after.isMember(key)).length < unnamed.length
+  }
+
+  /** Vouches for the members of which the author of a rotation did not know, if this node has the token. */
+  #readmit(): readonly MemberKey[] {
+    const token = this.currentToken
+    if (token === undefined) return []
+    // A diskless member counts as departed until its news arrives, which may be later than its key.
+    const members = this.#keys.readmissible
+      .filter((member) => member.isDiskless || !this.hasDeparted(member))
+      .map(({ key, isDiskless }) => ({ ...vouch(token, key), isDiskless, isConfirmed: false }))
+    return this.#keys.merge({ rotations: [], members }).members
   }
 
   /**
    * Anyone can repeat a voucher, and its flags are not signed. So a peer that is not a member is believed only about this
    * node's vouchers, and those that come with a new rotation. `before` are the members before that rotation.
+   * Only a member, or the peer whose state this node has adopted, can introduce a key with an exposed token.
    */
-  #mergeVouchers(peer: PublicKey, frame: MemberKeysFrame, before: readonly MemberKey[] | undefined): MemberKey[] {
+  #mergeVouchers(
+    peer: PublicKey,
+    frame: MemberKeysFrame,
+    before: readonly MemberKey[] | undefined,
+    isAdopted: boolean,
+  ): MemberKey[] {
     const keys = this.#keys
     const merge = (members: readonly MemberKey[]): readonly MemberKey[] =>
       keys.merge({ rotations: [], members }).members
@@ -181,14 +240,16 @@ export class Admission implements LinkAdmission {
     const own = vouchersOf(this.#self).map((member) => ({ ...member, isDiskless, isConfirmed: false }))
     const added = [...merge([this.#ownVoucher, ...own])]
     const others = frame.members.filter(({ key }) => key !== this.#self)
+    const exposed = isAdopted ? [] : keys.exposedTokens
+    const isCredible = ({ token, key }: MemberKey): boolean => !exposed.includes(token) || keys.hasKey(key)
     if (!keys.disagreesWith(frame)) {
-      added.push(...merge(vouchersOf(peer)))
-      if (keys.isMember(peer)) return [...added, ...merge(others)]
+      added.push(...merge(vouchersOf(peer).filter(isCredible)))
+      if (keys.isMember(peer)) return [...added, ...merge(others), ...keys.mergeLeftOut(others)]
     }
     if (before === undefined) return added
     const wasDiskless = new Map(before.map((member) => [member.key, member.isDiskless]))
     const unconfirmed = others
-      .filter((member) => !member.isDiskless || wasDiskless.has(member.key))
+      .filter((member) => isCredible(member) && (!member.isDiskless || wasDiskless.has(member.key)))
       .map((member) => ({ ...member, isConfirmed: false, isDiskless: wasDiskless.get(member.key) === true }))
     return [...added, ...merge(unconfirmed)]
   }
@@ -207,6 +268,8 @@ export class Admission implements LinkAdmission {
     const news = keys.merge(keys.rotation({ ...request, author: this.identity }))
     if (news.rotations.length === 0)
       throw new SkeinError('too_large', 'there have been too many recent rotations and evictions')
+    // The caller has left these out on purpose.
+    for (const { key } of keys.leftOut) if (this.#keys.isMember(key)) keys.forget(key)
     this.#write(keys, request.token)
     this.#keys = keys
     this.#created = request.token
@@ -239,7 +302,7 @@ export class Admission implements LinkAdmission {
   /** Diskless members are not stored. Each shows its voucher again when it links. */
   #write(keys: MemberKeys, created: JoinToken | undefined): void {
     if (this.#dir === undefined) return
-    const members = keys.members
+    const members = keys.frame.members
       .filter(({ isDiskless }) => !isDiskless)
       .map((member) => (member.key === this.#self ? { ...member, isConfirmed: true } : member))
     const state: StoredState = {

@@ -32,16 +32,41 @@ export class MemberKeys {
   #tokens = new Map<PublicKey, ReadonlySet<NodeId>>()
   /** The vouchers of the current tokens, by the key of their node. */
   readonly #members = new Map<PublicKey, MemberKey[]>()
+  /** The last voucher of each former member that a rotation has neither kept nor evicted. */
+  readonly #leftOut = new Map<PublicKey, MemberKey>()
 
   /** Trusts the state, which must be this node's own or that of a peer which it has verified. */
   constructor({ tokens, rotations, members }: Omit<MemberKeysFrame, 'kind'>) {
     for (const rotation of rotations) this.#rotations.set(rotation.token, rotation)
     this.#deriveTokens(tokens)
-    for (const member of members) if (this.#tokens.has(member.token)) this.#put(member)
+    for (const member of members) {
+      if (this.#tokens.has(member.token)) this.#put(member)
+      else this.#putLeftOut(member)
+    }
   }
 
   get tokens(): PublicKey[] {
     return [...this.#tokens.keys()]
+  }
+
+  /**
+   * The current tokens that an evicted node may know, because they were made without knowledge of its eviction. Their
+   * members stay, but they admit no new node. The next rotation replaces them.
+   */
+  get exposedTokens(): PublicKey[] {
+    const { tokens } = this
+    const history = this.#lineageOf(tokens)
+    const evictions = this.rotations.filter(({ token, evicted }) => evicted.length > 0 && history.has(token))
+    return tokens.filter((current) => {
+      const lineage = this.#lineageOf([current])
+      return evictions.some(({ token }) => !lineage.has(token))
+    })
+  }
+
+  /** The current tokens that admit new nodes. */
+  get admittingTokens(): PublicKey[] {
+    const exposed = this.exposedTokens
+    return this.tokens.filter((token) => !exposed.includes(token))
   }
 
   get rotations(): Rotation[] {
@@ -57,8 +82,21 @@ export class MemberKeys {
     return [...this.#members.keys()].flatMap((key) => this.vouchersOf(key))
   }
 
+  get leftOut(): MemberKey[] {
+    return [...this.#leftOut.values()]
+  }
+
+  /**
+   * Those of `leftOut` that may get a voucher again. After an eviction none may, because it cannot be told from another
+   * identity of the evicted node.
+   */
+  get readmissible(): MemberKey[] {
+    return this.leftOut.filter(({ token }) => this.knows(token) && this.#barredFrom(token).size === 0)
+  }
+
   get frame(): MemberKeysFrame {
-    return { kind: 'member-keys', tokens: this.tokens, rotations: this.rotations, members: this.members }
+    const members = [...this.members, ...this.leftOut].slice(0, wireLimits.memberKeys)
+    return { kind: 'member-keys', tokens: this.tokens, rotations: this.rotations, members }
   }
 
   /** Whether further vouchers are ignored. */
@@ -76,6 +114,11 @@ export class MemberKeys {
 
   isMember(key: PublicKey): boolean {
     return this.vouchersOf(key).length > 0
+  }
+
+  /** Reports whether the key has a voucher here, even one that no longer admits it. */
+  hasKey(key: PublicKey): boolean {
+    return this.#members.has(key) || this.#leftOut.has(key)
   }
 
   /** Returns the rotation that has evicted a node, unless the node has been readmitted. */
@@ -104,14 +147,15 @@ export class MemberKeys {
 
   forget(key: PublicKey): void {
     this.#members.delete(key)
+    this.#leftOut.delete(key)
   }
 
   /**
    * Adds the statements that are new and valid, and returns them. Once a signature is wrong, the rest is ignored, which
-   * bounds the work that a stranger can cause.
+   * bounds the work that a stranger can cause. `isFromMember` is false if the sender is not known to be a member.
    */
-  merge({ rotations, members }: Statements): Statements {
-    const accepted = this.#mergeRotations(rotations)
+  merge({ rotations, members }: Statements, isFromMember: boolean = true): Statements {
+    const accepted = this.#mergeRotations(rotations, isFromMember)
     const added: MemberKey[] = []
     let room = this.#room
     for (const member of members) {
@@ -123,6 +167,20 @@ export class MemberKeys {
       else if (room-- > 0) added.push(this.#put(member))
     }
     return { rotations: accepted, members: added }
+  }
+
+  /**
+   * Adds the unknown keys among the vouchers of tokens that have ended, and returns them. Whoever has such a token can
+   * make more, so the sender must be a member.
+   */
+  mergeLeftOut(members: readonly MemberKey[]): MemberKey[] {
+    const added: MemberKey[] = []
+    for (const member of members) {
+      if (this.hasKey(member.key) || this.#tokens.has(member.token) || !this.knows(member.token)) continue
+      if (this.#leftOut.size >= wireLimits.memberKeys || !isValidVoucher(member)) break
+      if (!this.#isEvicted(member)) added.push(this.#putLeftOut(member))
+    }
+    return added
   }
 
   /** Returns the statements that replace all current tokens. It does not apply them. */
@@ -142,7 +200,7 @@ export class MemberKeys {
     }
   }
 
-  #mergeRotations(rotations: readonly Rotation[]): Rotation[] {
+  #mergeRotations(rotations: readonly Rotation[], isFromMember: boolean): Rotation[] {
     const unknown = rotations.filter(({ token }) => !this.#rotations.has(token))
     if (unknown.length === 0) return []
     // An author may have been a member before any of these rotations, or after one of them.
@@ -151,7 +209,10 @@ export class MemberKeys {
     const accepted: Rotation[] = []
     for (const rotation of unknown.toSorted((a, b) => a.generation - b.generation)) {
       const { token, generation, replaces, author } = rotation
-      const isByMember = members.has(author.key) || trusted.get(author.token)?.has(nodeOfKey(author.key)) === false
+      const barred = trusted.get(author.token)
+      // A node that a token bars may know that token, and make a new identity with it.
+      const isVouchedFor = isFromMember ? barred?.has(nodeOfKey(author.key)) === false : barred?.size === 0
+      const isByMember = members.has(author.key) || isVouchedFor
       if (!isByMember || this.#rotations.has(token) || !this.#hasRoomFor(rotation)) continue
       // The author may also have signed rotations of another history, before its state was deleted.
       if (![token, ...replaces].some((other) => this.knows(other))) continue
@@ -191,15 +252,25 @@ export class MemberKeys {
     for (const [key, vouchers] of this.#members) {
       const valid = vouchers.filter(({ token }) => this.#tokens.has(token))
       if (valid.length > 0) this.#members.set(key, valid)
-      else this.#members.delete(key)
+      else {
+        this.#members.delete(key)
+        this.#putLeftOut(vouchers.at(-1) as MemberKey)
+      }
     }
+    for (const member of this.#leftOut.values()) if (this.#isEvicted(member)) this.#leftOut.delete(member.key)
   }
 
   /** Returns the nodes that were evicted by rotations of which the author of this token did not know. */
   #barredFrom(token: PublicKey): ReadonlySet<NodeId> {
-    const lineage = new Set([token])
-    for (const known of lineage) for (const earlier of this.#rotations.get(known)?.replaces ?? []) lineage.add(earlier)
+    const lineage = this.#lineageOf([token])
     return new Set(this.rotations.flatMap((other) => (lineage.has(other.token) ? [] : other.evicted)))
+  }
+
+  /** Returns these tokens, and those that they replace, directly or indirectly. */
+  #lineageOf(tokens: readonly PublicKey[]): ReadonlySet<PublicKey> {
+    const lineage = new Set(tokens)
+    for (const known of lineage) for (const earlier of this.#rotations.get(known)?.replaces ?? []) lineage.add(earlier)
+    return lineage
   }
 
   #isReplaced(token: PublicKey): boolean {
@@ -214,7 +285,19 @@ export class MemberKeys {
   #put(member: MemberKey): MemberKey {
     const others = this.#members.get(member.key)?.filter(({ token }) => token !== member.token) ?? []
     this.#members.set(member.key, [...others, member])
+    this.#leftOut.delete(member.key)
     return member
+  }
+
+  #putLeftOut(member: MemberKey): MemberKey {
+    if (!this.#members.has(member.key)) this.#leftOut.set(member.key, member)
+    return member
+  }
+
+  /** Reports whether the node was evicted after it got this voucher. */
+  #isEvicted({ token, key }: Voucher): boolean {
+    const barred = this.#barredFrom(token)
+    return barred.size > 0 && barred.has(nodeOfKey(key))
   }
 }
 

@@ -12,7 +12,7 @@ const rotateParameters = {
   'timeoutMs?': timeoutMs,
 }
 
-const rotateCodes = ['invalid_argument', 'misconfigured'] as const
+const rotateCodes = ['invalid_argument', 'misconfigured', 'catching_up'] as const
 
 export const joinTokenOperations = [
   operation({
@@ -22,7 +22,7 @@ export const joinTokenOperations = [
     permission: 'admin',
     parameters: object({}),
     response: joinTokenStatus,
-    codes: ['misconfigured'],
+    codes: ['misconfigured', 'catching_up'],
     run: ({ node }) => node.joinToken.status(),
   }),
   operation({

@@ -283,9 +283,118 @@ test('[K18] evictions on both sides of a partition both hold after it heals', as
   await until(() => expect([x, y].map((node) => node.joinToken.status().generation)).toEqual([1, 1]))
   await fleet.heal()
   await confirmedByAll([a, b])
-  expect(a.joinToken.status().tokens).toHaveLength(2)
+  expect(a.joinToken.status()).toMatchObject({ tokens: [], exposed: { length: 2 } })
+  expect(() => a.joinToken.export()).toThrow('rotate it')
   for (const node of [x, y]) expect([isLinked(a, node.id), isLinked(b, node.id)]).toEqual([false, false])
   await until(() => expect([x, y].map((node) => node.status().membership.state)).toEqual(['evicted', 'evicted']))
+})
+
+test('[K25] a host that has not joined cannot rotate, and one that rotated alone stays outside', async () => {
+  await using folder = await temporaryDir()
+  const joinToken = newJoinToken()
+  await using member = await open({ dir: folder.path('a'), joinToken })
+  const options = { dir: folder.path('b'), joinToken, joinTimeoutMs: 0 }
+  {
+    await using waiting = await open({ ...options, join: 'ws://127.0.0.1:9' })
+    await expect(waiting.joinToken.rotate()).rejects.toMatchObject({ code: 'catching_up' })
+    expect(() => waiting.joinToken.status()).toThrow('has not joined')
+  }
+  {
+    await using alone = await open(options)
+    await alone.joinToken.rotate()
+  }
+  await using outsider = await open({ ...options, join: addressOf(member) })
+  expect(await rejectionOf(outsider)).toContain('delete its file member-keys')
+  expect(member.status().membership).toEqual({ state: 'member' })
+  await outsider.close()
+  rmSync(folder.path('b/member-keys'))
+  await using _joined = await open({ ...options, join: addressOf(member), joinTimeoutMs: 60_000 })
+})
+
+/** Opens hosts by name. A host gets a new port at each start, so it meets only its seed and the peers of that. */
+async function openHosts() {
+  const stack = new AsyncDisposableStack()
+  const folder = stack.use(await temporaryDir())
+  const joinToken = newJoinToken()
+  async function start(name: string, seed?: SkeinNode): Promise<SkeinNode> {
+    const options = {
+      dir: folder.path(name),
+      name,
+      joinToken,
+      durability,
+      observer: {},
+      joinTimeoutMs: 60_000,
+    } as const
+    const join = seed === undefined ? [] : [addressOf(seed)]
+    return stack.use(await openNodeWithPlugins({ ...options, listen: 'ws://127.0.0.1:0', join }))
+  }
+  /** Serves a node, and returns a function that runs a command of `skein` on it. */
+  async function serve(node: SkeinNode): Promise<(...command: string[]) => ReturnType<typeof skein>> {
+    const socketPath = folder.path('node.sock')
+    stack.use(await serveNode(node, { socketPath }))
+    return (...command) => skein(command, { environment: { SKEIN_NODE: `unix:${socketPath}` } })
+  }
+  return { start, serve, [Symbol.asyncDispose]: () => stack.disposeAsync() }
+}
+
+test.for(['rotation', 'eviction'])(
+  '[K25] a host that joined while the author was cut off is kept or reported: %s',
+  async (kind) => {
+    await using hosts = await openHosts()
+    let a = await hosts.start('a')
+    let author = await hosts.start('author', a)
+    const third = await hosts.start('third', a)
+    await confirmedByAll([a, author, third])
+    await Promise.all([a, author, third].map((node) => node.close()))
+    author = await hosts.start('author')
+    await author.joinToken.evict(kind === 'eviction' ? [third.id] : [], { timeoutMs: 0 })
+    await author.close()
+    a = await hosts.start('a')
+    const late = await hosts.start('late', a)
+    author = await hosts.start('author', a)
+    if (kind === 'rotation') {
+      await until(() => expect(names(author.joinToken.status().confirmed)).toEqual(['a', 'author', 'late']))
+      await late
+        .space('s')
+        .counter('n')
+        .incr()
+        .reached({ peers: 2, ...wait })
+      return
+    }
+    await until(() => expect(author.joinToken.status()).toMatchObject({ pending: [], leftOut: [{ node: late.id }] }))
+    const run = await hosts.serve(author)
+    expect(await run('join-token', 'status')).toMatchObject({
+      code: 1,
+      out: expect.stringContaining(`left out   ${late.id}`) as string,
+    })
+    await author.peers.forget(late.id)
+    expect(await run('join-token', 'status')).toMatchObject({ code: 0 })
+  },
+)
+
+test('after mutual evictions, `status` and `health` on a follower give the refusal', async () => {
+  await using hosts = await openHosts()
+  const a = await hosts.start('a')
+  const [b, f, g] = [await hosts.start('b', a), await hosts.start('f', a), await hosts.start('g', a)]
+  await confirmedByAll([a, b, f, g])
+  await Promise.all([a, b, f, g].map((node) => node.close()))
+  for (const [name, follower, other] of [
+    ['a', 'f', b],
+    ['b', 'g', a],
+  ] as const) {
+    await using author = await hosts.start(name)
+    await using _follower = await hosts.start(follower, author)
+    await author.peers.evict(other.id, wait)
+    await until(() => expect(names(author.joinToken.status().confirmed)).toEqual([name, follower]))
+  }
+  const follower = await hosts.start('f', await hosts.start('g'))
+  await rejectionOf(follower)
+  const run = await hosts.serve(follower)
+  for (const command of ['status', 'health']) {
+    const { code, out, err } = await run(command)
+    expect([code, out]).toEqual([1, expect.stringContaining('refused a link with g')])
+    expect(out + err).toContain('disagree about the rotations')
+  }
 })
 
 test('[K19] the new token is only in a private file of the node that created it', async () => {

@@ -63,6 +63,13 @@ export const keyFaults: readonly Fault[] = [
     tests: rules,
   },
   {
+    name: 'keys: an identity that an evicted node has shown to a pending member is readmitted',
+    file: 'src/node/security/member-keys.ts',
+    find: ' && this.#barredFrom(token).size === 0',
+    replace: '',
+    tests: rules,
+  },
+  {
     name: 'keys: a deceived member stays linked',
     file: 'src/node/security/admission.ts',
     find: 'theirs !== undefined && keys.disagreesWith(theirs)',

@@ -23,7 +23,9 @@ export async function dialAsRawPeer(
   joinToken: string,
   identity: ReturnType<typeof ephemeralIdentity> = ephemeralIdentity(),
 ): Promise<RawPeer> {
-  const transport = openWsTransport({ admission: new Admission(parseJoinToken(joinToken), identity) })
+  const admission = new Admission(parseJoinToken(joinToken), identity)
+  admission.isNew = () => true
+  const transport = openWsTransport({ admission })
   const opened = Promise.withResolvers<Connection>()
   const received: Frame['kind'][] = []
   let isClosed = false
