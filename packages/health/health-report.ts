@@ -246,7 +246,7 @@ function fleetProblems(
   const { node } = service
   const name = service.nameOf(node.id)
   const peers = allPeers.filter((peer) => peer.aheadMs !== undefined || isExpected(peer))
-  const unreachable = peers.filter((peer) => !isReachable(peer) && peer.aheadMs === undefined)
+  const unreachable = peers.filter((peer) => !isReachable(peer) && !isRejected(peer))
   const sinceOf = (group: readonly PeerView[]): Partial<PluginProblem> => {
     const silencesMs = group.flatMap(({ lastSeenAgoMs }) => lastSeenAgoMs ?? [])
     return silencesMs.length === 0 ? {} : { since: node.now() - Math.min(...silencesMs) }
@@ -260,7 +260,7 @@ function fleetProblems(
     const remedy = 'Look for an attacker, a proxy or faulty hardware on the network path.'
     own.push(createProblem('node', [summary, detail, remedy], ['node', node.id], { since: tampering.sinceMs }))
   }
-  // Report this node as isolated if it reaches no peer. A peer that is rejected for clock skew does not count as
+  // Report this node as isolated if it reaches no peer. A peer that is rejected does not count as
   // reachable, because it does not prove that the network works.
   if (unreachable.length > 0 && !peers.some(isReachable)) {
     const detail = `The peers are down, or beyond a partition. Its view of ${listText(peers.map((peer) => service.nameOf(peer.node)))} may be stale.`
@@ -282,7 +282,24 @@ function fleetProblems(
     const remedy = 'Check the network, or restart it. Do not delete its data.'
     return [createProblem('data_loss', [only, detail, remedy], ['node', id], sinceOf([peer]))]
   })
-  return [...own, ...others]
+  return [...own, ...refusalProblems(service, peers), ...others]
+}
+
+/** Reports whether the peer is known to be running, but gets no link because of its clock or its key. */
+function isRejected({ aheadMs, refusal }: PeerView): boolean {
+  return aheadMs !== undefined || refusal !== undefined
+}
+
+/** Reports the members that are refused, or refuse this node, as one problem: they are the other side of one split. */
+function refusalProblems(service: Service, peers: readonly PeerView[]): readonly HealthProblem[] {
+  const refused = peers.filter(({ refusal }) => refusal !== undefined)
+  const [first] = refused
+  // A node that is not a member reports that as its own problem.
+  if (first === undefined || service.node.membership.state !== 'member') return []
+  const names = listText(refused.map(({ node }) => service.nameOf(node)).sort())
+  const summary = `${service.nameOf(service.node.id)} is refused a link with ${names}`
+  const detail = 'The network works, but no writes pass between them until an operator acts.'
+  return [createProblem('node', [summary, detail, `At the last contact: ${first.refusal}`], ['fleet'])]
 }
 
 /**
@@ -296,8 +313,8 @@ function outageProblems(
   isExplained: IsExplained,
   redundancy: Redundancy,
 ): readonly HealthProblem[] {
-  // A peer that is rejected for clock skew is known to be running, and has its own problem.
-  const outage = findOutage(peers.map((peer) => (peer.aheadMs === undefined ? peer : { ...peer, linked: true })))
+  // A peer that is rejected has its own problem.
+  const outage = findOutage(peers.map((peer) => (isRejected(peer) ? { ...peer, linked: true } : peer)))
   const isReported = ({ node, missing }: PeerView): boolean =>
     missing.locally > 0 || isExplained({ kind: 'unreachable', nodeName: service.nameOf(node) })
   if (outage === undefined || (outage.members.length === 1 && outage.members.every(isReported))) return []

@@ -468,6 +468,9 @@ export function describeSyncStatus(
   if (state !== 'open') return { line: `the node rejects writes: ${state}`, tone: 'bad' }
   if (membership.state !== 'member')
     return { line: `no, ${membership.state}: ${oneLine(membership.reason ?? '')}`, tone: 'bad' }
+  const refused = all.find(({ refusal, onRoster }) => refusal !== undefined && onRoster)
+  if (refused !== undefined)
+    return { line: oneLine(`no, refused a link with ${refused.name ?? refused.node}: ${refused.refusal}`), tone: 'bad' }
   if (fleet.gaps > 0 && !isFlowing) {
     const since = fleet.lagMs === 0 ? '' : `, the oldest for ${durationText(fleet.lagMs)}`
     const description = `missing ${countText(fleet.gaps, 'change')} from peers${since}`

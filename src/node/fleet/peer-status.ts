@@ -16,6 +16,7 @@ import type { Journal } from './journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 import type { JoinTokens, JoinTokenStatus, RotateOptions } from './join-tokens.ts'
+import { isReachable } from './reachability.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 import type { SpaceHolders } from './space-holders.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -47,6 +48,10 @@ export const peerFields = {
   'aheadMs?': {
     ...number,
     description: "The peer's clock minus this node's, if the skew makes them reject each other.",
+  },
+  'refusal?': {
+    ...string,
+    description: 'For an unreachable peer, why it and this node refused each other at their last contact.',
   },
   version: { ...string, description: 'The Skein version that the peer runs.' },
   linked: boolean,
@@ -130,7 +135,7 @@ interface PeersHost extends Pick<
 > {
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
-  keys(): Pick<JoinTokens, 'evict'>
+  keys(): Pick<JoinTokens, 'evict' | 'lastRefusalOf'>
   readonly holders: Pick<SpaceHolders, 'checkRemovable' | 'lastCopiesOn'>
 }
 
@@ -229,6 +234,8 @@ export class Peers {
       const state = member?.state ?? 'unknown'
       const lostMs =
         state === 'dead' ? this.#suspectedMs.get(node as NodeId) : state === 'unknown' ? record?.lastMs : undefined
+      const isCutOff = !isReachable({ state, linked: link !== undefined, onRoster: roster.has(node) })
+      const refusal = isCutOff ? this.#node.keys().lastRefusalOf(node as NodeId) : undefined
       return {
         node,
         address: member?.address ?? record?.address ?? '',
@@ -236,6 +243,7 @@ export class Peers {
         zone,
         ...(problem !== '' && { problem }),
         ...(aheadMs !== undefined && { aheadMs }),
+        ...(refusal !== undefined && { refusal }),
         linked: link !== undefined,
         ...(machine.isDiskless(node as NodeId) && { diskless: true }),
         version: release,
