@@ -25,10 +25,6 @@ import { showClocks } from './version-vectors.ts'
 
 const optionalSpace = { name: 'SPACE', optional: true } as const
 
-export const lastCopyOption: Options = {
-  yes: { help: 'Remove the node even if it may have the last copy of a space.' },
-}
-
 const peersOptions: Options = {
   clocks: { help: 'Show the version vector and Merkle root of every replica, and the age of each report.' },
   space: { placeholder: 'SPACE', help: 'With --clocks: only this space.' },
@@ -181,7 +177,7 @@ export const fleetCommands: readonly Command[] = [
     description:
       'NODE is an id, or a name for all nodes of that name that are not connected. Run it once, on any node: nodes that are down learn of it when they return. A node that still runs should `skein leave` instead. A connected node cannot be forgotten, and one that returns rejoins and catches up without losing data. If the node holds spaces that no other live host holds, the command names them, and forgets nothing without --yes. To lock out a node that you cannot stop, use `skein peers evict`.',
     args: [{ name: 'NODE' }],
-    options: lastCopyOption,
+    options: { yes: { help: 'Remove the node even if it may have the last copy of a space.' } },
     examples: ['skein peers forget 6dedb4efc6684685', 'skein peers forget host-c'],
     async run(call) {
       const [node = ''] = call.args

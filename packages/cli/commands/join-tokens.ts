@@ -5,7 +5,6 @@ import { oneLine, SkeinError } from '@skein/core/base'
 import { parseKeyFile } from '../config.ts'
 import { joinTokenName, metricsToken, newJoinToken, parseJoinToken } from '@skein/core/keys'
 import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
-import { lastCopyOption } from './fleet-status.ts'
 import { longRequestTimeoutMs } from '../http-client.ts'
 import { programName } from '../program-name.ts'
 import { parseDurationArgument } from './entries.ts'
@@ -50,7 +49,10 @@ export const joinTokenCommands: readonly Command[] = [
     description:
       'NODE is an id or a name. Run it once, on another node. Every member closes its links to NODE, refuses its key and the old token, and stops waiting for it. NODE stops serving. The data that it has read or written stays where it is. A node that is under hostile control can interfere until all members have confirmed, and may have joined under further ids: stop it or block it if you can, and check the list of members that the command prints.',
     args: [{ name: 'NODE', repeatable: true }],
-    options: { ...rotateOptions, ...lastCopyOption },
+    options: {
+      ...rotateOptions,
+      yes: { help: 'Evict even if NODE may have the last copy of a space, or this node is cut off.' },
+    },
     examples: ['skein peers evict host-c', 'skein peers evict 6dedb4efc6684685 host-d'],
     async run(call) {
       const args = { nodes: call.args, force: call.has('yes'), ...(await rotateArguments(call)) }

@@ -6,6 +6,7 @@ import { checkOptions } from '../../base/check-options.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
+import { listText } from '../../base/text/format.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { tryParseJson, asList } from '../../base/encoding/value.ts'
 import { emptyMemberInfo, type Member } from '../../gossip/member-table.ts'
@@ -85,7 +86,7 @@ export interface PeerStatus extends ValueOf<typeof fields> {
 export type MemberStatus = Omit<PeerStatus, 'spaces' | 'nameCollisions' | 'name'>
 
 export interface RemoveOptions {
-  /** Removes the member even if it may have the last copy of a space. Without it, that fails with `last_copy`. */
+  /** Removes the member even if it may have the last copy of a space. Without it, that fails with `last_copy`. It also permits an eviction on a node that is cut off. */
   readonly force?: boolean
 }
 
@@ -351,7 +352,8 @@ export class Peers {
   /**
    * Locks members out of the fleet: removes their keys, replaces the join token, closes their links on every node, and
    * retires them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
-   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.joinToken.rotate`.
+   * only members that you know. Unless forced, it may throw `last_copy` like `forget`, and throws `peer_unreachable` if
+   * this node does not reach a majority of the hosts that stay. Otherwise like `node.joinToken.rotate`.
    */
   async evict(
     member: string | readonly string[],
@@ -363,8 +365,23 @@ export class Peers {
     }
     const { force, ...rotation } = options
     return this.#node.keys().evict(members, rotation, (nodes) => {
-      if (force !== true) this.#node.holders.checkRemovable(nodes)
+      if (force === true) return
+      this.#node.holders.checkRemovable(nodes)
+      this.#checkNotCutOff(nodes)
     })
+  }
+
+  /** An eviction shuts out every host that its author does not know, and a node that is cut off may not know them all. */
+  #checkNotCutOff(evicted: readonly NodeId[]): void {
+    const { links, membership } = this.#node.machine
+    const hosts = (this.#hosts() as NodeId[]).filter((node) => this.isMember(node) && !evicted.includes(node))
+    const unreachable = hosts.filter(
+      (node) => links.peer(node) === undefined && membership.member(node)?.state !== 'alive',
+    )
+    if (2 * unreachable.length <= hosts.length) return
+    const names = listText(unreachable.map((node) => this.nameOf(node)).sort())
+    const message = `this node cannot reach ${names}, and an eviction would shut out any host that has joined there since: evict on a node that reaches most hosts, or force it`
+    throw new SkeinError('peer_unreachable', message, { nodes: unreachable })
   }
 
   /** @internal Returns the id of the one other node that has this id or name. `alsoKnown` are further valid ids. */

@@ -62,11 +62,14 @@ export const joinTokenOperations = [
         maxItems: wireLimits.retiredMembers,
         description: 'Node ids or names.',
       },
-      'force?': force,
+      'force?': {
+        ...force,
+        description: 'Evict even if a node may have the last copy of a space, or this node is cut off.',
+      },
       ...rotateParameters,
     }),
     response: joinTokenStatus,
-    codes: [...rotateCodes, 'not_found', 'last_copy'],
+    codes: [...rotateCodes, 'not_found', 'last_copy', 'peer_unreachable'],
     run: ({ node }, caller, { nodes, force = false, ...args }) =>
       node.peers.evict(nodes, { ...rotateOptions(caller, args), force }),
   }),

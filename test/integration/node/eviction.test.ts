@@ -264,7 +264,7 @@ test('[K17] an offline member learns of rotations when it returns, and stale con
 test('[K17] an eviction completes although its initiator crashed before it reached any peer', async () => {
   await using fleet = await cluster(3, { transport: 'ws', node: { durability } })
   await fleet.partition([0], [1, 2])
-  expect(names((await fleet.nodes[0].peers.evict('node-2', { timeoutMs: 0 })).pending)).toEqual(['node-1'])
+  expect(names((await fleet.nodes[0].peers.evict('node-2', { timeoutMs: 0, force: true })).pending)).toEqual(['node-1'])
   await fleet.kill(0)
   await fleet.heal()
   await fleet.restart(0)
@@ -347,7 +347,11 @@ test.for(['rotation', 'eviction'])(
     await confirmedByAll([a, author, third])
     await Promise.all([a, author, third].map((node) => node.close()))
     author = await hosts.start('author')
-    await author.joinToken.evict(kind === 'eviction' ? [third.id] : [], { timeoutMs: 0 })
+    if (kind === 'rotation') await author.joinToken.rotate({ timeoutMs: 0 })
+    else {
+      await expect(author.peers.evict(third.id)).rejects.toMatchObject({ code: 'peer_unreachable' })
+      await author.peers.evict(third.id, { timeoutMs: 0, force: true })
+    }
     await author.close()
     a = await hosts.start('a')
     const late = await hosts.start('late', a)
