@@ -400,3 +400,8 @@ export class SkeinError extends Error {
     return errorTable[this.code].action
   }
 }
+
+/** Reports whether an operation failed only for now, as a read does while the store is being reopened. */
+export function isBusy(error: unknown): error is SkeinError {
+  return error instanceof SkeinError && error.code === 'busy'
+}

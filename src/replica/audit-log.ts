@@ -11,6 +11,7 @@
  */
 import { compareBytes, toHex } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
+import { isBusy } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { Reader, Writer, tryDecodeValue } from '../base/encoding/msgpack.ts'
@@ -132,6 +133,11 @@ export class Audit {
     this.#retention = retention
   }
 
+  /** Reads the head now, so that `append` works while the store cannot be read. */
+  load(): void {
+    this.#head = auditHead(this.#rows)
+  }
+
   get head(): AuditHead {
     return (this.#head ??= decodeHead(this.#rows.get(headKey)))
   }
@@ -143,8 +149,12 @@ export class Audit {
     this.#pageFor(next, last).rawPart(hashInput.bytes, from, hashInput.at)
     this.#head = { first, next: next + 1, anchor, last: digest() }
     // Delete up to two old pages, so that deletion can catch up after falling behind. It can fall behind because a page
-    // cannot be deleted until the next page is on disk.
-    if (this.#dropPage(atMs)) this.#dropPage(atMs)
+    // cannot be deleted until the next page is on disk and the store can be read.
+    try {
+      if (this.#dropPage(atMs)) this.#dropPage(atMs)
+    } catch (error) {
+      if (!isBusy(error)) throw error
+    }
     // Store the ends of the hash chain once per batch. The row is encoded only when the batch is written, so it
     // reflects all lines in the batch.
     if (this.#headBatch === this.#replica.batch) return

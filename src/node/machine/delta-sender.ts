@@ -10,6 +10,7 @@ import type { MetricsHooks } from './input-output.ts'
 import { toPushFrames, type FreshDelta } from './push-frames.ts'
 import type { Links, Peer } from './links.ts'
 import { maxPeerQueueBytes } from '../../gossip/delta-send-queue.ts'
+import { isBusy } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 
 /** Maximum delta bytes in one response to a pull. The peer pulls the rest or gets it through anti-entropy. */
@@ -138,15 +139,25 @@ export class DeltaSender {
 }
 
 /** Returns the run of sendable deltas that starts at this dot, limited by count and size. */
-function runOf({ history }: Space, { origin, seq }: Dot, count: number, maxBytes: number): Run {
+function runOf(space: Space, { origin, seq }: Dot, count: number, maxBytes: number): Run {
   const bodies: Uint8Array[] = []
   let leftBytes = maxBytes
   for (let next = seq; next < seq + count; next++) {
-    const body = history.sendable(origin, next)?.body
+    const body = bodyOf(space, { origin, seq: next })
     // The first delta of a response is sent regardless of size, since a delta may be as large as a frame.
     if (body === undefined || (body.length > leftBytes && leftBytes < pullBytes)) break
     bodies.push(body)
     leftBytes -= body.length
   }
   return { origin, seq, bodies }
+}
+
+/** Returns undefined also while the store is being reopened. The peer then gets the delta through anti-entropy. */
+function bodyOf({ history }: Space, { origin, seq }: Dot): Uint8Array | undefined {
+  try {
+    return history.sendable(origin, seq)?.body
+  } catch (error) {
+    if (isBusy(error)) return undefined
+    throw error
+  }
 }

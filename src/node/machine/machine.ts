@@ -9,7 +9,7 @@
 import { AntiEntropy } from '../../anti-entropy/anti-entropy.ts'
 import { assert } from '../../base/assert.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
-import { SkeinError } from '../../base/errors.ts'
+import { isBusy, SkeinError } from '../../base/errors.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import { Presence, type Present, type PresenceInput } from '../../gossip/presence.ts'
 import type { Membership } from '../../gossip/swim.ts'
@@ -187,10 +187,10 @@ export class Machine {
     const nowMs = this.#monotonic(wallMs)
     // Fast path: usually nothing is queued for a link that has drained, so the step has no further work.
     if (input.kind === 'drained' && !this.#drained(input.link, nowMs)) return none
-    this.#dispatch(input, nowMs)
+    this.#unlessBusy(() => this.#dispatch(input, nowMs))
     // These may write to the replica, so they run before anything is sent that describes it.
     for (const output of this.#expiry.step(input, wallMs)) this.#emit(output)
-    this.#protocols.step(input, nowMs, wallMs)
+    this.#unlessBusy(() => this.#protocols.step(input, nowMs, wallMs))
     if (this.replica.broken !== undefined) return this.#halt(this.replica.broken)
     this.#finishStep(nowMs)
     return this.#takeOutputs()
@@ -274,9 +274,9 @@ export class Machine {
     this.#collect(nowMs)
     if (nowMs >= this.membership.wakeAt) this.#members.handle({ kind: 'timer' }, nowMs)
     if (nowMs >= this.#gossip.broadcast.wakeAt) this.#gossip.handle({ kind: 'timer' }, nowMs)
-    if (nowMs >= this.#sync.wakeAt) this.#sync.timer(nowMs)
+    if (nowMs >= this.#sync.wakeAt) this.#unlessBusy(() => this.#sync.timer(nowMs))
     if (nowMs >= this.presence.wakeAt) this.#stepPresence({ kind: 'timer' }, nowMs)
-    if (nowMs >= this.#checkAt) this.#check(nowMs)
+    if (nowMs >= this.#checkAt) this.#unlessBusy(() => this.#check(nowMs))
     this.replicaSets.timer(nowMs)
     this.#announce(nowMs)
     this.#members.spreadRetirements(nowMs)
@@ -406,7 +406,7 @@ export class Machine {
         this.#event({ kind: 'rejected', code: frame.code, reason: frame.reason })
         links.rejected(link, frame.reason, nowMs)
       } else if (peer === undefined) links.fault(link, 'protocol', 'the first frame must be a hello', nowMs)
-      else this.#frame(peer, frame, nowMs)
+      else this.#unlessBusy(() => this.#frame(peer, frame, nowMs))
       // Process the outputs after each frame. After a hello, this registers the peer with all components before its
       // next frame is handled.
       this.#collect(nowMs)
@@ -548,6 +548,16 @@ export class Machine {
     try {
       work()
     } catch (error) {
+      this.#failed(error)
+    }
+  }
+
+  /** Runs work that may read the store. While the store is being reopened, the work fails and the step goes on. */
+  #unlessBusy(work: () => void): void {
+    try {
+      work()
+    } catch (error) {
+      if (!isBusy(error)) throw error
       this.#failed(error)
     }
   }
