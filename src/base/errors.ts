@@ -312,7 +312,7 @@ const hosts = {
     meaning: 'Data or the identity key on disk is corrupt. The message says what may be lost.',
     state: 'nothing was overwritten',
     action:
-      "Restore a backup. Or, if the data is corrupt, open with `onCorruption: 'quarantine'` (`skein up --quarantine`) to move it aside and start empty.",
+      "Restore a backup. Or, if the data is corrupt, open with `onCorruption: 'quarantine'` (`skein up --quarantine`) to move it aside and start empty. If only the redo log is corrupt, that keeps the database.",
   },
   store_failed: {
     meaning: 'The storage engine failed; the cause is attached.',

@@ -73,7 +73,10 @@ export interface OpenOptions {
   readonly documentCacheBytes?: number
   /** The memory that one `text` or `doc` may take: 64 MiB by default. Use the same value on every node. */
   readonly documentBytes?: number
-  /** What to do with a corrupt directory: `fail` to open it (the default), or `quarantine` it and start empty. */
+  /**
+   * What to do with a corrupt directory: `fail` to open it (the default), or `quarantine` it and start empty. If only
+   * the redo log is corrupt, `quarantine` sets that aside and continues from the last checkpoint.
+   */
   readonly onCorruption?: 'fail' | 'quarantine'
   /**
    * The addresses at which other nodes can dial this node: `ws://127.0.0.1:7400`, or `/ip4/127.0.0.1/tcp/7400` for

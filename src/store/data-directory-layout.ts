@@ -12,6 +12,7 @@
  * | agents/ | the agent processes on this host, not owned by the store |
  * | probe, format.new, identity.key.new | left by a crash; removed |
  */
+import { existsSync } from 'node:fs'
 import { statSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, open, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
@@ -163,7 +164,6 @@ export async function syncDirectory(dir: string): Promise<void> {
  * with the same access tokens takes its place. Nothing is deleted or overwritten.
  */
 export async function quarantineDirectory(dir: string, now: Date): Promise<string> {
-  const stamp = now.toISOString().replaceAll(/[-:]|\.\d+/g, '')
   // Copy the access tokens into the fresh directory before moving it into place, so that a crash cannot leave a data
   // directory that requires no token.
   const fresh = await mkdtemp(`${dir}.`)
@@ -172,7 +172,7 @@ export async function quarantineDirectory(dir: string, now: Date): Promise<strin
     await chmod(fresh, (await stat(dir)).mode)
     for (const name of accessFiles) await copySecret(join(dir, name), join(fresh, name))
     for (let attempt = 1; ; attempt++) {
-      const target = join(dirname(dir), `${basename(dir)}.damaged-${stamp}${attempt === 1 ? '' : `-${attempt}`}`)
+      const target = `${quarantinePath(dir, now)}${attempt === 1 ? '' : `-${attempt}`}`
       // Skip a name that is taken. `rename` would silently replace an empty directory of that name.
       if ((await stat(target).catch(() => undefined)) !== undefined) continue
       await rename(dir, target)
@@ -184,6 +184,18 @@ export async function quarantineDirectory(dir: string, now: Date): Promise<strin
     await rm(fresh, { recursive: true, force: true })
     throw error
   }
+}
+
+/** Copies a damaged redo log to a sibling path of the directory, and returns that path, unless the log is missing. */
+export async function quarantineRedoLog(dir: string, now: Date): Promise<string | undefined> {
+  if (!existsSync(join(dir, names.redo))) return undefined
+  const target = `${quarantinePath(dir, now)}.redo`
+  await copySecret(join(dir, names.redo), target)
+  return target
+}
+
+function quarantinePath(dir: string, now: Date): string {
+  return join(dirname(dir), `${basename(dir)}.damaged-${now.toISOString().replaceAll(/[-:]|\.\d+/g, '')}`)
 }
 
 async function copySecret(from: string, to: string): Promise<void> {

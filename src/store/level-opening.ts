@@ -1,7 +1,7 @@
 /**
  * Opens the directory of a LevelDB store. Locks the directory, verifies its files, and checks that the database
  * contains the last acknowledged batch, which high-water-mark.ts records, and reads the redo log. On corruption, it
- * either fails or quarantines the whole directory.
+ * either fails or quarantines what is damaged: the redo log alone if the database is intact, or else the whole directory.
  */
 import { existsSync } from 'node:fs'
 import { readdir, readFile, realpath, rm } from 'node:fs/promises'
@@ -16,6 +16,7 @@ import {
   isOpenToOthers,
   makeDirectory,
   quarantineDirectory,
+  quarantineRedoLog,
   names,
   removeLeftovers,
   syncDirectory,
@@ -27,7 +28,7 @@ import { HighWaterMark, noBatch, readMark, type MarkedBatch, type MarkReading } 
 import { readWindow, type BatchRow } from './batch-hash-chain.ts'
 import { openLinked, createShmDirectory } from './read-only-open.ts'
 import type { Database } from './level-batch.ts'
-import { createRedoLog, readRedoLog, RedoLog, type RedoTail } from './redo-log.ts'
+import { createRedoLog, readRedoLog, RedoLog, resetRedoLog, type RedoTail } from './redo-log.ts'
 import type { BatchRange, OpeningReport } from './store-interface.ts'
 
 export const encodings = { keyEncoding: 'view', valueEncoding: 'view' } as const
@@ -82,6 +83,18 @@ class CorruptionError extends Error {
     super(message)
     this.mayBeLost = mayBeLost
     this.corruptions = corruptions
+  }
+}
+
+/** The redo log is damaged, but the database is intact up to its last checkpoint. */
+class RedoCorruptionError extends CorruptionError {
+  /** Names the writes that only the redo log had. */
+  readonly atStake: string
+
+  constructor(message: string, checkpoint: BatchRow | undefined) {
+    super(message)
+    const time = checkpoint === undefined ? '' : ` at ${new Date(checkpoint.timeMs).toISOString()}`
+    this.atStake = `the writes after the last checkpoint${time}`
   }
 }
 
@@ -177,7 +190,7 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
     const format = await readFile(join(dir, names.format))
     const salt = checksum32(format, 0, format.length, 0)
     const tail = await readRedoLog(join(dir, names.redo), rows.at(-1)?.redoPosition ?? 0, salt)
-    if (typeof tail === 'string') throw new CorruptionError(tail)
+    if (typeof tail === 'string') throw new RedoCorruptionError(tail, rows.at(-1))
     return { database, rows, mark, files, tail, warnings }
   } catch (error) {
     await database.close()
@@ -188,7 +201,28 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
   }
 }
 
-function describeLoss(range: BatchRange | undefined): string {
+/**
+ * Replaces a damaged redo log with an empty one, and returns a warning that says so. The directory is then in the state
+ * of a copy from its last checkpoint. As with any copy, the node writes under a new origin, so it reuses no dot of a
+ * lost write, and restore-detection-mark.ts detects the rollback.
+ */
+async function discardRedoLog(dir: string, { message, atStake }: RedoCorruptionError): Promise<string> {
+  const path = await quarantineRedoLog(dir, new Date())
+  await resetRedoLog(join(dir, names.redo))
+  await syncDirectory(dir)
+  const kept = path === undefined ? '' : ` The damaged log is now ${path}.`
+  return `The store was corrupt: ${message}. It continues without ${atStake}, unless peers have them.${kept}`
+}
+
+function describeLoss(corruption: CorruptionError): string {
+  if (corruption instanceof RedoCorruptionError) {
+    return [
+      `The database is intact. Only ${corruption.atStake} are at stake: none after a clean stop, and otherwise about a second's worth.`,
+      "To continue from that checkpoint, run `skein up --quarantine`, or open with `onCorruption: 'quarantine'`.",
+      'That sets aside only the redo log, and peers send back the writes that they have.',
+    ].join(' ')
+  }
+  const range = corruption.mayBeLost
   if (range === undefined) return 'It is unknown what may be lost.'
   const since = range.sinceMs === undefined ? '' : `, written after ${new Date(range.sinceMs).toISOString()}`
   return `Unless peers have them, these may be lost: batches ${range.from} to ${range.to}${since}.`
@@ -220,11 +254,24 @@ export interface StoreComponents {
   readonly opening: OpeningReport
 }
 
+/** Like `verifyAndOpen`, but continues from the last checkpoint if the redo log is damaged and may be quarantined. */
+async function openOrDiscardRedoLog(dir: string, attempt: OpenAttempt): Promise<OpenedDatabase> {
+  const open = (): Promise<OpenedDatabase> =>
+    verifyAndOpen(dir, (location) => openDatabase(location, attempt.tuning), attempt.verifyBytes)
+  try {
+    return await open()
+  } catch (error) {
+    if (!(error instanceof RedoCorruptionError) || attempt.onCorruption === 'fail') throw error
+    const warning = await discardRedoLog(dir, error)
+    const opened = await open()
+    return { ...opened, warnings: [warning, ...opened.warnings] }
+  }
+}
+
 export async function openDirectory(
   attempt: OpenAttempt,
   quarantined?: OpeningReport['quarantined'],
 ): Promise<StoreComponents> {
-  const { tuning, verifyBytes } = attempt
   const inspect = async (dir: string): Promise<'new' | 'ours' | SkeinError> => {
     try {
       return await inspectDirectory(dir)
@@ -251,7 +298,7 @@ export async function openDirectory(
       if (inspection instanceof SkeinError)
         throw new CorruptionError(inspection.message, wholeRange(readMark(join(dir, names.mark))))
       await removeLeftovers(dir)
-      opened = await verifyAndOpen(dir, (location) => openDatabase(location, tuning), verifyBytes)
+      opened = await openOrDiscardRedoLog(dir, attempt)
     } catch (error) {
       if (!(error instanceof CorruptionError)) throw error
       if (attempt.onCorruption === 'fail' || quarantined !== undefined) throw toSkeinError(error, dir)
@@ -341,7 +388,7 @@ function toSkeinError(corruption: CorruptionError, dir: string): SkeinError {
   const { message, mayBeLost, corruptions } = corruption
   return new SkeinError(
     'store_corrupt',
-    `The store in ${dir} is corrupt: ${message}. ${describeLoss(mayBeLost)}`,
+    `The store in ${dir} is corrupt: ${message}. ${describeLoss(corruption)}`,
     { dir, corruptions, ...(mayBeLost && { mayBeLost }) },
     corruption,
   )

@@ -16,7 +16,7 @@
  * counts the sectors that the payload itself fills with zeros.
  */
 import { closeSync, fdatasync, fdatasyncSync, writeSync, write, openSync } from 'node:fs'
-import { open, readFile } from 'node:fs/promises'
+import { open, readFile, writeFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { checksum32 } from '../base/encoding/murmur-hash.ts'
 
@@ -50,6 +50,11 @@ export async function createRedoLog(path: string): Promise<void> {
   await using file = await open(path, 'w')
   await file.truncate(redoLogBytes)
   await file.sync()
+}
+
+/** Replaces a damaged or missing log with an empty one. Unlike a new log, it is allocated. */
+export function resetRedoLog(path: string): Promise<void> {
+  return writeFile(path, Buffer.alloc(redoLogBytes), { flush: true })
 }
 
 /** Reads the records from a position on. Returns a description of the problem if the file is corrupt. */

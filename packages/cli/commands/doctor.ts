@@ -28,7 +28,7 @@ export const doctorCommand: Command = {
   name: 'doctor',
   summary: 'check a data directory while its node is stopped',
   description:
-    'Reads every file and entry, and cleans up after a crash. Reports corruption and exits with 1. With --quarantine, a corrupt directory is renamed, so that the node can start empty and resync from its peers. Changes that no peer has can be recovered only from a backup.',
+    'Reads every file and entry, and cleans up after a crash. Reports corruption and exits with 1. With --quarantine, a corrupt directory is renamed, so that the node can start empty and resync from its peers. If only the redo log is corrupt, only that is set aside. Changes that no peer has can be recovered only from a backup.',
   options: {
     ...nodeDirOption,
     quarantine: { help: 'Rename a corrupt directory. Nothing is deleted.' },

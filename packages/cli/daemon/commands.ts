@@ -11,7 +11,9 @@ export const upCommand: Command = {
     'By default it stores its data in ~/.skein and serves clients on this host: your own through its socket, others on a port that requires a token. Ctrl-C shuts it down gracefully. A second Ctrl-C exits immediately, as in a crash: durable writes are kept.',
   options: {
     ...settingOptions,
-    quarantine: { help: 'If the data directory is corrupt, rename it and start empty.' },
+    quarantine: {
+      help: 'If the data directory is corrupt, rename it and start empty. If only its redo log is, keep the rest.',
+    },
   },
   examples: ['skein up', 'skein up --dir /var/lib/skein/node --join ws://host-a:7400 --join-token-file join.token'],
   local: true,
