@@ -21,6 +21,13 @@ export const rescuedPrefix: string = `${systemPrefix}rescued/`
 export const taskPrefix: string = `${reservedPrefix}task/`
 
 /**
+ * The space that holds the revocations of signed tokens, and the only one that is Skein's own. Grants for `*` do not
+ * cover it, so a token cannot undo its own revocation. It does not count toward `limits.spaces`, so a token cannot
+ * prevent its revocation by creating spaces.
+ */
+export const revocationSpace = 'skein.revocations'
+
+/**
  * The ids of the types that hold Skein's own data, and that applications cannot read. Like those in
  * `src/crdt/types/all-types.ts`, they identify cells on the wire and on disk, and are never reused.
  */

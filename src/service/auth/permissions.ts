@@ -1,6 +1,8 @@
 /** The permissions that a caller can have, and their text syntax. */
 import { reservedPrefix } from '../../base/reserved-keys.ts'
 
+export { revocationSpace } from '../../base/reserved-keys.ts'
+
 /**
  * The permissions that a grant can contain. `work` allows taking and finishing tasks. `spend` allows spending from
  * budgets, and is implied by `write`. `run` allows changing the records that determine which processes run on a host.
@@ -9,12 +11,6 @@ import { reservedPrefix } from '../../base/reserved-keys.ts'
  */
 export const allPermissions = ['read', 'write', 'work', 'spend', 'resolve', 'run', 'admin'] as const
 export type Permission = (typeof allPermissions)[number]
-
-/**
- * The space that holds the revocations of signed tokens. Grants for `*` do not cover it, so a token cannot undo its own
- * revocation.
- */
-export const revocationSpace = 'skein.revocations'
 
 /**
  * The entry that marks a space as a controller's. The first `skein-agents apply` and every controller write it. It replicates

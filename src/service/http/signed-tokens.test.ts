@@ -7,7 +7,7 @@ import { SignJWT } from 'jose'
 import { expect, test, vi } from 'vitest'
 import { WebSocket } from 'ws'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
-import { streamProtocol } from '../../base/limits.ts'
+import { limits, streamProtocol } from '../../base/limits.ts'
 import { openNode, type OpenOptions } from '../../open/open.ts'
 import { revocationSpace } from '../auth/permissions.ts'
 import { checkPublicKeyFile, SignedTokens } from '../auth/signed-tokens.ts'
@@ -268,4 +268,18 @@ test('a token for all spaces cannot undo a revocation', async () => {
     expect([name, (await it.send(all, 'POST', `/v1/call/${name}`, body)).status]).toEqual([name, 403])
   }
   expect(await it.statusOf(jwt())).toBe(401)
+})
+
+test('a token cannot prevent its revocation by creating spaces, and the revocations take the place of none', async () => {
+  await using it = await serve()
+  const { replica } = it.node
+  using _limit = vi.spyOn(limits, 'spaces', 'get').mockReturnValue(3 as never)
+  for (let at = 0; at < limits.spaces; at++) replica.open(`job-${at}`)
+  const admin = jwt({ sub: 'bob', grants: ['admin'] })
+  expect((await it.send(admin, 'POST', '/v1/jwt/revocations', { subject: 'ada' })).status).toBe(200)
+  expect(await it.statusOf(jwt())).toBe(401)
+
+  expect(() => replica.open('one more')).toThrow(expect.objectContaining({ code: 'too_large' }))
+  await it.node.deleteSpace('job-0')
+  expect(replica.open('one more').generation).toBe(1)
 })
