@@ -62,6 +62,13 @@ export class SpaceReclaimer {
     return this.#running
   }
 
+  /** Like `run`. Resolves with whether the rows of all former spaces with this name are known to be removed. */
+  async removeRowsOf(name: string): Promise<boolean> {
+    const awaitsRescue = [...this.#node.replica.deletions.unrescued].some((space) => space.name === name)
+    await this.run()
+    return !awaitsRescue && this.#pending.size === 0
+  }
+
   async stop(): Promise<void> {
     await this.#running.catch(() => undefined)
     clearTimeout(this.#retry)
