@@ -130,3 +130,8 @@ export function mergeCell(mine: Siblings, seen: ReadonlyVector, theirs: Siblings
   for (const sibling of theirs) if (!hasDot(mine, sibling) && !covers(seen, sibling)) insertSibling(merged, sibling)
   return merged.length === 0 ? noSiblings : merged
 }
+
+/** Reports whether a sibling's time to live has ended. It stays live in the replica until a delta removes it. */
+export function hasExpired({ expires }: Pick<Sibling, 'expires'>, nowMs: number): boolean {
+  return expires !== 0 && expires <= nowMs
+}

@@ -16,6 +16,7 @@ import { appended, none } from '../base/collections/short-lists.ts'
 import type { Value } from '../base/encoding/value.ts'
 import {
   hasDot,
+  hasExpired,
   noSiblings,
   writeCell,
   type Path,
@@ -64,6 +65,8 @@ interface Stamp extends Pick<Change, 'origin' | 'seq' | 'time' | 'nowMs' | 'agen
   readonly reason?: string | undefined
   /** Returns another entry of the same space. */
   entry?(key: string): Entry
+  /** Returns an entry without its expired values. Without this function, the transaction sees them. */
+  readonly visible?: ((entry: Entry) => Entry) | undefined
 }
 
 /** A staged write of one cell. It extends `CellWrite`, so it can go into the delta without conversion. */
@@ -143,7 +146,10 @@ class NamedItems<Item extends { readonly name: string }> {
 /** The writes and clears that a transaction has staged for one entry so far. */
 class StagedEntry {
   readonly name: string
+  /** The entry as the transaction found it. */
   readonly entry: Entry
+  /** The entry with the expired values that `entry` hides, if there are any. */
+  readonly withExpired: Entry | undefined
   readonly pending: NamedItems<PendingWrite> = new NamedItems()
   /** The in-memory version number (see `nextVersion`) of the last staged write. */
   version = 0
@@ -163,7 +169,8 @@ class StagedEntry {
 
   constructor(entry: Entry, stamp: Stamp) {
     this.name = entry.key
-    this.entry = entry
+    this.entry = stamp.visible?.(entry) ?? entry
+    this.withExpired = this.entry === entry ? undefined : entry
     this.#stamp = stamp
   }
 
@@ -193,6 +200,23 @@ class StagedEntry {
   get(type: TypeId, path: Path): Siblings {
     const cell = this.pending.get(cellKey(type, path))
     return cell === undefined ? this.base(type, path) : this.after(cell)
+  }
+
+  /**
+   * Makes the staged writes replace the expired values that they would otherwise be concurrent with: those in the
+   * written cells, and all of a type that has no other values left. The expiry scan removes the rest.
+   */
+  replaceExpired(withExpired: Entry): void {
+    const isCleared = (type: TypeId): boolean => this.cleared?.has(0) === true || this.cleared?.has(type) === true
+    for (const type of withExpired.types()) {
+      if (!this.entry.types().includes(type) && !isCleared(type)) (this.cleared ??= new Map()).set(type, none)
+    }
+    for (const cell of this.pending.items) {
+      if (cell.value === undefined || isCleared(cell.type)) continue
+      const siblings = withExpired.cells(cell.type).get(cell.path)
+      const expired = siblings.filter((sibling) => hasExpired(sibling, this.#stamp.nowMs))
+      cell.supersedes = [...cell.supersedes, ...expired.filter((sibling) => !hasDot(cell.supersedes, sibling))]
+    }
   }
 
   /** Drops the CRDT types' caches for this entry, since they may describe a staged state that will never be applied. */
@@ -444,6 +468,11 @@ export class ChangeSet {
     return this.#stage(entry).types()
   }
 
+  /** The entry as this change found it. */
+  before(entry: Entry): Entry {
+    return this.#stage(entry).entry
+  }
+
   /** The entry as this change would leave it. */
   after(entry: Entry): Entry {
     return { key: entry.key, cells: (id) => this.cells(entry, { id }), types: () => this.types(entry) }
@@ -567,7 +596,10 @@ export class ChangeSet {
     let clears: ClearEntry[] = none
     let writes: CellWrite[] = none
     for (const staged of this.#staged.items) {
-      const { entry, cleared, pending } = staged
+      const { entry, withExpired, pending } = staged
+      if (withExpired !== undefined && pending.items.some(({ value }) => value !== undefined))
+        staged.replaceExpired(withExpired)
+      const { cleared } = staged
       if (cleared !== undefined) {
         for (const [type, keep] of cleared) clears = appended(clears, { key: entry.key, type, keep })
       }

@@ -558,6 +558,11 @@ describe('watching', () => {
   })
 })
 
+/** Unlike a read, this sees an expired value until it has been deleted. */
+function isStored(node: SkeinNode, space: string, key: string): boolean {
+  return node.replica.open(space).entry(key).exists
+}
+
 describe('time', () => {
   test('[T1] a value with ttlMs is deleted after that time, which its history shows, and a newer value stays', async () => {
     const store = openMemoryStore()
@@ -566,7 +571,7 @@ describe('time', () => {
     space.as({ ttlMs: 30 }).register('short').set(1)
     space.as({ ttlMs: 30 }).register('replaced').set(1)
     space.register('replaced').set(2)
-    await expect.poll(() => space.register('short').get().exists).toBe(false)
+    await expect.poll(() => isStored(node, 's', 'short')).toBe(false)
     expect(space.register('replaced').get().value).toBe(2)
     const history = await space.register('short').history()
     expect(history.map(({ reason }) => reason)).toEqual([undefined, 'expired'])
@@ -582,7 +587,7 @@ describe('time', () => {
     aheadMs = 3_600_000
     vi.advanceTimersByTime(61_000)
     for (let turns = 0; turns < 10; turns++) await nextTurn()
-    expect(short.get().exists).toBe(false)
+    expect(isStored(node, 's', 'short')).toBe(false)
   })
 
   test('[T1] a scan that fails only delays the deletion', async () => {
@@ -594,7 +599,7 @@ describe('time', () => {
       store.snapshot = snapshot
       throw new SkeinError('busy', 'the store is reopening')
     }
-    await expect.poll(() => node.space('s').register('short').get().exists).toBe(false)
+    await expect.poll(() => isStored(node, 's', 'short')).toBe(false)
   })
 
   test('[T1] a value that is written during the scan of another space expires in time too', async () => {
@@ -611,7 +616,7 @@ describe('time', () => {
       node.space('b').as({ ttlMs: 1000 }).register('later').set(1)
       return snapshot()
     }
-    const isThere = (key: string): boolean => node.space('b').register(key).get().exists
+    const isThere = (key: string): boolean => isStored(node, 'b', key)
     await expect.poll(() => isThere('short')).toBe(false)
     expect(isThere('later') || Date.now() >= dueMs).toBe(true)
     await expect.poll(() => isThere('later')).toBe(false)
@@ -641,7 +646,7 @@ describe('time', () => {
     await first.close()
     await sleep(20)
     await using second = await open(copy)
-    await expect.poll(() => second.space('s').register('short').get().exists).toBe(false)
+    await expect.poll(() => isStored(second, 's', 'short')).toBe(false)
   })
 })
 
@@ -677,7 +682,7 @@ describe('listing', () => {
     await using second = await open(await copyOf(store))
     const space = second.space('s')
     expect(space.register(key).get().by?.agent).toBe(agent)
-    await expect.poll(() => space.register('\ufeffshort').get().exists).toBe(false)
+    await expect.poll(() => isStored(second, 's', '\ufeffshort')).toBe(false)
     const listed: string[] = []
     for await (const entry of space.entries()) listed.push(entry.key)
     expect(listed).toEqual([key])

@@ -16,7 +16,7 @@ import type { Value } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
 import { appended, none } from '../base/collections/short-lists.ts'
 import { cellKey } from '../crdt/change-set.ts'
-import type { Path, Sibling, Stamp, TypeId } from '../crdt/cell-model-and-merge.ts'
+import { hasExpired, type Path, type Sibling, type Stamp, type TypeId } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import type { InternTable } from './intern-table.ts'
@@ -225,6 +225,27 @@ export class CellPage {
       if (test(tryDecodeValue(bytes.subarray(from, at)))) return true
     }
     return false
+  }
+
+  /** Returns the earliest expiry time of the page's siblings, or Infinity if none expires. */
+  firstExpiry(): number {
+    const bytes = this.#bytes
+    let first = Infinity
+    for (let at = this.#from; at < this.#to;) {
+      at = cellEnd(bytes, at)
+      if (siblingCount >= 0) continue
+      for (let sibling = siblingsAt; sibling < at; sibling = skipValue(bytes, skipStamp(bytes, sibling, true))) {
+        const expires = new Reader(bytes, skipStamp(bytes, sibling, false)).uint()
+        if (expires !== 0) first = Math.min(first, expires)
+      }
+    }
+    return first
+  }
+
+  /** Returns the cells that have a sibling whose expiry time has come. */
+  expiredCells(nowMs: number, numbers: NameTables): readonly (readonly StoredSibling[])[] {
+    if (this.firstExpiry() > nowMs) return none
+    return this.from('', numbers).filter((siblings) => siblings.some((sibling) => hasExpired(sibling, nowMs)))
   }
 
   /** Implements `Cells.everyValue`, without creating siblings. Also returns false at a cell of a lower type. */

@@ -33,6 +33,8 @@ class Chunk extends CellPage {
    * nearly always just one type. It is computed on demand, and reset when a cell changes.
    */
   latest: readonly (readonly [type: TypeId, latest: SiblingSummary])[] | undefined = undefined
+  /** The cached result of `firstExpiry`. It is reset with `latest`. */
+  expiryMs: number | undefined = undefined
 
   constructor(id: number, first: string, count: number) {
     super()
@@ -43,10 +45,15 @@ class Chunk extends CellPage {
     this.isDirty = id === 0
   }
 
+  override firstExpiry(): number {
+    return (this.expiryMs ??= super.firstExpiry())
+  }
+
   copy(): Chunk {
     const copy = new Chunk(this.id, this.first, this.count)
     copy.isRead = this.isRead
     copy.latest = this.latest
+    copy.expiryMs = this.expiryMs
     if (this.isRead) copy.hold(this.bytes)
     return copy
   }
@@ -177,6 +184,10 @@ export class Chunks {
     for (const chunk of this.#list) this.#load(chunk).eachSibling(this.#key, this.#owner, visit)
   }
 
+  expiredCells(nowMs: number): readonly (readonly StoredSibling[])[] {
+    return this.#list.flatMap((chunk) => this.#load(chunk).expiredCells(nowMs, this.#owner))
+  }
+
   last(type: TypeId, count: number): readonly (readonly StoredSibling[])[] {
     const pages: (readonly StoredSibling[])[][] = []
     let left = count
@@ -220,7 +231,7 @@ export class Chunks {
     chunk.setCell(name, siblings, this.#owner)
     this.#loadedBytes += chunk.sizeBytes
     chunk.isDirty = true
-    chunk.latest = undefined
+    chunk.latest = chunk.expiryMs = undefined
     if (by !== 0) {
       chunk.hasShrunk ||= by < 0
       chunk.count += by
@@ -314,7 +325,7 @@ export class Chunks {
       into.join(from)
       into.count += from.count
       into.isDirty = true
-      into.latest = undefined
+      into.latest = into.expiryMs = undefined
       into.hasShrunk = true
       this.#drop(from, sink)
       list.splice(later, 1)

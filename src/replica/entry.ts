@@ -6,7 +6,7 @@ import { Writer } from '../base/encoding/msgpack.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { cellKey, nextVersion, type Entry } from '../crdt/change-set.ts'
-import type { Path, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
+import { hasExpired, type Path, type Siblings, type TypeId } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { notesTypeId, type Cells } from '../crdt/crdt-type-interface.ts'
@@ -101,6 +101,18 @@ export class StoredEntry extends CellPage implements Entry {
     const copy = StoredEntry.detached(this.#owner, rows, this.key, this.hash)
     if (this.#chunks === undefined) copy.hold(this.bytes)
     else copy.#chunks = this.#chunks.copy(copy.#owner)
+    return copy
+  }
+
+  /** Returns the entry itself, or, if some of its values have expired by this time, a read-only copy without them. */
+  withoutExpired(nowMs: number): StoredEntry {
+    const cells = this.#chunks?.expiredCells(nowMs) ?? this.expiredCells(nowMs, this.#owner)
+    if (cells.length === 0) return this
+    const copy = this.copy(this.#owner.rows)
+    for (const siblings of cells) {
+      const remaining = siblings.filter((sibling) => !hasExpired(sibling, nowMs))
+      copy.set((siblings[0] as StoredSibling).name, remaining)
+    }
     return copy
   }
 

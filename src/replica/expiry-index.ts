@@ -1,6 +1,6 @@
 /** The expiry index of a space: rows that list the expiring siblings, sorted by time. */
 import { binaryString, fromBinaryString, fromUtf8, utf8 } from '../base/encoding/bytes.ts'
-import type { RowSink } from '../base/row-interfaces.ts'
+import type { RowRange, RowSink } from '../base/row-interfaces.ts'
 import type { Sibling } from '../crdt/cell-model-and-merge.ts'
 import { originToBytes, type Dot } from '../crdt/version-vector.ts'
 import { decodeOrigin } from './intern-table.ts'
@@ -24,10 +24,10 @@ export class Expiries {
   /** Wall time of the earliest expiry written since the rows were last read. */
   newestMs: number = Infinity
   /**
-   * No row expires before this time. Scans start here, because the store steps over every removed row in their range
-   * until it has been compacted.
+   * No live sibling expires before this time. Until then, reads need not look for expired values. Scans start here,
+   * because the store steps over every removed row in their range until it has been compacted.
    */
-  floorMs = 0
+  floorMs: number = Infinity
   readonly #space: number
   #changes: { readonly key: string; readonly name: string; readonly sibling: Sibling; readonly isRemoved: boolean }[] =
     []
@@ -38,7 +38,16 @@ export class Expiries {
 
   /** The key at which a scan starts. */
   get firstKey(): Uint8Array {
-    return keys.start(table.expiry).short(this.#space).ordered(this.floorMs).bytes.slice()
+    return this.#keyAt(this.floorMs)
+  }
+
+  /** Returns the range of the rows whose time has come, or undefined if there are none. */
+  dueRange(nowMs: number): RowRange | undefined {
+    return this.floorMs > nowMs ? undefined : { gte: this.firstKey, lt: this.#keyAt(Math.floor(nowMs) + 1) }
+  }
+
+  #keyAt(atMs: number): Uint8Array {
+    return keys.start(table.expiry).short(this.#space).ordered(atMs).bytes.slice()
   }
 
   /** Adds an expiring sibling to the index. Returns whether it expires before all others in the space. */

@@ -166,6 +166,15 @@ export class Space implements SpaceBase {
   }
 
   /**
+   * Returns an entry as applications see it at this time of the replica's wall clock: without the values that have
+   * expired. Those stay in the replica until a delta removes them, so that no clock affects what replicas agree on.
+   */
+  visibleEntry(key: string, nowMs: number): StoredEntry {
+    const entry = this.entry(key)
+    return this.expiries.floorMs > nowMs ? entry : entry.withoutExpired(nowMs)
+  }
+
+  /**
    * Reports whether the entry may hold a cell. There are no false negatives, and it is cheaper than reading the entry.
    */
   mayHold(key: string): boolean {

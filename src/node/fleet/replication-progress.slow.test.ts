@@ -741,8 +741,8 @@ test('[T3] values that arrived with a snapshot expire in time', async () => {
   await a.prune({ retentionMs: 0, retentionBytes: 0 })
   // By its clock, both the TTL and the writer's grace period have passed.
   const b = await open(ws(), a.status().addresses, { now: () => Date.now() + 50_000 })
-  await until(() => !a.space('s').register('short').get().exists)
-  expect(b.space('s').register('short').get().exists).toBe(false)
+  await until(() => a.space('s').status().entries === 0)
+  expect(b.space('s').status().entries).toBe(0)
 })
 
 /** A node that dials with this transport receives everything but deltas. */

@@ -46,8 +46,8 @@ interface ExpiryScan {
    */
   readonly batch: number
   isScanning: boolean
-  /** The expiry time of the first row that the scan has found. */
-  firstMs?: number
+  /** The expiry time of the first row that the scan has left in place. */
+  floorMs: number
   nextMs: number
 }
 
@@ -107,7 +107,7 @@ export class Expiry {
     // Reset `newestMs`, which then tracks the earliest expiry time among the values written from now on. This scan may
     // miss those values, so `#end` uses `newestMs` to schedule the next scan.
     space.expiries.newestMs = Infinity
-    return { space, batch: replica.requestBatch(), isScanning: false, nextMs: Infinity }
+    return { space, batch: replica.requestBatch(), isScanning: false, floorMs: Infinity, nextMs: Infinity }
   }
 
   /** Processes a page of the space's expiry rows, sorted by expiry time. */
@@ -120,13 +120,14 @@ export class Expiry {
 
   #failed(nowMs: number): readonly ExpiryOutput[] {
     if (this.#scan === undefined) return none
+    this.#scan.floorMs = this.#scan.space.expiries.floorMs
     this.#scan.nextMs = this.#host.replica.wall.now(nowMs) + retryMs
     return this.#end(this.#scan, nowMs)
   }
 
-  #end({ space, nextMs, firstMs }: ExpiryScan, nowMs: number): readonly ExpiryOutput[] {
+  #end({ space, nextMs, floorMs }: ExpiryScan, nowMs: number): readonly ExpiryOutput[] {
     space.expiries.nextMs = Math.min(nextMs, space.expiries.newestMs)
-    if (firstMs !== undefined) space.expiries.floorMs = Math.min(firstMs, space.expiries.newestMs)
+    space.expiries.floorMs = Math.min(floorMs, space.expiries.newestMs)
     this.#scan = undefined
     this.#lastScanMs = this.#host.replica.wall.now(nowMs)
     return [{ kind: 'end-scan', scan: expiryScan }]
@@ -146,11 +147,13 @@ export class Expiry {
     let isOver = false
     for (const [key] of rows) {
       const { atMs, expiring } = decodeExpiryKey(key)
-      scan.firstMs ??= atMs
       isOver = atMs > correctedMs
       const turnMs = isOver ? atMs : atMs + graceMs * this.#rank(expiring.dot, replicas)
       if (turnMs <= correctedMs) due.push(expiring)
-      else scan.nextMs = Math.min(scan.nextMs, turnMs)
+      else {
+        scan.nextMs = Math.min(scan.nextMs, turnMs)
+        scan.floorMs = Math.min(scan.floorMs, atMs)
+      }
       if (isOver) break
     }
     try {
@@ -159,6 +162,7 @@ export class Expiry {
       // The deletion failed because the disk is not keeping up, or rows are corrupt. Retry later.
       if (!(error instanceof SkeinError)) throw error
       scan.nextMs = correctedMs + retryMs
+      scan.floorMs = space.expiries.floorMs
       return true
     }
     return isOver

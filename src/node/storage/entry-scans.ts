@@ -20,7 +20,7 @@ const maxReloads = 3
  */
 const mergePollMs = 10
 
-type ScanHost = Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'checkReadable'>
+type ScanHost = Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'>
 
 export interface ViewOptions {
   /** The caller that the fair scheduler charges for the scans. */
@@ -34,7 +34,7 @@ interface ScanScope {
   readonly caller: string | undefined
   /** The scan skips the keys with this prefix, without reading their rows. */
   readonly hidden?: string
-  /** The scan skips the entries that have only notes. */
+  /** The scan omits expired values, and skips the entries that have no others. */
   readonly needsValue?: true
 }
 
@@ -70,8 +70,8 @@ export class EntryScans {
   }
 
   /**
-   * Runs `work` on a snapshot of the entries under a prefix. `work` is called synchronously when the snapshot is taken,
-   * and the view is valid until its promise settles.
+   * Runs `work` on a snapshot of the entries under a prefix, without their expired values. `work` is called
+   * synchronously when the snapshot is taken, and the view is valid until its promise settles.
    */
   async view<T>(
     space: Space,
@@ -96,9 +96,12 @@ export class EntryScans {
       return scheduler.tryContinue(caller) ? undefined : scheduler.enter(caller).then(check)
     }
     using rows = store.snapshot()
-    return await work(
-      new SortedView({ space, prefix, rows, entries: new ReadSnapshot(space, rows, prefix, ''), pause }),
-    )
+    const entries = new ReadSnapshot(space, rows, prefix, '')
+    return await work(new SortedView({ space, prefix, rows, entries, nowMs: this.#nowMs(), pause }))
+  }
+
+  #nowMs(): number {
+    return this.#node.replica.wall.now(this.#node.now())
   }
 
   /**
@@ -149,11 +152,8 @@ export class EntryScans {
     after = after.slice(0, limits.keyBytes + 1)
     using snapshot = this.#node.store.snapshot()
     const frozen = new ReadSnapshot(space, snapshot, prefix, after)
-    const readOne = (entry: StoredEntry): T => {
-      const result = read(entry)
-      space.entries.releaseEntry(entry)
-      return result
-    }
+    const nowMs = this.#nowMs()
+    const hidesExpired = needsValue === true && space.expiries.floorMs <= nowMs
     const keys = new KeyWriter()
     const rangeOf = (text: string): RowRange =>
       prefixRange(keys.start(table.entry).short(space.number).text(text).bytes)
@@ -170,7 +170,13 @@ export class EntryScans {
         if (hidden !== undefined && entry.key.startsWith(hidden)) continue
         if (needsValue === true && !entry.exists) continue
         const isLoaded = caller === undefined || entry.isLoaded
-        yield readOne(isLoaded ? entry : await this.#loadFully(entry.copy(snapshot), caller))
+        const loaded = isLoaded ? entry : await this.#loadFully(entry.copy(snapshot), caller)
+        const visible = hidesExpired ? loaded.withoutExpired(nowMs) : loaded
+        if (visible === loaded || visible.exists) {
+          const result = read(visible)
+          space.entries.releaseEntry(loaded)
+          yield result
+        }
         // Yield to other callers. An in-memory store never waits for I/O, so one listing would otherwise block all
         // other work.
         if (!this.#node.scheduler.tryContinue(caller)) await this.#node.scheduler.enter(caller)

@@ -1,11 +1,13 @@
 /**
  * Range scans over one snapshot of a space, in the order of the keys or of a sorted index. The store snapshot supplies
  * most rows. Entries with unstored changes replace their stored rows, so a scan sees every write that preceded it.
+ * So do entries with expired values, whose place in an index may differ without those.
  */
 import { binaryString, compareBytes, fromBinaryString, utf8Binary } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import type { Row, RowScanner, ScanRange } from '../../base/row-interfaces.ts'
+import type { Row, RowRange, RowScanner, ScanRange } from '../../base/row-interfaces.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
+import { decodeExpiryKey } from '../../replica/expiry-index.ts'
 import type { ReadSnapshot } from '../../replica/read-snapshot.ts'
 import { entryKeyOf, spaceRange, table } from '../../replica/row-keys.ts'
 import { postedKeyOf, type SortedIndex } from '../../replica/sorted-index.ts'
@@ -50,6 +52,8 @@ interface ViewParts {
   readonly prefix: string
   readonly rows: RowScanner
   readonly entries: ReadSnapshot
+  /** The view omits the values that have expired by this time of the replica's wall clock. */
+  readonly nowMs: number
   /** Returns a promise if other callers must run first. Throws if the scan must end. */
   readonly pause: () => Promise<void> | undefined
 }
@@ -61,11 +65,15 @@ export class SortedView {
   /** The number of rows under the prefix that the scans have examined. */
   scanned = 0
   readonly #parts: ViewParts
-  readonly #unstored: ReadonlyMap<string, StoredEntry>
+  /** The entries that differ from their stored rows. Undefined stands for one that has no value left. */
+  readonly #unstored: Map<string, StoredEntry | undefined>
+  /** The expiry rows of the values that have expired, until the first scan has read them. */
+  #expired: RowRange | undefined
 
   constructor(parts: ViewParts) {
     this.#parts = parts
     this.#unstored = new Map(parts.entries.unstored.map((entry) => [entry.key, entry]))
+    this.#expired = parts.space.expiries.dueRange(parts.nowMs)
   }
 
   /** The ranges of the keys that the prefix selects, in ascending order. */
@@ -96,11 +104,31 @@ export class SortedView {
     }
   }
 
+  /** Takes time in proportion to the expired values that the node has not removed yet. */
+  async #hideExpired(range: RowRange): Promise<void> {
+    const { prefix, rows, entries, nowMs, pause } = this.#parts
+    const keys = new Set(this.#unstored.keys())
+    for await (const page of rows.range(range)) {
+      for (const [rowKey] of page) keys.add(decodeExpiryKey(rowKey).expiring.key)
+      await pause()
+    }
+    for (const key of keys) {
+      if (!selectsKey(prefix, key)) continue
+      const entry = this.#unstored.get(key) ?? entries.stored(key)
+      while (!entry.isLoaded && !entry.preload(() => false)) await pause()
+      const visible = entry.withoutExpired(nowMs)
+      this.#unstored.set(key, visible.exists ? visible : undefined)
+      await pause()
+    }
+    this.#expired = undefined
+  }
+
   async #scan(options: ScanOptions, visit: Visitor): Promise<void> {
+    if (this.#expired !== undefined) await this.#hideExpired(this.#expired)
     const { index, ranges, isReversed = false, expectedRows } = options
     const head = index?.rowPrefix ?? binaryString(spaceRange(table.entry, this.#parts.space.number).gte)
     const unstored = [...this.#unstored.values()]
-      .filter((entry) => entry.exists && selectsKey(this.#parts.prefix, entry.key))
+      .filter((entry): entry is StoredEntry => entry?.exists === true && selectsKey(this.#parts.prefix, entry.key))
       .flatMap((entry) => {
         const rowKeys = index?.rowKeys(entry) ?? [fromBinaryString(head + utf8Binary(entry.key))]
         return rowKeys.map((rowKey): UnstoredRow => ({ rowKey, entry }))

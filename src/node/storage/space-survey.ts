@@ -26,7 +26,7 @@ export async function surveySpaces(store: RowScanner, spaces: readonly Space[]):
       byNumber.get(number)?.entries.initials.load(keys, isAll)
     }
     for await (const [number] of firstRowsOfSpaces(store, table.expiry)) byNumber.delete(number)
-    for (const { expiries } of byNumber.values()) expiries.nextMs = Infinity
+    for (const { expiries } of byNumber.values()) expiries.nextMs = expiries.floorMs = Infinity
   } catch (error) {
     // A row is corrupt. The remaining spaces are scanned as usual, and the reader of that row gets the error.
     if (!(error instanceof SkeinError)) throw error

@@ -44,7 +44,7 @@ interface Watcher extends WatchFilter {
   stop(): void
 }
 
-interface WatchHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'scheduler' | 'conflictsOn'> {
+interface WatchHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'scheduler' | 'now' | 'conflictsOn'> {
   readonly observer: { watcherFellBehind?(): void }
 }
 
@@ -255,9 +255,20 @@ export class Watchers implements NodeHooks {
         // The last change of a delta gets a token that points after the delta. Earlier changes get a token that points
         // before it, so a watcher that resumes in the middle of a transaction receives the whole transaction again.
         token: at === last ? this.#token(space, localSeq, delta) : this.#token(space, localSeq - 1, delta, true),
-        ...(filter.values && type !== undefined && inlineValue(space.entry(key), type)),
+        ...(filter.values && type !== undefined && this.#inlineValue(space, key, type)),
       }
     })
+  }
+
+  /**
+   * Returns the value to include in an event. Large entries and documents are omitted; the watcher must read them
+   * itself. So is a value that has expired, whose deletion follows.
+   */
+  #inlineValue(space: Space, key: string, type: CrdtType): { readonly value?: unknown } {
+    const stored = space.entry(key)
+    if (stored.isLarge || type.mergesWithin === true || stored.sizeBytes > limits.watchValueBytes) return {}
+    const entry = space.visibleEntry(key, this.#node.replica.wall.now(this.#node.now()))
+    return entry === stored || entry.exists ? { value: type.read(entry.cells(type.id)).value } : {}
   }
 
   #isInConflict(space: Space, key: string): boolean {
@@ -335,14 +346,6 @@ function typeAfter(space: Space, { writes }: Delta, key: string): CrdtType | und
   )
   const id = written?.type ?? space.entry(key).types().at(-1)
   return id === undefined ? undefined : typeOrUnknown(id)
-}
-
-/**
- * Returns the value to include in an event. Large entries and documents are omitted; the watcher must read them itself.
- */
-function inlineValue(entry: StoredEntry, type: CrdtType): { readonly value?: unknown } {
-  if (entry.isLarge || type.mergesWithin === true || entry.sizeBytes > limits.watchValueBytes) return {}
-  return { value: type.read(entry.cells(type.id)).value }
 }
 
 function hasConcurrent(entry: StoredEntry, type: CrdtType): boolean {

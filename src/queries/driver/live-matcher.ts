@@ -22,7 +22,7 @@ interface PrefixGroup extends Interest {
 
 export class LiveMatcher {
   readonly results: Set<LiveResult> = new Set()
-  readonly #node: Pick<NodeCore, 'replica' | 'scheduler'>
+  readonly #node: Pick<NodeCore, 'replica' | 'scheduler' | 'now'>
   readonly #space: Space
   readonly #onOverflow: () => void
   readonly #groups = new Map<string, PrefixGroup>()
@@ -33,7 +33,7 @@ export class LiveMatcher {
   #isScheduled = false
 
   /** `onOverflow` is called if matching falls so far behind that the queued keys are discarded. */
-  constructor(node: Pick<NodeCore, 'replica' | 'scheduler'>, space: Space, onOverflow: () => void) {
+  constructor(node: Pick<NodeCore, 'replica' | 'scheduler' | 'now'>, space: Space, onOverflow: () => void) {
     this.#node = node
     this.#space = space
     this.#onOverflow = onOverflow
@@ -104,8 +104,9 @@ export class LiveMatcher {
     this.#groupsByKey.find(key, groups)
     if (groups.size === 0) return 0
     try {
-      const entry = this.#node.replica.read(this.#space).entry(key)
-      if (!entry.isLarge) return this.#routeEntry(entry, groups)
+      const { replica, now } = this.#node
+      const entry = replica.read(this.#space).entry(key)
+      if (!entry.isLarge) return this.#routeEntry(this.#space.visibleEntry(key, replica.wall.now(now())), groups)
       if (!isRecord(entry)) return this.#routeEntry(entry, [])
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error

@@ -7,7 +7,7 @@ import type { EntryScans } from '../../node/storage/entry-scans.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { LiveResult } from './live-result.ts'
 
-export interface LiveQueryHost extends Pick<NodeCore, 'replica' | 'scheduler'> {
+export interface LiveQueryHost extends Pick<NodeCore, 'replica' | 'scheduler' | 'now'> {
   readonly scans: Pick<EntryScans, 'load'>
 }
 
@@ -92,7 +92,7 @@ export class LiveQuery<Row extends QueryRow = QueryRow> extends EventReader<Live
       const entry = replica.read(result.space).entry(key)
       if (this.#turn === 'granted' || (entry.isLoaded && scheduler.tryContinue(result.caller))) {
         this.#turn = 'none'
-        const event = result.examine(entry)
+        const event = result.examine(result.space.visibleEntry(key, replica.wall.now(this.#node.now())))
         if (event !== undefined) return event
       } else this.#awaitTurn(key).catch((error: unknown) => this.fail(error as Error))
     }

@@ -773,7 +773,7 @@ describe('[A8] durability', () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s')
     space.as({ ttlMs: 10 }).register('brief').set(1)
-    while (space.register('brief').get().exists) await sleep(5)
+    while (space.status().entries > 0) await sleep(5)
     await space.counter('n').incr().durable
     expect(await node.deleteSpace('s')).toBe(true)
     expect(await node.deleteSpace('s')).toBe(false)
