@@ -4,7 +4,6 @@ import { fieldChange, revision } from './three-way-merge.ts'
 import { conditionsSchema, phases } from './conditions.ts'
 import { rollout } from './plan-rollout.ts'
 import { causeSchema } from './diagnosis.ts'
-import { jsonOf } from '@skein/core/base'
 import { applyManifests } from './apply.ts'
 import {
   agentDetails,
@@ -179,7 +178,7 @@ export const agentOperations = [
     response: details,
     codes: missing,
     isLarge: true,
-    run: async (service, caller, query) => jsonOf(await agentDetails(service, caller, query)),
+    run: (service, caller, query) => agentDetails(service, caller, query),
   }),
   operation({
     name: 'explainAgent',
@@ -200,7 +199,7 @@ export const agentOperations = [
     parameters: object(inSpace),
     response: revisions,
     codes: missing,
-    run: (service, caller, query) => jsonOf({ revisions: agentHistory(service, caller, query) }),
+    run: (service, caller, query) => ({ revisions: agentHistory(service, caller, query) }),
   }),
   operation({
     name: 'rollbackAgent',
@@ -215,7 +214,7 @@ export const agentOperations = [
     }),
     response: revisions,
     codes: missing,
-    run: async (service, caller, query) => jsonOf({ revisions: await rollbackAgent(service, caller, query) }),
+    run: async (service, caller, query) => ({ revisions: await rollbackAgent(service, caller, query) }),
   }),
   operation({
     name: 'holdAgent',
@@ -247,7 +246,7 @@ export const agentOperations = [
     response: details,
     codes: missing,
     isLarge: true,
-    run: async (service, caller, query) => jsonOf(await deleteAgent(service, caller, query)),
+    run: (service, caller, query) => deleteAgent(service, caller, query),
   }),
   operation({
     name: 'customers',

@@ -1,6 +1,6 @@
 /**
- * Checks that a value survives JSON encoding. Values that JSON would silently change (NaN into null, bytes into an
- * object of numbers) are rejected, as an embedded node would reject them.
+ * Checks that a value survives JSON encoding. Values that JSON would silently change (NaN into null, a Map into an
+ * empty object) are rejected, as an embedded node would reject them.
  */
 import { limits, SkeinError } from '@skein/core/base'
 import { withValuePath } from '@skein/core/primitives'
@@ -35,6 +35,7 @@ function check(value: unknown, depth: number = 0): void {
       limit: limits.valueDepth,
     })
   }
+  if (value instanceof Uint8Array) return
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) check(value[i], depth + 1)
     return

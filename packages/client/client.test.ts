@@ -5,7 +5,6 @@ import { createServer } from 'node:tls'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
-import { jsonOf } from '../../src/base/encoding/json.ts'
 import { serveNode, temporaryDir, type ServedNode } from '../../test/support/service/http/server.test-kit.ts'
 import { handleOf } from '../../test/support/handle-of-type.ts'
 import { defineSpace, type SpaceDefinition } from '../../src/open/define-space.ts'
@@ -127,9 +126,7 @@ test('every type reads the same as on an embedded node, both empty and written',
     expect(read.by?.agent).toBe('agent-7')
     const siblings = await handleOf(remote, type, type).siblings()
     expect(siblings.length, type).toBe(handleOf(embedded, type, type).siblings().length)
-    expect(await handleOf(remote, type, type).history()).toEqual(
-      (await handleOf(embedded, type, type).history()).map(jsonOf),
-    )
+    expect(await handleOf(remote, type, type).history()).toEqual(await handleOf(embedded, type, type).history())
   }
   expect((await Array.fromAsync(remote.entries())).map(({ key }) => key)).toEqual([...types].sort())
   expect((await Array.fromAsync(remote.entries('re'))).map(({ key }) => key)).toEqual(['record', 'register'])
@@ -238,7 +235,7 @@ test('values that JSON would silently change are rejected, as are invalid names'
     expect(() => space.register('k').set(value as never), typeof value).toThrow(SkeinError)
     expect(() => here.register('k').set(value as never), typeof value).toThrow(SkeinError)
   }
-  expect(() => space.register('k').set(new Uint8Array(1))).toThrow(/not JSON data/)
+  expect(() => space.register('k').set(new Uint16Array(1) as never)).toThrow(/not JSON data/)
   // The node would close the connection for a request above its limit in bytes.
   await expect(space.register('k').set('日'.repeat(800_000)).durable).rejects.toMatchObject({
     code: 'too_large',

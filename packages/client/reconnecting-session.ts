@@ -10,7 +10,7 @@
  * No request waits forever for a node. A node sends something every second, so a silent one has failed, even if its
  * connection is still open. A request fails once it has waited `timeoutMs` without any node that could answer it.
  */
-import { limits, SkeinError } from '@skein/core/base'
+import { jsonOf, limits, SkeinError } from '@skein/core/base'
 import {
   afterPromises,
   afterTick,
@@ -369,7 +369,7 @@ export class Session implements WatchHost {
   ): Request {
     this.#checkOpen()
     const id = this.#requests.nextId()
-    const text = `{"id":${id},${JSON.stringify(message).slice(1)}`
+    const text = `{"id":${id},${JSON.stringify(jsonOf(message)).slice(1)}`
     // Reject an oversized request here, because the node would close the connection each time the request was sent.
     if (
       (3 * text.length > maxRequestBytes && utf8Length(text) > maxRequestBytes) ||

@@ -8,7 +8,7 @@ import type {
   ResponseOf,
   TypeName,
 } from '@skein/core/plugin'
-import { limits, SkeinError } from '@skein/core/base'
+import { jsonOf, limits, SkeinError } from '@skein/core/base'
 import { binaryString, checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
 import { checkOperation, invalidOption, type Access, type Writer } from '@skein/core/handles'
 import type {
@@ -205,7 +205,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     // settings. Nor can one that depends on the absence of its entry, which is retried on its own after `catching_up`.
     const dependsOnAbsence = type === 'claim' || op === 'grantOnce' || op.endsWith('Version')
     if (!dependsOnAbsence && this.settings.signal === undefined && this.settings.basedOn === undefined) {
-      const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
+      const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(jsonOf(args))}]`
       const { session } = this
       if (row.length <= maxRowCharacters)
         return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.space, this.#head, id, write))

@@ -4,7 +4,7 @@
  *
  * The runtime provides the WebSocket: see connect-from-node.ts and dial-from-web.ts.
  */
-import { asFields, errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
+import { asFields, errorTable, fromJson, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
 import type { EventHead, EventRow } from '@skein/core/plugin'
 
 /** The address of a node's stream. */
@@ -117,7 +117,7 @@ export class Link {
   #received(text: string | undefined): void {
     if (this.#isEnded) return
     this.#handlers.heard()
-    const messages = text === undefined ? undefined : tryParseJson(text)
+    const messages = text === undefined ? undefined : parseFrame(text)
     if (!Array.isArray(messages) || !messages.every((message) => typeof message === 'object' && message !== null)) {
       const description = `${this.address} does not respond like a Skein node: connect to the node's HTTP port, 7401 by default`
       this.#end(new SkeinError('peer_rejected', description))
@@ -186,4 +186,16 @@ export function targetOf(address: string): Target {
   }
   const secure = url.protocol === 'https:' || url.protocol === 'wss:'
   return { kind: 'tcp', url: `${secure ? 'wss' : 'ws'}://${url.host}/v1/stream` }
+}
+
+/** Returns undefined if the text is not JSON. */
+function parseFrame(text: string): unknown {
+  const json = tryParseJson(text)
+  if (!text.includes('$bytes"')) return json
+  try {
+    return fromJson(json)
+  } catch {
+    // A node that does not know the form of bytes sends any object as it is stored.
+    return json
+  }
 }

@@ -1,5 +1,6 @@
 /** Client transactions: operations are staged here and executed atomically by the node. */
 import type { Arguments, KeyedOperation } from '@skein/core/plugin'
+import { fromJson, jsonOf } from '@skein/core/base'
 import { checkOperation, Handles, invalidOption, type Access } from '@skein/core/handles'
 import type { SpaceSchemas } from '@skein/core'
 import type { Remote } from './remote-handles.ts'
@@ -57,7 +58,7 @@ class StagedAccess implements Access<Remote> {
     checkJson(args)
     if (this.#schemas !== undefined) checkOperation(this.#schemas, key, type, op, args)
     // The request is encoded only after the function has returned, which may change its arguments before then.
-    return this.#add({ ...(JSON.parse(JSON.stringify(args)) as Arguments), key, type, op })
+    return this.#add({ ...fromJson(JSON.parse(JSON.stringify(jsonOf(args))) as Arguments), key, type, op })
   }
 
   remove(key: string): ClientReceipt {

@@ -8,7 +8,7 @@ import type {} from '@skein/health/plugin'
 import type {} from '@skein/memory/plugin'
 import type {} from '@skein/worker/plugin'
 import { signal } from '@preact/signals'
-import { errorTable, SkeinError } from '@skein/core/base'
+import { errorTable, fromJson, jsonOf, SkeinError } from '@skein/core/base'
 import { randomId } from '@skein/core/primitives'
 import { dialFromWeb, PendingWrite, Session, type StreamAddress, type WatchListener } from '@skein/client/session'
 import type { CallName, CallParameters, ResponseOf } from '@skein/core/plugin'
@@ -94,16 +94,16 @@ function problemOf(error: unknown): Error & Problem {
   return toError({ code, detail, state: errorTable[code].state, action })
 }
 
-/** Sends a read to the node. Rejects with a `Problem`. */
+/** Sends a read to the node. Rejects with a `Problem`. The console shows and edits values in their JSON form. */
 export async function queryNode<Name extends CallName>(
   operation: Name,
   ...[args]: CallParameters<Name>
 ): Promise<ResponseOf<Name>> {
-  const message = { do: operation, ...Object(args) } as Arguments
+  const message = { do: operation, ...fromJson(Object(args)) } as Arguments
   const response = await session.request(message, 'read').catch((error: unknown) => {
     throw problemOf(error)
   })
-  return response as ResponseOf<Name>
+  return jsonOf(response) as ResponseOf<Name>
 }
 
 /**
@@ -121,8 +121,8 @@ export async function write<Name extends CallName>(
   if (idempotentWrites.includes(operation)) return queryNode(operation, ...([args] as CallParameters<Name>))
   try {
     const pending = new PendingWrite(session, '')
-    pending.send({ do: operation, ...(args as object) })
-    return (await pending.responseTo(0)) as unknown as ResponseOf<Name>
+    pending.send({ do: operation, ...fromJson(args as object) })
+    return jsonOf(await pending.responseTo(0)) as unknown as ResponseOf<Name>
   } catch (error) {
     throw problemOf(error)
   }
@@ -190,7 +190,7 @@ class PageWatch implements WatchListener {
 
   onEvent(event: unknown): void {
     const { kind } = event as { readonly kind?: string }
-    for (const listener of this.listeners) listener(kind === 'gap' ? undefined : event)
+    for (const listener of this.listeners) listener(kind === 'gap' ? undefined : jsonOf(event))
   }
 
   close(): void {

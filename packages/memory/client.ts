@@ -1,5 +1,5 @@
 /** The client API for the memory that the agents of a space share. */
-import { SkeinError } from '@skein/core/base'
+import { fromJson, jsonOf, SkeinError } from '@skein/core/base'
 import { checkOptions, randomId, splitIntoRequests } from '@skein/core/primitives'
 import type { CallsOf } from '@skein/core/plugin'
 import { call, checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
@@ -157,7 +157,10 @@ export class ClientMemory {
 
   /** @internal Notes that a reader has been given a memory, or has found that there is none with this id. */
   remember(reader: MemoryReader, id: string, memory: MemoryView | undefined): void {
-    this.#reads.remember(reader, id, { version: memory?.version ?? '', json: memory && JSON.stringify(memory.value) })
+    this.#reads.remember(reader, id, {
+      version: memory?.version ?? '',
+      json: memory && JSON.stringify(jsonOf(memory.value)),
+    })
   }
 
   /**
@@ -178,7 +181,7 @@ export class ClientMemory {
     checkJson(changes)
     const based = [...valuesAfter(changes)].flatMap(([id, value]) => {
       const basis = this.#reads.find(readerOf(id), id)
-      return basis === undefined ? [] : [{ id, basis, json: value && JSON.stringify(value) }]
+      return basis === undefined ? [] : [{ id, basis, json: value && JSON.stringify(jsonOf(value)) }]
     })
     const reads = Object.fromEntries(based.map(({ id, basis }) => [id, requestOf(basis)]))
     const result = await this.#send({ ...changes, ...(based.length > 0 && { reads }) }, options)
@@ -223,5 +226,5 @@ function requestOf({ version, json }: RememberedRead): {
   readonly version: string
   readonly value?: Record<string, unknown>
 } {
-  return { version, ...(json !== undefined && { value: JSON.parse(json) as Record<string, unknown> }) }
+  return { version, ...(json !== undefined && { value: fromJson(JSON.parse(json) as Record<string, unknown>) }) }
 }

@@ -168,7 +168,8 @@ function checkList(schema: Schema, value: unknown, name: string): void {
 }
 
 function checkObject(schema: Schema, value: unknown, name: string): void {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalid(name, 'must be an object')
+  if (typeof value !== 'object' || value === null || Array.isArray(value) || value instanceof Uint8Array)
+    throw invalid(name, 'must be an object')
   const { properties = {}, required = [], dependentRequired = {}, additionalProperties = true } = schema as Keywords
   const input = value as Readonly<Record<string, unknown>>
   const prefix = name === '' ? '' : `${name}.`

@@ -8,7 +8,6 @@
 import { anyVersion, checkPremiseCount, splitBasedOn, type EntryVersions } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
 import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
-import { jsonOf } from '../base/encoding/json.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asList, type Value } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
@@ -72,7 +71,7 @@ function reportedValue(entry: Entry): { readonly value?: Value } {
   const cells = entry.cells(type.id)
   if (!fitsInto(cells, maxReportedBytes)) return {}
   const { value, failure } = type.read(cells)
-  return failure === undefined && value !== undefined ? { value: jsonOf(value) as Value } : {}
+  return failure === undefined && value !== undefined ? { value: value as Value } : {}
 }
 
 /**

@@ -2,7 +2,7 @@
  * The entry point `@skein/core/base`: errors, limits, values and text formatting. It runs in browsers, and every command
  * loads it.
  */
-export { decodeCursor, encodeCursor, jsonOf, parseUntrustedJson } from '../base/encoding/json.ts'
+export { decodeCursor, encodeCursor, fromJson, jsonOf, parseUntrustedJson } from '../base/encoding/json.ts'
 export {
   asFields,
   asList,

@@ -16,6 +16,7 @@ from .nodes import Nodes
 from .queries import CountResult, Index, QueryResult, Where, live_events, warn_of_missing_fields
 from .reads import Fields, Read, Updater, Versions, check_updater, set_operation
 from .tasks import Tasks
+from .values import dumps
 
 SCAN_WAIT_MS = 300_000
 """How long a query without an index may take. Untuned."""
@@ -320,7 +321,7 @@ class Space:
         query = omit_none(space=self.name, prefix=prefix or None, key=key, since=since, select=select)
         query.update({name: "true" for name, is_enabled in (("values", values), ("remote", remote)) if is_enabled})
         if where is not None or initial:
-            live = {**query, "where": json.dumps(where or {}), "initial": json.dumps(initial)}
+            live = {**query, "where": dumps(where or {}), "initial": json.dumps(initial)}
             events = live_events(self._nodes.events(self.name, path("watch"), live), initial, since is not None)
             return (Read(self, event) for event in events)
         events = self._nodes.events(self.name, path("watch"), query)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import json
 import os
 import selectors
 import socket as sockets
@@ -18,8 +17,10 @@ from socket import SHUT_RDWR, socket
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
+from .values import dumps, loads
+
 JSON = Any
-"""A value that `json.dumps` accepts."""
+"""A value that `json.dumps` accepts, in which `bytes` may occur too."""
 
 READ_TIMEOUT_S = 40.0
 """A connection that is silent for this long is lost, even if its node is up. Watches get a keepalive every 15 s."""
@@ -262,7 +263,7 @@ class Node:
                 headers["authorization"] = f"Bearer {self._token() if callable(self._token) else self._token}"
             body = None
             if request.body is not None:
-                body = json.dumps(request.body, allow_nan=False).encode()
+                body = dumps(request.body).encode()
                 headers["content-type"] = "application/json"
             query = urlencode(request.query, doseq=True)
             with _io(connection, timeout_s) as http:
@@ -374,7 +375,7 @@ def _is_open(connection: socket) -> bool:
 def _fields(body: bytes) -> Mapping[str, Any]:
     """Parses a JSON object. The result is empty if the response came from a proxy, for example, and not a node."""
     try:
-        fields: Any = json.loads(body)
+        fields: Any = loads(body)
         return dict(fields)
     except (TypeError, ValueError):
         return {}
@@ -388,5 +389,5 @@ def parse_events(lines: HTTPResponse) -> Iterator[tuple[str | None, str | None, 
         if name:
             fields[name] = value
         elif fields:
-            yield fields.get("id"), fields.get("event"), json.loads(fields.get("data", "null"))
+            yield fields.get("id"), fields.get("event"), loads(fields.get("data", "null"))
             fields = {}

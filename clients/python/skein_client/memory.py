@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import builtins
-import json
 import re
 from base64 import urlsafe_b64encode
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -15,6 +14,7 @@ from uuid import uuid4
 from .http import JSON, Request, omit_none, path
 from .nodes import Nodes
 from .remembered_reads import SOLE_READER, Read, Reader, RememberedReads
+from .values import dumps, loads
 
 FACTS_PER_TRANSACTION = 200
 """Maximum facts per transaction. At 4,000 bytes each, it stays below `limits.deltaBytes`."""
@@ -143,7 +143,7 @@ class Memory:
 
     def _remember(self, reader: Reader, id: str, memory: MemoryRecord | None) -> None:
         """Notes that a reader has been given a memory, or has found that there is none with this id."""
-        read = Read("", None) if memory is None else Read(memory.get("version", ""), json.dumps(memory["value"]))
+        read = Read("", None) if memory is None else Read(memory.get("version", ""), dumps(memory["value"]))
         self._reads.remember(reader, id, read)
 
     def remove(self, id: str, *, reason: str | None = None) -> bool:
@@ -162,10 +162,10 @@ class Memory:
         """Atomically adds `memories` and removes the ids in `remove`, based on what the reader last knew of them."""
         values = _values_after(body)
         bases = {id: basis for id in values if (basis := self._reads.find(reader, id))}
-        written = {id: None if values[id] is None else json.dumps(values[id]) for id in bases}
+        written = {id: None if values[id] is None else dumps(values[id]) for id in bases}
         if bases:
             reads = {
-                id: omit_none(version=basis.version, value=basis.json and json.loads(basis.json))
+                id: omit_none(version=basis.version, value=basis.json and loads(basis.json))
                 for id, basis in bases.items()
             }
             body = {**body, "reads": reads}

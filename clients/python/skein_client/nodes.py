@@ -15,6 +15,7 @@ from threading import Lock
 from typing import Any
 
 from .http import JSON, Connection, Node, NoResponse, Request, SkeinError, parse_events, path, pause
+from .values import loads
 
 SILENCE_S = 2.5
 """If there are other nodes, one that is silent for this long has failed. Untuned: several slow round trips."""
@@ -90,7 +91,7 @@ class Nodes:
                 if not request.is_write and "local" not in request.query:
                     connection = self._await_own_writes(call, node, connection)
                 with node.send(connection, request, self._patience_s(call)) as response:
-                    body = json.loads(response.read() or b"null")
+                    body = loads(response.read() or b"null")
             except (SkeinError, NoResponse) as failure:
                 self._recover(call, node, connection, failure)
                 continue

@@ -11,6 +11,7 @@ from copy import deepcopy
 from typing import TYPE_CHECKING, Any, Final
 
 from .http import JSON, SkeinError, pause
+from .values import dumps, loads
 
 if TYPE_CHECKING:
     from .client import Space
@@ -171,7 +172,7 @@ def _checked(fields: object) -> Fields:
 def _with_fields(value: JSON, fields: JSON) -> JSON:
     """Returns what `set(fields)` makes of a value. It shares nothing with `fields`, which the caller may change."""
     if not isinstance(fields, Mapping):
-        return json.loads(json.dumps(fields))
+        return loads(dumps(fields))
     merged = dict(value) if isinstance(value, dict) else {}
     for key, field in fields.items():
         name = key if isinstance(key, str) else json.dumps(key)

@@ -37,6 +37,16 @@ class Entries(unittest.TestCase):
         space.delete("t/1")
         self.assertIsNone(space.get("t/1"))
 
+    def test_bytes_and_objects_that_look_like_them_are_written_back_unchanged(self) -> None:
+        files = client.space("files")
+        fields = {"scan": b"\x00\xff", "pages": [b""], "alike": {"$bytes": "AP8="}, "more": {"$$bytes": b"\x01"}}
+        files.set("original", fields)
+        files.set("copy", files.get("original")["value"])
+        self.assertEqual([entry["value"] for entry in files.list("")], [fields, fields])
+        read = files.get("copy")
+        read.update(lambda value: {"scan": value["scan"] + b"\x02"})
+        self.assertEqual([read["value"]["scan"], files.get("copy")["value"]["scan"]], [b"\x00\xff\x02"] * 2)
+
     def test_queries(self) -> None:
         jobs = client.space("queried")
         self.assertEqual((jobs.query()["rows"], jobs.count()["count"], jobs.indexes()), ([], 0, []))

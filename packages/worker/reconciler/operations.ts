@@ -3,7 +3,6 @@ import { taskId, taskView } from '@skein/core/tasks'
 import { listDrift } from './drift-report.ts'
 import { describeResource } from './resource-details.ts'
 import { verifyTask } from './verify-outcome.ts'
-import { jsonOf } from '@skein/core/base'
 import { operation, paging } from '@skein/core/plugin'
 import { boolean, keyPart, object, string } from '@skein/core/schema'
 import { driftResponse, resourceDetails } from './responses.ts'
@@ -29,8 +28,8 @@ export const driftOperations = [
     response: driftResponse,
     codes: ['not_found', 'invalid_token', 'invalid_argument'],
     isLarge: true,
-    run: async (service, caller, { space, resource, ...query }) =>
-      jsonOf(await listDrift(service, caller, space, { ...query, ...(resource !== undefined && { id: resource }) })),
+    run: (service, caller, { space, resource, ...query }) =>
+      listDrift(service, caller, space, { ...query, ...(resource !== undefined && { id: resource }) }),
   }),
   operation({
     name: 'driftResource',
@@ -43,8 +42,7 @@ export const driftOperations = [
     response: resourceDetails,
     codes: ['not_found', 'invalid_argument'],
     isLarge: true,
-    run: async (service, caller, { resource: id, ...query }) =>
-      jsonOf(await describeResource(service, caller, { ...query, id })),
+    run: (service, caller, { resource: id, ...query }) => describeResource(service, caller, { ...query, id }),
   }),
   operation({
     name: 'verifyTask',
@@ -64,6 +62,6 @@ export const driftOperations = [
       'store_failed',
       'not_found',
     ],
-    run: async (service, caller, args) => jsonOf(await verifyTask(service, caller, args)),
+    run: (service, caller, args) => verifyTask(service, caller, args),
   }),
 ]

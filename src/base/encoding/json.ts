@@ -1,32 +1,69 @@
 /**
- * Conversion between values and JSON. Values may hold byte strings, which JSON lacks. They are written as `{ "base64":
- * "..." }`.
+ * Conversion between values and JSON. Values may hold byte strings, which JSON lacks. Their JSON form is
+ * `{"$bytes": BASE64}`. An object that could be mistaken for it gets one more `$` in its name, so that every value has
+ * exactly one form. A value must therefore be converted exactly once, where it enters or leaves the process.
  */
+import { binaryString, fromBinaryString } from './bytes.ts'
 import { tryParseJson } from './value.ts'
 import { SkeinError } from '../errors.ts'
 import { limits } from '../limits.ts'
 
+const bytesTag = '$bytes'
+const tagPattern = /^\$+bytes$/
+
+type Parts = Readonly<Record<string, unknown>>
+
 /**
- * Converts a value to its JSON-compatible form. Returns the value itself if it contains no bytes, which is nearly
- * always the case. The type is preserved: a `Value` with bytes becomes another `Value`.
+ * Converts a value to its JSON form. Returns the value itself if that is the same, which is nearly always the case. The
+ * type is preserved: a `Value` with bytes becomes another `Value`.
  */
 export function jsonOf<T>(value: T): T
 export function jsonOf(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
-  if (value instanceof Uint8Array) return { base64: Buffer.from(value).toString('base64') }
-  if (Array.isArray(value)) {
-    const items: readonly unknown[] = value
-    return items.some(containsBytes) ? items.map((item) => jsonOf(item)) : items
-  }
-  if (!containsBytes(value)) return value
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, jsonOf(field)]))
+  if (value instanceof Uint8Array) return { [bytesTag]: btoa(binaryString(value)) }
+  const tag = tagOf(value as Parts)
+  return tag === undefined ? mapParts(value, jsonOf) : { [`$${tag}`]: jsonOf((value as Parts)[tag]) }
 }
 
-function containsBytes(value: unknown): boolean {
-  if (typeof value !== 'object' || value === null) return false
-  if (value instanceof Uint8Array) return true
-  for (const name in value) if (containsBytes((value as Readonly<Record<string, unknown>>)[name])) return true
-  return false
+/** The inverse of `jsonOf`. Throws `invalid_argument` if the content of `$bytes` is not base64. */
+export function fromJson<T>(json: T): T {
+  return fromJsonAt(json, 0) as T
+}
+
+function fromJsonAt(json: unknown, depth: number): unknown {
+  // Validation rejects a value that is nested this deeply.
+  if (typeof json !== 'object' || json === null || json instanceof Uint8Array || depth >= maxNesting) return json
+  const tag = tagOf(json as Parts)
+  if (tag === undefined) return mapParts(json, (part) => fromJsonAt(part, depth + 1))
+  const content = (json as Parts)[tag]
+  return tag === bytesTag ? fromBase64(content, bytesTag) : { [tag.slice(1)]: fromJsonAt(content, depth + 1) }
+}
+
+/** Returns the name of an object's only field, if that is `bytes` after one or more `$`. */
+function tagOf(object: Parts): string | undefined {
+  if (Array.isArray(object)) return undefined
+  let tag: string | undefined
+  for (const name in object) {
+    if (object[name] === undefined) continue
+    if (tag !== undefined || !name.startsWith('$') || !tagPattern.test(name)) return undefined
+    tag = name
+  }
+  return tag
+}
+
+/** Converts the items or fields that are objects. Copies the array or object only if one of them changes. */
+function mapParts(whole: object, convert: (part: unknown) => unknown): unknown {
+  let copy: Record<string | number, unknown> | undefined
+  const isArray = Array.isArray(whole)
+  for (const name of isArray ? whole.keys() : Object.keys(whole)) {
+    const part = (whole as Parts)[name]
+    if (typeof part !== 'object') continue
+    const converted = convert(part)
+    if (converted === part) continue
+    copy ??= (isArray ? [...whole] : { ...whole }) as Record<string | number, unknown>
+    copy[name] = converted
+  }
+  return copy ?? whole
 }
 
 /**
@@ -103,13 +140,11 @@ function isRounded(number: string): boolean {
   )
 }
 
-const base64Pattern = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
-
 function fromBase64(text: unknown, name: string): Uint8Array {
-  if (typeof text !== 'string' || !base64Pattern.test(text)) {
+  if (typeof text !== 'string' || text.length % 4 !== 0 || !/^[A-Za-z0-9+/]*={0,2}$/.test(text)) {
     throw new SkeinError('invalid_argument', `${name} must be base64`, { argument: name })
   }
-  return new Uint8Array(Buffer.from(text, 'base64'))
+  return fromBinaryString(atob(text))
 }
 
 /** Decodes the base64 arguments of an operation. */

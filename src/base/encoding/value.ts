@@ -43,6 +43,7 @@ export function isNonNegativeInteger(value: unknown): value is number {
 export function roughSize(value: unknown): number {
   if (typeof value === 'string') return value.length
   if (typeof value !== 'object' || value === null) return 8
+  if (value instanceof Uint8Array) return 16 + Math.ceil((4 * value.length) / 3)
   let size = 16
   for (const name in value) size += name.length + roughSize((value as Readonly<Record<string, unknown>>)[name])
   return size

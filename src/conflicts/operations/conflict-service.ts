@@ -42,7 +42,7 @@ import {
 } from '../../service/auth/authorize.ts'
 import { auditText } from '../views.ts'
 import type { FleetView } from '../../service/fleet-view.ts'
-import { decodeBinaryArguments, decodeCursor, encodeCursor, jsonOf } from '../../base/encoding/json.ts'
+import { decodeBinaryArguments, decodeCursor, encodeCursor } from '../../base/encoding/json.ts'
 import { awaitWriteConcern, parseWriteConcern, type WriteConcernResult } from '../../service/entries/write-concern.ts'
 import type { WriteRequest } from '../../service/entries/writes.ts'
 import type { actionResponse, renderedAuditLine } from './conflict-responses.ts'
@@ -119,7 +119,7 @@ export class ConflictService {
       if (page.scan() % scanBatchSize === 0) await this.#node.yieldToScheduler(caller.id)
       last = conflict
       if (!matches(conflict) || !hasPermissionOnAll(caller, 'read', conflict)) continue
-      page.add(jsonOf(conflict) as Conflict)
+      page.add(conflict)
     }
     return { items: page.items, cursor: undefined }
   }
@@ -190,7 +190,7 @@ export class ConflictService {
       if (end !== undefined && page.isFull) {
         return { items: page.items, cursor: encodeCursor(listing, end.dueAt, end.space, end.id) }
       }
-      page.add(jsonOf(conflict) as Conflict)
+      page.add(conflict)
     }
     return { items: page.items, cursor: undefined }
   }
@@ -198,12 +198,12 @@ export class ConflictService {
   get(caller: Caller, id: string, space: string | undefined): Conflict {
     const conflict = this.#find(caller, id, space)
     requirePermissionOnAll(caller, 'read', conflict)
-    return jsonOf(conflict) as Conflict
+    return conflict
   }
 
   async history(caller: Caller, id: string, within: string | undefined): Promise<readonly ConflictHistoryItem[]> {
     const { space } = this.get(caller, id, within)
-    return jsonOf(await this.#node.conflicts.history(id, { space })) as readonly ConflictHistoryItem[]
+    return this.#node.conflicts.history(id, { space })
   }
 
   /**
@@ -247,7 +247,7 @@ export class ConflictService {
     return {
       ...response,
       ...durability,
-      ...(after !== undefined && hasPermissionOnAll(caller, 'read', after) && { conflict: jsonOf(after) as Conflict }),
+      ...(after !== undefined && hasPermissionOnAll(caller, 'read', after) && { conflict: after }),
     }
   }
 
@@ -349,11 +349,11 @@ export class ConflictService {
       recorded.length > 0 ? recorded : space && conflictsOf(this.#node.machine).of(space).index.read(id)?.keys
     const keys = known ?? [rule === '' ? id : rule]
     const subject = keys.map((key) => (key.startsWith(taskPrefix) ? idOfTask(key) : key)).join(', ')
-    return { ...(jsonOf(line) as AuditLine), subject, summary: auditText(line, subject) }
+    return { ...line, subject, summary: auditText(line, subject) }
   }
 
   rules(name: string): SpaceRules {
-    return jsonOf(this.#node.conflicts.rules(name)) as SpaceRules
+    return this.#node.conflicts.rules(name)
   }
 
   /** Throws if other rules of the same or a newer version are in force. The space need not exist. */

@@ -3,7 +3,8 @@
  * they omit authors, concurrent writes, spent amounts and Skein's own records. `backup` preserves everything.
  */
 import { isReservedKey, reservedPrefix } from '../../base/reserved-keys.ts'
-import { binaryString, utf8Length } from '../../base/encoding/bytes.ts'
+import { utf8Length } from '../../base/encoding/bytes.ts'
+import { fromJson, jsonOf } from '../../base/encoding/json.ts'
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/check-options.ts'
@@ -225,20 +226,9 @@ export async function* exportLines(host: LinesHost, options: ExportOptions = {})
   const { spaces = await host.spaceNames(), prefix = '' } = checkOptions(options, ['spaces', 'prefix'])
   for (const space of spaces) {
     for await (const { value, ...entry } of host.space(space).entries({ prefix })) {
-      yield lineText({ space, ...entry, value: toJsonValue(value) })
+      yield lineText({ space, ...entry, value: jsonOf(value) })
     }
   }
-}
-
-/**
- * Replaces each byte string by `{ base64 }`, as the HTTP API does, because JSON has no bytes. The result cannot be
- * distinguished from an ordinary object with a `base64` field.
- */
-function toJsonValue(value: unknown): unknown {
-  if (typeof value !== 'object' || value === null) return value
-  if (value instanceof Uint8Array) return { base64: btoa(binaryString(value)) }
-  if (Array.isArray(value)) return value.map(toJsonValue)
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, toJsonValue(field)]))
 }
 
 export interface ImportOptions {
@@ -303,6 +293,7 @@ function possibleLoss({ key, type, value }: Line): string | undefined {
   return hasExportedBytes(value) ? 'bytes were imported as {"base64": …} objects' : undefined
 }
 
+/** Exports of 0.5 and earlier wrote bytes in a form that an ordinary object may have too. */
 function hasExportedBytes(value: unknown, depth: number = 0): boolean {
   if (typeof value !== 'object' || value === null || depth > limits.valueDepth) return false
   const parts: readonly unknown[] = Object.values(value)
@@ -443,7 +434,7 @@ export async function importLines(
         for (const { key, type, operation } of all) {
           const { op, ...args } = operation
           if (op === 'delete') tx.delete(key)
-          else tx.run(key, type, op, args)
+          else tx.run(key, type, op, fromJson(args))
         }
       }),
     )

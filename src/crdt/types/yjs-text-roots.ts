@@ -10,7 +10,6 @@
  * Nothing here changes the document. In particular, no root is given a type.
  */
 import type * as Y from 'yjs'
-import { binaryString } from '../../base/encoding/bytes.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { yjs } from './document-libraries.ts'
 
@@ -214,7 +213,7 @@ function toJson(value: unknown): Value {
     return Object.fromEntries(liveFields(value).map(([key, { content }]) => [key, toJson(content.getContent().at(-1))]))
   }
   if (value instanceof yjs().Doc) return { guid: value.guid }
-  if (value instanceof Uint8Array) return { base64: btoa(binaryString(value)) }
+  if (value instanceof Uint8Array) return value
   if (Array.isArray(value)) return value.map(toJson)
   if (typeof value === 'bigint') return String(value)
   if (typeof value === 'number') return Number.isFinite(value) ? value : null

@@ -1,5 +1,4 @@
 /** Queries over records, and the indexes that serve them. */
-import { jsonOf } from '../../base/encoding/json.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { anyFields, boolean, integer, listOf, object, oneOf, string, type Schema } from '../../base/schema.ts'
@@ -61,7 +60,7 @@ const writeCodes: readonly ErrorCode[] = ['invalid_argument', 'too_large', 'busy
 /** Omits a value that is too large for a response. The caller can select fewer fields instead. */
 function readResponseRow(entry: StoredEntry, select: CheckedQuery['select']): QueryRow & { readonly isLarge?: true } {
   if (isRowTooLarge(entry, select)) return { key: entry.key, value: {}, version: entryVersion(entry), isLarge: true }
-  return jsonOf(readRow(entry, select))
+  return readRow(entry, select)
 }
 
 async function declare(

@@ -209,7 +209,7 @@ export class Writes {
       const applied = {
         version: receipt.version,
         changed: receipt.changed,
-        results: receipt.result.map((result) => jsonOf(result) ?? null),
+        results: receipt.result.map((result) => result ?? null),
         entries: keys.map((key) => ({ key, version: handle.version(key) })),
       }
       return [receipt, applied]
@@ -236,7 +236,7 @@ export class Writes {
     const once =
       idempotencyKey === undefined
         ? request.once
-        : this.#onceByKey(caller, agent, idempotencyKey, [space, keys, content, reason, ttlMs, basedOn])
+        : this.#onceByKey(caller, agent, idempotencyKey, [space, keys, jsonOf(content), reason, ttlMs, basedOn])
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
@@ -338,7 +338,7 @@ function applyAsOneDelta(
 }
 
 function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt: R): readonly [R, AppliedWrite] {
-  const result = jsonOf(receipt.result)
+  const { result } = receipt
   const version = versionAfter(handle.version(key), receipt.version)
   return [receipt, { version, changed: receipt.changed, ...(result !== undefined && { result }) }]
 }

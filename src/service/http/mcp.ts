@@ -12,6 +12,7 @@ import type { mcpServer } from '../mcp/server.ts'
 import { loadMcpOffer } from '../mcp/tool-sets.ts'
 import { whileAuthorized } from '../auth/authorization-timer.ts'
 import type { Caller } from '../auth/authorize.ts'
+import { jsonOf } from '../../base/encoding/json.ts'
 import { executeOperation, type Registry } from '../operation.ts'
 import { decodeHeader, headers, type IncomingRequest } from './request-mapping.ts'
 import { responseClosedSignal, type HttpCall } from './route.ts'
@@ -144,8 +145,9 @@ export class McpRoute {
         const operation = operationsByName.get(name)
         if (operation === undefined) throw new SkeinError('not_found', `there is no operation ${name}`)
         const stop = AbortSignal.any([service.closing, signal])
+        // Tools handle values in their JSON form, as any other client of the operations does.
         const execute = (): Promise<unknown> =>
-          executeOperation(operation, { service, caller: admit(), recheck }, args, stop)
+          executeOperation(operation, { service, caller: admit(), recheck }, args, stop).then(jsonOf)
         try {
           return await execute()
         } catch (error) {

@@ -6,6 +6,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { bindCaller, trustedCaller, type Caller } from '../auth/authorize.ts'
 import type { Connections } from './connection-tracker.ts'
+import { jsonOf } from '../../base/encoding/json.ts'
 import { hasJsonBody, parseBody, readBody, sendStream } from './bodies.ts'
 import { consoleFiles } from './console-files.ts'
 import type { EventStreams } from './server-sent-events.ts'
@@ -215,7 +216,12 @@ export function createApp(
       if (result === undefined) response.end()
       else if (result instanceof Readable) await sendStream(response, result)
       else if (response.hasHeader('content-type')) send(response, caller, result as string | Buffer)
-      else send(response.setHeader('content-type', 'application/json; charset=utf-8'), caller, JSON.stringify(result))
+      else
+        send(
+          response.setHeader('content-type', 'application/json; charset=utf-8'),
+          caller,
+          JSON.stringify(jsonOf(result)),
+        )
     } catch (error) {
       const problem = problemOf(
         error instanceof SyntaxError ? new SkeinError('invalid_argument', error.message) : error,
@@ -225,7 +231,7 @@ export function createApp(
       if (target === undefined) onRejected?.({ at: 'request', code: problem.code })
       if (response.headersSent) throw error
       setProblemHeaders(response, problem)
-      send(response, caller, JSON.stringify(problem))
+      send(response, caller, JSON.stringify(jsonOf(problem)))
     }
   }
   // If an error cannot be sent, closing the connection is the only way to report it.

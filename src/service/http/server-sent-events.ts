@@ -6,6 +6,7 @@
  */
 import { once } from 'node:events'
 import type { ServerResponse } from 'node:http'
+import { jsonOf } from '../../base/encoding/json.ts'
 import { whileAuthorized } from '../auth/authorization-timer.ts'
 import type { Caller } from '../auth/authorize.ts'
 import type { Slots } from '../fair-quota.ts'
@@ -133,7 +134,7 @@ function passes(check: () => void): boolean {
 }
 
 function formatEvent({ name, id, data }: ServerSentEvent): string {
-  const fields = name === undefined ? '' : `event: ${name}\ndata: ${JSON.stringify(data)}\n`
+  const fields = name === undefined ? '' : `event: ${name}\ndata: ${JSON.stringify(jsonOf(data))}\n`
   return `${id === undefined ? '' : `id: ${id}\n`}${fields}\n`
 }
 

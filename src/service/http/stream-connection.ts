@@ -404,7 +404,7 @@ export class StreamConnection {
     if (ok === noResponse) return this.#completed()
     let text: string | undefined
     try {
-      text = `{"id":${id},"ok":${JSON.stringify(ok)}}`
+      text = `{"id":${id},"ok":${JSON.stringify(jsonOf(ok))}}`
     } catch (error) {
       // A `RangeError` means that the response exceeds the maximum string length. It is reported as `too_large` below.
       if (!(error instanceof RangeError)) return this.#failed(id, error)
@@ -416,7 +416,7 @@ export class StreamConnection {
 
   #failed(id: number, error: unknown): void {
     this.#host.onRejected(error)
-    this.#completed(`{"id":${id},"problem":${JSON.stringify(problemOf(error))}}`)
+    this.#completed(`{"id":${id},"problem":${JSON.stringify(jsonOf(problemOf(error)))}}`)
   }
 
   #completed(text?: string): void {

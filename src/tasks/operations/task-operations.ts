@@ -15,7 +15,6 @@ import {
   type Caller,
   type Permission,
 } from '../../service/auth/authorize.ts'
-import { jsonOf } from '../../base/encoding/json.ts'
 import { operation } from '../../service/operation.ts'
 import { workerRequirements, leaseMs, newTask, taskId as task, type NewTask } from '../task-spec.ts'
 import { attemptId as attempt, breaker, takenTaskSchema, type Outcome } from '../task-queue-interface.ts'
@@ -231,7 +230,7 @@ export const taskOperations = [
           // A worker whose wait is aborted gets an empty response rather than an error.
           if (signal?.aborted !== true) throw error
         })
-      return taken === undefined ? {} : { task: jsonOf(taken) }
+      return taken === undefined ? {} : { task: taken }
     },
     succeeded: taskTaken,
   }),
@@ -255,7 +254,7 @@ export const taskOperations = [
       const tasks = tasksFor(service, caller, { space, agent, reason }, 'work', ids, true)
       const options = { for: parent, request: name, versions: workerVersions, leaseMs: rest.leaseMs }
       const taken = await tasks.begin(task, rest as NewTask, { ...omitUndefined(options), isRemote: true })
-      return taken === undefined ? {} : { task: jsonOf(taken) }
+      return taken === undefined ? {} : { task: taken }
     },
     succeeded: taskTaken,
   }),
@@ -438,7 +437,7 @@ export const taskOperations = [
         .requireSpace(space)
         .tasks.list({ ...query, ...(cursor !== undefined && { after: cursor }) })
       return {
-        tasks: tasks.map(jsonOf),
+        tasks,
         ...omitUndefined({ breakers: breakers?.length === 0 ? undefined : breakers, waitingMs, cursor: next }),
       }
     },
@@ -464,7 +463,7 @@ export const taskOperations = [
       const view = await service.requireSpace(space).tasks.get(task, { ...options, ...(signal && { signal }) })
       if (view === undefined) throw new SkeinError('not_found', `task ${task} not found in space ${space}`, { task })
       const { steps } = view
-      return jsonOf({ ...view, ...(steps && { progress: await progressOf(service, caller, space, steps) }) })
+      return { ...view, ...(steps && { progress: await progressOf(service, caller, space, steps) }) }
     },
   }),
   operation({

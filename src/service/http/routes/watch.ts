@@ -1,5 +1,4 @@
 /** Watching over HTTP, with server-sent events. See `server-sent-events.ts`. */
-import { jsonOf } from '../../../base/encoding/json.ts'
 import { tryParseJson } from '../../../base/encoding/value.ts'
 import { SkeinError } from '../../../base/errors.ts'
 import { problemOf } from '../../problem-details.ts'
@@ -82,12 +81,12 @@ async function* changes(events: Watch): AsyncGenerator<ServerSentEvent, void, vo
   // Send the watch token before any change, so that a client that loses its connection before the first event can
   // resume from the start of this watch.
   yield { id: events.token }
-  for await (const event of events) yield { name: event.kind, id: event.token, data: jsonOf(event) }
+  for await (const event of events) yield { name: event.kind, id: event.token, data: event }
 }
 
 async function* liveEvents(query: AsyncIterable<RecordEvent>): AsyncGenerator<ServerSentEvent, void, void> {
   try {
-    for await (const event of query) yield { name: event.kind, id: event.token, data: jsonOf(event) }
+    for await (const event of query) yield { name: event.kind, id: event.token, data: event }
   } catch (error) {
     // Report the error in the stream. A client that merely lost its connection would start the same query again.
     if (!(error instanceof SkeinError) || error.code === 'closed') throw error
