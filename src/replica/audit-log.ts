@@ -10,8 +10,7 @@
  * any process that can write to the disk can write a new chain.
  */
 import { compareBytes, toHex } from '../base/encoding/bytes.ts'
-import { SkeinError } from '../base/errors.ts'
-import { isBusy } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { Reader, Writer, tryDecodeValue } from '../base/encoding/msgpack.ts'

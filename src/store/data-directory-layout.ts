@@ -12,8 +12,7 @@
  * | agents/ | the agent processes on this host, not owned by the store |
  * | probe, format.new, identity.key.new | left by a crash; removed |
  */
-import { existsSync } from 'node:fs'
-import { statSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, open, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { SkeinError } from '../base/errors.ts'

@@ -60,7 +60,7 @@ function mapParts(whole: object, convert: (part: unknown) => unknown): unknown {
     if (typeof part !== 'object') continue
     const converted = convert(part)
     if (converted === part) continue
-    copy ??= (isArray ? [...whole] : { ...whole }) as Record<string | number, unknown>
+    copy ??= (isArray ? [...(whole as unknown[])] : { ...whole }) as Record<string | number, unknown>
     copy[name] = converted
   }
   return copy ?? whole

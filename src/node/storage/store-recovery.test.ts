@@ -78,7 +78,7 @@ test('[N4] a peer may pull old deltas while the store is being reopened', async 
   const after = [{ origin: a.replica.origin, seq: 0 }]
   const bytes = encodePacket([{ kind: 'pull', space: a.replica.open('s').id, after, graft: false }])
   a.driver.feed({ kind: 'message', link: a.machine.links.peer(b.id as NodeId)!.link, bytes })
-  expect(a.store.get).toHaveBeenCalled()
+  expect(vi.spyOn(a.store, 'get')).toHaveBeenCalled()
   reopened()
   expect(a.status().state).toBe('open')
 })
