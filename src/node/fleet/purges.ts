@@ -15,7 +15,7 @@ import type { AppliedDelta } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import { nextTurn } from '../driver/group-commit.ts'
-import type { Fleet, ReachOptions } from './replication-progress.ts'
+import type { ReachOptions } from './replication-progress.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 import type { EntryScans } from '../storage/entry-scans.ts'
 import { removeDroppedIndexes } from '../storage/secondary-index-builder.ts'
@@ -32,8 +32,6 @@ export interface PurgeReport extends ValueOf<typeof purgeReport> {}
 /** The delay before retrying a failed purge. The disk may have been full, or a scan or snapshot transfer in progress. */
 const retryMs = 2_000
 const pollIntervalMs = 50
-/** How long a purge waits for the members to announce whether they replicate a new space. Untuned. */
-const discoveryMs = 10_000
 /** Maximum purge records that one delta marks as done, which keeps the delta to about 100 KB. */
 const maxDonePerDelta = 1000
 
@@ -41,7 +39,6 @@ interface PurgeHost extends Pick<
   NodeCore,
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'now' | 'checkWritable' | 'requestCommit' | 'flush'
 > {
-  readonly fleet: Pick<Fleet, 'discover'>
   readonly scans: Pick<EntryScans, 'entries'>
   readonly reclaimer: Pick<SpaceReclaimer, 'removeRowsOf'>
   readonly hooks: readonly NodeHooks[]
@@ -99,7 +96,6 @@ export class Purges implements NodeHooks {
     node.checkWritable()
     const others: string[] = []
     for (const hooks of node.hooks) others.push(...((await hooks.purgedWith?.(space, key)) ?? []))
-    const isNewSpace = space.vector.size === 0
     beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
     node.requestCommit('os')
     const record = purgeKey(key)
@@ -107,8 +103,6 @@ export class Purges implements NodeHooks {
     this.#behindScan.delete(name)
     const hasEnded = (): boolean => this.#isDoneBy(space, record, node.id) || this.#behindScan.has(name)
     await this.#until(hasEnded, { timeoutMs: Infinity })
-    // The report names the members that replicate the space. Those of a new space may not have said so yet.
-    if (isNewSpace) await node.fleet.discover(discoveryMs, () => true)
     return this.status(space, key)
   }
 
