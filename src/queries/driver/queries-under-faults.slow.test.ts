@@ -1,4 +1,5 @@
 /** Holds queries against a plain filter over the full listing, on every node of a fleet with faults. */
+import { isDeepStrictEqual } from 'node:util'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/index.ts'
 import {
@@ -28,7 +29,7 @@ function spaceOf(node: SkeinNode): SpaceHandle {
 async function checkQueries(chance: Prng, space: SpaceHandle, count: number): Promise<number> {
   let indexed = 0
   for (const query of Array.from({ length: count }, () => randomQuery(chance))) {
-    // Peers keep writing. The comparison is valid once the space has stayed the same throughout it.
+    // Peers keep writing, and values expire. The comparison is valid once the space has stayed the same throughout it.
     for (let isStable = false; !isStable;) {
       const { root, logBytes } = space.status()
       const [records, { rows, index }, counted] = await Promise.all([
@@ -36,7 +37,8 @@ async function checkQueries(chance: Prng, space: SpaceHandle, count: number): Pr
         readPages(space, query),
         space.count({ prefix: query.prefix ?? '', where: query.where ?? {} }),
       ])
-      isStable = space.status().root === root && space.status().logBytes === logBytes
+      const hasSameRecords = isDeepStrictEqual(await listRecords(space), records)
+      isStable = hasSameRecords && space.status().root === root && space.status().logBytes === logBytes
       if (!isStable) continue
       const expected = expectedRows(records, query)
       expect({ rows, count: counted.count }, JSON.stringify({ query, index })).toEqual({
