@@ -90,15 +90,22 @@ test('[N10] after a damaged redo record, a node continues from its checkpoint an
   const a = await open(await openLevelStore({ dir, hasPeers: true }), b)
   await a.synced()
   a.space('s').counter('n').incr(1)
-  await a.flush()
-  // The files as a crash would leave them: the second write is only in the redo log.
-  cpSync(dir, image, { recursive: true })
-  const lost = a.space('s').as({ reason: 'only in the redo log' }).counter('n').incr(10)
-  await lost.durable
-  const redo = readFileSync(join(dir, 'redo'))
-  redo[redo.indexOf('only in the redo log')]! ^= 1
+  const reason = 'only in the redo log'
+  let redo = Buffer.alloc(0)
+  let writes = 1
+  // A write skips the redo log if it coincides with a change that needs a checkpoint.
+  for (; !redo.includes(reason); writes++) {
+    expect(writes).toBeLessThan(50)
+    await a.flush()
+    rmSync(image, { recursive: true, force: true })
+    cpSync(dir, image, { recursive: true })
+    await a.space('s').as({ reason }).counter('n').incr(1).durable
+    redo = readFileSync(join(dir, 'redo'))
+  }
+  // The image is now what a crash would leave, except for one bit.
+  redo[redo.indexOf(reason)]! ^= 1
   writeFileSync(join(image, 'redo'), redo)
-  await lost.reached({ peers: 1 })
+  await a.synced()
   await a.close()
 
   await expect(openLevelStore({ dir: image })).rejects.toThrow(
@@ -110,12 +117,13 @@ test('[N10] after a damaged redo record, a node continues from its checkpoint an
   expect(readFileSync(folder.path(kept)).equals(redo)).toBe(true)
   await using recovered = await open(store)
   const counter = recovered.space('s').counter('n')
-  expect([recovered.id, counter.get().value]).toEqual([a.id, 1])
+  expect([recovered.id, counter.get().value]).toEqual([a.id, writes - 1])
   // The node writes before it has learned of the lost write.
   counter.incr(100)
 
   recovered.driver.feed({ kind: 'discovered', node: b.id as NodeId, address: b.status().addresses[0]! })
-  await expect.poll(() => [counter.get().value, b.space('s').counter('n').get().value]).toEqual([111, 111])
+  const total = writes + 100
+  await expect.poll(() => [counter.get().value, b.space('s').counter('n').get().value]).toEqual([total, total])
 })
 
 test('[N10] a redo log that is missing after a clean stop costs no write', async () => {
