@@ -312,7 +312,7 @@ const hosts = {
     meaning: 'Data or the identity key on disk is corrupt. The message says what may be lost.',
     state: 'nothing was overwritten',
     action:
-      "Restore a backup. Or, if the data is corrupt, open with `onCorruption: 'quarantine'` (`skein up --quarantine`) to move it aside and start empty.",
+      "Restore a backup. Or, if the data is corrupt, open with `onCorruption: 'quarantine'` (`skein up --quarantine`) to move it aside and start empty. If only the redo log is corrupt, that keeps the database.",
   },
   store_failed: {
     meaning: 'The storage engine failed; the cause is attached.',
@@ -399,4 +399,9 @@ export class SkeinError extends Error {
   get hint(): string {
     return errorTable[this.code].action
   }
+}
+
+/** Reports whether an operation failed only for now, as a read does while the store is being reopened. */
+export function isBusy(error: unknown): error is SkeinError {
+  return error instanceof SkeinError && error.code === 'busy'
 }
