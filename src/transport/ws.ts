@@ -19,7 +19,7 @@ import { SkeinError, type ErrorCode } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { isLoopback } from '../base/loopback.ts'
 import { nodeTlsOptions, provenKeyOf, type NodeTlsOptions } from './node-tls.ts'
-import { isPeerOwnUser } from './socket-owner.ts'
+import { SocketOwners } from './socket-owner.ts'
 import { SocketTransport, type SocketOptions } from './socket-transport.ts'
 import type { AdmissionExchange, ConnectionRejectionReason, Opened, Transport } from './transport-interface.ts'
 import { parseWsAddress, wsAddressText, type WsAddress } from './ws-address.ts'
@@ -56,6 +56,7 @@ class WsTransport extends SocketTransport implements Transport {
   readonly #tls: NodeTlsOptions | undefined
   readonly #servers = new Set<Server>()
   readonly #cancelDials = new Set<() => void>()
+  readonly #owners = new SocketOwners()
   readonly #upgrader: WebSocketServer
   readonly #tunnelUpgrader = new WebSocketServer({ noServer: true, clientTracking: false, ...tunnelOptions })
 
@@ -301,15 +302,30 @@ class WsTransport extends SocketTransport implements Transport {
     admitted: (publicKey: Uint8Array | undefined) => void,
     refused: (reason: string) => void,
   ): void {
-    if (this.admission === undefined) {
-      if (isPeerOwnUser(socket)) return admitted(undefined)
-      return refused('the peer is not a process of this user: nodes of different users need a join token')
-    }
+    if (this.admission === undefined) return this.#admitOwnUser(web, socket, () => admitted(undefined), refused)
     const key = provenKeyOf(socket as TLSSocket)
     if (key === undefined) return refused('the peer has no certificate with an Ed25519 key')
     runExchange(web, socket, this.admission.exchange(key), (reason) =>
       reason === undefined ? admitted(key) : refused(reason),
     )
+  }
+
+  /** The peer may already send messages. They stay in the socket until it is admitted. */
+  #admitOwnUser(web: WebSocket, socket: Socket, admitted: () => void, refused: (reason: string) => void): void {
+    web.pause()
+    this.#owners.lookUp(socket, (owner) => {
+      if (socket.destroyed) return
+      if (owner === 'unknown') return refused('the user of the peer cannot be determined: it may have disconnected')
+      if (owner === 'other-user')
+        return refused('the peer is not a process of this user: nodes of different users need a join token')
+      // If the peer has reset the connection, the owner may be that of a new one between the same ports. A paused socket
+      // notices a reset only when it writes.
+      socket.write('', (error) => {
+        if (error || socket.destroyed) return web.terminate()
+        admitted()
+        web.resume()
+      })
+    })
   }
 
   #parse(text: string): WsAddress {

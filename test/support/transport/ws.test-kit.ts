@@ -94,9 +94,10 @@ export async function rawClient(
   address: string,
   headers: Readonly<Record<string, string>> = {},
   tls?: ConnectionOptions,
+  localPort: number = 0,
 ): Promise<Socket> {
   const { host, port } = parseWsAddress(address)
-  const socket: Socket = tls === undefined ? connect({ host, port }) : connectTls({ ...tls, host, port })
+  const socket: Socket = tls === undefined ? connect({ host, port, localPort }) : connectTls({ ...tls, host, port })
   socket.on('error', () => undefined)
   const all = {
     Host: host,
