@@ -3,6 +3,7 @@ import type { RequestListener, Server, ServerOptions } from 'node:http'
 import type { ServerOptions as HttpsOptions } from 'node:https'
 import type { ListenOptions } from 'node:net'
 import { limits } from '../../base/limits.ts'
+import { PipeliningLimit } from './pipelining-limit.ts'
 
 /** Certificate chain and private key, as PEM. */
 export interface Tls {
@@ -29,8 +30,11 @@ export interface Servers {
   readonly socket: Server
 }
 
-export function createServers(handler: RequestListener, tls: Tls | undefined): Servers {
+/** `onOverflow` is called when a connection is closed because it has pipelined too many requests. */
+export function createServers(handler: RequestListener, tls: Tls | undefined, onOverflow: () => void): Servers {
+  const pipelining = new PipeliningLimit(onOverflow)
   const settings: ServerOptions = {
+    ServerResponse: pipelining.responseClass(),
     maxHeaderSize: limits.httpHeaderBytes,
     keepAliveTimeout: keepAliveMs,
     headersTimeout: headersTimeoutMs,
@@ -43,6 +47,8 @@ export function createServers(handler: RequestListener, tls: Tls | undefined): S
   const port = tls === undefined ? createServer(settings, handler) : createTlsServer(settings, tls, handler)
   const socket = createServer(settings, handler)
   socket.maxConnections = limits.httpConnections
+  pipelining.watch(port, tls === undefined ? 'connection' : 'secureConnection')
+  pipelining.watch(socket, 'connection')
   return { port, socket }
 }
 

@@ -232,6 +232,7 @@ export function createApp(
   const servers = createServers(
     (request, response) => void serve(request, response).catch(() => response.destroy()),
     tls,
+    () => onRejected?.({ at: 'connection', code: 'rate_limited' }),
   )
   servers.port.on('connection', (socket) => {
     if (connections.enter(socket)) onRejected?.({ at: 'connection', code: 'rate_limited' })
