@@ -102,6 +102,11 @@ export interface FleetHealth {
 const reachTimeoutMs = 10_000
 /** The interval for retrying a request without a response: a few round trips. */
 const retryIntervalMs = 300
+/**
+ * About this many of the writes that wait for the replicas of one space repeat their request in an interval. One report
+ * confirms all earlier writes, so more requests would only burden a peer that is already late. Untuned.
+ */
+const retriesPerInterval = 8
 
 interface FleetHost extends Pick<NodeCore, 'id' | 'machine' | 'now' | 'hasSeeds'> {
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
@@ -122,6 +127,8 @@ export class Fleet {
    * keys are cleared when the two replicas are equal again.
    */
   readonly #differing = new WeakMap<Space, Map<string, Set<string>>>()
+  /** For each space, how many calls of `reached` are waiting. */
+  readonly #waitingWrites = new WeakMap<Space, number>()
   #closed = false
 
   constructor(node: FleetHost) {
@@ -229,12 +236,13 @@ export class Fleet {
       return progress().reached.length >= peers
     }
     const request = (): void => {
-      this.#requestStored(space, dots)
+      const { reached, missing } = progress()
+      this.#node.driver.feed({ kind: 'request-stored', space, vector: dots, except: reached })
       if (peers !== 'all') return
-      const undecided = progress().missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
+      const undecided = missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
       this.#rollCall.ping(undecided, this.#rollCall.roundOf(space))
     }
-    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, request))
+    const isDone = isEnough() || (await this.#waitForReplicas(space, dots, isEnough, timeoutMs, signal, request))
     if (space.deleted)
       throw new SkeinError('space_deleted', `space ${space.name} was deleted while waiting for replication`)
     const { reached, missing } = progress()
@@ -250,6 +258,40 @@ export class Fleet {
       reached,
       missing,
     })
+  }
+
+  /**
+   * Like `#wait`, for the replication of one write. Thousands of these waits pile up behind a slow peer. If each repeated
+   * its request and examined every response, they would keep the node overloaded after the peer had recovered.
+   */
+  async #waitForReplicas(
+    space: Space,
+    dots: readonly Dot[],
+    isDone: () => boolean,
+    timeoutMs: number,
+    signal: AbortSignal | undefined,
+    request: () => void,
+  ): Promise<boolean> {
+    const waiting = (): number => this.#waitingWrites.get(space) ?? 0
+    // Waits that begin together start at different turns.
+    const firstTurn = waiting()
+    let turn = firstTurn
+    const requestInTurn = (): void => {
+      if (turn === firstTurn || turn % Math.ceil(waiting() / retriesPerInterval) === 0) request()
+      turn++
+    }
+    const isFirstAnswer = firstTimeThat((node) => this.#rollCall.hasAnswered(node, this.#rollCall.roundOf(space)))
+    const isFirstConfirmation = firstTimeThat((node) => this.#hasStored(space, node, dots))
+    const isNews = (event: MachineEvent): boolean => {
+      if (event.kind === 'pong') return isFirstAnswer(event.node)
+      return event.kind !== 'peer-report' || (event.report.space === space && isFirstConfirmation(event.report.peer))
+    }
+    this.#waitingWrites.set(space, waiting() + 1)
+    try {
+      return await this.#wait(isDone, timeoutMs, signal, requestInTurn, isNews)
+    } finally {
+      this.#waitingWrites.set(space, waiting() - 1)
+    }
   }
 
   /**
@@ -919,12 +961,16 @@ export class Fleet {
     return { late: unconfirmed(false), beyond: unconfirmed(true) }
   }
 
-  /** Calls `request` now and at intervals until `isDone`. Returns false on timeout. */
+  /**
+   * Calls `request` now and at intervals until `isDone`, which is also tested after each event that `isNews` accepts.
+   * Returns false on timeout.
+   */
   async #wait(
     isDone: () => boolean,
     timeoutMs: number,
     signal: AbortSignal | undefined,
     request: () => void,
+    isNews: (event: MachineEvent) => boolean = () => true,
   ): Promise<boolean> {
     checkTimeout(timeoutMs)
     const abortError = (): SkeinError => new SkeinError('aborted', 'the wait was aborted', {}, signal?.reason)
@@ -937,10 +983,13 @@ export class Fleet {
       else if (isDone()) resolve(true)
       else return
       // Unsubscribe now: hundreds of reports may arrive in this tick before the waiting caller resumes.
-      this.#listeners.delete(check)
+      this.#listeners.delete(listener)
+    }
+    const listener = (event: MachineEvent): void => {
+      if (isNews(event)) check()
     }
     const abort = (): void => reject(abortError())
-    this.#listeners.add(check)
+    this.#listeners.add(listener)
     signal?.addEventListener('abort', abort)
     const retryTimer = setInterval(() => {
       request()
@@ -954,7 +1003,7 @@ export class Fleet {
     } finally {
       clearInterval(retryTimer)
       clearTimeout(deadlineTimer)
-      this.#listeners.delete(check)
+      this.#listeners.delete(listener)
       signal?.removeEventListener('abort', abort)
     }
   }
@@ -962,6 +1011,16 @@ export class Fleet {
 
 function checkTimeout(timeoutMs: number): void {
   if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+}
+
+/** Returns a function that is true for a node only the first time that the predicate holds for it. */
+function firstTimeThat(predicate: (node: NodeId) => boolean): (node: NodeId) => boolean {
+  const seen = new Set<NodeId>()
+  return (node) => {
+    if (seen.has(node) || !predicate(node)) return false
+    seen.add(node)
+    return true
+  }
 }
 
 function withDots(vector: ReadonlyVector, dots: readonly Dot[]): ReadonlyVector {

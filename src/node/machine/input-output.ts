@@ -145,8 +145,16 @@ export type Input =
   /** Tell all peers that this node is stopping. It stays on their rosters. */
   | { readonly kind: 'leave' }
   | { readonly kind: 'departure'; readonly stage: DepartureStage }
-  /** Ask the live replicas to report when they have stored these dots. Responses arrive as events, and may be lost. */
-  | { readonly kind: 'request-stored'; readonly space: Space; readonly vector: readonly Dot[] }
+  /**
+   * Ask the live replicas, other than those in `except`, to report when they have stored these dots. Responses arrive as
+   * events, and may be lost.
+   */
+  | {
+      readonly kind: 'request-stored'
+      readonly space: Space
+      readonly vector: readonly Dot[]
+      readonly except?: readonly NodeId[]
+    }
   /** Compare the space with the live replicas now. The results arrive as `peer-report` events. */
   | { readonly kind: 'compare'; readonly space: Space }
   /**

@@ -239,6 +239,7 @@ export class Machine {
         return this.#stepPresence(input.update, nowMs)
       case 'request-stored':
         for (const { node, address } of this.replicaSets.of(input.space)) {
+          if (input.except?.includes(node) === true) continue
           links.send(node, { kind: 'stored-request', space: input.space.id, vector: input.vector }, address)
         }
         break
