@@ -163,6 +163,11 @@ const cloneHoldMs = 10_000
  * a different node each time. Untuned.
  */
 const searchEveryMs = 30_000
+/**
+ * Maximum number of such dials in progress for one address. Nodes that are too busy to answer them would otherwise get
+ * further handshakes at the full rate. Untuned.
+ */
+const maxSearches = 8
 /** A link is closed after this long with no traffic in either direction. */
 const stuckMs = 60_000
 
@@ -586,6 +591,7 @@ export class Links {
 
   /** Dials a join address once more, to find out whether it also leads to another node. */
   search(address: string): void {
+    if ([...this.#searches.values()].filter((other) => other === address).length >= maxSearches) return
     const link = 2 * this.#nextLink++
     this.#searches.set(link, address)
     this.outputs.push({ kind: 'dial', link, address })

@@ -52,6 +52,19 @@ test('a partitioned node is redialled within a fraction of the outage, without a
   expect(Math.max(...waits)).toBeLessThan(0.4)
 })
 
+test('a name whose nodes do not answer is not searched with ever more dials', () => {
+  const cluster = new TestCluster()
+  const machine = cluster.add()
+  const search = (): number[] =>
+    machine
+      .handle({ kind: 'search', address: 'dns:seeds:7400' }, cluster.nowMs)
+      .flatMap((output) => (output.kind === 'dial' ? [output.link] : []))
+  const links = Array.from({ length: 40 }, search).flat()
+  expect(links).toHaveLength(8)
+  machine.handle({ kind: 'closed', link: links[0] as number }, cluster.nowMs)
+  expect([search(), search()].flat()).toHaveLength(1)
+})
+
 test('a neighbour that restarts at another address is dialled there, and no longer at its old address', () => {
   const cluster = new TestCluster()
   const first = cluster.add()
