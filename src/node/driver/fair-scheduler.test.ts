@@ -5,10 +5,29 @@ import { FairScheduler } from './fair-scheduler.ts'
 /** Only `work` advances the clock, so that a host pause is not charged to any caller. */
 let nowMs = 0
 vi.spyOn(performance, 'now').mockImplementation(() => nowMs)
+let processorMs = 0
+vi.spyOn(process, 'cpuUsage').mockImplementation((before) => ({
+  user: 1000 * processorMs - (before?.user ?? 0),
+  system: 0,
+}))
 
-function work(forMs: number): void {
-  nowMs += forMs
+/** `waitedMs` is further time for which the process does not run. */
+function work(forMs: number, waitedMs: number = 0): void {
+  processorMs += forMs
+  nowMs += forMs + waitedMs
 }
+
+test.for([
+  { host: 'an idle host', waitedMs: 0, expected: 11 },
+  { host: 'a host that gives the node a tenth of a core', waitedMs: 9, expected: 11 },
+  { host: 'a host whose disk blocks each of them', waitedMs: 100, expected: 2 },
+])('on $host, $expected requests of 1 ms share a tick, and so a commit', async ({ waitedMs, expected }) => {
+  const scheduler = new FairScheduler()
+  await scheduler.enter('writer')
+  let requests = 0
+  for (; scheduler.tryContinue('writer'); requests++) work(1, waitedMs)
+  expect(requests).toBe(expected)
+})
 
 test('a caller with many requests does not delay another one', async () => {
   const scheduler = new FairScheduler()

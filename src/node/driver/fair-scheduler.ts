@@ -6,9 +6,16 @@
  * A step is a synchronous run together with its microtasks. No other caller is served during it, and its caller is
  * charged for all of it.
  */
+import { Stopwatch } from './stopwatch.ts'
 
-/** How long all callers together may run in one event loop tick: enough for a few hundred writes. Untuned. */
+/**
+ * The processor time that all callers together may use in one event loop tick: enough for a few hundred writes. The
+ * writes of a tick share a commit and a packet to each peer. By the clock, a tick on an overloaded host would hold about
+ * one write, and writes would cost the most just when a backlog has to be cleared. Untuned.
+ */
 const tickMs = 10
+/** The limit by the clock, which also covers waiting for the disk. Untuned: far below a probe's timeout. */
+const maxTickMs = 150
 
 /**
  * Event loop iterations in which no caller runs after a tick that ran far over its time, so that the requests that
@@ -39,10 +46,14 @@ export interface SchedulerStep {
   readonly atMs: number
 }
 
+interface Tick {
+  readonly startMs: number
+  readonly stopwatch: Stopwatch
+}
+
 export class FairScheduler {
   readonly #onLongStep: (step: SchedulerStep, ms: number) => void
-  #untilMs = 0
-  #isOpen = false
+  #tick: Tick | undefined
   /** The waiting continuations, by caller. */
   readonly #waiting = new Map<string, (() => void)[]>()
   #step: SchedulerStep | undefined
@@ -61,10 +72,10 @@ export class FairScheduler {
 
   /** Reports whether the current tick has time left. The first call starts the tick. */
   hasTime(): boolean {
-    if (this.#isOpen) return performance.now() <= this.#untilMs
-    this.#isOpen = true
-    this.#untilMs = performance.now() + tickMs
-    setImmediate(() => this.#next())
+    if (this.#tick !== undefined) return !exceeds(this.#tick, tickMs)
+    const tick = { startMs: performance.now(), stopwatch: new Stopwatch() }
+    this.#tick = tick
+    setImmediate(() => this.#next(tick))
     return true
   }
 
@@ -156,11 +167,9 @@ export class FairScheduler {
     return best
   }
 
-  #next(): void {
-    if (performance.now() > this.#untilMs + tickMs) {
-      this.#untilMs = 0
-      this.#openAfter(iterationsAfterOverrun, performance.now() + tickMs)
-    } else this.#open()
+  #next(tick: Tick): void {
+    if (exceeds(tick, 2 * tickMs)) this.#openAfter(iterationsAfterOverrun, performance.now() + tickMs)
+    else this.#open()
   }
 
   /** The deadline keeps work that is not scheduled here, such as frames from peers, from prolonging the pause. */
@@ -170,7 +179,7 @@ export class FairScheduler {
   }
 
   #open(): void {
-    this.#isOpen = false
+    this.#tick = undefined
     if (this.#step === undefined) this.#dispatch()
   }
 
@@ -187,4 +196,8 @@ export class FairScheduler {
     this.#begin(caller)
     resume?.()
   }
+}
+
+function exceeds({ startMs, stopwatch }: Tick, limitMs: number): boolean {
+  return stopwatch.exceeds(limitMs) || performance.now() - startMs > maxTickMs
 }

@@ -8,7 +8,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { rejectUnknownArguments, typeNamed } from '../../crdt/types/all-types.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
-import { Stopwatch } from './stopwatch.ts'
+import { Stopwatch } from '../../node/driver/stopwatch.ts'
 
 export type KeyedOperation = Readonly<Record<string, unknown>> & {
   readonly key: string

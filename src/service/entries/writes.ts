@@ -16,7 +16,7 @@ import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
 import { versionAfter } from './client-versions-and-etags.ts'
 import { problemOf, type ProblemDetails } from '../problem-details.ts'
-import { Stopwatch } from './stopwatch.ts'
+import { Stopwatch } from '../../node/driver/stopwatch.ts'
 import {
   awaitWriteConcern,
   parseWriteConcern,
