@@ -31,6 +31,8 @@ jobs:
           - test:suite -- editors --seeds 50
           - test:suite -- abuse
           - test:suite -- abuse --steps
+          - test:suite -- overload
+          - test:suite -- overload --reset
           - test:suite -- reconcilers
           - test:suite -- agents
           - test:suite -- upgrade

@@ -69,6 +69,11 @@ export const suites: Readonly<Record<string, Suite>> = {
     minutes: 3,
     file: 'test/fault/abuse/run.ts',
   },
+  overload: {
+    purpose: 'a fleet that was starved of processor time converges and becomes quiet again',
+    minutes: 4,
+    file: 'test/fault/overload/run.ts',
+  },
   reconcilers: {
     purpose: 'reconcilers are killed while their provider returns false observations',
     minutes: 10,

@@ -26,7 +26,7 @@ export interface ProcessMemberConfig {
   /** The directory for the node's data directory, key file and log. */
   readonly home: string
   readonly endpoint: NodeEndpoint
-  readonly joinToken: string
+  readonly joinToken: string | undefined
   readonly reaper: Reaper
   readonly options: ProcessNodeOptions
 }
@@ -73,7 +73,7 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
     this.logFile = join(config.home, 'log')
     this.keyFile = join(config.home, 'join.token')
     mkdirSync(config.home, { recursive: true })
-    writeFileSync(this.keyFile, `${config.joinToken}\n`, { mode: 0o600 })
+    if (config.joinToken !== undefined) writeFileSync(this.keyFile, `${config.joinToken}\n`, { mode: 0o600 })
   }
 
   get handle(): SkeinClient {
@@ -153,7 +153,7 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
   }
 
   #arguments(): string[] {
-    const { endpoint, options } = this.#config
+    const { endpoint, joinToken, options } = this.#config
     const { name, zone, spaces, durability, log = {}, cacheBytes, args = [] } = options
     const flags = {
       dir: this.dataDir,
@@ -162,7 +162,7 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
       listen: endpoint.listen,
       advertise: endpoint.advertise,
       join: endpoint.join,
-      'join-token-file': this.keyFile,
+      'join-token-file': joinToken === undefined ? undefined : this.keyFile,
       name,
       zone,
       spaces: spaces === 'all' ? undefined : spaces,
