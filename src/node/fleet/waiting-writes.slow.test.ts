@@ -1,6 +1,7 @@
 /** What it costs when many writes wait for a member that does not answer. */
 import { afterEach, expect, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { Links } from '../machine/links.ts'
 
 const writes = 200
 const retryIntervalMs = 300
@@ -34,8 +35,8 @@ async function stalledFleet() {
 
 test('waiting writes repeat only a few requests, and none to members that have confirmed', async () => {
   await using stalled = await stalledFleet()
-  const { fleet, writer } = stalled
-  const send = vi.spyOn(writer.machine.links, 'send')
+  const { fleet } = stalled
+  const send = vi.spyOn(Links.prototype, 'send')
   vi.advanceTimersByTime(3 * retryIntervalMs)
   const asked = send.mock.calls.filter(([, { kind }]) => kind === 'stored-request').map(([node]) => node)
   expect(new Set(asked)).toEqual(new Set([fleet.nodes[2].id]))

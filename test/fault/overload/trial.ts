@@ -39,8 +39,10 @@ const stageTimeoutMs = 60_000
  * converged and linked up again. Throws if it does not recover, or has lost an acknowledged write.
  */
 export async function runTrial(options: TrialOptions, log: (line: string) => void): Promise<number> {
+  const startMs = performance.now()
   const { fleet, pids, network } = await startFleet(options)
   await using _ = fleet
+  log(`linked after ${((performance.now() - startMs) / 1000).toFixed(0)} s and ${network.stats.connections} dials`)
   const load = new WriteLoad(fleet.nodes, options.writesPerSecond)
   await load.run(warmUpMs)
   const neededCores = await coresUsed(pids, () => load.run(calibrationMs))
