@@ -15,6 +15,7 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { GapAges } from './missing-delta-ages.ts'
 import { RollCall } from './roll-call.ts'
+import { SimilarWaits, type WaitInterest } from './similar-waits.ts'
 import { SpaceRequests } from './space-requests.ts'
 import { isActive } from '../../gossip/member-table.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
@@ -102,11 +103,6 @@ export interface FleetHealth {
 const reachTimeoutMs = 10_000
 /** The interval for retrying a request without a response: a few round trips. */
 const retryIntervalMs = 300
-/**
- * About this many of the writes that wait for the replicas of one space repeat their request in an interval. One report
- * confirms all earlier writes, so more requests would only burden a peer that is already late. Untuned.
- */
-const retriesPerInterval = 8
 
 interface FleetHost extends Pick<NodeCore, 'id' | 'machine' | 'now' | 'hasSeeds'> {
   readonly driver: Pick<Driver, 'feed' | 'lastConnectError'>
@@ -127,8 +123,7 @@ export class Fleet {
    * keys are cleared when the two replicas are equal again.
    */
   readonly #differing = new WeakMap<Space, Map<string, Set<string>>>()
-  /** For each space, how many calls of `reached` are waiting. */
-  readonly #waitingWrites = new WeakMap<Space, number>()
+  readonly #similarWaits = new SimilarWaits()
   #closed = false
 
   constructor(node: FleetHost) {
@@ -242,7 +237,12 @@ export class Fleet {
       const undecided = missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
       this.#rollCall.ping(undecided, this.#rollCall.roundOf(space))
     }
-    const isDone = isEnough() || (await this.#waitForReplicas(space, dots, isEnough, timeoutMs, signal, request))
+    const interest: WaitInterest = {
+      subject: `write ${space.id}`,
+      hasAnswered: (node) => peers === 'all' && this.#rollCall.hasAnswered(node, this.#rollCall.roundOf(space)),
+      hasConfirmed: (reported, node) => reported === space && this.#hasStored(space, node, dots),
+    }
+    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, request, interest))
     if (space.deleted)
       throw new SkeinError('space_deleted', `space ${space.name} was deleted while waiting for replication`)
     const { reached, missing } = progress()
@@ -258,40 +258,6 @@ export class Fleet {
       reached,
       missing,
     })
-  }
-
-  /**
-   * Like `#wait`, for the replication of one write. Thousands of these waits pile up behind a slow peer. If each repeated
-   * its request and examined every response, they would keep the node overloaded after the peer had recovered.
-   */
-  async #waitForReplicas(
-    space: Space,
-    dots: readonly Dot[],
-    isDone: () => boolean,
-    timeoutMs: number,
-    signal: AbortSignal | undefined,
-    request: () => void,
-  ): Promise<boolean> {
-    const waiting = (): number => this.#waitingWrites.get(space) ?? 0
-    // Waits that begin together start at different turns.
-    const firstTurn = waiting()
-    let turn = firstTurn
-    const requestInTurn = (): void => {
-      if (turn === firstTurn || turn % Math.ceil(waiting() / retriesPerInterval) === 0) request()
-      turn++
-    }
-    const isFirstAnswer = firstTimeThat((node) => this.#rollCall.hasAnswered(node, this.#rollCall.roundOf(space)))
-    const isFirstConfirmation = firstTimeThat((node) => this.#hasStored(space, node, dots))
-    const isNews = (event: MachineEvent): boolean => {
-      if (event.kind === 'pong') return isFirstAnswer(event.node)
-      return event.kind !== 'peer-report' || (event.report.space === space && isFirstConfirmation(event.report.peer))
-    }
-    this.#waitingWrites.set(space, waiting() + 1)
-    try {
-      return await this.#wait(isDone, timeoutMs, signal, requestInTurn, isNews)
-    } finally {
-      this.#waitingWrites.set(space, waiting() - 1)
-    }
   }
 
   /**
@@ -619,7 +585,12 @@ export class Fleet {
     this.#listeners.add(onLinkUp)
     try {
       const ping = (): void => this.#rollCall.ping(members(), round)
-      return (await this.#wait(() => isEmpty(silent()), timeoutMs, signal, ping)) ? allConfirmed : silent()
+      const interest: WaitInterest = {
+        subject: 'roll call',
+        hasAnswered: (node) => this.#rollCall.hasAnswered(node, round),
+        hasConfirmed: () => false,
+      }
+      return (await this.#wait(() => isEmpty(silent()), timeoutMs, signal, ping, interest)) ? allConfirmed : silent()
     } finally {
       this.#listeners.delete(onLinkUp)
     }
@@ -706,11 +677,18 @@ export class Fleet {
       asked.clear()
     }
     const isSynced = (stage: (typeof stages)[number]): boolean => isEmpty(lagging(stage))
+    const request = (): void => requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end })
+    const interest: WaitInterest = {
+      subject: `exchange ${spaces.length} ${spaces[0]?.id}`,
+      hasAnswered,
+      hasConfirmed(space, node) {
+        const stage = bySpace.get(space)
+        return stage !== undefined && isInSync(stage, node)
+      },
+    }
     this.#listeners.add(listener)
     try {
-      const isDone = await this.#wait(incrementalEvery(stages, isSynced), timeoutMs, signal, () =>
-        requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end }),
-      )
+      const isDone = await this.#wait(incrementalEvery(stages, isSynced), timeoutMs, signal, request, interest)
       const open = isDone ? [] : stages.map(lagging)
       return {
         nodes: [...new Set(open.flatMap(({ nodes }) => nodes))],
@@ -962,15 +940,15 @@ export class Fleet {
   }
 
   /**
-   * Calls `request` now and at intervals until `isDone`, which is also tested after each event that `isNews` accepts.
-   * Returns false on timeout.
+   * Calls `request` now and at intervals until `isDone`. Returns false on timeout. A wait of which callers can start many
+   * must state its `interest`.
    */
   async #wait(
     isDone: () => boolean,
     timeoutMs: number,
     signal: AbortSignal | undefined,
     request: () => void,
-    isNews: (event: MachineEvent) => boolean = () => true,
+    interest?: WaitInterest,
   ): Promise<boolean> {
     checkTimeout(timeoutMs)
     const abortError = (): SkeinError => new SkeinError('aborted', 'the wait was aborted', {}, signal?.reason)
@@ -985,14 +963,15 @@ export class Fleet {
       // Unsubscribe now: hundreds of reports may arrive in this tick before the waiting caller resumes.
       this.#listeners.delete(listener)
     }
+    using similar = interest && this.#similarWaits.add(interest)
     const listener = (event: MachineEvent): void => {
-      if (isNews(event)) check()
+      if (similar?.isNews(event) !== false) check()
     }
     const abort = (): void => reject(abortError())
     this.#listeners.add(listener)
     signal?.addEventListener('abort', abort)
     const retryTimer = setInterval(() => {
-      request()
+      if (similar?.takeTurn() !== false) request()
       check()
     }, retryIntervalMs)
     const deadlineTimer = setTimeout(() => resolve(isDone()), Math.min(timeoutMs, maxTimerMs))
@@ -1011,16 +990,6 @@ export class Fleet {
 
 function checkTimeout(timeoutMs: number): void {
   if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
-}
-
-/** Returns a function that is true for a node only the first time that the predicate holds for it. */
-function firstTimeThat(predicate: (node: NodeId) => boolean): (node: NodeId) => boolean {
-  const seen = new Set<NodeId>()
-  return (node) => {
-    if (seen.has(node) || !predicate(node)) return false
-    seen.add(node)
-    return true
-  }
 }
 
 function withDots(vector: ReadonlyVector, dots: readonly Dot[]): ReadonlyVector {

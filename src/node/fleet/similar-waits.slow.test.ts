@@ -1,4 +1,4 @@
-/** What it costs when many writes wait for a member that does not answer. */
+/** What it costs when many callers wait for a member that does not answer. */
 import { afterEach, expect, test, vi } from 'vitest'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { Links } from '../machine/links.ts'
@@ -48,4 +48,20 @@ test('the confirmations of later writes do not make the node examine every waiti
   const holds = vi.spyOn(stalled.writer.machine.replicaSets, 'holds')
   for (let write = 0; write < 5; write++) await stalled.counter.incr(1).reached({ peers: 1 })
   expect(holds.mock.calls.length).toBeLessThan(writes)
+})
+
+test('concurrent calls of `synced` repeat only a few pings, and all succeed once the member is back', async () => {
+  await using fleet = await cluster(3)
+  const [node] = fleet.nodes
+  await node.space('s').counter('n').incr(1).reached()
+  await fleet.partition([2])
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  const synced = Array.from({ length: 100 }, () => node.synced({ timeoutMs: 60_000 }))
+  const feed = vi.spyOn(node.driver, 'feed')
+  vi.advanceTimersByTime(3 * retryIntervalMs)
+  const pings = feed.mock.calls.filter(([{ kind }]) => kind === 'ping').length
+  await fleet.heal()
+  await Promise.all(synced)
+  expect(pings).toBeGreaterThan(0)
+  expect(pings).toBeLessThan(50)
 })
