@@ -15,6 +15,7 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { GapAges } from './missing-delta-ages.ts'
 import { RollCall } from './roll-call.ts'
+import { SimilarWaits, type WaitInterest } from './similar-waits.ts'
 import { SpaceRequests } from './space-requests.ts'
 import { isActive } from '../../gossip/member-table.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
@@ -122,6 +123,7 @@ export class Fleet {
    * keys are cleared when the two replicas are equal again.
    */
   readonly #differing = new WeakMap<Space, Map<string, Set<string>>>()
+  readonly #similarWaits = new SimilarWaits()
   #closed = false
 
   constructor(node: FleetHost) {
@@ -229,12 +231,18 @@ export class Fleet {
       return progress().reached.length >= peers
     }
     const request = (): void => {
-      this.#requestStored(space, dots)
+      const { reached, missing } = progress()
+      this.#node.driver.feed({ kind: 'request-stored', space, vector: dots, except: reached })
       if (peers !== 'all') return
-      const undecided = progress().missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
+      const undecided = missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
       this.#rollCall.ping(undecided, this.#rollCall.roundOf(space))
     }
-    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, request))
+    const interest: WaitInterest = {
+      subject: `write ${space.id}`,
+      hasAnswered: (node) => peers === 'all' && this.#rollCall.hasAnswered(node, this.#rollCall.roundOf(space)),
+      hasConfirmed: (reported, node) => reported === space && this.#hasStored(space, node, dots),
+    }
+    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, request, interest))
     if (space.deleted)
       throw new SkeinError('space_deleted', `space ${space.name} was deleted while waiting for replication`)
     const { reached, missing } = progress()
@@ -577,7 +585,12 @@ export class Fleet {
     this.#listeners.add(onLinkUp)
     try {
       const ping = (): void => this.#rollCall.ping(members(), round)
-      return (await this.#wait(() => isEmpty(silent()), timeoutMs, signal, ping)) ? allConfirmed : silent()
+      const interest: WaitInterest = {
+        subject: 'roll call',
+        hasAnswered: (node) => this.#rollCall.hasAnswered(node, round),
+        hasConfirmed: () => false,
+      }
+      return (await this.#wait(() => isEmpty(silent()), timeoutMs, signal, ping, interest)) ? allConfirmed : silent()
     } finally {
       this.#listeners.delete(onLinkUp)
     }
@@ -670,11 +683,18 @@ export class Fleet {
       asked.clear()
     }
     const isSynced = (stage: (typeof stages)[number]): boolean => isEmpty(lagging(stage))
+    const request = (): void => requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end })
+    const interest: WaitInterest = {
+      subject: `exchange ${spaces.length} ${spaces[0]?.id}`,
+      hasAnswered,
+      hasConfirmed(space, node) {
+        const stage = bySpace.get(space)
+        return stage !== undefined && isInSync(stage, node)
+      },
+    }
     this.#listeners.add(listener)
     try {
-      const isDone = await this.#wait(incrementalEvery(stages, isSynced), timeoutMs, signal, () =>
-        requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end }),
-      )
+      const isDone = await this.#wait(incrementalEvery(stages, isSynced), timeoutMs, signal, request, interest)
       const open = isDone ? [] : stages.map(lagging)
       return {
         nodes: [...new Set(open.flatMap(({ nodes }) => nodes))],
@@ -925,12 +945,16 @@ export class Fleet {
     return { late: unconfirmed(false), beyond: unconfirmed(true) }
   }
 
-  /** Calls `request` now and at intervals until `isDone`. Returns false on timeout. */
+  /**
+   * Calls `request` now and at intervals until `isDone`. Returns false on timeout. A wait of which callers can start many
+   * must state its `interest`.
+   */
   async #wait(
     isDone: () => boolean,
     timeoutMs: number,
     signal: AbortSignal | undefined,
     request: () => void,
+    interest?: WaitInterest,
   ): Promise<boolean> {
     checkTimeout(timeoutMs)
     const abortError = (): SkeinError => new SkeinError('aborted', 'the wait was aborted', {}, signal?.reason)
@@ -943,13 +967,17 @@ export class Fleet {
       else if (isDone()) resolve(true)
       else return
       // Unsubscribe now: hundreds of reports may arrive in this tick before the waiting caller resumes.
-      this.#listeners.delete(check)
+      this.#listeners.delete(listener)
+    }
+    using similar = interest && this.#similarWaits.add(interest)
+    const listener = (event: MachineEvent): void => {
+      if (similar?.isNews(event) !== false) check()
     }
     const abort = (): void => reject(abortError())
-    this.#listeners.add(check)
+    this.#listeners.add(listener)
     signal?.addEventListener('abort', abort)
     const retryTimer = setInterval(() => {
-      request()
+      if (similar?.takeTurn() !== false) request()
       check()
     }, retryIntervalMs)
     const deadlineTimer = setTimeout(() => resolve(isDone()), Math.min(timeoutMs, maxTimerMs))
@@ -960,7 +988,7 @@ export class Fleet {
     } finally {
       clearInterval(retryTimer)
       clearTimeout(deadlineTimer)
-      this.#listeners.delete(check)
+      this.#listeners.delete(listener)
       signal?.removeEventListener('abort', abort)
     }
   }
