@@ -115,7 +115,7 @@ export class HolderRouter {
  * them under those numbers, so they are resent here until they are durable.
  */
 function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHeld: () => void): void {
-  const { text, kind, space, write, weight, settle } = request
+  const { text, kind, space, write, isAnsweredOnce, weight, settle } = request
   const { id: _id, ...message } = JSON.parse(text) as Record<string, unknown>
   // If the caller aborts the request from now on, its outcome is unknown.
   request.wasSent = true
@@ -123,7 +123,7 @@ function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHe
     const isDurable = outcome.kind === 'failed' || write === undefined || asFields(outcome.ok)['durable'] !== false
     // The chosen node has dropped the space since. The next request looks for another holder.
     if (outcome.kind === 'failed' && outcome.error.code === 'not_held') onNotHeld()
-    if (isDurable) return settle(outcome)
+    if (isDurable || isAnsweredOnce === true) return settle(outcome)
     holder.resend(attempt)
   }
   const attempt = (id: number): NewRequest => {
@@ -134,6 +134,7 @@ function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHe
       kind,
       space,
       write: once,
+      isAnsweredOnce,
       weight,
       settle: onOutcome,
       isForwarded,

@@ -160,35 +160,20 @@ test('a write is not resent to another node to check its durability, because tha
   await session.close(0)
 })
 
-test('while a write is not yet durable, any number of others can be rejected, and reads are served', async () => {
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const session = sessionAt(() => it.server.url)
-  const write = (operation: object) => ({ do: 'op', space: 's', key: 'n', operation, once: session.nextWrite() })
-  const first = write({ type: 'counter', op: 'incr', by: 1 })
-  expect(await session.request({ ...first, wait: 'none' }, 'write')).toMatchObject({ durable: false })
-  for (let round = 0; round < 5; round++) {
-    const rejected = Array.from({ length: 1000 }, () => session.request(write({ type: 'counter', op: 'no' }), 'write'))
-    expect(new Set(await Promise.all(rejected.map(errorCode)))).toEqual(new Set(['invalid_argument']))
-  }
-  expect(await session.request({ do: 'get', space: 's', key: 'n' }, 'read')).toMatchObject({ value: 1 })
-  await session.close(0)
-})
-
-test('while a write is not yet durable, any number of groups can be rejected', async () => {
+test('rejected writes behind one that is not yet durable stay within the limit on retained responses', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const session = sessionAt(() => it.server.url)
   const operation = { type: 'counter', op: 'incr', by: 1 }
-  const first = { do: 'op', space: 's', key: 'n', operation, once: session.nextWrite(), wait: 'none' }
-  expect(await session.request(first, 'write')).toMatchObject({ durable: false })
+  const first = { do: 'op', space: 's', key: 'n', operation, once: session.nextWrite() }
+  expect(await session.request({ ...first, wait: 'none' }, 'write')).toMatchObject({ durable: false })
   const head = '"space":"s"'
   const createGroup = (id: number, write: number): WriteGroup => new WriteGroup(session, 's', head, id, write)
-  for (let round = 0; round < 5; round++) {
-    const rejected = Array.from(
-      { length: 1000 },
-      () => session.batch(head, '["n","counter","no",{}]', createGroup).durable,
-    )
-    expect(new Set(await Promise.all(rejected.map(errorCode)))).toEqual(new Set(['invalid_argument']))
-  }
+  const rejected = Array.from({ length: limits.sessionResponses + 100 }, () =>
+    errorCode(session.batch(head, '["n","counter","no",{}]', createGroup).durable),
+  )
+  await rejected[limits.sessionResponses / 2 - 1]
+  expect(await session.request(first, 'write')).toMatchObject({ durable: true, replayed: true })
+  expect(new Set(await Promise.all(rejected))).toEqual(new Set(['invalid_argument']))
   await session.close(0)
 })
 

@@ -133,3 +133,25 @@ test('another request, or a flush, sends a waiting batch at once', async () => {
   await nextTurn()
   expect(batches()).toEqual(['a', 'b', 'c', 'd'])
 })
+
+test('[RS1] a rejection is not reported while its group may be resent to a node that has forgotten it', async () => {
+  const problem = { code: 'budget_exceeded', detail: 'too little' }
+  const applied = { version: '', changed: true }
+  const responses = [
+    { others: { 0: { problem }, 1: applied }, durable: false },
+    { others: { 0: applied, 1: applied }, durable: true },
+  ]
+  const dial: Dial = (_target, _token, handlers) => {
+    const receive = (message: object): void => void setImmediate(() => handlers.received(JSON.stringify([message])))
+    receive({ hello: { node: 'n' } })
+    const send = (text: string): void => {
+      for (const { id, rows } of JSON.parse(text) as { id: number; rows?: unknown }[])
+        if (rows !== undefined) receive({ id, ok: responses.shift() })
+    }
+    return { bufferedAmount: 0, send, setRef: () => undefined, close: () => undefined }
+  }
+  await using client = await connectOver(dial, { node: 'http://127.0.0.1:1' })
+  const space = client.space('s')
+  const writes = [space.budget('b').spend(5).changed, space.counter('n').incr().changed]
+  expect(await Promise.all(writes)).toEqual([true, true])
+})

@@ -3,7 +3,7 @@
  * single-entry writes. Each write has a receipt, which reads its outcome from here.
  */
 import type { SkeinError } from '@skein/core/base'
-import type { GroupResponse, GroupRow, TransactResult, WriteOutcome } from '@skein/core/plugin'
+import type { GroupResponse, TransactResult, WriteOutcome } from '@skein/core/plugin'
 import { errorOf } from './stream-connection.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { NewRequest, RequestOutcome } from './request-queue.ts'
@@ -71,12 +71,16 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
     if (!this.#isSettled) this.resend()
   }
 
-  /** Returns the reason why this write is not, or may not be, durable. */
+  /**
+   * Returns the reason why this write is not, or may not be, durable. A rejection counts only in the final response,
+   * because a node that crashes before then forgets it, and may accept the write when it is resent.
+   */
   #failureOf(index: number): SkeinError | undefined {
-    return (this.#response && this.errorAt(this.#response, index)) ?? this.#error
+    if (!this.#isSettled) return undefined
+    return this.#error ?? this.errorAt(this.#response as Reply, index)
   }
 
-  /** Resolves once the write is durable. A rejected write fails without waiting for the others. */
+  /** Resolves once the write is durable. */
   async responseTo(index: number): Promise<WriteResponse> {
     for (;;) {
       const failure = this.#failureOf(index)
@@ -152,8 +156,6 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
   count = 0
   /** Total length of the writes' JSON rows, in characters. */
   characters = 0
-  /** Errors of the rejected writes, by index. */
-  readonly #rejections = new Map<number, SkeinError>()
 
   constructor(session: Session, space: string, head: string, id: number, first: number) {
     super(session)
@@ -169,33 +171,14 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
     return new ClientReceipt(this, this.count++)
   }
 
-  get hasRejections(): boolean {
-    return this.#rejections.size > 0
-  }
-
-  /**
-   * Builds the request for all writes of the group. On a resend, each write that the node has already rejected is
-   * replaced by a dummy row that the node always rejects. Otherwise the node might accept the write this time, after
-   * the application has been told that it failed.
-   */
+  /** Builds the request for all writes of the group. */
   request(id: number): NewRequest {
-    const rows = this.hasRejections
-      ? JSON.stringify(this.#parsed.map((row, index) => (this.#rejections.has(index) ? ['', '', '', {}] : row)))
-      : `[${this.#rows}]`
-    const text = `{"id":${id},"do":"ops",${this.head},"once":${this.first},"rows":${rows}}`
+    const text = `{"id":${id},"do":"ops",${this.head},"once":${this.first},"rows":[${this.#rows}]}`
     const settle = (outcome: RequestOutcome): void => this.settle(outcome)
-    return { id, text, kind: 'write', settle, space: this.space, write: this.first, group: this }
-  }
-
-  get #parsed(): readonly GroupRow[] {
-    return JSON.parse(`[${this.#rows}]`) as readonly GroupRow[]
+    return { id, text, kind: 'write', settle, space: this.space, write: this.first }
   }
 
   override settle(outcome: RequestOutcome): void {
-    const rejections = outcome.kind === 'ok' ? rejectedWritesOf(outcome.ok) : []
-    // Keep only the first error of each write. On a resend, `request` replaces a rejected write by a dummy row, whose
-    // error is meaningless.
-    for (const [index, error] of rejections) if (!this.#rejections.has(index)) this.#rejections.set(index, error)
     super.settle(outcome)
     if (this.areSettled) this.#rows = ''
   }
@@ -204,22 +187,12 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
     this.session.resend((id) => this.request(id))
   }
 
-  protected override errorAt(_: GroupResponse, index: number): SkeinError | undefined {
-    return this.#rejections.get(index)
+  protected override errorAt({ others }: GroupResponse, index: number): SkeinError | undefined {
+    const outcome = others[index]
+    return outcome !== undefined && 'problem' in outcome ? errorOf(outcome.problem) : undefined
   }
 
   protected override responseAt({ others, durable }: GroupResponse, index: number): WriteResponse {
     return { ...(others[index] as WriteResponse), durable }
   }
 }
-
-/** Returns the errors of the writes that a group response rejects, by index. */
-export function rejectedWritesOf(response: unknown): ReadonlyMap<number, SkeinError> {
-  const { others } = (response ?? {}) as Partial<GroupResponse>
-  let rejections: Map<number, SkeinError> | undefined
-  for (let index = 0, outcome; (outcome = others?.[index]) !== undefined; index++)
-    if ('problem' in outcome) (rejections ??= new Map()).set(index, errorOf(outcome.problem))
-  return rejections ?? noRejections
-}
-
-const noRejections: ReadonlyMap<number, SkeinError> = new Map()

@@ -3,8 +3,8 @@
  * requests into as few frames as possible, delivers responses, and resumes watches where they left off.
  *
  * No write is applied twice. Writes carry sequence numbers. The node stores each response atomically with the write,
- * and keeps it until the client confirms that it will not resend the write. A resent write gets the stored response.
- * Only the node that received a write has that response. If the client reconnects to a different node, writes that were
+ * and keeps it until the client confirms that it will not resend the write. A resent write gets the stored response,
+ * even if that is a rejection. Only the node that received a write has that response. If the client reconnects to a different node, writes that were
  * sent but got no response therefore fail as `outcome_unknown`. Requests that were never sent go to the new node.
  *
  * No request waits forever for a node. A node sends something every second, so a silent one has failed, even if its
@@ -21,10 +21,17 @@ import {
   type Timer,
 } from '@skein/core/primitives'
 import { Link, errorOf, type Dial, type ServerMessage } from './stream-connection.ts'
-import { Requests, type NewRequest, type RequestOutcome, type Request, type RequestKind } from './request-queue.ts'
+import {
+  isBoundToNode,
+  Requests,
+  type NewRequest,
+  type RequestOutcome,
+  type Request,
+  type RequestKind,
+} from './request-queue.ts'
 import { NodeRotation, type ResolveAddress, type StreamAddress } from './node-rotation.ts'
 import type { OwnWrites } from './own-writes.ts'
-import { rejectedWritesOf, type WriteGroup } from './pending-writes.ts'
+import type { WriteGroup } from './pending-writes.ts'
 import type { ClientReceipt } from './receipt.ts'
 import type { HolderRouter } from './holder-router.ts'
 import type { WatchHost, WatchListener } from './reconnecting-watch.ts'
@@ -238,9 +245,8 @@ export class Session implements WatchHost {
     this.#connectedMs = this.#nowMs
     if (isAnother) {
       const message = `the client reconnected to a different node, ${node}, which may not have this write`
-      for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'write' && wasSent)) {
+      for (const request of this.#requests.takeAll(isBoundToNode))
         fail(request, new SkeinError('outcome_unknown', message))
-      }
     }
     for (const watch of this.#watches) watch.up()
     // Each watch has just queued its subscription request. `requeue` moves these requests ahead of the queued writes,
@@ -265,6 +271,8 @@ export class Session implements WatchHost {
     this.#link?.close()
     this.#link = undefined
     this.#requests.lost()
+    for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'unrepeatable' && wasSent))
+      fail(request, error)
     this.#watchesById.clear()
     for (const watch of this.#watches) watch.down()
     this.#onDisconnected(error, next)
@@ -286,8 +294,7 @@ export class Session implements WatchHost {
 
   /** Passes the requests and watches of a failed holder to the main session, which finds another holder for them. */
   #returnToMain(error: SkeinError): void {
-    for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'write' && wasSent))
-      fail(request, error)
+    for (const request of this.#requests.takeAll(isBoundToNode)) fail(request, error)
     this.router?.withdraw(
       this,
       this.#requests.takeAll(() => true),
@@ -325,9 +332,8 @@ export class Session implements WatchHost {
       const drop = (): void => {
         // A request that is no longer queued here has been forwarded to a holder. Its response is then ignored.
         this.#requests.drop(request.id)
-        const isOutcomeUnknown = kind === 'write' && request.wasSent
         reject(
-          isOutcomeUnknown
+          isBoundToNode(request)
             ? new SkeinError('outcome_unknown', 'the write was aborted after it was sent, so it may have been applied')
             : abortedError(signal),
         )
@@ -360,7 +366,8 @@ export class Session implements WatchHost {
 
   /**
    * Queues a request. Throws `busy` if too many requests are pending, `too_large` if this one does not fit in a
-   * message, and `closed` once the session is closed.
+   * message, and `closed` once the session is closed. With `once: 'next'`, a write gets the next sequence number, and its
+   * caller does not resend it to learn whether it is durable.
    */
   send(
     message: Readonly<Record<string, unknown>>,
@@ -368,19 +375,17 @@ export class Session implements WatchHost {
     settle: (outcome: RequestOutcome) => void,
   ): Request {
     this.#checkOpen()
+    const isAnsweredOnce = message['once'] === 'next'
+    const once = isAnsweredOnce ? this.nextWrite() : (message['once'] as number | undefined)
     const id = this.#requests.nextId()
-    const text = `{"id":${id},${JSON.stringify(message).slice(1)}`
+    const text = `{"id":${id},${JSON.stringify(isAnsweredOnce ? { ...message, once } : message).slice(1)}`
     // Reject an oversized request here, because the node would close the connection each time the request was sent.
     if (
       (3 * text.length > maxRequestBytes && utf8Length(text) > maxRequestBytes) ||
       countJsonParts(text) > limits.requestParts
     )
       throw tooLarge(message, text)
-    const { space, local, once } = message as {
-      readonly space?: string
-      readonly local?: boolean
-      readonly once?: number
-    }
+    const { space, local } = message as { readonly space?: string; readonly local?: boolean }
     const isLocalRead = kind === 'read' && local === true
     const isDeletion = message['do'] === 'delete' && once !== undefined
     const request = this.#requests.add({
@@ -390,6 +395,7 @@ export class Session implements WatchHost {
       settle,
       space: isLocalRead ? undefined : space,
       write: once,
+      isAnsweredOnce,
       isDeletion,
     })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
@@ -515,10 +521,9 @@ export class Session implements WatchHost {
 
   #onResponse(id: number, { ok, problem }: ServerMessage): void {
     const isDurable = (ok as { readonly durable?: unknown } | undefined)?.durable !== false
-    const status = problem !== undefined ? 'rejected' : isDurable ? 'durable' : 'not durable yet'
-    const request = this.#requests.onResponse(id, status, rejectedWritesOf(ok).size)
+    const request = this.#requests.onResponse(id, isDurable ? 'final' : 'not durable yet')
     if (request === undefined) return
-    if (status === 'durable' || problem?.code === 'not_found')
+    if (problem === undefined ? isDurable : problem.code === 'not_found')
       this.ownWrites?.note(request, ok, this.#node as string, this.#requests.lastId)
     if (problem === undefined) request.settle({ kind: 'ok', ok })
     else this.#onRejected(request, errorOf(problem))
@@ -667,7 +672,7 @@ type NextDial = 'same node' | 'next node'
  * because the node may have applied it.
  */
 function fail({ kind, wasSent, settle }: Request, error: SkeinError): void {
-  const isOutcomeUnknown = (kind === 'write' || kind === 'idempotent') && wasSent && error.code !== 'outcome_unknown'
+  const isOutcomeUnknown = kind !== 'read' && kind !== 'connection' && wasSent && error.code !== 'outcome_unknown'
   settle({
     kind: 'failed',
     error: isOutcomeUnknown

@@ -24,7 +24,8 @@ export interface NewRequest {
   readonly space?: string | undefined
   /** The sequence number of a write, or of the first write of a group. */
   readonly write?: number | undefined
-  readonly group?: WriteGroup | undefined
+  /** Set for a write whose first response is final, even if the write is not durable yet. */
+  readonly isAnsweredOnce?: boolean | undefined
   /** Set for the deletion of an entry, which like a read must see the client's earlier writes. */
   readonly isDeletion?: boolean
   /** Set if another node has rejected the request with `not_held`. It is not forwarded a second time. */
@@ -57,10 +58,16 @@ export interface Request extends NewRequest {
 
 /**
  * Determines what happens to a request when its connection is lost. A `read` and an `idempotent` change are resent to
- * any node. A `write` is resent only to the node that it was first sent to, which alone can recognize it. A `connection`
- * request, such as a subscription, is silently discarded; watches resubscribe by themselves.
+ * any node. A `write` is resent only to the node that it was first sent to, which alone can recognize it. No node can
+ * recognize an `unrepeatable` change, so its outcome is unknown. A `connection` request, such as a subscription, is
+ * silently discarded; watches resubscribe by themselves.
  */
-export type RequestKind = 'read' | 'idempotent' | 'write' | 'connection'
+export type RequestKind = 'read' | 'idempotent' | 'write' | 'unrepeatable' | 'connection'
+
+/** Whether a request that has been sent may have changed something that no other node must change again. */
+export function isBoundToNode({ kind, wasSent }: Request): boolean {
+  return wasSent && (kind === 'write' || kind === 'unrepeatable')
+}
 
 /**
  * Maximum number of writes that are batched into one request. It is large enough to amortize the overhead of a request.
@@ -93,12 +100,6 @@ export class Requests {
    * position in the send order.
    */
   readonly #unconfirmed = new Map<number, number>()
-  /**
-   * Counts the rejected writes that follow the oldest unconfirmed write. `after` is that oldest write's sequence
-   * number. `frame` limits how many writes it sends ahead, because the node stores only a limited number of responses.
-   * The node stores no response for a rejected write, so `frame` may send `count` additional writes.
-   */
-  #rejected = { after: 0, count: 0 }
   #lastConfirmed = -1
   readonly #nowMs: () => number
 
@@ -137,7 +138,7 @@ export class Requests {
   }
 
   get hasWriteInFlight(): boolean {
-    return [...this.#inFlight].some((id) => this.#all.get(id)?.kind === 'write')
+    return [...this.#all.values()].some((request) => this.#inFlight.has(request.id) && isBoundToNode(request))
   }
 
   get(id: number): Request | undefined {
@@ -166,7 +167,7 @@ export class Requests {
     wasSent: boolean,
     weight: Weight = request.weight ?? { requests: 1, characters: request.text.length },
   ): Request {
-    const { id, text, kind, settle, space, write, group, isDeletion = false, isForwarded = false } = request
+    const { id, text, kind, settle, space, write, isAnsweredOnce, isDeletion = false, isForwarded = false } = request
     // A spread followed by further fields would take V8's slow path.
     const queued: Request = {
       id,
@@ -175,7 +176,7 @@ export class Requests {
       settle,
       space,
       write,
-      group,
+      isAnsweredOnce,
       isDeletion,
       isForwarded,
       weight,
@@ -263,9 +264,7 @@ export class Requests {
     let frame = ''
     // The node stores each write's response until the client confirms it, up to a limit. To stay within that limit,
     // send no write whose sequence number is above `lastWrite`.
-    const first = this.#firstUnconfirmed
-    const rejected = this.#rejected.after === first ? this.#rejected.count : 0
-    const lastWrite = first + rejected + limits.sessionResponses / 2
+    const lastWrite = this.#firstUnconfirmed + limits.sessionResponses / 2
     while (this.#next < this.#unsent.length && this.#inFlight.size < limits.streamRequests) {
       if ((this.#unsent[this.#next]?.write ?? 0) > lastWrite && !this.#promoteResend(lastWrite)) break
       const request = this.#unsent[this.#next] as Request
@@ -299,28 +298,10 @@ export class Requests {
     return true
   }
 
-  /**
-   * Records a response and returns its request, or undefined if the request was abandoned. `rejected` is the number of
-   * rejected writes in a group that was otherwise applied. Those writes are counted only once, even if the group is
-   * resent to check its durability.
-   */
-  onResponse(
-    id: number,
-    status: 'durable' | 'not durable yet' | 'rejected',
-    rejected: number = 0,
-  ): Request | undefined {
+  /** Records a response and returns its request, or undefined if the request was abandoned. */
+  onResponse(id: number, status: 'final' | 'not durable yet'): Request | undefined {
     this.#inFlight.delete(id)
-    const request = this.drop(id, status !== 'not durable yet')
-    const after = this.#firstUnconfirmed
-    if ((request?.write ?? 0) > after) {
-      const newlyRejected =
-        status === 'rejected' ? (request?.weight.requests ?? 0) : request?.group?.hasRejections === true ? 0 : rejected
-      this.#rejected = {
-        after,
-        count: this.#rejected.after === after ? this.#rejected.count + newlyRejected : newlyRejected,
-      }
-    }
-    return request
+    return this.drop(id, status === 'final' || this.#all.get(id)?.isAnsweredOnce === true)
   }
 
   /**

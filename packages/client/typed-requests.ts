@@ -4,7 +4,6 @@
  * include every type that a class mentions.
  */
 import type { CallInput, CallName, PagedCallName, ResponseOf } from '@skein/core/plugin'
-import { randomId } from '@skein/core/primitives'
 import type { Session } from './reconnecting-session.ts'
 import type { RequestKind } from './request-queue.ts'
 
@@ -23,14 +22,22 @@ const idempotentChanges: ReadonlySet<string> = new Set(
   'declare declareSchemas createIndex dropIndex setPresence sync addTask nextTask heartbeatTask finishTask'.split(' '),
 )
 
-/** The writes that even the same node applies again, unless they have an idempotency key. */
-const entryWrites: ReadonlySet<string> = new Set(['op', 'delete', 'transact'])
+/** The writes that a node recognizes by their number in the session. */
+const numberedWrites: ReadonlySet<string> = new Set(
+  'op delete transact changeMemories deleteSpace raise resolve ack assign snooze propose'.split(' '),
+)
 
-/** Says where a request may be resent. An operation that is not listed above is never resent to another node. */
+/** The writes that a node recognizes by the ids of their task, attempt or request. */
+const taskWrites: ReadonlySet<string> = new Set(
+  'beginTask writeForTask finishTask compensateTask releaseTask verifyTask'.split(' '),
+)
+
+/** Says where a request may be resent. An operation that is not listed above is never resent. */
 export function requestKindOf(name: string, args: object): RequestKind {
   if (reads.has(name)) return 'read'
   // `finishTask` may carry the writes of a transaction.
-  return idempotentChanges.has(name) && !('operations' in args) ? 'idempotent' : 'write'
+  if (idempotentChanges.has(name) && !('operations' in args)) return 'idempotent'
+  return numberedWrites.has(name) || taskWrites.has(name) ? 'write' : 'unrepeatable'
 }
 
 /** Sends a request, and resolves with its response. */
@@ -41,7 +48,9 @@ export function call<Name extends CallName>(
   signal?: AbortSignal,
   isCancelled?: boolean,
 ): Promise<ResponseOf<Name>> {
-  const message = { do: name, ...(entryWrites.has(name) && { idempotencyKey: randomId() }), ...(args as object) }
+  const { idempotencyKey } = args as { readonly idempotencyKey?: unknown }
+  const isNumbered = numberedWrites.has(name) && idempotencyKey === undefined
+  const message = { do: name, ...(args as object), ...(isNumbered && { once: 'next' }) }
   return session.request(message, requestKindOf(name, message), signal, isCancelled) as Promise<ResponseOf<Name>>
 }
 

@@ -1,8 +1,8 @@
 /** The client API for the memory that the agents of a space share. */
 import { SkeinError } from '@skein/core/base'
-import { checkOptions, randomId, splitIntoRequests } from '@skein/core/primitives'
+import { checkOptions, splitIntoRequests } from '@skein/core/primitives'
 import type { CallsOf } from '@skein/core/plugin'
-import { call, checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
+import { checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
 import type { ClientSpace, SkeinClient } from '@skein/client'
 import type { memoryOperations } from './operations.ts'
 import { RememberedReads, soleReader, type RememberedRead, type MemoryReader } from './remembered-reads.ts'
@@ -192,15 +192,11 @@ export class ClientMemory {
     changes: Pick<Calls['changeMemories']['arguments'], 'memories' | 'remove' | 'reads'>,
     { signal, ...rest }: ClientMemoryOptions,
   ): Promise<ResponseOf<'changeMemories'>['result']> {
-    const { session, space, settings } = this.#access
+    const { space, settings } = this.#access
     const { signal: defaultSignal, ...others } = settings
-    const args = { space, ...others, ...changes, ...rest, idempotencyKey: randomId() }
-    for (;;) {
-      const { durable, result } = await call(session, 'changeMemories', args, signal ?? defaultSignal)
-      // If the write is not durable yet because the disk is slow, send the request again. The node recognizes the
-      // idempotency key, and waits further instead of writing twice.
-      if (durable || settings.durability === 'memory') return result
-    }
+    const write = this.#access.pending()
+    write.send({ do: 'changeMemories', space, ...others, ...changes, ...rest }, signal ?? defaultSignal)
+    return (await write.responseTo(0)).result as ResponseOf<'changeMemories'>['result']
   }
 
   async #write(memory: NewMemory, options: ClientMemoryOptions): Promise<AddedMemory> {

@@ -1,5 +1,6 @@
 /** Requests with the same Idempotency-Key are executed once, even across a crash. */
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
+import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import { FaultyStore, openCrashableStore } from '../../../test/support/store/faulty.test-kit.ts'
@@ -29,7 +30,7 @@ test('a retried request is executed once and gets the same response; a different
     status: 422,
     body: { code: 'idempotency_conflict' },
   })
-  // A rejected request changed nothing, so it may be retried with its key.
+  // A rejection is a response too. Otherwise a delayed copy of the request could succeed after its caller saw it fail.
   const later = { 'idempotency-key': 'two' }
   const spend = { type: 'budget', op: 'spend', amount: 5 }
   expect(await it.request('POST', '/v1/spaces/s/entries/b/ops', { body: spend, headers: later })).toMatchObject({
@@ -38,8 +39,20 @@ test('a retried request is executed once and gets the same response; a different
   })
   it.node.space('s').budget('b').grant(10)
   expect(await it.request('POST', '/v1/spaces/s/entries/b/ops', { body: spend, headers: later })).toMatchObject({
-    status: 200,
+    status: 409,
+    body: { code: 'budget_exceeded' },
   })
+  expect(it.node.space('s').budget('b').get().value.spent).toBe(0)
+})
+
+test('a request that the node was unable to serve can be retried with its key', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const request = { body: incr, headers: { 'idempotency-key': 'one' } }
+  vi.spyOn(it.node, 'checkWritable').mockImplementationOnce(() => {
+    throw new SkeinError('busy', 'too many writes are waiting')
+  })
+  expect(await it.request('POST', path, request)).toMatchObject({ status: 503 })
+  expect(await it.request('POST', path, request)).toMatchObject({ status: 200 })
 })
 
 test('concurrent requests with one key are one write', async () => {

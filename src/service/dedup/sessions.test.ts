@@ -1,5 +1,5 @@
 /** The responses that sessions retain are limited in bytes, both in memory and when loaded. */
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { openNode } from '../../open/open.ts'
@@ -7,11 +7,13 @@ import { Sessions, type DedupSession } from './sessions.ts'
 
 const response = 'a'.repeat(524_288)
 
+const start = (session: DedupSession, number: number): unknown => session.execute(number, 1, () => undefined)
+
 /** Sends writes with increasing numbers until one is rejected. */
 function fill(session: DedupSession, from: number = 1): number {
   for (let number = from; ; number++) {
     try {
-      session.replay(number)
+      start(session, number)
     } catch (error) {
       expect(error).toBeInstanceOf(SkeinError)
       expect(error).toMatchObject({ code: 'rate_limited', details: { retryAfterMs: 1000 } })
@@ -49,15 +51,15 @@ test('a write that was rejected for lack of capacity is executed before later on
   const session = (await Sessions.open(node)).open('token:a', 'session-1')
   const rejected = fill(session)
   const expectRejected = (number: number) =>
-    expect(() => session.replay(number), `${number}`).toThrow(/unconfirmed responses/)
+    expect(() => start(session, number), `${number}`).toThrow(/unconfirmed responses/)
   session.confirm(1)
   expectRejected(rejected + 1)
-  expect(session.replay(rejected)).toBeUndefined()
+  expect(start(session, rejected)).toBeUndefined()
   session.retain(rejected, response)
   expectRejected(rejected + 1)
   // The client has abandoned the rejected write.
   session.confirm(rejected + 1)
-  expect(session.replay(rejected + 2)).toBeUndefined()
+  expect(start(session, rejected + 2)).toBeUndefined()
 })
 
 test('a client that reconnects soon finds its responses, even if many others never return', async () => {
@@ -111,4 +113,21 @@ test('retained responses beyond the limit are not loaded, and their writes are n
   expect(loaded.size).toBe((2 * limits.sessionBytes) / response.length)
   expect(loaded.replay(1)?.response).toBe(response)
   expect(() => loaded.replay(64 * rows - 1)).toThrow('was evicted')
+})
+
+test('a rejection that a node could not store at first is stored with the next write, without the value', async () => {
+  await using node = await openNode({ memory: true })
+  const session = (await Sessions.open(node)).open('token:a', 'session-1')
+  await node.flush()
+  const full = vi.spyOn(node, 'checkWritable').mockImplementation(() => {
+    throw new SkeinError('store_full', 'the disk is full')
+  })
+  session.reject(1, new SkeinError('version_mismatch', 'k has changed', { key: 'k', value: 'to be purged' }))
+  expect(node.replica.dirty).toBe(false)
+  full.mockRestore()
+  session.retain(2, 'done')
+  await node.flush()
+  const loaded = (await Sessions.open(node)).open('token:a', 'session-1')
+  const rejection = { code: 'version_mismatch', message: 'k has changed', details: { key: 'k' } }
+  expect(() => loaded.replay(1)).toThrow(expect.objectContaining(rejection))
 })

@@ -8,16 +8,17 @@
  * - An Idempotency-Key names a session of one write. Its client never confirms, so the session is deleted when it
  *   expires or its capacity is needed. Keys have a quota of their own, so that they cannot displace a stream's responses.
  *
- * A rejected write changed nothing and leaves no response, so it may be retried. A response is stored in the same commit
- * as its write, so after a crash either both exist or neither does. These rows are not replicated.
+ * A rejection is retained like a success. Otherwise a resend would execute the rejected write after the writes that
+ * followed it. A response is stored in the same commit as its write, and a rejection no later than the session's next
+ * write, so a crash can only take the end of a session. These rows are not replicated.
  */
 import { createHash } from 'node:crypto'
 import { fromUtf8 } from '../../base/encoding/bytes.ts'
-import { SkeinError } from '../../base/errors.ts'
+import { errorTable, SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
-import { roughSize, type Value } from '../../base/encoding/value.ts'
+import { asFields, roughSize, tryParseJson, type Value } from '../../base/encoding/value.ts'
 import { invalid } from '../../base/schema.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -40,6 +41,15 @@ const retryAfterMs = 1000
 const evictableAfterMs = 60_000
 /** Beyond this many, a session without responses is deleted, and a resent write would be executed again. */
 const maxEvictedSessions = 4 * limits.sessions
+/** How many sessions are remembered although their clients have all responses, in case a delayed frame arrives. */
+const maxIdleSessions = 4 * limits.sessions
+
+/** These errors do not answer a write: its client sends it again, here or to another node. */
+const interimCodes: ReadonlySet<ErrorCode> = new Set(['aborted', 'catching_up', 'closed', 'not_held', 'rate_limited'])
+
+export function isInterim(error: unknown): boolean {
+  return error instanceof SkeinError && interimCodes.has(error.code)
+}
 
 export interface ReplayedResponse {
   readonly response: Value
@@ -48,7 +58,7 @@ export interface ReplayedResponse {
 }
 
 interface RetainedResponse {
-  readonly response: Value
+  readonly response: Value | SkeinError
   readonly quotaItem: QuotaItem<DedupSession>
   /** The number of the commit batch that writes both the response and its write to disk. */
   readonly batch: number
@@ -59,8 +69,12 @@ type StoredRow = readonly [
   caller: string,
   fingerprint: string | null,
   evictedUpTo: number,
-  ...responses: (readonly [number: number, response: Value])[],
+  ...responses: StoredResponse[],
 ]
+
+type StoredResponse =
+  | readonly [number: number, response: Value]
+  | readonly [number: number, response: null, code: string, message: string, detailsJson: string]
 
 /** A row of the store, with the responses of one commit. It is never rewritten. */
 interface SessionRow {
@@ -84,6 +98,8 @@ export class DedupSession {
   #rows: SessionRow[] = []
   /** The row that further responses join, until a commit takes it. */
   #openRow: { readonly row: SessionRow; readonly numbers: number[]; readonly batch: number } | undefined = undefined
+  /** The rejections that are only in memory, because the node could not write at the time. */
+  #unstored: number[] = []
   #confirmed = 0
   #evictedUpTo = 0
   /**
@@ -133,18 +149,41 @@ export class DedupSession {
   }
 
   /**
-   * Returns the retained response, or undefined if the write is new. Throws if the response was evicted, or if there is
-   * no capacity for another one.
+   * Runs a stream's request, which has `count` writes from the number `first` on, and retains its rejection. `run` must
+   * `replay` each write before it executes it, and `retain` the response.
    */
-  replay(number: number): ReplayedResponse | undefined {
-    const response = this.retained(number)
-    if (response !== undefined) return response
-    if (number <= this.#evictedUpTo) {
-      throw new SkeinError(
-        'outcome_unknown',
-        `the response to write ${number} was evicted while the client was disconnected`,
-      )
+  execute(first: number, count: number, run: () => unknown): unknown {
+    if (!this.#responses.has(first)) this.#checkNew(first)
+    const fail = (error: unknown): never => {
+      throw isInterim(error) ? error : this.#answerToFailure(first, count, error)
     }
+    try {
+      const result = run()
+      return result instanceof Promise ? result.catch(fail) : result
+    } catch (error) {
+      return fail(error)
+    }
+  }
+
+  /** A request can fail before it looks for earlier responses, for example if the caller has lost a permission since. */
+  #answerToFailure(first: number, count: number, error: unknown): unknown {
+    const numbers = Array.from({ length: count }, (_, at) => first + at)
+    const earlier = numbers.map((number) => this.#responses.get(number)?.response)
+    if (earlier.every((response) => response instanceof SkeinError)) return earlier[0]
+    if (earlier.every((response) => response === undefined)) {
+      for (const number of numbers) this.reject(number, error)
+      return error
+    }
+    if (!(error instanceof SkeinError) || errorTable[error.code].state !== 'unchanged') return error
+    return new SkeinError(
+      'outcome_unknown',
+      `the write was executed, but its response is unavailable: ${error.message}`,
+    )
+  }
+
+  /** Throws unless this write may be executed, and there is capacity for its response. */
+  #checkNew(number: number): void {
+    this.#checkNotEvicted(number)
     if (number <= this.#confirmed) {
       throw new SkeinError('invalid_argument', `write ${number} of this session has already been confirmed`, {
         argument: 'number',
@@ -160,19 +199,55 @@ export class DedupSession {
       })
     }
     if (number === this.#firstRejected) this.#firstRejected = Infinity
-    return undefined
   }
 
-  retained(number: number): ReplayedResponse | undefined {
+  #checkNotEvicted(number: number): void {
+    if (number > this.#evictedUpTo) return
+    throw new SkeinError(
+      'outcome_unknown',
+      `the response to write ${number} was evicted while the client was disconnected`,
+    )
+  }
+
+  /** Whether this write has been answered, so that it must not be executed. */
+  hasAnswered(number: number): boolean {
+    return this.#responses.has(number) || number <= this.#evictedUpTo
+  }
+
+  /**
+   * Returns the retained response, or undefined if the write is new. Throws the retained rejection, or `outcome_unknown`
+   * if the response was evicted.
+   */
+  replay(number: number): ReplayedResponse | undefined {
     const retained = this.#responses.get(number)
-    return retained && { response: retained.response, durable: () => this.#table.node.whenStored(retained.batch) }
+    if (retained === undefined) return void this.#checkNotEvicted(number)
+    const { response, batch } = retained
+    if (response instanceof SkeinError) throw response
+    return { response, durable: () => this.#table.node.whenStored(batch) }
   }
 
   /**
    * Retains the response to a write. Must be called synchronously with the write, so that both are stored in one commit.
    */
   retain(number: number, response: Value): void {
+    this.#storeRejections()
     this.#put(number, response, this.#store(number))
+  }
+
+  /** Retains the rejection of a write, unless the write already has an answer. */
+  reject(number: number, error: unknown): void {
+    if (this.hasAnswered(number) || number <= this.#confirmed) return
+    this.#unstored.push(number)
+    // Rows would pile up in memory while the disk is full.
+    if (isWritable(this.#table.node)) this.#storeRejections()
+    const isExpected = error instanceof SkeinError
+    this.#put(number, isExpected ? error : new SkeinError('outcome_unknown', 'the write failed unexpectedly'), 0)
+  }
+
+  #storeRejections(): void {
+    if (this.#unstored.length === 0) return
+    for (const number of this.#unstored) this.#store(number)
+    this.#unstored = []
   }
 
   /** Records that the client has all responses up to this number, and will not resend those writes. */
@@ -195,6 +270,7 @@ export class DedupSession {
     const { node } = this.#table
     for (const { key, last } of this.#rows) if (last <= upTo) node.replica.logLocal(key, undefined)
     this.#rows = this.#rows.filter(({ last }) => last > upTo)
+    this.#unstored = this.#unstored.filter((number) => number > upTo)
     this.#openRow = undefined
     node.persist()
   }
@@ -211,11 +287,14 @@ export class DedupSession {
     this.atMs = atMs
     this.#rows.push({ key, last: responses.reduce((last, [number]) => Math.max(last, number), evictedUpTo) })
     this.#evictedUpTo = Math.max(this.#evictedUpTo, evictedUpTo)
-    for (const [number, response] of responses) this.#put(number, response, 0)
+    for (const stored of responses) this.#put(stored[0], decodeResponse(stored), 0)
   }
 
-  #put(number: number, response: Value, batch: number): void {
-    this.#responses.set(number, { response, batch, quotaItem: this.#table.hold(this, roughSize(response)) })
+  #put(number: number, response: Value | SkeinError, batch: number): void {
+    const bytes = roughSize(
+      response instanceof SkeinError ? [response.message, JSON.stringify(response.details)] : response,
+    )
+    this.#responses.set(number, { response, batch, quotaItem: this.#table.hold(this, bytes) })
     if (this.fingerprint !== null) this.#table.addKey(this)
   }
 
@@ -240,10 +319,10 @@ export class DedupSession {
   /** Encodes a row when a commit takes it. */
   #seal(numbers: readonly number[]): Uint8Array {
     if (this.#openRow?.numbers === numbers) this.#openRow = undefined
-    const responses: (readonly [number, Value])[] = []
+    const responses: StoredResponse[] = []
     for (const number of numbers) {
       const retained = this.#responses.get(number)
-      if (retained !== undefined) responses.push([number, retained.response])
+      if (retained !== undefined) responses.push(encodeResponse(number, retained.response))
     }
     return encodeValue([this.atMs, this.caller, this.fingerprint, this.#evictedUpTo, ...responses] satisfies StoredRow)
   }
@@ -258,10 +337,11 @@ export class Sessions {
   readonly #keyed = new FairQuota<DedupSession>()
   /** The responses of streams, in bytes. */
   readonly #unconfirmed = new FairQuota<DedupSession>()
-  /** The sessions of disconnected streams: those that still have their responses, and those that do not. */
+  /** The sessions of disconnected streams: those that still have responses, have lost them, or need none. */
   readonly #disconnected = new FairQuota<DedupSession>()
   readonly #evicted = new FairQuota<DedupSession>()
-  /** Removes a session from whichever of those two holds it. */
+  readonly #idle = new FairQuota<DedupSession>()
+  /** Removes a session from whichever of those holds it. */
   readonly #dequeue = new Map<DedupSession, () => void>()
 
   private constructor(node: SkeinNode) {
@@ -296,7 +376,7 @@ export class Sessions {
     return table
   }
 
-  /** Opens the session of a stream. It outlives the stream while it has unconfirmed responses. */
+  /** Opens the session of a stream. It outlives the stream. */
   open(caller: string, clientName: string): DedupSession {
     if (!namePattern.test(clientName)) throw invalid('session', 'must consist of 8 to 64 letters, digits, - or _')
     const name = `${caller}/${clientName}`
@@ -308,12 +388,10 @@ export class Sessions {
     return session
   }
 
-  /** Called when a connection ends. The session is deleted if its client has all responses. */
+  /** Called when a connection ends. Even an idle session remains, to refuse a delayed frame of an earlier connection. */
   leave(session: DedupSession): void {
     session.atMs = this.node.now()
-    if (--session.users > 0) return
-    if (session.isIdle) this.#delete(session)
-    else this.#enqueue(session)
+    if (--session.users === 0) this.#enqueue(session)
   }
 
   /**
@@ -337,12 +415,11 @@ export class Sessions {
   }
 
   /**
-   * @internal Reports whether the session may retain another response. A key always may, at the expense of older keys.
-   * A stream's caller may not once it holds as many bytes as are still free, so no caller can starve the others. Evicts
-   * the responses of the caller's disconnected clients if that helps.
+   * @internal Reports whether the session of a stream may retain another response. It may not once its caller holds as
+   * many bytes as are still free, so no caller can starve the others. Evicts the responses of the caller's disconnected
+   * clients if that helps.
    */
-  makeRoomFor({ caller, fingerprint }: DedupSession): boolean {
-    if (fingerprint !== null) return true
+  makeRoomFor({ caller }: DedupSession): boolean {
     while (this.#unconfirmed.sizeOf(caller) + this.#unconfirmed.size >= limits.sessionBytes) {
       const oldest = this.#disconnected.oldestOf(caller)?.item
       if (oldest === undefined || oldest.atMs > this.node.now() - evictableAfterMs) return false
@@ -377,12 +454,13 @@ export class Sessions {
   #trimStreams(): void {
     while (this.#disconnected.size > limits.sessions) this.#evict(oldestOfLargest(this.#disconnected))
     while (this.#evicted.size > maxEvictedSessions) this.#delete(oldestOfLargest(this.#evicted))
+    while (this.#idle.size > maxIdleSessions) this.#delete(oldestOfLargest(this.#idle))
   }
 
   /** Makes a disconnected session the newest of its queue. */
   #enqueue(session: DedupSession): void {
     this.#dequeue.get(session)?.()
-    const queue = session.size > 0 ? this.#disconnected : this.#evicted
+    const queue = session.size > 0 ? this.#disconnected : session.isIdle ? this.#idle : this.#evicted
     const item = queue.hold(session.caller, session)
     this.#dequeue.set(session, () => {
       queue.release(item)
@@ -409,6 +487,30 @@ export class Sessions {
 /** The quota must not be empty. */
 function oldestOfLargest(quota: FairQuota<DedupSession>): DedupSession {
   return (quota.oldestOfLargest() as QuotaItem<DedupSession>).item
+}
+
+function isWritable(node: SkeinNode): boolean {
+  try {
+    node.checkWritable()
+    return true
+  } catch {
+    return false
+  }
+}
+
+/** A rejection is stored without the values of entries that it quotes, because a purge would not erase those copies. */
+function encodeResponse(number: number, response: Value | SkeinError): StoredResponse {
+  if (!(response instanceof SkeinError)) return [number, response]
+  const { code, message, details } = response
+  const { value: _value, ...otherDetails } = details
+  const quotesValues = code === 'constraint_violation'
+  return [number, null, code, quotesValues ? errorTable[code].meaning : message, JSON.stringify(otherDetails)]
+}
+
+function decodeResponse([, response, code, message, detailsJson]: StoredResponse): Value | SkeinError {
+  if (code === undefined) return response
+  const knownCode = Object.hasOwn(errorTable, code) ? (code as ErrorCode) : 'outcome_unknown'
+  return new SkeinError(knownCode, String(message), asFields(tryParseJson(String(detailsJson))))
 }
 
 /** Returns undefined if the row is damaged. */

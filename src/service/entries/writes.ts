@@ -10,7 +10,7 @@ import type { Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
-import type { DeferredWrites, ReplayedResponse, Sessions } from '../dedup/sessions.ts'
+import { isInterim, type DeferredWrites, type ReplayedResponse, type Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
 import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
@@ -34,8 +34,9 @@ const groupSliceMs = 50
 export interface SessionResponses {
   readonly deferred: Pick<DeferredWrites, 'add'>
   replay(number: number): ReplayedResponse | undefined
-  retained(number: number): ReplayedResponse | undefined
+  hasAnswered(number: number): boolean
   retain(number: number, response: Value): void
+  reject(number: number, error: unknown): void
 }
 
 /** The arguments that all writes have in common. */
@@ -107,7 +108,7 @@ export class Writes {
 
   /**
    * Applies a group of writes to individual entries. A rejected write does not stop later ones. In the client's
-   * session, the writes are numbered consecutively from `once.number`, and the response to each successful write is
+   * session, the writes are numbered consecutively from `once.number`, and the response to each write is
    * retained separately for retries. A slow group calls `pause` between two writes.
    */
   async operateAll(
@@ -128,9 +129,6 @@ export class Writes {
       local,
       allowReserved,
     } as WriteSettings
-    // Check once for the whole group that the session has room to retain responses: `replay` throws if it has none. If
-    // there is room for the first write, all writes of the group are accepted.
-    const first = once?.session.replay(once.number)
     const others: Record<string, GroupWriteResult> = {}
     /**
      * The durability promises of the writes. There is nearly always just one, because a group that does not pause
@@ -140,7 +138,7 @@ export class Writes {
     const existed = this.#node.replica.find(space) !== undefined
     let isNeeded = existed
     // Fail the whole request, which the client resends. It would report the failure of a single write as final.
-    if (first === undefined && local !== true)
+    if (once?.session.hasAnswered(once.number) !== true && local !== true)
       this.#inSpace(space, once, () => this.#node.firstCatchUp.checkWritable(space))
     const handle = this.#node.space(space).as(settings)
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
@@ -148,7 +146,7 @@ export class Writes {
       rejectUnknownArguments(type, op, args)
       return on.run(checkKey(key), type, op, decodeBinaryArguments(type, op, args))
     }
-    const areNew = rows.every((_, at) => once?.session.retained(once.number + at) === undefined)
+    const areNew = rows.every((_, at) => once?.session.hasAnswered(once.number + at) !== true)
     const held = this.#node.replica.find(space)
     const mayCombine = areNew && (held === undefined || !this.#separatesWrites(held))
     let slice = new Stopwatch()
@@ -161,13 +159,13 @@ export class Writes {
         await pause()
         slice = new Stopwatch()
       }
-      const replay = at === 0 ? first : once?.session.retained(once.number + at)
-      if (replay !== undefined) {
-        others[at] = replay.response as unknown as AppliedWrite
-        stored.add(replay.durable())
-        continue
-      }
       try {
+        const replay = once?.session.replay(once.number + at)
+        if (replay !== undefined) {
+          others[at] = replay.response as unknown as AppliedWrite
+          stored.add(replay.durable())
+          continue
+        }
         const [receipt, applied] = appliedTo(handle, row[0], combined?.[at] ?? run(handle, row))
         once?.session.retain(once.number + at, applied as unknown as Value)
         stored.add(receipt.durable)
@@ -179,7 +177,9 @@ export class Writes {
         if (error instanceof SkeinError && error.code === 'closed') throw error
         isNeeded ||= mayRetry(error)
         this.onRejected(error)
-        others[at] = { problem: problemOf(redactError(caller, error)) }
+        const rejection = redactError(caller, error)
+        once?.session.reject(once.number + at, rejection)
+        others[at] = { problem: problemOf(rejection) }
       }
     }
     if (!isNeeded) this.#removeSpace(space)
@@ -240,7 +240,16 @@ export class Writes {
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
-    const [receipt, applied] = this.#inSpace(space, request.once, (handle) => write(handle.as(settings)))
+    let written: readonly [Receipt<unknown>, Result]
+    try {
+      written = this.#inSpace(space, request.once, (handle) => write(handle.as(settings)))
+    } catch (error) {
+      // A stream retains its own rejections. HTTP clients expect to retry a failure of the server under the same key.
+      if (idempotencyKey !== undefined && !isInterim(error) && problemOf(error).status < 500)
+        once?.session.reject(once.number, error)
+      throw error
+    }
+    const [receipt, applied] = written
     once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
     // nothing has no delta, but it still waits until the state that it saw is durable.

@@ -236,7 +236,7 @@ export class StreamConnection {
         while (this.#inFlight >= limits.streamRequests)
           yield (this.#requestCompleted = Promise.withResolvers<void>()).promise
         if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
-        const request = this.#parseRequest(message)
+        const request = this.#inSession(this.#parseRequest(message), message)
         if (request.ready !== undefined) {
           // Wait until the request's preparation is done, such as loading a large entry. A failure can be ignored here,
           // because the request reports the error when it is executed.
@@ -310,6 +310,15 @@ export class StreamConnection {
       }
       return { id, ready: undefined, begin }
     }
+  }
+
+  /** Makes a numbered request run in the session, which retains its rejection at whichever stage that occurs. */
+  #inSession(request: Request, message: unknown): Request {
+    const { once } = message as Arguments
+    const session = this.#session
+    if (session === undefined || !Number.isSafeInteger(once) || Number(once) < 1) return request
+    const writes = Math.min(1 + extraWritesOf(message), limits.streamRows)
+    return { ...request, begin: () => session.execute(Number(once), writes, request.begin) }
   }
 
   #requestOf(id: number, operation: Operation, args: Arguments, ownWrites: unknown): Request {
