@@ -30,6 +30,9 @@ const failoverTimeoutMs = 2_000
 /** The same for a connection that stays open. It is longer, because closing one ends its calls and leases. Untuned. */
 const connectionFailoverTimeoutMs = 5_000
 
+/** How often a write is sent to a node that it reaches too late. The second attempt knows the node's clock. */
+const maxLateAttempts = 4
+
 /** The operations that are safe to repeat on another node. Any other counts as a write. */
 const readOperations: ReadonlySet<string> = new Set<CallName>([
   'activity',
@@ -220,7 +223,9 @@ export class Client {
         // A concurrent request may have settled on another node.
         if (!this.#nodes.includes(node)) continue
         try {
-          const result = await this.#exchange(node, request, read)
+          const result = await (request.isWrite
+            ? this.#write(node, request, read)
+            : this.#exchange(node, request, read))
           this.#stayWith(node)
           return result
         } catch (error) {
@@ -283,6 +288,35 @@ export class Client {
     if (skipped.length > 0) this.#config.warn?.(`${skipped.join('; ')}; using ${node.name}`)
   }
 
+  /**
+   * Sends a write with a deadline, and reports an unknown outcome only after that. A frozen node that wakes then cannot
+   * apply the write after those of later commands.
+   */
+  async #write<Result>(node: NodeAddress, request: Request, read: ResponseReader<Result>): Promise<Result> {
+    // `#rank` has checked only the first node.
+    if (node !== this.#current) await node.probe('/healthz', failoverTimeoutMs, request.signal)
+    let allowedMs = failoverTimeoutMs
+    let clockOffsetMs = 0
+    for (let attempt = 1; ; attempt++) {
+      const sentMs = performance.now()
+      const headers = {
+        ...request.headers,
+        'skein-deadline': String(Math.floor(Date.now() + clockOffsetMs + allowedMs)),
+      }
+      try {
+        return await this.#exchange(node, { ...request, headers }, read)
+      } catch (error) {
+        const tookMs = performance.now() - sentMs
+        if (error instanceof UnreachableError && error.code === 'outcome_unknown' && request.signal?.aborted !== true)
+          await sleep(Math.max(0, allowedMs - tookMs))
+        const isLate = error instanceof CommandRejectedError && error.code === 'deadline_exceeded'
+        if (!isLate || attempt === maxLateAttempts) throw error
+        clockOffsetMs = Number(error.details['at']) - Date.now()
+        allowedMs += tookMs
+      }
+    }
+  }
+
   /** Sends a request to one node. Throws unless the status is a success. */
   async #exchange<Result>(node: NodeAddress, request: Request, read: ResponseReader<Result>): Promise<Result> {
     const { token, agent } = this.#config
@@ -301,8 +335,6 @@ export class Client {
     const stopWatching = node.watch(silenceMs, (error) => silent.abort(error))
     let isSent = false
     try {
-      // `#rank` has checked only the first node.
-      if (request.isWrite && node !== this.#current) await node.probe('/healthz', failoverTimeoutMs, signal)
       const timeoutMs = request.timeoutMs ?? responseTimeoutMs
       const response = await node.send({ ...request, headers, timeoutMs, signal, onSent: () => (isSent = true) })
       if (response.statusCode !== undefined && response.statusCode < 300) return await read(response, node)
@@ -449,8 +481,8 @@ class NodeAddress {
   }
 
   /** Reports whether the node passes a probe, such as `/readyz`. Throws `UnreachableError` if it does not respond. */
-  async probe(path: string, timeoutMs: number, signal: AbortSignal): Promise<boolean> {
-    return (await this.send({ method: 'GET', path, timeoutMs, signal })).destroy().statusCode === 200
+  async probe(path: string, timeoutMs: number, signal?: AbortSignal): Promise<boolean> {
+    return (await this.send({ method: 'GET', path, timeoutMs, ...(signal && { signal }) })).destroy().statusCode === 200
   }
 
   /**

@@ -172,11 +172,17 @@ test('a server with a non-Skein response to a watch is reported as not a node', 
 })
 
 test('if the node disconnects before it responds, the outcome of a write is unknown, and a read fails', async () => {
-  await using server = createServer((request) => request.socket.destroy()).listen(0, '127.0.0.1')
+  let deadline = NaN
+  await using server = createServer(({ headers, socket }) => {
+    deadline = Number(headers['skein-deadline'])
+    socket.destroy()
+  }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const client = new Client({ node: `127.0.0.1:${portOf(server)}`, token: undefined, agent: undefined })
   const more: Partial<Call> = { client: () => client }
   await expect(runCommand(['incr', 's', 'n'], more)).rejects.toMatchObject({ code: 'outcome_unknown' })
+  // A later command must not be overtaken by this write. Timers may fire a few milliseconds early.
+  expect(Date.now() + 10).toBeGreaterThan(deadline)
   await expect(runCommand(['get', 's', 'n'], more)).rejects.toMatchObject({
     code: 'unreachable',
     hint: expect.stringContaining('Start a node') as string,

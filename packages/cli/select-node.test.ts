@@ -5,9 +5,10 @@ import { readdir } from 'node:fs/promises'
 import { createServer, request as forward } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
 import { daemon, skein, type Daemon } from '../../test/support/cli/cli.test-kit.ts'
-import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 
 const binPath = join(import.meta.dirname, '../../bin/skein.js')
 const down = 'http://127.0.0.1:1'
@@ -52,6 +53,14 @@ test('a command moves on from a node that is down, and says so', async () => {
   expect(result).toEqual({ code: 0, out: '1\n', err: expect.stringContaining(`using ${spare.ready.http}`) as string })
   const none = await skein(['incr', 's', 'down', '--node', `${down},http://127.0.0.1:2`])
   expect([none.code, none.err]).toEqual([3, expect.stringMatching(/^unreachable: .*:1: .*\n.*:2: /)])
+})
+
+test('a write that is late by the clock of its node is sent again', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  using _clock = vi.spyOn(it.node, 'now').mockImplementation(() => Date.now() + 60_000)
+  using attempts = vi.spyOn(it.node.replica, 'transact')
+  expect(await skein(['incr', 's', 'n', '--node', it.server.url])).toMatchObject({ code: 0, out: '1\n' })
+  expect(attempts.mock.results[0]).toMatchObject({ type: 'throw', value: { code: 'deadline_exceeded' } })
 })
 
 test('a write moves on from a frozen node, which never receives it', async () => {

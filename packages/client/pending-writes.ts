@@ -175,7 +175,7 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
   request(id: number): NewRequest {
     const text = `{"id":${id},"do":"ops",${this.head},"once":${this.first},"rows":[${this.#rows}]}`
     const settle = (outcome: RequestOutcome): void => this.settle(outcome)
-    return { id, text, kind: 'write', settle, space: this.space, write: this.first }
+    return { id, text, kind: 'write', settle, space: this.space, write: this.first, hasDeadline: true }
   }
 
   override settle(outcome: RequestOutcome): void {

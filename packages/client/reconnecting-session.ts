@@ -7,6 +7,9 @@
  * even if that is a rejection. Only the node that received a write has that response. If the client reconnects to a different node, writes that were
  * sent but got no response therefore fail as `outcome_unknown`. Requests that were never sent go to the new node.
  *
+ * A write that was given up must not run after the client's later writes, as it would on a frozen node that wakes. Each
+ * write to entries therefore has a deadline, and the client uses another node only once those deadlines have passed.
+ *
  * No request waits forever for a node. A node sends something every second, so a silent one has failed, even if its
  * connection is still open. A request fails once it has waited `timeoutMs` without any node that could answer it.
  */
@@ -71,8 +74,12 @@ const tickMs = 250
  */
 const minSilenceMs = 2.25 * limits.streamKeepaliveMs
 const maxSilenceMs = 30_000
+/** The requests, besides groups, that take a deadline. */
+const entryWrites: ReadonlySet<unknown> = new Set(['op', 'delete', 'transact', 'changeMemories'])
 /** How long a request waits for a node that is catching up, if the client has another to move to. Untuned. */
 const catchUpPatienceMs = 1_000
+/** The delay before a late write is resent, in which the responses to the requests behind it arrive. Untuned. */
+const lateRetryMs = 50
 /** How long to wait for the response to a cancelled request, which normally arrives immediately. Untuned. */
 const cancelTimeoutMs = 2_000
 /**
@@ -112,6 +119,11 @@ export class Session implements WatchHost {
   #node: string | undefined = undefined
   /** How far the node's clock is ahead of the local one. */
   #clockOffsetMs = 0
+  #takesDeadlines = false
+  /** When the current link last had traffic. Deadlines need real time, so this and the next are by `performance.now`. */
+  #heardRealMs = 0
+  /** Until when a node may still apply a write that was sent over a lost connection. */
+  #lostDeadlineMs = 0
   #ticker: Timer | undefined = undefined
   #nowMs = 0
   /** When the current link was opened or last had traffic. */
@@ -208,6 +220,7 @@ export class Session implements WatchHost {
 
   #onHeard(): void {
     this.#heardMs = this.#nowMs
+    this.#heardRealMs = performance.now()
     if (this.#state === 'connected') this.#servedMs = this.#nowMs
   }
 
@@ -244,6 +257,7 @@ export class Session implements WatchHost {
     this.#nodes.reset()
     this.#connectedMs = this.#nowMs
     if (isAnother) {
+      this.#throttleUntil(this.#lostDeadlineMs)
       const message = `the client reconnected to a different node, ${node}, which may not have this write`
       for (const request of this.#requests.takeAll(isBoundToNode))
         fail(request, new SkeinError('outcome_unknown', message))
@@ -270,6 +284,7 @@ export class Session implements WatchHost {
   #onLinkLost(error: SkeinError, next: NextDial): void {
     this.#link?.close()
     this.#link = undefined
+    this.#lostDeadlineMs = Math.max(this.#lostDeadlineMs, this.#requests.lastDeadlineMs)
     this.#requests.lost()
     for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'unrepeatable' && wasSent))
       fail(request, error)
@@ -294,6 +309,7 @@ export class Session implements WatchHost {
 
   /** Passes the requests and watches of a failed holder to the main session, which finds another holder for them. */
   #returnToMain(error: SkeinError): void {
+    this.main.#throttleUntil(this.#lostDeadlineMs)
     for (const request of this.#requests.takeAll(isBoundToNode)) fail(request, error)
     this.router?.withdraw(
       this,
@@ -396,6 +412,7 @@ export class Session implements WatchHost {
       space: isLocalRead ? undefined : space,
       write: once,
       isAnsweredOnce,
+      hasDeadline: once !== undefined && entryWrites.has(message['do']),
       isDeletion,
     })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
@@ -428,6 +445,10 @@ export class Session implements WatchHost {
     else this.#scheduleFlush()
   }
 
+  #throttleUntil(untilMs: number): void {
+    this.#throttledUntilMs = Math.max(this.#throttledUntilMs, untilMs)
+  }
+
   /** Schedules a flush, so that requests from the same tick of the event loop share a frame. */
   #scheduleFlush(): void {
     const requests = this.#requests
@@ -444,7 +465,8 @@ export class Session implements WatchHost {
     const delayMs = this.#throttledUntilMs - performance.now()
     const flush = (): void => {
       this.#isFlushScheduled = false
-      this.#flush()
+      if (this.#throttledUntilMs > performance.now()) this.#scheduleFlush()
+      else this.#flush()
     }
     if (delayMs > 0) setTimeout(flush, delayMs)
     else afterTick(flush)
@@ -456,13 +478,34 @@ export class Session implements WatchHost {
     const link = this.#link
     if (link === undefined || this.#state !== 'connected') return
     while (!link.isFull) {
-      const frame = this.#requests.frame(
-        (request) => this.ownWrites?.textOf(request, this.#node as string) ?? request.text,
-      )
+      const frame = this.#requests.frame((request) => this.#textOf(request))
       if (frame === '') return
       const control = this.#controlMessage()
       link.send(control === '' ? frame : `[${control},${frame.slice(1)}`)
     }
+  }
+
+  /** Adds to a request what depends on the connection. */
+  #textOf(request: Request): string {
+    const text = this.ownWrites?.textOf(request, this.#node as string) ?? request.text
+    if (request.hasDeadline !== true || !this.#takesDeadlines) return text
+    // The deadline passes when the client would give up a silent node, so that it does not delay the failover.
+    request.sentMs = performance.now()
+    request.deadlineMs = this.#heardRealMs + minSilenceMs + request.extraMs
+    return `{"deadline":${Math.floor(this.now() + request.deadlineMs - request.sentMs)},${text.slice(1)}`
+  }
+
+  /** Gives the next attempt of a late write as much more time as this one took, so that a slow node makes progress. */
+  #onLate(id: number, { details }: SkeinError): void {
+    const request = this.#requests.get(id)
+    if (request?.hasDeadline !== true) return
+    request.extraMs = Math.min(request.extraMs + performance.now() - request.sentMs, limits.waitMs)
+    const { at } = details
+    // Without `at`, the request was merely behind a late write.
+    if (typeof at !== 'number') return
+    this.#clockOffsetMs = Math.max(this.#clockOffsetMs, at - Date.now())
+    // The node may have applied the first writes of a group in time.
+    request.isRepeated = true
   }
 
   /**
@@ -501,11 +544,13 @@ export class Session implements WatchHost {
             this.#nowMs - Math.max(queuedMs, this.#connectedMs) > catchUpPatienceMs
           )
             unready = errorOf(problem)
-          this.#throttledUntilMs = performance.now() + retryMs
+          if (problem?.code === 'deadline_exceeded') this.#onLate(id, errorOf(problem))
+          this.#throttleUntil(performance.now() + retryMs)
         } else this.#onResponse(id, message)
       } else if (watch !== undefined) this.#onWatchMessage(watch, message)
       else if (typeof message.hello?.node === 'string') {
-        const { node, at } = message.hello
+        const { node, at, deadlines } = message.hello
+        this.#takesDeadlines = deadlines === true
         this.#clockOffsetMs = typeof at === 'number' ? at - Date.now() : 0
         this.#onConnected(node)
       }
@@ -707,6 +752,7 @@ function asError(error: unknown): SkeinError {
 }
 
 function retryDelayOf(problem: ServerMessage['problem']): number | undefined {
+  if (problem?.code === 'deadline_exceeded') return lateRetryMs
   if (problem?.code !== 'rate_limited' && problem?.code !== 'catching_up') return undefined
   const { retryAfterMs } = (problem.details ?? {}) as { readonly retryAfterMs?: unknown }
   return typeof retryAfterMs === 'number' ? Math.min(Math.max(1, retryAfterMs), limits.waitMs) : undefined

@@ -26,6 +26,8 @@ export interface NewRequest {
   readonly write?: number | undefined
   /** Set for a write whose first response is final, even if the write is not durable yet. */
   readonly isAnsweredOnce?: boolean | undefined
+  /** Set for a write to entries, which the node applies only until a deadline. */
+  readonly hasDeadline?: boolean | undefined
   /** Set for the deletion of an entry, which like a read must see the client's earlier writes. */
   readonly isDeletion?: boolean
   /** Set if another node has rejected the request with `not_held`. It is not forwarded a second time. */
@@ -54,6 +56,11 @@ export interface Request extends NewRequest {
   wasSent: boolean
   /** True if an earlier attempt may have been executed, so that a rejection does not prove that nothing changed. */
   isRepeated: boolean
+  /** When the latest attempt was sent, and when its deadline passes, by `performance.now`. Zero without a deadline. */
+  sentMs: number
+  deadlineMs: number
+  /** How much more time than usual the write is given, because earlier attempts were late. */
+  extraMs: number
 }
 
 /**
@@ -88,8 +95,8 @@ export class Requests {
   #group: WriteGroup | undefined
   /** The batch that was queued most recently. */
   #previousGroup: WriteGroup | undefined
-  /** Ids of the requests that were sent over this connection and await a response, including abandoned ones. */
-  readonly #inFlight = new Set<number>()
+  /** The requests that were sent over this connection and await a response, including abandoned ones, by id. */
+  readonly #inFlight = new Map<number, Request>()
   /** The number of outstanding requests. Each write in a batch counts as one request. */
   #size = 0
   #characters = 0
@@ -138,7 +145,12 @@ export class Requests {
   }
 
   get hasWriteInFlight(): boolean {
-    return [...this.#all.values()].some((request) => this.#inFlight.has(request.id) && isBoundToNode(request))
+    return [...this.#inFlight.values()].some((request) => this.#all.has(request.id) && isBoundToNode(request))
+  }
+
+  /** The latest deadline of a write in flight. */
+  get lastDeadlineMs(): number {
+    return Math.max(0, ...[...this.#inFlight.values()].map(({ deadlineMs }) => deadlineMs))
   }
 
   get(id: number): Request | undefined {
@@ -167,7 +179,18 @@ export class Requests {
     wasSent: boolean,
     weight: Weight = request.weight ?? { requests: 1, characters: request.text.length },
   ): Request {
-    const { id, text, kind, settle, space, write, isAnsweredOnce, isDeletion = false, isForwarded = false } = request
+    const {
+      id,
+      text,
+      kind,
+      settle,
+      space,
+      write,
+      isAnsweredOnce,
+      hasDeadline,
+      isDeletion = false,
+      isForwarded = false,
+    } = request
     // A spread followed by further fields would take V8's slow path.
     const queued: Request = {
       id,
@@ -177,6 +200,7 @@ export class Requests {
       space,
       write,
       isAnsweredOnce,
+      hasDeadline,
       isDeletion,
       isForwarded,
       weight,
@@ -184,6 +208,9 @@ export class Requests {
       queuedMs: this.#nowMs(),
       wasSent,
       isRepeated: wasSent,
+      sentMs: 0,
+      deadlineMs: 0,
+      extraMs: 0,
     }
     // Mark the write as unconfirmed only here, after the capacity check has passed. A write that fails that check never
     // gets a response, so it would block the confirmation of all later writes forever.
@@ -274,7 +301,7 @@ export class Requests {
       if (!this.#all.has(request.id)) continue
       frame += frame === '' ? `[${textOf(request)}` : `,${textOf(request)}`
       request.wasSent = true
-      this.#inFlight.add(request.id)
+      this.#inFlight.set(request.id, request)
     }
     if (this.#next === this.#unsent.length) {
       this.#unsent = []
@@ -341,10 +368,7 @@ export class Requests {
    * requeues all others.
    */
   lost(): void {
-    for (const id of this.#inFlight) {
-      const request = this.#all.get(id)
-      if (request !== undefined) request.isRepeated = true
-    }
+    for (const request of this.#inFlight.values()) request.isRepeated = true
     this.#inFlight.clear()
     for (const request of this.#all.values()) if (request.kind === 'connection') this.drop(request.id)
     this.requeue([])

@@ -15,7 +15,7 @@ export type Target =
 
 /** The fields of a server message that a client reads. Their types are not validated. */
 export interface ServerMessage {
-  readonly hello?: { readonly node?: unknown; readonly at?: unknown }
+  readonly hello?: { readonly node?: unknown; readonly at?: unknown; readonly deadlines?: unknown }
   readonly id?: number
   readonly ok?: unknown
   readonly problem?: ReceivedProblem

@@ -138,6 +138,7 @@ export const memoryOperations = [
       'constraint_violation',
       'schema_violation',
       'idempotency_conflict',
+      'deadline_exceeded',
       'busy',
       'store_full',
       'store_failed',

@@ -22,7 +22,8 @@ const everyApplication = {
   outcome_unknown: {
     meaning: 'A write was sent but got no response: its node failed, the caller aborted it, or the client was closed.',
     state: 'unknown: the write was applied once, or not at all',
-    action: 'Read the entry to find out whether the write was applied.',
+    action:
+      'Repeat the write only if applying it twice is harmless, as with `set`. A read that lacks the write proves nothing until the node that received it is back and has synced.',
   },
   catching_up: {
     meaning:
@@ -117,6 +118,12 @@ const rejectedWrites = {
   idempotency_conflict: {
     meaning: 'The Idempotency-Key was already used for a different request.',
     action: 'Use a new key for each request, and reuse a key only for retries.',
+  },
+  deadline_exceeded: {
+    meaning: 'The write reached the node after its `deadline`, so its client may have given it up.',
+    retry: true,
+    action:
+      "Send it again with a later deadline; clients do so automatically. `at` in the details is the node's clock.",
   },
   update_incomplete: {
     meaning: 'The Yjs update depends on edits that this node does not have.',

@@ -129,6 +129,11 @@ export const writeParameters: FieldsOf<WriteRequest> = {
     description:
       'A request that is retried with the same key within a day is executed once, and gets the same response.',
   },
+  'deadline?': {
+    type: 'integer',
+    minimum: 0,
+    description: "The write is not applied after this time, in milliseconds since 1970 by the node's clock.",
+  },
 }
 
 const versionMeaning = 'Empty for an entry that must not exist, and `*` for one that must.'

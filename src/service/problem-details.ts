@@ -47,6 +47,7 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   catching_up: 503,
   evicted: 503,
   busy: 503,
+  deadline_exceeded: 503,
   closed: 503,
   replication_timeout: 503,
   peer_unreachable: 503,

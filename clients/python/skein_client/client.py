@@ -356,7 +356,7 @@ class Space:
             request_headers["skein-reason"] = quote(reason, safe="")
         wait_ms = min(self._nodes.timeout_ms, MAX_WAIT_MS)
         query = omit_none(**query, timeout=wait_ms)
-        request = Request(method, target, body, query, request_headers, wait_ms, self.name, is_write=True)
+        request = Request(method, target, body, query, request_headers, wait_ms, self.name, is_write=True, has_deadline=True)
         written: WriteResult = self._nodes.execute(request)
         return written
 

@@ -140,6 +140,8 @@ class Request(NamedTuple):
     is_write: bool = False
     is_retryable: bool = True
     """False for a write that must not be sent twice, even to the same node."""
+    has_deadline: bool = False
+    """True for a write to entries, which the node applies only until a deadline."""
 
 
 Token = str | Callable[[], str]
@@ -194,6 +196,8 @@ class Node:
         self.url = url
         self.heard_at = 0.0
         """When the node last sent anything, by `time.monotonic`."""
+        self.clock_offset_s = 0.0
+        """How far the node's clock is known to be ahead of the local one."""
         self._probed_at = 0.0
         self._new_connection = _connection_factory(url)
         self._headers: dict[str, str] = {}

@@ -170,7 +170,7 @@ class Memory:
             }
             body = {**body, "reads": reads}
         query, headers = omit_none(ttlMs=ttl_ms), {"idempotency-key": uuid4().hex}
-        request = Request("POST", self._path, body, query, headers, space=self._space, is_write=True)
+        request = Request("POST", self._path, body, query, headers, space=self._space, is_write=True, has_deadline=True)
         result = self._nodes.execute(request)["result"]
         versions = {each["id"]: each.get("version") for each in (*result["removed"], *result["memories"])}
         for id, basis in bases.items():

@@ -25,7 +25,7 @@ CATCH_UP_S = 3.0
 MAX_BACKOFF_S = 1.0
 """Maximum delay between two attempts of a request. Untuned."""
 
-TRANSIENT_CODES = frozenset({"busy", "catching_up", "closed", "rate_limited"})
+TRANSIENT_CODES = frozenset({"busy", "catching_up", "closed", "deadline_exceeded", "rate_limited"})
 """Codes of rejections after which the request is retried."""
 
 
@@ -89,7 +89,8 @@ class Nodes:
             try:
                 if not request.is_write and "local" not in request.query:
                     connection = self._await_own_writes(call, node, connection)
-                with node.send(connection, request, self._patience_s(call)) as response:
+                patience_s = self._patience_s(call)
+                with node.send(connection, call.next_attempt(node, patience_s), patience_s) as response:
                     body = json.loads(response.read() or b"null")
             except (SkeinError, NoResponse) as failure:
                 self._recover(call, node, connection, failure)
@@ -201,7 +202,7 @@ class Nodes:
         code = failure.code if isinstance(failure, SkeinError) else None
         if isinstance(failure, SkeinError) and code not in TRANSIENT_CODES:
             # These rejections precede the lookup of a resent write, so they say nothing about its first attempt.
-            if call.sent_to is not None and code in ("unauthenticated", "not_held", "evicted"):
+            if call.sent_to is not None and code in ("unauthenticated", "forbidden", "not_held", "evicted"):
                 call.reasons[node.url] = str(failure)
                 raise call.error() from failure
             if code not in ("not_held", "evicted"):
@@ -262,6 +263,11 @@ class _Call:
         self.has_failed = False
         self._timeout_ms = timeout_ms
         self._started = time.monotonic()
+        self._sent_at = 0.0
+        self._deadline = 0.0
+        """When no attempt of the write can be applied any more, by `time.monotonic`."""
+        self._extra_s = 0.0
+        """How much more time than usual the write is given, because earlier attempts were late."""
         self._pause_s = 0.05
         self._rejection: SkeinError | None = None
 
@@ -273,9 +279,24 @@ class _Call:
     def is_expired(self) -> bool:
         return self.left_s <= 0
 
+    def next_attempt(self, node: Node, patience_s: float) -> Request:
+        """Returns the request to send. A deadline keeps a frozen node from applying a write after it was given up."""
+        if not self.request.has_deadline:
+            return self.request
+        allowed_s = min(patience_s, SILENCE_S) + self._extra_s
+        self._sent_at = time.monotonic()
+        self._deadline = max(self._deadline, self._sent_at + allowed_s)
+        deadline_ms = int(1000 * (time.time() + node.clock_offset_s + allowed_s))
+        return self.request._replace(headers={**self.request.headers, "skein-deadline": str(deadline_ms)})
+
     def failed(self, node: Node, failure: SkeinError | NoResponse) -> None:
         """Records a failed attempt. The time for which a live node kept the first attempt waiting does not count."""
-        if not self.has_failed:
+        if isinstance(failure, SkeinError) and failure.code == "deadline_exceeded":
+            self._extra_s += time.monotonic() - self._sent_at
+            node.clock_offset_s = failure.details["at"] / 1000 - time.time()
+        # It does count if the node may have applied the write, because a busy node soon forgets an idempotency key.
+        may_forget = "idempotency-key" in self.request.headers and isinstance(failure, NoResponse)
+        if not self.has_failed and not may_forget:
             self._started = max(self._started, node.heard_at)
         self.has_failed = True
         self.reasons[node.url] = str(failure)
@@ -291,9 +312,10 @@ class _Call:
             raise self.error()
 
     def error(self) -> SkeinError:
-        """Returns the error with which the call ends if there is no further attempt."""
+        """Returns the error with which the call ends. For a write that was sent, first waits for its deadline."""
         reasons = "; ".join(f"{url}: {reason}" for url, reason in self.reasons.items())
         if self.sent_to is not None:
+            pause(max(0, self._deadline - time.monotonic()))
             return _outcome_unknown(f"the write was sent, but its node did not confirm it ({reasons})", {})
         problem = {
             "code": "peer_unreachable",
@@ -365,7 +387,8 @@ def _outcome_unknown(detail: str, details: Mapping[str, Any]) -> SkeinError:
         "code": "outcome_unknown",
         "detail": detail,
         "state": "unknown: the write was applied once, or not at all",
-        "action": "Read the entry to find out whether the write was applied.",
+        "action": "Repeat the write only if applying it twice is harmless, as with `set`. A read that lacks the write "
+        "proves nothing until the node that received it is back and has synced.",
         "details": details,
     }
     return SkeinError(503, problem)

@@ -31,6 +31,8 @@ export interface WriteSettings {
    * grants no permission. An application that sets it can corrupt tasks and reconcilers.
    */
   readonly allowReserved?: boolean
+  /** @internal The time by this node's clock after which the write fails with `deadline_exceeded`. */
+  readonly deadline?: number | undefined
 }
 
 const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local', 'allowReserved'] as const

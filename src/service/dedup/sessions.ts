@@ -45,7 +45,14 @@ const maxEvictedSessions = 4 * limits.sessions
 const maxIdleSessions = 4 * limits.sessions
 
 /** These errors do not answer a write: its client sends it again, here or to another node. */
-const interimCodes: ReadonlySet<ErrorCode> = new Set(['aborted', 'catching_up', 'closed', 'not_held', 'rate_limited'])
+const interimCodes: ReadonlySet<ErrorCode> = new Set([
+  'aborted',
+  'catching_up',
+  'closed',
+  'deadline_exceeded',
+  'not_held',
+  'rate_limited',
+])
 
 export function isInterim(error: unknown): boolean {
   return error instanceof SkeinError && interimCodes.has(error.code)
@@ -551,28 +558,28 @@ function hashOf(parts: readonly unknown[]): string {
 const deferredRetryAfterMs = 100
 
 /**
- * Keeps the requests of a session in order when one of its writes fails with `catching_up`. The client resends that
- * write later, but has already sent further requests. If those ran first, `delete(key)` followed by `set(key)` would end
- * with the deletion. So later requests for the same space fail in the same way, until the client has resent the write or
- * has confirmed its number.
+ * Keeps the requests of a session in order when one of its writes fails with `catching_up` or `deadline_exceeded`. The
+ * client resends that write later, but has already sent further requests. If those ran first, `delete(key)` followed by
+ * `set(key)` would end with the deletion. So later requests for the same space fail in the same way, until the client
+ * has resent the write or has confirmed its number.
  */
 export class DeferredWrites {
   /** The writes that the client has yet to resend, by write number. */
-  readonly #writes = new Map<number, { readonly space: string; readonly requestId: number }>()
+  readonly #writes = new Map<number, { readonly space: string; readonly requestId: number; readonly code: ErrorCode }>()
 
-  add(space: string, requestId: number, number: number): void {
-    if (this.#writes.size < limits.sessionResponses) this.#writes.set(number, { space, requestId })
+  add(space: string, requestId: number, number: number, code: ErrorCode): void {
+    if (this.#writes.size < limits.sessionResponses) this.#writes.set(number, { space, requestId, code })
   }
 
-  /** Throws `catching_up` if an earlier write to the space has yet to be resent. `number` is undefined for a read. */
+  /** Throws if an earlier write to the space has yet to be resent. `number` is undefined for a read. */
   check(space: string, requestId: number, number: number | undefined): void {
     if (this.#writes.size === 0) return
     for (const [otherNumber, other] of this.#writes) {
       const isEarlier = number === undefined ? other.requestId < requestId : otherNumber < number
       if (!isEarlier || other.space !== space) continue
-      if (number !== undefined) this.add(space, requestId, number)
-      const message = `an earlier write to space ${space} failed with catching_up: resend it, or confirm its number`
-      throw new SkeinError('catching_up', message, { space, retryAfterMs: deferredRetryAfterMs })
+      if (number !== undefined) this.add(space, requestId, number, other.code)
+      const message = `an earlier write to space ${space} failed with ${other.code}: resend it, or confirm its number`
+      throw new SkeinError(other.code, message, { space, retryAfterMs: deferredRetryAfterMs })
     }
     if (number !== undefined) this.#writes.delete(number)
   }

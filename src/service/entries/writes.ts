@@ -4,7 +4,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
-import { checkKey, checkName, type WriteSettings } from '../../crdt/handles/write-settings.ts'
+import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
@@ -40,8 +40,9 @@ export interface SessionResponses {
 }
 
 /** The arguments that all writes have in common. */
-export interface WriteRequest extends Omit<WriteSettings, 'basedOn'> {
+export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline'> {
   readonly idempotencyKey?: string
+  readonly deadline?: number
   /**
    * Deduplicates the writes of a stream client, in place of an idempotency key: the client's session, and the number of
    * this write in that session. The client sends only the number, and the server adds the session.
@@ -118,7 +119,7 @@ export class Writes {
     request: WriteRequest,
     pause: () => Promise<void>,
   ): Promise<GroupResponse> {
-    const { once, reason, durability, ttlMs, local, allowReserved } = request
+    const { once, reason, durability, ttlMs, local, allowReserved, deadline } = request
     const { timeoutMs } = parseWriteConcern(undefined, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     const settings = {
@@ -140,7 +141,7 @@ export class Writes {
     // Fail the whole request, which the client resends. It would report the failure of a single write as final.
     if (once?.session.hasAnswered(once.number) !== true && local !== true)
       this.#inSpace(space, once, () => this.#node.firstCatchUp.checkWritable(space))
-    const handle = this.#node.space(space).as(settings)
+    const handle = this.#node.space(space).withOnly({ ...checkSettings(settings), deadline })
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
       rejectUnknownArguments(type, op, args)
@@ -172,10 +173,17 @@ export class Writes {
         others[at] = applied
         isNeeded = true
       } catch (error) {
-        // If the node is closing, fail the whole request. The client retries the group on its next connection, and gets
+        // If the node is closing or the group is late, fail the whole request. The client resends the group, and gets
         // the retained responses for the writes that were already applied.
-        if (error instanceof SkeinError && error.code === 'closed') throw error
-        isNeeded ||= mayRetry(error)
+        const code = error instanceof SkeinError ? error.code : undefined
+        if (code === 'closed') throw error
+        if (code === 'deadline_exceeded' && once !== undefined) {
+          void Promise.allSettled(stored)
+          once.session.deferred.add(space, once.requestId, once.number, code)
+          if (!isNeeded) this.#removeSpace(space)
+          throw error
+        }
+        isNeeded ||= needsSpace(error)
         this.onRejected(error)
         const rejection = redactError(caller, error)
         once?.session.reject(once.number + at, rejection)
@@ -228,7 +236,7 @@ export class Writes {
     request: BasedWriteRequest,
     write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
   ): Promise<WriteOutcome<Result>> {
-    const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved } = request
+    const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved, deadline } = request
     const wait = parseWriteConcern(request.wait, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     for (const key of keys) checkKey(key)
@@ -242,7 +250,9 @@ export class Writes {
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
     let written: readonly [Receipt<unknown>, Result]
     try {
-      written = this.#inSpace(space, request.once, (handle) => write(handle.as(settings)))
+      written = this.#inSpace(space, request.once, (handle) =>
+        write(handle.withOnly({ ...checkSettings(settings), deadline })),
+      )
     } catch (error) {
       // A stream retains its own rejections. HTTP clients expect to retry a failure of the server under the same key.
       if (idempotencyKey !== undefined && !isInterim(error) && problemOf(error).status < 500)
@@ -272,9 +282,8 @@ export class Writes {
   }
 
   /**
-   * Runs a write, creating its space if necessary. If the write fails permanently, a newly created space is removed
-   * again. If the error is retryable, the space is kept, because the node needs it to ask its peers for what
-   * the retry lacks.
+   * Runs a write, creating its space if necessary. If the write fails, a newly created space is removed again, unless
+   * a retry needs it.
    */
   #inSpace<T>(name: string, once: WriteRequest['once'], write: (handle: SpaceHandle) => T): T {
     const existed = this.#node.replica.find(name) !== undefined
@@ -282,9 +291,9 @@ export class Writes {
     try {
       return write(handle)
     } catch (error) {
-      if (!existed && !mayRetry(error)) this.#removeSpace(name)
-      if (error instanceof SkeinError && error.code === 'catching_up')
-        once?.session.deferred.add(name, once.requestId, once.number)
+      if (!existed && !needsSpace(error)) this.#removeSpace(name)
+      if (error instanceof SkeinError && (error.code === 'catching_up' || error.code === 'deadline_exceeded'))
+        once?.session.deferred.add(name, once.requestId, once.number, error.code)
       throw error
     }
   }
@@ -309,8 +318,9 @@ export class Writes {
   }
 }
 
-function mayRetry(error: unknown): boolean {
-  return error instanceof SkeinError && error.retryable
+/** Whether the node needs the space of a rejected write, to ask its peers for what a retry lacks. */
+function needsSpace(error: unknown): boolean {
+  return error instanceof SkeinError && error.retryable && error.code !== 'deadline_exceeded'
 }
 
 type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable'>

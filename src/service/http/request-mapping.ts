@@ -12,6 +12,7 @@ export const headers: Readonly<Record<string, string>> = {
   reason: 'Skein-Reason',
   ifNoneMatch: 'If-None-Match',
   idempotencyKey: 'Idempotency-Key',
+  deadline: 'Skein-Deadline',
   lastEventId: 'Last-Event-ID',
 }
 
@@ -96,10 +97,11 @@ export function argumentReader(route: EndpointSpec): (request: IncomingRequest) 
       const value = query[name]
       args[location.argument] = name === 'basedOn' ? basedOnFromQuery(value) : fromQuery(value, location.schema)
     }
-    for (const { argument, name } of inHeaders) {
+    for (const { argument, name, schema } of inHeaders) {
       const value = sent[name.toLowerCase()]
       if (value === undefined) continue
       if (argument === 'basedOn') args[argument] = basedOnFromHeader(name, value, args[argument])
+      else if (schema['type'] === 'integer') args[argument] = fromQuery(value, schema)
       else args[argument] = name.startsWith('Skein-') ? decodeHeader(value, name) || undefined : value
     }
     if (isUnconditional && (sent['if-match'] ?? sent['if-none-match']) !== undefined) {

@@ -163,6 +163,7 @@ export class StreamConnection {
         protocol: streamProtocol,
         at: service.node.now(),
         groups: true,
+        deadlines: true,
       },
     })
   }

@@ -77,7 +77,7 @@ export async function checkResponses(
   const sessions = await Sessions.open(node)
   for (const { name, operation } of ledger.items) {
     if (operation.kind !== 'write' || operation.hasKey !== true || !survives.has(name)) continue
-    const isRetained = sessionOf(sessions, name).retained(1)?.response === name
+    const isRetained = sessionOf(sessions, name).replay(1)?.response === name
     if (isRetained !== survives.get(name))
       findings.add(
         'retry',

@@ -121,7 +121,8 @@ changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial
     expect(await run(unsent)).toMatchObject({ code: 'peer_unreachable' })
     for (const node of [first, second]) node.child.kill('SIGCONT')
     expect((await requesterOf(second.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
-    expect([1, 2]).toContain(await valueAt(second, 'n'))
+    // The increment that was given up has waited in the socket of the first node.
+    expect(await valueAt(first, 'n')).toBe(1)
   })
 
   test('leaves an evicted node with its watches, and without another node says that it was evicted', async () => {
@@ -222,6 +223,32 @@ GroupCommit(connect().space("s"))._send(group)`)
     ])
     expect(first.node.space('s').list('a').get().value).toEqual([1])
     expect(await second.node.spaceNames()).toEqual([])
+  })
+
+  test('does not resend a write once its node may have forgotten the idempotency key', async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    // The first response to a write is lost without a reset, while the node keeps answering probes.
+    let isLost = false
+    await using nat = createServer((client) => {
+      const upstream = dial(it.server.port, '127.0.0.1').on('error', () => undefined)
+      client.on('error', () => undefined).on('close', () => upstream.destroy())
+      client.pipe(upstream).on('data', (data: Buffer) => {
+        if (!isLost && data.includes('"durable"')) isLost = true
+        else client.write(data)
+      })
+    })
+    await new Promise<void>((resolve) => nat.listen(0, '127.0.0.1', resolve))
+    using run = python({ SKEIN_NODE: `http://127.0.0.1:${(nat.address() as AddressInfo).port}` })
+    await run('import skein_client.http; skein_client.http.READ_TIMEOUT_S = 0.5')
+    expect(await run('connect(timeout_ms=3000).space("s").write("n", incr)')).toMatchObject({ code: 'outcome_unknown' })
+  })
+
+  test('sends a write again if it is late by the clock of its node', async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    using _clock = vi.spyOn(it.node, 'now').mockImplementation(() => Date.now() + 60_000)
+    using run = python({ SKEIN_NODE: it.server.url })
+    expect(await run('connect().space("s").write("n", incr)')).toMatchObject({ durable: true })
+    expect(it.node.space('s').counter('n').get().value).toBe(1)
   })
 
   test('does not acknowledge a write that is not on disk', async () => {

@@ -108,6 +108,20 @@ export const nodeFaults: readonly Fault[] = [
     tests: ['src/service/http/slow-groups'],
   },
   {
+    name: 'stream: a rejected write runs again when it is resent',
+    file: 'src/service/dedup/sessions.ts',
+    find: '      for (const number of numbers) this.reject(number, error)\n',
+    replace: '',
+    tests: ['packages/client/resent-rejections'],
+  },
+  {
+    name: 'client: another node is used before the deadlines of unanswered writes have passed',
+    file: 'packages/client/reconnecting-session.ts',
+    find: '      this.#throttleUntil(this.#lostDeadlineMs)\n',
+    replace: '',
+    tests: ['packages/client/given-up-writes'],
+  },
+  {
     name: 'stream: a paused group continues after its connection has ended',
     file: 'src/service/operation.ts',
     find: "throw new SkeinError('aborted', 'the request ended while other callers ran')",
