@@ -131,3 +131,13 @@ test('a rejection that a node could not store at first is stored with the next w
   const rejection = { code: 'version_mismatch', message: 'k has changed', details: { key: 'k' } }
   expect(() => loaded.replay(1)).toThrow(expect.objectContaining(rejection))
 })
+
+test('a rejection that quotes a long and malformed argument is retained in short', async () => {
+  await using node = await openNode({ memory: true })
+  const session = (await Sessions.open(node)).open('token:a', 'session-1')
+  const argument = `\ud800${response}`
+  session.reject(1, new SkeinError('invalid_argument', `${argument} is not a parameter`, { argument }))
+  await node.flush()
+  const loaded = (await Sessions.open(node)).open('token:a', 'session-1')
+  expect(() => loaded.replay(1)).toThrow(/^\ufffda{1,9999}…$/)
+})

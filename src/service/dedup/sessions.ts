@@ -22,6 +22,7 @@ import { asFields, roughSize, tryParseJson, type Value } from '../../base/encodi
 import { invalid } from '../../base/schema.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
+import { problemOf } from '../problem-details.ts'
 import { FairQuota, type QuotaItem } from '../fair-quota.ts'
 
 const rowPrefix = 'http/session/'
@@ -227,7 +228,10 @@ export class DedupSession {
    */
   replay(number: number): ReplayedResponse | undefined {
     const retained = this.#responses.get(number)
-    if (retained === undefined) return void this.#checkNotEvicted(number)
+    if (retained === undefined) {
+      this.#checkNotEvicted(number)
+      return undefined
+    }
     const { response, batch } = retained
     if (response instanceof SkeinError) throw response
     return { response, durable: () => this.#table.node.whenStored(batch) }
@@ -247,8 +251,7 @@ export class DedupSession {
     this.#unstored.push(number)
     // Rows would pile up in memory while the disk is full.
     if (isWritable(this.#table.node)) this.#storeRejections()
-    const isExpected = error instanceof SkeinError
-    this.#put(number, isExpected ? error : new SkeinError('outcome_unknown', 'the write failed unexpectedly'), 0)
+    this.#put(number, retainedFormOf(error), 0)
   }
 
   #storeRejections(): void {
@@ -503,6 +506,13 @@ function isWritable(node: SkeinNode): boolean {
   } catch {
     return false
   }
+}
+
+/** Keeps only what the caller is told. The message may quote a hostile argument of any length. */
+function retainedFormOf(error: unknown): SkeinError {
+  if (!(error instanceof SkeinError)) return new SkeinError('outcome_unknown', 'the write failed unexpectedly')
+  const { detail, details } = problemOf(error)
+  return new SkeinError(error.code, detail.toWellFormed(), details)
 }
 
 /** A rejection is stored without the values of entries that it quotes, because a purge would not erase those copies. */
