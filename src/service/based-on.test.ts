@@ -80,7 +80,7 @@ test('a rejection carries the value as a read returns it, and does not log it', 
   expect(lines.join('')).not.toContain('hunter2')
 })
 
-test('a retry of a conditional write is replayed, and a rejection is not', async () => {
+test('a retry of a conditional write is replayed, and so is a rejection', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const post = async (key: string, headers: object, query = ''): Promise<unknown> =>
     (await it.request('POST', path + query, { body: operation, headers: { ...headers, 'idempotency-key': key } })).body
@@ -90,7 +90,7 @@ test('a retry of a conditional write is replayed, and a rejection is not', async
   expect(await post('first', { 'if-match': '*' })).toMatchObject({ code: 'idempotency_conflict' })
   expect(await post('second', missing)).toMatchObject({ details: { value: 'new' } })
   it.node.space('s').register('k').set('newer')
-  expect(await post('second', missing)).toMatchObject({ details: { value: 'newer' } })
+  expect(await post('second', missing)).toMatchObject({ details: { value: 'new' } })
 })
 
 test.each([

@@ -363,7 +363,7 @@ test('an integer that JSON cannot represent exactly is rejected, not rounded', a
     expect(await write(value)).toMatchObject({
       body: { code, detail: expect.stringContaining('as a string') as string },
     })
-    expect(await write(value, { 'idempotency-key': 'a' })).toMatchObject({ body: { code } })
+    expect(await write(value, { 'idempotency-key': value })).toMatchObject({ body: { code } })
     const good = `{"id":2,"do":"op","space":"s","key":"good","operation":${set('1')}}`
     stream.socket.send(`[{"id":1,"do":"op","space":"s","key":"k","operation":${set(value)}},${good}]`)
     expect(await stream.take(({ id }) => id === 1)).toMatchObject({ problem: { code } })

@@ -30,19 +30,18 @@ test('a retried request is executed once and gets the same response; a different
     status: 422,
     body: { code: 'idempotency_conflict' },
   })
-  // A rejection is a response too. Otherwise a delayed copy of the request could succeed after its caller saw it fail.
-  const later = { 'idempotency-key': 'two' }
-  const spend = { type: 'budget', op: 'spend', amount: 5 }
-  expect(await it.request('POST', '/v1/spaces/s/entries/b/ops', { body: spend, headers: later })).toMatchObject({
-    status: 409,
-    body: { code: 'budget_exceeded' },
-  })
+})
+
+test('[RS1] a retryable rejection is replayed only if the request has a deadline', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const body = { type: 'budget', op: 'spend', amount: 5 }
+  const spend = async (headers: Record<string, string>): Promise<number> =>
+    (await it.request('POST', '/v1/spaces/s/entries/b/ops', { body, headers })).status
+  const plain = { 'idempotency-key': 'plain' }
+  const timed = { 'idempotency-key': 'timed', 'skein-deadline': String(Date.now() + 600_000) }
+  expect([await spend(plain), await spend(timed)]).toEqual([409, 409])
   it.node.space('s').budget('b').grant(10)
-  expect(await it.request('POST', '/v1/spaces/s/entries/b/ops', { body: spend, headers: later })).toMatchObject({
-    status: 409,
-    body: { code: 'budget_exceeded' },
-  })
-  expect(it.node.space('s').budget('b').get().value.spent).toBe(0)
+  expect([await spend(plain), await spend(timed)]).toEqual([200, 409])
 })
 
 test('a request that the node was unable to serve can be retried with its key', async () => {

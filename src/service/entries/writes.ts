@@ -254,9 +254,8 @@ export class Writes {
         write(handle.withOnly({ ...checkSettings(settings), deadline })),
       )
     } catch (error) {
-      // A stream retains its own rejections. HTTP clients expect to retry a failure of the server under the same key.
-      if (idempotencyKey !== undefined && !isInterim(error) && problemOf(error).status < 500)
-        once?.session.reject(once.number, error)
+      // A stream retains its own rejections.
+      if (idempotencyKey !== undefined && usesUpKey(error, deadline)) once?.session.reject(once.number, error)
       throw error
     }
     const [receipt, applied] = written
@@ -316,6 +315,16 @@ export class Writes {
       replayed: true,
     }
   }
+}
+
+/**
+ * Whether a rejection is the answer to every later request with its key. A caller may repeat a request under its key
+ * after a failure of the server, or a rejection such as `claim_held`. A caller that sets a deadline expects delayed
+ * copies of its request, which must not succeed after it has seen such a rejection.
+ */
+function usesUpKey(error: unknown, deadline: number | undefined): boolean {
+  const { status, retryable } = problemOf(error)
+  return status < 500 && !isInterim(error) && (!retryable || deadline !== undefined)
 }
 
 /** Whether the node needs the space of a rejected write, to ask its peers for what a retry lacks. */

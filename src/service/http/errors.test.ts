@@ -79,6 +79,7 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['invalid_argument', 'POST', `${op('k')}?timeout=999999`, set(1)],
   ['invalid_argument', 'POST', op('k'), { ...set(1), headers: { 'skein-agent': '%' } }],
   ['invalid_argument', 'POST', op('k'), { ...set(1), headers: { 'idempotency-key': 'x'.repeat(300) } }],
+  ['deadline_exceeded', 'POST', op('k'), { ...set(1), headers: { 'skein-deadline': '1' } }],
   ['invalid_argument', 'POST', '/v1/spaces/s/transact', { body: { operations: [] } }],
   ['invalid_argument', 'GET', `/v1/spaces/s/entries/${'x'.repeat(limits.keyBytes + 1)}`],
   ['invalid_argument', 'GET', `/v1/spaces/s/entries/${'x'.repeat(5 * limits.keyBytes)}`],

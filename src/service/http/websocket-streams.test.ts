@@ -21,6 +21,7 @@ test('pipelined requests start in order, and their responses share frames', asyn
       protocol: 'skein.1',
       at: expect.any(Number) as number,
       groups: true,
+      deadlines: true,
     },
   })
   const count = 200
@@ -304,7 +305,7 @@ test('a write with an invalid key is rejected, and the others in its group are a
   expect(it.node.space('s').has('b')).toBe(true)
 })
 
-test('a resent group applies only the writes that were rejected before', async () => {
+test('[RS1] a resent group applies none of its writes again, not even those that were rejected', async () => {
   await using it = await serveNode(await memory())
   await using stream = await StreamClient.open(it.server.url)
   await stream.request({ do: 'session', session: 'a-session' })
@@ -314,7 +315,7 @@ test('a resent group applies only the writes that were rejected before', async (
   expect(ok).toMatchObject({ others: { 0: { problem: { code: 'type_mismatch' } } } })
   it.node.space('s').delete('k')
   await stream.request({ do: 'ops', space: 's', once: 1, rows })
-  expect(['k', 'n'].map((key) => it.node.space('s').counter(key).get().value)).toEqual([1, 1])
+  expect(['k', 'n'].map((key) => it.node.space('s').counter(key).get().value)).toEqual([0, 1])
 })
 
 test('a late frame on an older connection neither takes the session back nor writes', async () => {
