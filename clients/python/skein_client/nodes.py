@@ -294,10 +294,13 @@ class _Call:
         if isinstance(failure, SkeinError) and failure.code == "deadline_exceeded":
             self._extra_s += time.monotonic() - self._sent_at
             node.clock_offset_s = failure.details["at"] / 1000 - time.time()
-        # It does count if the node may have applied the write, because a busy node soon forgets an idempotency key.
-        may_forget = "idempotency-key" in self.request.headers and isinstance(failure, NoResponse)
-        if not self.has_failed and not may_forget:
-            self._started = max(self._started, node.heard_at)
+        if not self.has_failed:
+            excused_until = node.heard_at
+            # A busy node soon forgets an idempotency key, so only the wait for a write concern may delay a resend.
+            if "idempotency-key" in self.request.headers and isinstance(failure, NoResponse):
+                wait_s = self.request.wait_ms / 1000 if "wait" in self.request.query else 0
+                excused_until = min(excused_until, self._started + wait_s)
+            self._started = max(self._started, excused_until)
         self.has_failed = True
         self.reasons[node.url] = str(failure)
         # A transient rejection by a holder says more than `not_held` from another node.
