@@ -293,8 +293,9 @@ export class Client {
    * apply the write after those of later commands.
    */
   async #write<Result>(node: NodeAddress, request: Request, read: ResponseReader<Result>): Promise<Result> {
+    const { signal = new AbortController().signal } = request
     // `#rank` has checked only the first node.
-    if (node !== this.#current) await node.probe('/healthz', failoverTimeoutMs, request.signal)
+    if (node !== this.#current) await node.probe('/healthz', failoverTimeoutMs, signal)
     let allowedMs = failoverTimeoutMs
     let clockOffsetMs = 0
     for (let attempt = 1; ; attempt++) {
@@ -307,7 +308,7 @@ export class Client {
         return await this.#exchange(node, { ...request, headers }, read)
       } catch (error) {
         const tookMs = performance.now() - sentMs
-        if (error instanceof UnreachableError && error.code === 'outcome_unknown' && request.signal?.aborted !== true)
+        if (error instanceof UnreachableError && error.code === 'outcome_unknown' && !signal.aborted)
           await sleep(Math.max(0, allowedMs - tookMs))
         const isLate = error instanceof CommandRejectedError && error.code === 'deadline_exceeded'
         if (!isLate || attempt === maxLateAttempts) throw error
@@ -481,8 +482,8 @@ class NodeAddress {
   }
 
   /** Reports whether the node passes a probe, such as `/readyz`. Throws `UnreachableError` if it does not respond. */
-  async probe(path: string, timeoutMs: number, signal?: AbortSignal): Promise<boolean> {
-    return (await this.send({ method: 'GET', path, timeoutMs, ...(signal && { signal }) })).destroy().statusCode === 200
+  async probe(path: string, timeoutMs: number, signal: AbortSignal): Promise<boolean> {
+    return (await this.send({ method: 'GET', path, timeoutMs, signal })).destroy().statusCode === 200
   }
 
   /**
