@@ -3,9 +3,12 @@
  * requests into as few frames as possible, delivers responses, and resumes watches where they left off.
  *
  * No write is applied twice. Writes carry sequence numbers. The node stores each response atomically with the write,
- * and keeps it until the client confirms that it will not resend the write. A resent write gets the stored response.
- * Only the node that received a write has that response. If the client reconnects to a different node, writes that were
+ * and keeps it until the client confirms that it will not resend the write. A resent write gets the stored response,
+ * even if that is a rejection. Only the node that received a write has that response. If the client reconnects to a different node, writes that were
  * sent but got no response therefore fail as `outcome_unknown`. Requests that were never sent go to the new node.
+ *
+ * A write that was given up must not run after the client's later writes, as it would on a frozen node that wakes. Each
+ * write to entries therefore has a deadline, and the client uses another node only once those deadlines have passed.
  *
  * No request waits forever for a node. A node sends something every second, so a silent one has failed, even if its
  * connection is still open. A request fails once it has waited `timeoutMs` without any node that could answer it.
@@ -21,10 +24,17 @@ import {
   type Timer,
 } from '@skein/core/primitives'
 import { Link, errorOf, type Dial, type ServerMessage } from './stream-connection.ts'
-import { Requests, type NewRequest, type RequestOutcome, type Request, type RequestKind } from './request-queue.ts'
+import {
+  isBoundToNode,
+  Requests,
+  type NewRequest,
+  type RequestOutcome,
+  type Request,
+  type RequestKind,
+} from './request-queue.ts'
 import { NodeRotation, type ResolveAddress, type StreamAddress } from './node-rotation.ts'
 import type { OwnWrites } from './own-writes.ts'
-import { rejectedWritesOf, type WriteGroup } from './pending-writes.ts'
+import type { WriteGroup } from './pending-writes.ts'
 import type { ClientReceipt } from './receipt.ts'
 import type { HolderRouter } from './holder-router.ts'
 import type { WatchHost, WatchListener } from './reconnecting-watch.ts'
@@ -64,8 +74,12 @@ const tickMs = 250
  */
 const minSilenceMs = 2.25 * limits.streamKeepaliveMs
 const maxSilenceMs = 30_000
+/** The requests, besides groups, that take a deadline. */
+const entryWrites: ReadonlySet<unknown> = new Set(['op', 'delete', 'transact', 'changeMemories'])
 /** How long a request waits for a node that is catching up, if the client has another to move to. Untuned. */
 const catchUpPatienceMs = 1_000
+/** The delay before a late write is resent, in which the responses to the requests behind it arrive. Untuned. */
+const lateRetryMs = 50
 /** How long to wait for the response to a cancelled request, which normally arrives immediately. Untuned. */
 const cancelTimeoutMs = 2_000
 /**
@@ -105,6 +119,11 @@ export class Session implements WatchHost {
   #node: string | undefined = undefined
   /** How far the node's clock is ahead of the local one. */
   #clockOffsetMs = 0
+  #takesDeadlines = false
+  /** When the current link last had traffic. Deadlines need real time, so this and the next are by `performance.now`. */
+  #heardRealMs = 0
+  /** Until when a node may still apply a write that was sent over a lost connection. */
+  #lostDeadlineMs = 0
   #ticker: Timer | undefined = undefined
   #nowMs = 0
   /** When the current link was opened or last had traffic. */
@@ -201,6 +220,7 @@ export class Session implements WatchHost {
 
   #onHeard(): void {
     this.#heardMs = this.#nowMs
+    this.#heardRealMs = performance.now()
     if (this.#state === 'connected') this.#servedMs = this.#nowMs
   }
 
@@ -237,10 +257,10 @@ export class Session implements WatchHost {
     this.#nodes.reset()
     this.#connectedMs = this.#nowMs
     if (isAnother) {
+      this.#throttleUntil(this.#lostDeadlineMs)
       const message = `the client reconnected to a different node, ${node}, which may not have this write`
-      for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'write' && wasSent)) {
+      for (const request of this.#requests.takeAll(isBoundToNode))
         fail(request, new SkeinError('outcome_unknown', message))
-      }
     }
     for (const watch of this.#watches) watch.up()
     // Each watch has just queued its subscription request. `requeue` moves these requests ahead of the queued writes,
@@ -264,7 +284,10 @@ export class Session implements WatchHost {
   #onLinkLost(error: SkeinError, next: NextDial): void {
     this.#link?.close()
     this.#link = undefined
+    this.#lostDeadlineMs = Math.max(this.#lostDeadlineMs, this.#requests.lastDeadlineMs)
     this.#requests.lost()
+    for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'unrepeatable' && wasSent))
+      fail(request, error)
     this.#watchesById.clear()
     for (const watch of this.#watches) watch.down()
     this.#onDisconnected(error, next)
@@ -286,8 +309,8 @@ export class Session implements WatchHost {
 
   /** Passes the requests and watches of a failed holder to the main session, which finds another holder for them. */
   #returnToMain(error: SkeinError): void {
-    for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'write' && wasSent))
-      fail(request, error)
+    this.main.#throttleUntil(this.#lostDeadlineMs)
+    for (const request of this.#requests.takeAll(isBoundToNode)) fail(request, error)
     this.router?.withdraw(
       this,
       this.#requests.takeAll(() => true),
@@ -325,9 +348,8 @@ export class Session implements WatchHost {
       const drop = (): void => {
         // A request that is no longer queued here has been forwarded to a holder. Its response is then ignored.
         this.#requests.drop(request.id)
-        const isOutcomeUnknown = kind === 'write' && request.wasSent
         reject(
-          isOutcomeUnknown
+          isBoundToNode(request)
             ? new SkeinError('outcome_unknown', 'the write was aborted after it was sent, so it may have been applied')
             : abortedError(signal),
         )
@@ -360,7 +382,8 @@ export class Session implements WatchHost {
 
   /**
    * Queues a request. Throws `busy` if too many requests are pending, `too_large` if this one does not fit in a
-   * message, and `closed` once the session is closed.
+   * message, and `closed` once the session is closed. With `once: 'next'`, a write gets the next sequence number, and its
+   * caller does not resend it to learn whether it is durable.
    */
   send(
     message: Readonly<Record<string, unknown>>,
@@ -368,19 +391,17 @@ export class Session implements WatchHost {
     settle: (outcome: RequestOutcome) => void,
   ): Request {
     this.#checkOpen()
+    const isAnsweredOnce = message['once'] === 'next'
+    const once = isAnsweredOnce ? this.nextWrite() : (message['once'] as number | undefined)
     const id = this.#requests.nextId()
-    const text = `{"id":${id},${JSON.stringify(jsonOf(message)).slice(1)}`
+    const text = `{"id":${id},${JSON.stringify(jsonOf(isAnsweredOnce ? { ...message, once } : message)).slice(1)}`
     // Reject an oversized request here, because the node would close the connection each time the request was sent.
     if (
       (3 * text.length > maxRequestBytes && utf8Length(text) > maxRequestBytes) ||
       countJsonParts(text) > limits.requestParts
     )
       throw tooLarge(message, text)
-    const { space, local, once } = message as {
-      readonly space?: string
-      readonly local?: boolean
-      readonly once?: number
-    }
+    const { space, local } = message as { readonly space?: string; readonly local?: boolean }
     const isLocalRead = kind === 'read' && local === true
     const isDeletion = message['do'] === 'delete' && once !== undefined
     const request = this.#requests.add({
@@ -390,6 +411,8 @@ export class Session implements WatchHost {
       settle,
       space: isLocalRead ? undefined : space,
       write: once,
+      isAnsweredOnce,
+      hasDeadline: once !== undefined && entryWrites.has(message['do']),
       isDeletion,
     })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
@@ -422,6 +445,10 @@ export class Session implements WatchHost {
     else this.#scheduleFlush()
   }
 
+  #throttleUntil(untilMs: number): void {
+    this.#throttledUntilMs = Math.max(this.#throttledUntilMs, untilMs)
+  }
+
   /** Schedules a flush, so that requests from the same tick of the event loop share a frame. */
   #scheduleFlush(): void {
     const requests = this.#requests
@@ -438,7 +465,8 @@ export class Session implements WatchHost {
     const delayMs = this.#throttledUntilMs - performance.now()
     const flush = (): void => {
       this.#isFlushScheduled = false
-      this.#flush()
+      if (this.#throttledUntilMs > performance.now()) this.#scheduleFlush()
+      else this.#flush()
     }
     if (delayMs > 0) setTimeout(flush, delayMs)
     else afterTick(flush)
@@ -450,13 +478,34 @@ export class Session implements WatchHost {
     const link = this.#link
     if (link === undefined || this.#state !== 'connected') return
     while (!link.isFull) {
-      const frame = this.#requests.frame(
-        (request) => this.ownWrites?.textOf(request, this.#node as string) ?? request.text,
-      )
+      const frame = this.#requests.frame((request) => this.#textOf(request))
       if (frame === '') return
       const control = this.#controlMessage()
       link.send(control === '' ? frame : `[${control},${frame.slice(1)}`)
     }
+  }
+
+  /** Adds to a request what depends on the connection. */
+  #textOf(request: Request): string {
+    const text = this.ownWrites?.textOf(request, this.#node as string) ?? request.text
+    if (request.hasDeadline !== true || !this.#takesDeadlines) return text
+    // The deadline passes when the client would give up a silent node, so that it does not delay the failover.
+    request.sentMs = performance.now()
+    request.deadlineMs = this.#heardRealMs + minSilenceMs + request.extraMs
+    return `{"deadline":${Math.floor(this.now() + request.deadlineMs - request.sentMs)},${text.slice(1)}`
+  }
+
+  /** Gives the next attempt of a late write as much more time as this one took, so that a slow node makes progress. */
+  #onLate(id: number, { details }: SkeinError): void {
+    const request = this.#requests.get(id)
+    if (request?.hasDeadline !== true) return
+    request.extraMs = Math.min(request.extraMs + performance.now() - request.sentMs, limits.waitMs)
+    const { at } = details
+    // Without `at`, the request was merely behind a late write.
+    if (typeof at !== 'number') return
+    this.#clockOffsetMs = Math.max(this.#clockOffsetMs, at - Date.now())
+    // The node may have applied the first writes of a group in time.
+    request.isRepeated = true
   }
 
   /**
@@ -495,11 +544,13 @@ export class Session implements WatchHost {
             this.#nowMs - Math.max(queuedMs, this.#connectedMs) > catchUpPatienceMs
           )
             unready = errorOf(problem)
-          this.#throttledUntilMs = performance.now() + retryMs
+          if (problem?.code === 'deadline_exceeded') this.#onLate(id, errorOf(problem))
+          this.#throttleUntil(performance.now() + retryMs)
         } else this.#onResponse(id, message)
       } else if (watch !== undefined) this.#onWatchMessage(watch, message)
       else if (typeof message.hello?.node === 'string') {
-        const { node, at } = message.hello
+        const { node, at, deadlines } = message.hello
+        this.#takesDeadlines = deadlines === true
         this.#clockOffsetMs = typeof at === 'number' ? at - Date.now() : 0
         this.#onConnected(node)
       }
@@ -515,10 +566,9 @@ export class Session implements WatchHost {
 
   #onResponse(id: number, { ok, problem }: ServerMessage): void {
     const isDurable = (ok as { readonly durable?: unknown } | undefined)?.durable !== false
-    const status = problem !== undefined ? 'rejected' : isDurable ? 'durable' : 'not durable yet'
-    const request = this.#requests.onResponse(id, status, rejectedWritesOf(ok).size)
+    const request = this.#requests.onResponse(id, isDurable ? 'final' : 'not durable yet')
     if (request === undefined) return
-    if (status === 'durable' || problem?.code === 'not_found')
+    if (problem === undefined ? isDurable : problem.code === 'not_found')
       this.ownWrites?.note(request, ok, this.#node as string, this.#requests.lastId)
     if (problem === undefined) request.settle({ kind: 'ok', ok })
     else this.#onRejected(request, errorOf(problem))
@@ -667,7 +717,7 @@ type NextDial = 'same node' | 'next node'
  * because the node may have applied it.
  */
 function fail({ kind, wasSent, settle }: Request, error: SkeinError): void {
-  const isOutcomeUnknown = (kind === 'write' || kind === 'idempotent') && wasSent && error.code !== 'outcome_unknown'
+  const isOutcomeUnknown = kind !== 'read' && kind !== 'connection' && wasSent && error.code !== 'outcome_unknown'
   settle({
     kind: 'failed',
     error: isOutcomeUnknown
@@ -702,6 +752,7 @@ function asError(error: unknown): SkeinError {
 }
 
 function retryDelayOf(problem: ServerMessage['problem']): number | undefined {
+  if (problem?.code === 'deadline_exceeded') return lateRetryMs
   if (problem?.code !== 'rate_limited' && problem?.code !== 'catching_up') return undefined
   const { retryAfterMs } = (problem.details ?? {}) as { readonly retryAfterMs?: unknown }
   return typeof retryAfterMs === 'number' ? Math.min(Math.max(1, retryAfterMs), limits.waitMs) : undefined
