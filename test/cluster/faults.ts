@@ -50,6 +50,8 @@ export interface PlannedFault {
 const faultFreeMs = 38_000
 
 const minGuestLifeMs = 6_000
+/** An isolated node doubts its own probes, and needs about this long to declare its peers dead. */
+const deadAfterMs = 20_000
 
 /** Less than the minute at which nodes reject each other. */
 export const maxSkewMs = 20_000
@@ -110,12 +112,13 @@ function planAgents(random: Prng, { agents, lengthMs }: PlanSettings): PlannedFa
 /** Some interruptions last until the guest and the hosts count each other as dead. */
 function planGuestLife(random: Prng, node: number): GuestLife {
   const hosts = Array.from({ length: node }, (_, host) => host)
-  const interruptions = Array.from({ length: 1 + random.below(3) }, (): PlannedFault => {
+  const interruptions = Array.from({ length: 1 + random.below(2) }, (): PlannedFault => {
     const mode = random.chance(0.5) ? 'blackhole' : 'reset'
     const fault: Fault = random.chance(0.2)
       ? { kind: random.pick(['kill', 'pause'] as const), node }
       : { kind: 'partition', side: [node], otherSide: hosts, mode, oneWay: false }
-    return { atMs: random.below(4_000), forMs: 1_000 + random.below(14_000), fault }
+    const forMs = random.chance(0.5) ? 1_000 + random.below(7_000) : deadAfterMs + random.below(10_000)
+    return { atMs: random.below(3_000), forMs, fault }
   })
   const links: Fault[] = [
     { kind: 'delay', node, delayMs: random.below(150), jitterMs: 0 },
