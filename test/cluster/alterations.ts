@@ -94,8 +94,24 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/service/dedup/sessions.ts',
-        from: 'const retained = this.#responses.get(number)\n    return',
-        to: 'const retained = undefined as RetainedResponse | undefined\n    return',
+        from: 'const retained = this.#responses.get(number)\n    if (retained === undefined) {',
+        to: 'const retained = undefined as RetainedResponse | undefined\n    if (retained === undefined) {',
+      },
+    ],
+  },
+  'no-deadline': {
+    description: 'applies a write however late it arrives',
+    check: 'own writes',
+    edits: [{ file: 'src/node/api/space-access.ts', from: 'nowMs > (settings.deadline ?? Infinity)', to: 'false' }],
+  },
+  'early-ready': {
+    description: 'ends its first catch-up when it loses its sources',
+    check: 'new node',
+    edits: [
+      {
+        file: 'src/node/fleet/first-catch-up.ts',
+        from: 'if (this.#node.isOpen() && !this.#isDiscovering) return this.#joined()',
+        to: 'if (this.#node.isOpen()) return this.#joined()',
       },
     ],
   },
