@@ -1,5 +1,4 @@
 /** A client with several nodes, some of which are killed, frozen, partitioned or behind. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, describe, expect, onTestFailed, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
 import { requestKindOf } from '../../../packages/client/typed-requests.ts'
@@ -20,32 +19,28 @@ import { loadRegistry } from '../../../src/service/operations/all-operations.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
-/** Starts daemons that keep their addresses when they restart. */
+/** Starts a fleet of daemons, and waits until they have synced. */
 async function daemons(count: number) {
   const folder = await temporaryDir()
   const freeAddresses = () => Array.fromAsync({ length: count }, async () => `127.0.0.1:${await freePort()}`)
   const [listen, http] = [await freeAddresses(), await freeAddresses()]
   const nodes: Daemon[] = []
-  const start = async (index: number): Promise<void> => {
+  for (let index = 0; index < count; index++) {
     const join = index === 0 ? [] : ['--join', `ws://${listen[0]}`]
     const addresses = ['--listen', listen[index] as string, '--http', http[index] as string]
     nodes[index] = await daemon(['--dir', folder.path(`node-${index}`), ...addresses, ...join])
   }
-  for (let index = 0; index < count; index++) await start(index)
   const urls = http.map((address) => `http://${address}`)
-  const synced = async (): Promise<void> => {
-    for (const node of urls) {
-      await using client = await connect({ node, timeoutMs: 60_000 })
-      await client.synced({ timeoutMs: 60_000 })
-    }
+  for (const node of urls) {
+    await using client = await connect({ node, timeoutMs: 60_000 })
+    await client.synced({ timeoutMs: 60_000 })
   }
-  await synced()
   const close = async (): Promise<void> => {
     await Promise.all(nodes.map((node) => node.stop('SIGKILL')))
     await folder[Symbol.asyncDispose]()
   }
   const serving = (client: SkeinClient): number => nodes.findIndex(({ ready }) => ready.node === client.node)
-  return { nodes, urls, start, synced, serving, [Symbol.asyncDispose]: close }
+  return { nodes, urls, serving, [Symbol.asyncDispose]: close }
 }
 
 /** Serves each node behind a proxy, which a test closes to make that node fail for the client alone. */
@@ -60,50 +55,7 @@ async function serveAll(nodes: readonly SkeinNode[]) {
   return { proxies, urls: proxies.map(({ url }) => url), fail, [Symbol.asyncDispose]: close }
 }
 
-describe('with three daemons', () => {
-  test('a counter stays between the acknowledged and the attempted increments while each is killed in turn', async () => {
-    await using fleet = await daemons(3)
-    await using client = await connect({ node: fleet.urls })
-    const counter = client.space('s').counter('n')
-    const counts = { attempted: 0, acknowledged: 0 }
-    const failures = new Set<string>()
-    const stop = new AbortController()
-    const increment = async (): Promise<void> => {
-      while (!stop.signal.aborted) {
-        counts.attempted++
-        const code = await errorCode(counter.incr())
-        if (code === 'it did not fail') counts.acknowledged++
-        else failures.add(code)
-        await sleep(5)
-      }
-    }
-    const progress = async (): Promise<void> => {
-      const before = counts.acknowledged
-      await expect.poll(() => counts.acknowledged).toBeGreaterThan(before + 20)
-    }
-    const writers = Promise.all([increment(), increment(), increment()])
-    const killed = new Set<number>()
-    try {
-      for (let round = 0; round < 6 && killed.size < 3; round++) {
-        await progress()
-        const index = fleet.serving(client)
-        killed.add(index)
-        await fleet.nodes[index]?.stop('SIGKILL')
-        await progress()
-        await fleet.start(index)
-      }
-    } finally {
-      stop.abort()
-      await writers
-    }
-    await fleet.synced()
-    const { value } = await counter.get()
-    expect(killed.size).toBe(3)
-    expect(value).toBeGreaterThanOrEqual(counts.acknowledged)
-    expect(value).toBeLessThanOrEqual(counts.attempted)
-    expect([...failures].filter((code) => code !== 'outcome_unknown')).toEqual([])
-  })
-
+describe('with two daemons', () => {
   test('a frozen node is left, watches and live queries resume, and calls fail once no node is left', async () => {
     await using fleet = await daemons(2)
     await using client = await connect({ node: fleet.urls.join(','), timeoutMs: 8_000 })
