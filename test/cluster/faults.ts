@@ -19,6 +19,8 @@ export type Fault =
       readonly otherSide: readonly number[]
       readonly mode: 'blackhole' | 'reset'
       readonly oneWay: boolean
+      /** Ends it early, once `side` has run its failure detector to the end and counts every peer as dead. */
+      readonly untilDead?: boolean
     }
   /** A flapping link. */
   | {
@@ -50,8 +52,9 @@ export interface PlannedFault {
 const faultFreeMs = 38_000
 
 const minGuestLifeMs = 6_000
-/** An isolated node doubts its own probes, and needs about this long to declare its peers dead. */
-const deadAfterMs = 20_000
+/** An isolated node doubts its own probes, and may need this long to declare all its peers dead. */
+const maxIsolationMs = 60_000
+const pollMs = 100
 
 /** Less than the minute at which nodes reject each other. */
 export const maxSkewMs = 20_000
@@ -67,7 +70,7 @@ export interface PlanSettings {
 /** One life of the guest. It starts with an empty disk behind slow links, often to one host only, and is then interrupted. */
 export interface GuestLife {
   readonly links: readonly Fault[]
-  /** Each `atMs` counts from the end of the previous interruption, or from when the guest has started. */
+  /** Each `atMs` counts from the end of the previous interruption, or from the guest's first link. */
   readonly interruptions: readonly PlannedFault[]
   /** The time from the last interruption to the end of this life, half of it with fast links. */
   readonly restMs: number
@@ -109,16 +112,16 @@ function planAgents(random: Prng, { agents, lengthMs }: PlanSettings): PlannedFa
   return planned
 }
 
-/** Some interruptions last until the guest and the hosts count each other as dead. */
 function planGuestLife(random: Prng, node: number): GuestLife {
   const hosts = Array.from({ length: node }, (_, host) => host)
   const interruptions = Array.from({ length: 1 + random.below(2) }, (): PlannedFault => {
     const mode = random.chance(0.5) ? 'blackhole' : 'reset'
-    const fault: Fault = random.chance(0.2)
-      ? { kind: random.pick(['kill', 'pause'] as const), node }
-      : { kind: 'partition', side: [node], otherSide: hosts, mode, oneWay: false }
-    const forMs = random.chance(0.5) ? 1_000 + random.below(7_000) : deadAfterMs + random.below(10_000)
-    return { atMs: random.below(3_000), forMs, fault }
+    const untilDead = random.chance(0.5)
+    const fault: Fault =
+      !untilDead && random.chance(0.4)
+        ? { kind: random.pick(['kill', 'pause'] as const), node }
+        : { kind: 'partition', side: [node], otherSide: hosts, mode, oneWay: false, untilDead }
+    return { atMs: random.below(2_000), forMs: untilDead ? maxIsolationMs : 1_000 + random.below(10_000), fault }
   })
   const links: Fault[] = [
     { kind: 'delay', node, delayMs: random.below(150), jitterMs: 0 },
@@ -169,6 +172,11 @@ function split(random: Prng, all: readonly number[]): [number[], number[]] {
   return [order.slice(0, size), order.slice(size)]
 }
 
+interface PeerView {
+  readonly state: string
+  readonly linked: boolean
+}
+
 export class Nemesis {
   readonly #cluster: TestCluster
   readonly #history: History
@@ -213,6 +221,7 @@ export class Nemesis {
       guest.loseDisk()
       await this.#withNetworkFaults(links, async () => {
         await cluster.restart(guest.index)
+        await this.#untilPeers(guest.index, maxIsolationMs, (peers) => peers.some(({ linked }) => linked))
         for (const { atMs, forMs, fault } of interruptions) {
           await sleep(this.#clip(atMs))
           await this.#runFault(fault, forMs)
@@ -220,6 +229,14 @@ export class Nemesis {
         await sleep(this.#clip(restMs / 2))
       })
       await sleep(this.#clip(restMs / 2))
+    }
+  }
+
+  /** Waits until the node's view of its peers meets the condition, for `timeoutMs` at most. */
+  async #untilPeers(node: number, timeoutMs: number, isMet: (peers: readonly PeerView[]) => boolean): Promise<void> {
+    for (const endMs = performance.now() + this.#clip(timeoutMs); performance.now() < endMs; await sleep(pollMs)) {
+      const response = await this.#cluster.member(node).request('GET', '/v1/peers')
+      if (response.kind === 'response' && response.status === 200 && isMet(response.body['peers'] as PeerView[])) return
     }
   }
 
@@ -272,6 +289,11 @@ export class Nemesis {
         await sleep(forMs)
         return cluster.member(fault.node).skew(0)
       case 'partition':
+        return this.#withNetworkFaults([fault], () => {
+          if (fault.untilDead !== true) return sleep(forMs)
+          const areDead = (peers: readonly PeerView[]): boolean => peers.every(({ state }) => state === 'dead')
+          return Promise.all(fault.side.map((node) => this.#untilPeers(node, forMs, areDead)))
+        })
       case 'delay':
       case 'throttle':
         return this.#withNetworkFaults([fault], () => sleep(forMs))
