@@ -4,7 +4,15 @@
  *
  * The runtime provides the WebSocket: see connect-from-node.ts and dial-from-web.ts.
  */
-import { asFields, errorTable, fromJson, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
+import {
+  asFields,
+  errorTable,
+  fromForeignJson,
+  limits,
+  SkeinError,
+  tryParseJson,
+  type ErrorCode,
+} from '@skein/core/base'
 import type { EventHead, EventRow } from '@skein/core/plugin'
 
 /** The address of a node's stream. */
@@ -191,11 +199,6 @@ export function targetOf(address: string): Target {
 /** Returns undefined if the text is not JSON. */
 function parseFrame(text: string): unknown {
   const json = tryParseJson(text)
-  if (!text.includes('$bytes"')) return json
-  try {
-    return fromJson(json)
-  } catch {
-    // A node that does not know the form of bytes sends any object as it is stored.
-    return json
-  }
+  // A node that does not know the form of bytes sends any object as it is stored.
+  return text.includes('$bytes"') ? fromForeignJson(json) : json
 }

@@ -2,7 +2,14 @@
  * The entry point `@skein/core/base`: errors, limits, values and text formatting. It runs in browsers, and every command
  * loads it.
  */
-export { decodeCursor, encodeCursor, fromJson, jsonOf, parseUntrustedJson } from '../base/encoding/json.ts'
+export {
+  decodeCursor,
+  encodeCursor,
+  fromForeignJson,
+  fromJson,
+  jsonOf,
+  parseUntrustedJson,
+} from '../base/encoding/json.ts'
 export {
   asFields,
   asList,

@@ -30,6 +30,15 @@ export function fromJson<T>(json: T): T {
   return fromJsonAt(json, 0) as T
 }
 
+/** Like `fromJson`, for a sender that need not know the form of bytes. JSON that violates it is returned as it is. */
+export function fromForeignJson<T>(json: T): T {
+  try {
+    return fromJson(json)
+  } catch {
+    return json
+  }
+}
+
 function fromJsonAt(json: unknown, depth: number): unknown {
   // Validation rejects a value that is nested this deeply.
   if (typeof json !== 'object' || json === null || json instanceof Uint8Array || depth >= maxNesting) return json

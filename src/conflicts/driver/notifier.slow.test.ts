@@ -341,6 +341,13 @@ test('[M26] a command that fails, hangs or sends too much ends with an error', a
   await expect(callEndpoint({ kind: 'command', command: [flooding] }, request)).rejects.toThrow('the response exceeds')
 })
 
+test('[M26] bytes that a command returns as it got them are bytes again', async () => {
+  const body = { scan: Uint8Array.of(0, 255), alike: { $bytes: 'AP8=' } }
+  const request = { key: 'k', body, timeoutMs: 20_000, signal: new AbortController().signal, now: Date.now }
+  const echo = await program('process.stdin.pipe(process.stdout)')
+  expect(await callEndpoint({ kind: 'command', command: [echo] }, request)).toEqual(body)
+})
+
 test('[M26] a command is stopped together with its child processes', async () => {
   const stop = new AbortController()
   const { promise: ended, resolve } = Promise.withResolvers<void>()

@@ -204,7 +204,7 @@ function haveSameMarks({ marks: a }: Span, { marks: b }: Span): boolean {
   return a === b || (Object.keys(a).length === Object.keys(b).length && Object.keys(a).every(isEqual))
 }
 
-/** Converts a shared type, or a value stored in one, to JSON. Bytes become `{ base64 }`, and a subdocument `{ guid }`. */
+/** Converts a shared type, or a value stored in one, to a plain value. A subdocument becomes `{ guid }`. */
 function toJson(value: unknown): Value {
   if (value instanceof yjs().AbstractType) {
     const kind = sharedKindOf(value)

@@ -6,7 +6,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { createHmac } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { limits } from '../../base/limits.ts'
-import { jsonOf } from '../../base/encoding/json.ts'
+import { fromForeignJson, jsonOf } from '../../base/encoding/json.ts'
 import { tryParseJson } from '../../base/encoding/value.ts'
 import { unlessAborted } from '../../base/async/timers.ts'
 import { isPrivateUrl, notAllowed, publicLookup } from './ssrf-guard.ts'
@@ -170,5 +170,5 @@ async function readText(stream: AsyncIterable<Buffer>, maxBytes: number, abort: 
 /** Parses a response leniently, since many receivers return plain text such as `ok`, or nothing. */
 function parseResponse(text: string): unknown {
   const value = tryParseJson(text)
-  return value === undefined && text.trim() !== '' ? text.slice(0, 1024) : value
+  return value === undefined && text.trim() !== '' ? text.slice(0, 1024) : fromForeignJson(value)
 }
