@@ -13,6 +13,7 @@ import { compareBytes, toHex } from '../base/encoding/bytes.ts'
 import { isBusy, SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
+import { fromForeignJson } from '../base/encoding/json.ts'
 import { Reader, Writer, tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowRange, RowReader } from '../base/row-interfaces.ts'
 import { isObject, type Value } from '../base/encoding/value.ts'
@@ -257,8 +258,8 @@ function summarizePage(page: Uint8Array | undefined): { readonly lines: number; 
  * breaks there, or undefined. Each line is rehashed, so both modified and missing lines are detected.
  */
 export function findChainBreak(line: AuditLine, before: AuditLine | undefined): string | undefined {
-  const [details, restored] = [line.details, restoreBytes(line.details)]
-  if (![details, restored].some((variant) => hashOf({ ...line, details: variant }) === line.hash))
+  const variants = [fromForeignJson(line.details), line.details, restoreBytes(line.details)]
+  if (!variants.some((details) => hashOf({ ...line, details }) === line.hash))
     return 'its hash does not match its content'
   // The hash does not cover the line number, so check the number separately.
   const isNext = line.number === (before?.number ?? 0) + 1
@@ -273,7 +274,7 @@ function hashOf(line: AuditLine): string {
   return digest()
 }
 
-/** Restores the byte strings that JSON encoding turned into `{ base64 }` objects. */
+/** Restores the byte strings that an export of 0.5 or earlier has as `{ base64 }` objects. */
 function restoreBytes(value: Value): Value {
   if (Array.isArray(value)) return (value as readonly Value[]).map(restoreBytes)
   if (!isObject(value)) return value
