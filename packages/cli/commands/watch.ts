@@ -1,5 +1,5 @@
 /** Prints changes as they happen. The client resumes a broken connection, and reports any gap. */
-import { oneLine, valueText } from '@skein/core/base'
+import { fromJson, jsonOf, oneLine, valueText } from '@skein/core/base'
 import type { LiveEvent, WatchEvent } from '@skein/core'
 import { countOption, UsageError, whereOption, type Call, type Command } from '../command.ts'
 import { fieldsOption, selectOption, warnOfMissingFields, whereOf } from './queries.ts'
@@ -30,7 +30,7 @@ export const watchCommand: Command = {
     const select = fieldsOption(call, 'select')
     if (isLive && key !== undefined) throw new UsageError('--key must not be combined with --where or --initial')
     if (!isLive && select !== undefined) throw new UsageError('--select requires --where or --initial')
-    const query = { prefix, where: whereOf(call), initial: call.has('initial'), ...(select && { select }) }
+    const query = { prefix, where: fromJson(whereOf(call)), initial: call.has('initial'), ...(select && { select }) }
     // Fail early with a useful error if the node is unreachable.
     await call.client().call('me')
     await using client = await call.client().connect()
@@ -41,7 +41,7 @@ export const watchCommand: Command = {
     let eventCount = 0
     for await (const event of isLive ? watched.watch({ ...options, ...query }) : watchChanges()) {
       if (event.kind === 'ready') warnOfMissingFields(call, event.missingFields)
-      printEvent(call, event)
+      printEvent(call, jsonOf(event))
       if (++eventCount >= maxEvents) return undefined
       await call.screen.drained()
     }
