@@ -2,7 +2,8 @@
 import { expect, test, vi } from 'vitest'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
-import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 import { connect } from './connect-from-node.ts'
 
@@ -33,6 +34,21 @@ test('[RS2] a late write changes nothing, and later requests do not overtake it'
   await set('first', 1, future)
   await set('second', 2, future)
   expect(it.node.space('s').register('k').get().value).toBe('second')
+})
+
+test('[RS2] the writes behind a late one do not use up the rate limit that their resend needs', async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  const headers = { authorization: `Bearer ${tokens.create({ agent: 'a' }).token}` }
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens, requestsPerSecond: 10 })
+  await using stream = await StreamClient.open(it.server.url, { headers })
+  await stream.request({ do: 'session', session: 'session-1' })
+  const row = ['n', 'counter', 'incr', { by: 1 }]
+  const incr = (count: number, once: number) =>
+    stream.request({ do: 'ops', space: 's', rows: Array.from({ length: count }, () => row), once, deadline: 0 })
+  expect(await incr(1, 1)).toHaveProperty('problem.code', 'deadline_exceeded')
+  expect(await incr(200, 2)).toHaveProperty('problem.code', 'deadline_exceeded')
+  expect(await it.request('GET', '/v1/spaces', { headers })).toHaveProperty('status', 200)
 })
 
 test('[RS2] a client that is still there resends late writes, also those of a group that began in time', async () => {

@@ -15,7 +15,7 @@ export class TokenBuckets {
     this.#now = now
   }
 
-  /** Throws if the bucket is empty. */
+  /** Throws if the bucket is empty. A negative count is a refund. */
   spend(id: string, count: number): void {
     const nowMs = this.#now()
     const capacity = this.#perSecond
@@ -27,7 +27,7 @@ export class TokenBuckets {
     }
     bucket.left = Math.min(capacity, bucket.left + (Math.max(0, nowMs - bucket.atMs) * capacity) / 1000)
     bucket.atMs = nowMs
-    if (bucket.left < 1) {
+    if (count >= 0 && bucket.left < 1) {
       throw new SkeinError('rate_limited', `more than ${capacity} ${this.#unit} per second`, {
         retryAfterMs: Math.ceil((1000 * (1 - bucket.left)) / capacity),
       })

@@ -154,7 +154,7 @@ export class RequestAdmission {
   ): Caller {
     if (token === undefined) {
       if (owner !== undefined) {
-        if (requests > 0 && owner.grants !== undefined) this.#requests.spend(owner.id, requests)
+        if (requests !== 0 && owner.grants !== undefined) this.#requests.spend(owner.id, requests)
         return owner
       }
       if (this.#auth === 'none' && isLoopback(socket.remoteAddress ?? '')) return localCaller
@@ -168,7 +168,7 @@ export class RequestAdmission {
         : 'the token is unknown, revoked or expired'
       throw new SkeinError('unauthenticated', message)
     }
-    if (requests > 0) this.#requests.spend(caller.id, requests)
+    if (requests !== 0) this.#requests.spend(caller.id, requests)
     return caller
   }
 }

@@ -306,6 +306,9 @@ export class StreamConnection {
       const begin = subscription ? () => this.#subscribe(id, subscription, args) : this.#controlRequest(id, name, args)
       return { id, ready: undefined, begin }
     } catch (error) {
+      // Refund a request that is only turned away behind a late write. Otherwise the rate limit would delay the resend
+      // of that write until it is late again.
+      if (error instanceof SkeinError && error.code === 'deadline_exceeded') this.#admit(-1 - extraWritesOf(message))
       const begin = (): never => {
         throw error
       }
