@@ -65,6 +65,16 @@ test('[RS2] a client that is still there resends late writes, also those of a gr
   expect(read.value).toEqual([1, 2, 3])
 })
 
+test('[RS2] a call that concerns all spaces does not overtake a late write', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using client = await connect({ node: it.server.url })
+  await client.me()
+  skipAhead(it.node)
+  void client.space('s').register('k').set(1)
+  await client.synced()
+  expect(it.node.space('s').register('k').get().value).toBe(1)
+})
+
 test('[RS2] a write over HTTP can have a deadline, which does not use up its key', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const incr = (deadline: number) =>

@@ -588,14 +588,28 @@ export class DeferredWrites {
       const isEarlier = number === undefined ? other.requestId < requestId : otherNumber < number
       if (!isEarlier || other.space !== space) continue
       if (number !== undefined) this.add(space, requestId, number, other.code)
-      const message = `an earlier write to space ${space} failed with ${other.code}: resend it, or confirm its number`
-      throw new SkeinError(other.code, message, { space, retryAfterMs: deferredRetryAfterMs })
+      throw deferredError(space, other.code)
     }
     if (number !== undefined) this.#writes.delete(number)
+  }
+
+  /**
+   * The same for a request without a space, such as `synced`. It waits only for late writes, because `status` must work
+   * while the node is catching up.
+   */
+  checkNoneLate(requestId: number): void {
+    for (const other of this.#writes.values())
+      if (other.code === 'deadline_exceeded' && other.requestId < requestId)
+        throw deferredError(other.space, other.code)
   }
 
   /** Forgets the writes that the client will not resend. */
   confirm(upTo: number): void {
     for (const number of this.#writes.keys()) if (number <= upTo) this.#writes.delete(number)
   }
+}
+
+function deferredError(space: string, code: ErrorCode): SkeinError {
+  const message = `an earlier write to space ${space} failed with ${code}: resend it, or confirm its number`
+  return new SkeinError(code, message, { space, retryAfterMs: deferredRetryAfterMs })
 }
