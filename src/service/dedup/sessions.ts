@@ -80,9 +80,10 @@ type StoredRow = readonly [
   ...responses: StoredResponse[],
 ]
 
+/** The number of a rejection is negated. After a rollback, 0.5 would otherwise replay it as a success. */
 type StoredResponse =
   | readonly [number: number, response: Value]
-  | readonly [number: number, response: null, code: string, message: string, detailsJson: string]
+  | readonly [negatedNumber: number, response: null, code: string, message: string, detailsJson: string]
 
 /** A row of the store, with the responses of one commit. It is never rewritten. */
 interface SessionRow {
@@ -295,9 +296,9 @@ export class DedupSession {
   /** @internal */
   load(key: Uint8Array, [atMs, , , evictedUpTo, ...responses]: StoredRow): void {
     this.atMs = atMs
-    this.#rows.push({ key, last: responses.reduce((last, [number]) => Math.max(last, number), evictedUpTo) })
+    this.#rows.push({ key, last: Math.max(evictedUpTo, ...responses.map(numberOf)) })
     this.#evictedUpTo = Math.max(this.#evictedUpTo, evictedUpTo)
-    for (const stored of responses) this.#put(stored[0], decodeResponse(stored), 0)
+    for (const stored of responses) this.#put(numberOf(stored), decodeResponse(stored), 0)
   }
 
   #put(number: number, response: Value | SkeinError, batch: number): void {
@@ -521,7 +522,11 @@ function encodeResponse(number: number, response: Value | SkeinError): StoredRes
   const { code, message, details } = response
   const { value: _value, ...otherDetails } = details
   const quotesValues = code === 'constraint_violation'
-  return [number, null, code, quotesValues ? errorTable[code].meaning : message, JSON.stringify(otherDetails)]
+  return [-number, null, code, quotesValues ? errorTable[code].meaning : message, JSON.stringify(otherDetails)]
+}
+
+function numberOf([number]: StoredResponse): number {
+  return Math.abs(number)
 }
 
 function decodeResponse([, response, code, message, detailsJson]: StoredResponse): Value | SkeinError {
@@ -545,7 +550,7 @@ function decodeRow(bytes: Uint8Array): StoredRow | undefined {
 }
 
 function asEvicted([atMs, caller, fingerprint, evictedUpTo, ...responses]: StoredRow): StoredRow {
-  return [atMs, caller, fingerprint, Math.max(evictedUpTo, ...responses.map(([number]) => number))]
+  return [atMs, caller, fingerprint, Math.max(evictedUpTo, ...responses.map(numberOf))]
 }
 
 function hashOf(parts: readonly unknown[]): string {
