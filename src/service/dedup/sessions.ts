@@ -80,9 +80,10 @@ type StoredRow = readonly [
   ...responses: StoredResponse[],
 ]
 
+/** The number of a rejection is negated. After a rollback, 0.5 would otherwise replay it as a success. */
 type StoredResponse =
   | readonly [number: number, response: Value]
-  | readonly [number: number, response: null, code: string, message: string, detailsJson: string]
+  | readonly [negatedNumber: number, response: null, code: string, message: string, detailsJson: string]
 
 /** A row of the store, with the responses of one commit. It is never rewritten. */
 interface SessionRow {
@@ -295,9 +296,9 @@ export class DedupSession {
   /** @internal */
   load(key: Uint8Array, [atMs, , , evictedUpTo, ...responses]: StoredRow): void {
     this.atMs = atMs
-    this.#rows.push({ key, last: responses.reduce((last, [number]) => Math.max(last, number), evictedUpTo) })
+    this.#rows.push({ key, last: Math.max(evictedUpTo, ...responses.map(numberOf)) })
     this.#evictedUpTo = Math.max(this.#evictedUpTo, evictedUpTo)
-    for (const stored of responses) this.#put(stored[0], decodeResponse(stored), 0)
+    for (const stored of responses) this.#put(numberOf(stored), decodeResponse(stored), 0)
   }
 
   #put(number: number, response: Value | SkeinError, batch: number): void {
@@ -521,7 +522,11 @@ function encodeResponse(number: number, response: Value | SkeinError): StoredRes
   const { code, message, details } = response
   const { value: _value, ...otherDetails } = details
   const quotesValues = code === 'constraint_violation'
-  return [number, null, code, quotesValues ? errorTable[code].meaning : message, JSON.stringify(otherDetails)]
+  return [-number, null, code, quotesValues ? errorTable[code].meaning : message, JSON.stringify(otherDetails)]
+}
+
+function numberOf([number]: StoredResponse): number {
+  return Math.abs(number)
 }
 
 function decodeResponse([, response, code, message, detailsJson]: StoredResponse): Value | SkeinError {
@@ -545,7 +550,7 @@ function decodeRow(bytes: Uint8Array): StoredRow | undefined {
 }
 
 function asEvicted([atMs, caller, fingerprint, evictedUpTo, ...responses]: StoredRow): StoredRow {
-  return [atMs, caller, fingerprint, Math.max(evictedUpTo, ...responses.map(([number]) => number))]
+  return [atMs, caller, fingerprint, Math.max(evictedUpTo, ...responses.map(numberOf))]
 }
 
 function hashOf(parts: readonly unknown[]): string {
@@ -588,14 +593,28 @@ export class DeferredWrites {
       const isEarlier = number === undefined ? other.requestId < requestId : otherNumber < number
       if (!isEarlier || other.space !== space) continue
       if (number !== undefined) this.add(space, requestId, number, other.code)
-      const message = `an earlier write to space ${space} failed with ${other.code}: resend it, or confirm its number`
-      throw new SkeinError(other.code, message, { space, retryAfterMs: deferredRetryAfterMs })
+      throw deferredError(space, other.code)
     }
     if (number !== undefined) this.#writes.delete(number)
+  }
+
+  /**
+   * The same for a request without a space, such as `synced`. It waits only for late writes, because `status` must work
+   * while the node is catching up.
+   */
+  checkNoneLate(requestId: number): void {
+    for (const other of this.#writes.values())
+      if (other.code === 'deadline_exceeded' && other.requestId < requestId)
+        throw deferredError(other.space, other.code)
   }
 
   /** Forgets the writes that the client will not resend. */
   confirm(upTo: number): void {
     for (const number of this.#writes.keys()) if (number <= upTo) this.#writes.delete(number)
   }
+}
+
+function deferredError(space: string, code: ErrorCode): SkeinError {
+  const message = `an earlier write to space ${space} failed with ${code}: resend it, or confirm its number`
+  return new SkeinError(code, message, { space, retryAfterMs: deferredRetryAfterMs })
 }
