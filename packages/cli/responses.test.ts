@@ -129,11 +129,21 @@ test('on a narrow terminal `peers` shows how far peers are behind, or their addr
 test('a purge of a missing key asks whether the key is correct, and names the nodes that have not finished', async () => {
   const client = fakeClient((name) => {
     if (name === 'purge') return { done: ['a'], waiting: ['b'] }
+    if (name === 'space') return {}
     throw new CommandRejectedError('not_found', 'there is none', '')
   })
   const result = await runCommand(['purge', 's', 'k', '--timeout', '0'], { client: () => client })
   expect(result).toMatchObject({ ok: false, text: 'purged on a' })
   expect(result?.note).toMatch(/is the key correct\?\npending on b/)
+})
+
+test('a purge in a deleted space does not doubt the key', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  await using it = await serveNode(node)
+  const client = new Client({ node: it.server.url, token: undefined, agent: undefined })
+  await node.space('s').record('k').set({ secret: 'x' }).durable
+  await client.call('deleteSpace', { space: 's' })
+  expect(await runCommand(['purge', 's', 'k'], { client: () => client })).toMatchObject({ ok: true, note: '' })
 })
 
 test('a purge names unreachable members, whose disks still hold the value', async () => {

@@ -11,7 +11,7 @@ const pollIntervalMs = 500
 
 /**
  * Reports whether the entry exists or has history. Also returns true if the check fails, for example because the user
- * may purge the entry but not read it.
+ * may purge the entry but not read it, and if the space has been deleted, since its values can no longer be read.
  */
 async function mayExist(client: Client, entry: Entry): Promise<boolean> {
   try {
@@ -19,8 +19,13 @@ async function mayExist(client: Client, entry: Entry): Promise<boolean> {
     if (items.length === 0) await client.call('get', entry)
     return true
   } catch (error) {
-    return !(error instanceof CommandRejectedError && error.code === 'not_found')
+    if (!isNotFound(error)) return true
+    return client.call('space', { space: entry.space }).then(() => false, isNotFound)
   }
+}
+
+function isNotFound(error: unknown): boolean {
+  return error instanceof CommandRejectedError && error.code === 'not_found'
 }
 
 /**
