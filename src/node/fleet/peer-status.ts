@@ -380,7 +380,7 @@ export class Peers {
     )
     if (2 * unreachable.length <= hosts.length) return
     const names = listText(unreachable.map((node) => this.nameOf(node)).sort())
-    const message = `this node cannot reach ${names}, and an eviction would shut out any host that has joined there since: evict on a node that reaches most hosts, or force it`
+    const message = `this node cannot reach ${names}, and an eviction would shut out any host that has joined there since: evict on a node that reaches most hosts, or use \`--yes\` (\`force\`)`
     throw new SkeinError('peer_unreachable', message, { nodes: unreachable })
   }
 

@@ -349,7 +349,10 @@ test.for(['rotation', 'eviction'])(
     author = await hosts.start('author')
     if (kind === 'rotation') await author.joinToken.rotate({ timeoutMs: 0 })
     else {
-      await expect(author.peers.evict(third.id)).rejects.toMatchObject({ code: 'peer_unreachable' })
+      await expect(author.peers.evict(third.id)).rejects.toMatchObject({
+        code: 'peer_unreachable',
+        message: expect.stringContaining('--yes') as string,
+      })
       await author.peers.evict(third.id, { timeoutMs: 0, force: true })
     }
     await author.close()
