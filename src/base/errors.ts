@@ -30,7 +30,7 @@ const everyApplication = {
       'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code. The message says which, and why.',
     retry: true,
     action:
-      'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. Pass `local` to accept the incomplete local state.',
+      'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. A read of entries can pass `local` to accept the incomplete local state.',
   },
   evicted: {
     meaning: 'This node has been evicted from its fleet, and has stopped serving. The message says by whom.',
