@@ -227,7 +227,7 @@ test('maps and arrays read as JSON, and the texts inside them can be edited', ()
   })
   expect(document.replace('draft', 'plan').roots).toEqual({
     shapes: { a: { x: 1.5, tags: ['red'], missing: null }, title: 'a plan', page: { guid: 'inner' } },
-    rows: [1, 'two', { base64: 'AQ==' }, { k: [] }],
+    rows: [1, 'two', Uint8Array.of(1), { k: [] }],
     text: { k: true },
   })
   expect(() => document.replace('', 'more')).toThrow('holds a Yjs map')
