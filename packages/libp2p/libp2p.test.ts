@@ -279,7 +279,9 @@ describe('libp2p', () => {
     await dial(open(author), address)
     await dial(open(dialler), address)
     for (const { admission } of [listener, dialler]) expect(admission.keys.tokens).toEqual([otherToken.publicKey])
-    await expect(dial(open(secured()), address)).rejects.toThrow('has been replaced')
+    const newcomer = secured()
+    newcomer.admission.isNew = () => true
+    await expect(dial(open(newcomer), address)).rejects.toThrow('has been replaced')
     await dial(open(secured(otherToken)), address)
   })
 
