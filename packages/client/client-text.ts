@@ -1,5 +1,5 @@
 /** The client's handle of a text, which can bind a Y.Doc through the stream's `watchText`. */
-import { SkeinError } from '@skein/core/base'
+import { base64Of, bytesOf, SkeinError } from '@skein/core/base'
 import type { Timer } from '@skein/core/primitives'
 import {
   AnyText,
@@ -11,7 +11,7 @@ import {
 } from '@skein/core/handles'
 import { LinkWatch } from './reconnecting-watch.ts'
 import type { Remote } from './remote-handles.ts'
-import { base64Of, bytesOf, type RemoteSpaceAccess } from './space-access.ts'
+import type { RemoteSpaceAccess } from './space-access.ts'
 
 /** An event of `watchText`. Only the first one on each connection has the node's state vector. */
 interface TextEvent {

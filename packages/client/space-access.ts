@@ -8,8 +8,8 @@ import type {
   ResponseOf,
   TypeName,
 } from '@skein/core/plugin'
-import { jsonOf, limits, SkeinError } from '@skein/core/base'
-import { binaryString, checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
+import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
+import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
 import { checkOperation, invalidOption, type Access, type Writer } from '@skein/core/handles'
 import type {
   AuthoredText,
@@ -299,12 +299,4 @@ type ArgumentsWithoutSpace<Name extends CallName> = Omit<CallInput<Name>, 'space
 
 function isMissing(error: unknown): boolean {
   return error instanceof SkeinError && error.code === 'not_found'
-}
-
-export function bytesOf(base64: string): Uint8Array {
-  return Uint8Array.from(atob(base64), (unit) => unit.charCodeAt(0))
-}
-
-export function base64Of(bytes: Uint8Array): string {
-  return btoa(binaryString(bytes))
 }

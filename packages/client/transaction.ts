@@ -1,13 +1,13 @@
 /** Client transactions: operations are staged here and executed atomically by the node. */
 import type { Arguments, KeyedOperation } from '@skein/core/plugin'
-import { fromJson, jsonOf } from '@skein/core/base'
+import { base64Of, fromJson, jsonOf } from '@skein/core/base'
 import { checkOperation, Handles, invalidOption, type Access } from '@skein/core/handles'
 import type { SpaceSchemas } from '@skein/core'
 import type { Remote } from './remote-handles.ts'
 import { checkJson } from './check-json.ts'
 import type { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
-import { base64Of, type RemoteSpaceAccess } from './space-access.ts'
+import type { RemoteSpaceAccess } from './space-access.ts'
 
 /** The `tx` argument that `transact` passes to its function. Its handles can write but cannot read. */
 export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {

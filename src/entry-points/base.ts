@@ -3,6 +3,8 @@
  * loads it.
  */
 export {
+  base64Of,
+  bytesOf,
   decodeCursor,
   encodeCursor,
   fromForeignJson,

@@ -3,7 +3,6 @@
  * `{"$bytes": BASE64}`. An object that could be mistaken for it gets one more `$` in its name, so that every value has
  * exactly one form. A value must therefore be converted exactly once, where it enters or leaves the process.
  */
-import { binaryString, fromBinaryString } from './bytes.ts'
 import { tryParseJson } from './value.ts'
 import { SkeinError } from '../errors.ts'
 import { limits } from '../limits.ts'
@@ -20,7 +19,7 @@ type Parts = Readonly<Record<string, unknown>>
 export function jsonOf<T>(value: T): T
 export function jsonOf(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
-  if (value instanceof Uint8Array) return { [bytesTag]: btoa(binaryString(value)) }
+  if (value instanceof Uint8Array) return { [bytesTag]: base64Of(value) }
   const tag = tagOf(value as Parts)
   return tag === undefined ? mapParts(value, jsonOf) : { [`$${tag}`]: jsonOf((value as Parts)[tag]) }
 }
@@ -153,7 +152,25 @@ function fromBase64(text: unknown, name: string): Uint8Array {
   if (typeof text !== 'string' || text.length % 4 !== 0 || !/^[A-Za-z0-9+/]*={0,2}$/.test(text)) {
     throw new SkeinError('invalid_argument', `${name} must be base64`, { argument: name })
   }
-  return fromBinaryString(atob(text))
+  return bytesOf(text)
+}
+
+/** The most bytes that one call converts, since each is an argument. */
+const base64ChunkBytes = 4096
+
+/** Like `bytesOf`, it does without `Buffer`, which browsers lack. */
+export function base64Of(bytes: Uint8Array): string {
+  let text = ''
+  for (let at = 0; at < bytes.length; at += base64ChunkBytes)
+    text += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(at, at + base64ChunkBytes)) as string
+  return btoa(text)
+}
+
+export function bytesOf(base64: string): Uint8Array {
+  const text = atob(base64)
+  const bytes = new Uint8Array(text.length)
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at)
+  return bytes
 }
 
 /** Decodes the base64 arguments of an operation. */
