@@ -220,11 +220,11 @@ test('watch prints changes as they happen, and resumes from a token', async () =
 })
 
 test('watch prints bytes in the form that other commands read and write', async () => {
-  const scan = '{"$bytes":"AP8="}'
+  const scan = '{"$base64":"AP8="}'
   await succeed(['set', 'scans', 'k', `scan=${scan}`])
   const watch = ['watch', 'scans', '--initial', '--count', '1']
   expect(await succeed(watch)).toBe(`row     k  {"scan":${scan}}\n`)
-  expect(await json(watch)).toHaveProperty('value.scan', { $bytes: 'AP8=' })
+  expect(await json(watch)).toHaveProperty('value.scan', { $base64: 'AP8=' })
 })
 
 describe('the node and its fleet', () => {

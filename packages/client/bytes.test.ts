@@ -8,16 +8,16 @@ import { connect } from './index.ts'
 const fields = {
   scan: Uint8Array.of(0, 255),
   pages: [new Uint8Array(0)],
-  alike: { $bytes: 'AP8=' },
-  more: { $$bytes: Uint8Array.of(1) },
-  ordinary: { $bytes: 1, base64: 'AP8=' },
+  alike: { $base64: 'AP8=' },
+  more: { $$base64: Uint8Array.of(1) },
+  ordinary: { $base64: 1, base64: 'AP8=' },
 }
 const json = {
-  scan: { $bytes: 'AP8=' },
-  pages: [{ $bytes: '' }],
-  alike: { $$bytes: 'AP8=' },
-  more: { $$$bytes: { $bytes: 'AQ==' } },
-  ordinary: { $bytes: 1, base64: 'AP8=' },
+  scan: { $base64: 'AP8=' },
+  pages: [{ $base64: '' }],
+  alike: { $$base64: 'AP8=' },
+  more: { $$$base64: { $base64: 'AQ==' } },
+  ordinary: { $base64: 1, base64: 'AP8=' },
 }
 
 async function serve() {
@@ -57,7 +57,7 @@ test('HTTP reads and writes one JSON form, and rejects bytes that are invalid or
   expect((await request('GET', '/v1/spaces/s/entries/original')).body).toHaveProperty('value', json)
   await set(json)
   expect(stored('copy')).toEqual(fields)
-  for (const wrong of [{ scan: { $bytes: 'AP8' } }, { scan: { $bytes: 1 } }, { $bytes: 'AP8=' }])
+  for (const wrong of [{ scan: { $base64: 'AP8' } }, { scan: { $base64: 1 } }, { $base64: 'AP8=' }])
     expect((await set(wrong)).body).toMatchObject({ code: 'invalid_argument' })
 })
 
@@ -69,7 +69,7 @@ test('MCP tools read and write the same form', async () => {
     return (await fetch(`${server.url}/mcp?tools=records`, { method: 'POST', headers, body })).text()
   }
   expect(await call('get_record', { space: 's', key: 'original' })).toContain(
-    String.raw`\"scan\":{\"$bytes\":\"AP8=\"}`,
+    String.raw`\"scan\":{\"$base64\":\"AP8=\"}`,
   )
   await call('set_record', { space: 's', key: 'copy', fields: json })
   expect(stored('copy')).toEqual(fields)

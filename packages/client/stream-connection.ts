@@ -200,5 +200,5 @@ export function targetOf(address: string): Target {
 function parseFrame(text: string): unknown {
   const json = tryParseJson(text)
   // A node that does not know the form of bytes sends any object as it is stored.
-  return text.includes('$bytes"') ? fromForeignJson(json) : json
+  return text.includes('$base64"') ? fromForeignJson(json) : json
 }

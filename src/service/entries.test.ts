@@ -386,7 +386,7 @@ test('bytes are base64 in requests and responses', async () => {
   const body = { type: 'text', op: 'update', update }
   expect(await it.request('POST', '/v1/spaces/b/entries/t/ops', { body })).toMatchObject({ status: 200 })
   expect(await it.request('GET', '/v1/spaces/b/entries/t?siblings=true')).toMatchObject({
-    body: { value: 'hello', siblings: [{ value: { $bytes: expect.any(String) as string } }] },
+    body: { value: 'hello', siblings: [{ value: { $base64: expect.any(String) as string } }] },
   })
 })
 

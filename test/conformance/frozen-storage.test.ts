@@ -48,7 +48,7 @@ function entriesIn(data: Body): Readonly<Record<string, Body>> {
 
 /** Version 0.5 answered with `{ base64 }` for bytes. No fixture has an ordinary object with such a field. */
 function withCurrentBytes(fixture: Fixture): Fixture {
-  const answers = JSON.stringify(fixture.answers).replaceAll('{"base64":', () => '{"$bytes":')
+  const answers = JSON.stringify(fixture.answers).replaceAll('{"base64":', () => '{"$base64":')
   return { ...fixture, answers: JSON.parse(answers) as Fixture['answers'] }
 }
 

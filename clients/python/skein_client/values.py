@@ -7,8 +7,8 @@ import re
 from base64 import b64decode, b64encode
 from typing import Any
 
-_BYTES_TAG = "$bytes"
-_TAG = re.compile(r"\$+bytes")
+_BYTES_TAG = "$base64"
+_TAG = re.compile(r"\$+base64")
 
 
 def dumps(value: Any) -> str:
@@ -46,6 +46,6 @@ def _from_json(fields: dict[str, Any]) -> Any:
 
 
 def _tag_of(fields: dict[Any, Any]) -> str | None:
-    """Returns the name of the only field, if that is `bytes` after one or more `$`."""
+    """Returns the name of the only field, if that is `base64` after one or more `$`."""
     name = next(iter(fields)) if len(fields) == 1 else None
     return name if isinstance(name, str) and _TAG.fullmatch(name) else None

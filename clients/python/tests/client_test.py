@@ -39,7 +39,7 @@ class Entries(unittest.TestCase):
 
     def test_bytes_and_objects_that_look_like_them_are_written_back_unchanged(self) -> None:
         files = client.space("files")
-        fields = {"scan": b"\x00\xff", "pages": [b""], "alike": {"$bytes": "AP8="}, "more": {"$$bytes": b"\x01"}}
+        fields = {"scan": b"\x00\xff", "pages": [b""], "alike": {"$base64": "AP8="}, "more": {"$$base64": b"\x01"}}
         files.set("original", fields)
         files.set("copy", files.get("original")["value"])
         self.assertEqual([entry["value"] for entry in files.list("")], [fields, fields])

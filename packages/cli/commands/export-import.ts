@@ -29,7 +29,7 @@ export const exportImportCommands: readonly Command[] = [
     name: 'export',
     summary: 'export entries as JSON Lines',
     description:
-      'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"$bytes": BASE64}, and are imported as bytes.',
+      'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"$base64": BASE64}, and are imported as bytes.',
     args: [{ name: 'FILE', optional: true }],
     options: {
       space: { placeholder: 'SPACE', repeatable: true, help: 'Only this space. Default: all spaces.' },

@@ -1,14 +1,14 @@
 /**
  * Conversion between values and JSON. Values may hold byte strings, which JSON lacks. Their JSON form is
- * `{"$bytes": BASE64}`. An object that could be mistaken for it gets one more `$` in its name, so that every value has
+ * `{"$base64": BASE64}`. An object that could be mistaken for it gets one more `$` in its name, so that every value has
  * exactly one form. A value must therefore be converted exactly once, where it enters or leaves the process.
  */
 import { tryParseJson } from './value.ts'
 import { SkeinError } from '../errors.ts'
 import { limits } from '../limits.ts'
 
-const bytesTag = '$bytes'
-const tagPattern = /^\$+bytes$/
+const bytesTag = '$base64'
+const tagPattern = /^\$+base64$/
 
 type Parts = Readonly<Record<string, unknown>>
 
@@ -24,7 +24,7 @@ export function jsonOf(value: unknown): unknown {
   return tag === undefined ? mapParts(value, jsonOf) : { [`$${tag}`]: jsonOf((value as Parts)[tag]) }
 }
 
-/** The inverse of `jsonOf`. Throws `invalid_argument` if the content of `$bytes` is not base64. */
+/** The inverse of `jsonOf`. Throws `invalid_argument` if the content of `$base64` is not base64. */
 export function fromJson<T>(json: T): T {
   return fromJsonAt(json, 0) as T
 }
@@ -47,7 +47,7 @@ function fromJsonAt(json: unknown, depth: number): unknown {
   return tag === bytesTag ? fromBase64(content, bytesTag) : { [tag.slice(1)]: fromJsonAt(content, depth + 1) }
 }
 
-/** Returns the name of an object's only field, if that is `bytes` after one or more `$`. */
+/** Returns the name of an object's only field, if that is `base64` after one or more `$`. */
 function tagOf(object: Parts): string | undefined {
   if (Array.isArray(object)) return undefined
   let tag: string | undefined

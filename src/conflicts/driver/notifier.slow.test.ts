@@ -342,7 +342,7 @@ test('[M26] a command that fails, hangs or sends too much ends with an error', a
 })
 
 test('[M26] bytes that a command returns as it got them are bytes again', async () => {
-  const body = { scan: Uint8Array.of(0, 255), alike: { $bytes: 'AP8=' } }
+  const body = { scan: Uint8Array.of(0, 255), alike: { $base64: 'AP8=' } }
   const request = { key: 'k', body, timeoutMs: 20_000, signal: new AbortController().signal, now: Date.now }
   const echo = await program('process.stdin.pipe(process.stdout)')
   expect(await callEndpoint({ kind: 'command', command: [echo] }, request)).toEqual(body)

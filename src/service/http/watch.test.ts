@@ -99,7 +99,7 @@ test('a watch with values needs no further request, and a remote watch omits loc
   await using all = await Events.open(`${url}&values=true`)
   await using remote = await Events.open(`${url}&remote=true`)
   await tasks.register('k').set(new Uint8Array([1, 2])).durable
-  expect(await all.next()).toMatchObject({ data: { key: 'k', value: { $bytes: 'AQI=' } } })
+  expect(await all.next()).toMatchObject({ data: { key: 'k', value: { $base64: 'AQI=' } } })
   other.space('tasks').register('k').set(3)
   expect(await all.next()).toMatchObject({ data: { value: 3, local: false } })
   const event = await remote.next()
