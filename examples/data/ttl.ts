@@ -11,11 +11,12 @@ cache.register('kept').set('new') // overwritten by a value that stays
 expiring.register('gone').set('soon')
 console.log('at first:', cache.register('gone').get().value)
 
-// The node deletes expired values automatically.
+// Reads hide a value as soon as it has expired.
 while (cache.register('gone').get().exists) await sleep(10)
 console.log('then:', cache.register('gone').get().value, cache.register('kept').get().value)
 
-// An expiry is a deletion by the writer, with the reason `expired`. It appears in the history.
+// Soon after, the node deletes it in the writer's name, with the reason `expired`. That appears in the history.
+while ((await cache.register('gone').history()).length < 2) await sleep(10)
 const last = (await cache.register('gone').history()).at(-1)
 console.log('deleted by', last?.agent, 'because it', last?.reason)
 
