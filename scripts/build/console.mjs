@@ -21,9 +21,11 @@ export function consoleStyle() {
 /** Patterns of the error codes that the console never receives. */
 const unreceivedCodes = [
   // While a node starts or is restored
-  'store_(?:locked|permission|newer|foreign)|listen_failed|name_taken',
+  'store_(?:locked|permission|newer|older|foreign)|listen_failed|name_taken',
   // From calls that only applications make
-  'update_\\w+|writes_lost|checkpoint_incomplete',
+  'update_\\w+|writes_lost|idempotency_conflict|checkpoint_incomplete',
+  // For malformed HTTP requests
+  'method_not_allowed|unsupported_media',
 ]
 const unreceivedErrors = new RegExp(String.raw`^ {2}(?:${unreceivedCodes.join('|')}): \{$.*?^ {2}\},$`, 'gms')
 
