@@ -102,7 +102,7 @@ export function parseUntrustedJson(bytes: Buffer, rounded: (number: string) => s
     const byte = bytes[at]!
     if (byte === quote) {
       for (at++; at < bytes.length && bytes[at] !== quote; at++) if (bytes[at] === backslash) at++
-    } else if (isDigit(byte)) {
+    } else if (byte >= zero && byte <= nine) {
       const first = at
       while (isDigit(bytes[at + 1])) at++
       if (at - first + 1 < minUnsafeDigits || depth >= maxNesting || isFraction(bytes[first - 1], bytes[at + 1]))
@@ -126,8 +126,8 @@ export function parseUntrustedJson(bytes: Buffer, rounded: (number: string) => s
   return JSON.parse(copied === 0 ? bytes.toString() : parts.join('') + bytes.toString('utf8', copied))
 }
 
-const [quote, backslash, comma, minus] = [0x22, 0x5c, 0x2c, 0x2d]
-const isDigit = (byte: number = 0): boolean => byte >= 0x30 && byte <= 0x39
+const [quote, backslash, comma, minus, zero, nine] = [0x22, 0x5c, 0x2c, 0x2d, 0x30, 0x39]
+const isDigit = (byte: number = 0): boolean => byte >= zero && byte <= nine
 
 /**
  * Given the bytes just before and just after a run of digits, reports whether the digits belong to a number with a
