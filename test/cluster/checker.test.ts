@@ -313,6 +313,9 @@ test('finds a write that was given up and silently wins over a later one', () =>
   const second = endsWith({ j: entry('record', { step: 2 }) })
   expect(found([...steps, ...second])).toEqual([])
   expect(found([...steps, ...endsWith({ j: first })])).toEqual(['own writes'])
+  const clockSet = (clockOf: number): Event[] => [{ type: 'fault', ms: 12, message: 'a clock is set', clockOf }]
+  expect(found([...steps, ...endsWith({ j: first })], clockSet(0))).toEqual([])
+  expect(found([...steps, ...endsWith({ j: first })], clockSet(1))).toEqual(['own writes'])
   expect(found([...steps, ...endsWith({ j: { ...first, concurrent: [2], hasConflict: true } })])).toEqual([])
   expect(found([...steps, [30, 5, 0, 'ok', { f: 'read-job', key: 'j' }, { job: first }]])).toEqual(['own writes'])
   expect(found([...steps, [30, 5, 1, 'ok', { f: 'delete-job', key: 'j' }], ...second])).toEqual(['own writes'])

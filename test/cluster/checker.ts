@@ -36,7 +36,7 @@ export function check(events: readonly Event[], settings: CheckerSettings): Verd
     ...counters(operations),
     ...privateEntries(operations),
     ...appends(operations),
-    ...ownWrites(operations, count),
+    ...ownWrites(operations, events, count),
     ...registers(operations),
     ...fences(operations),
     ...holders(operations, events, settings, count),

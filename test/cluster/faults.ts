@@ -55,6 +55,7 @@ const minGuestLifeMs = 6_000
 /** An isolated node doubts its own probes, and may need this long to declare all its peers dead. */
 const maxIsolationMs = 60_000
 const pollMs = 100
+const lastWritesMs = 700
 
 /** Less than the minute at which nodes reject each other. */
 export const maxSkewMs = 20_000
@@ -147,10 +148,12 @@ function drawFault(random: Prng, all: readonly number[], withClocks: boolean): F
   if (choice < 5) return { kind: 'stop', node }
   if (choice < 8) return { kind: 'pause', node }
   if (choice < 12) {
+    // Sometimes only one link fails, and the other nodes bridge it.
+    const size = random.chance(0.35) ? 1 : all.length
     return {
       kind: 'partition',
-      side,
-      otherSide,
+      side: side.slice(0, size),
+      otherSide: otherSide.slice(0, size),
       mode: random.chance(0.6) ? 'blackhole' : 'reset',
       oneWay: random.chance(0.25),
     }
@@ -213,11 +216,14 @@ export class Nemesis {
   async #runGuest(lives: readonly GuestLife[]): Promise<void> {
     const cluster = this.#cluster
     const guest = cluster.member(cluster.hosts.length)
+    const otherSide = cluster.hosts.map(({ index }) => index)
+    const isolation: Fault = { kind: 'partition', side: [guest.index], otherSide, mode: 'reset', oneWay: false }
     for (const { links, interruptions, restMs } of lives) {
       if (this.#clip(minGuestLifeMs) < minGuestLifeMs) return
       this.#count('new node')
       this.#history.fault(`the guest loses its disk, and starts behind ${JSON.stringify(links)}`)
-      await cluster.kill(guest.index)
+      // Its last writes reach no peer.
+      await this.#withNetworkFaults([isolation], () => sleep(lastWritesMs).then(() => cluster.kill(guest.index)))
       guest.loseDisk()
       await this.#withNetworkFaults(links, async () => {
         await cluster.restart(guest.index)
@@ -285,6 +291,7 @@ export class Nemesis {
       case 'late requests':
         return cluster.clientLinks.disturb(fault.agent, fault.kind, forMs)
       case 'clock':
+        this.#history.clockSet(fault.node)
         cluster.member(fault.node).skew(fault.offsetMs)
         await sleep(forMs)
         return cluster.member(fault.node).skew(0)

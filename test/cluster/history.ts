@@ -137,6 +137,8 @@ export interface Fault {
   readonly message: string
   /** True if no fault is active from here on, false if one is. */
   readonly calm?: boolean
+  /** The node whose clock is being set. */
+  readonly clockOf?: number
 }
 
 export type Event = Invoked | Ended | Fault
@@ -175,6 +177,10 @@ export class History {
 
   fault(message: string, calm?: boolean): void {
     this.#add({ type: 'fault', ms: this.nowMs, message, ...(calm !== undefined && { calm }) })
+  }
+
+  clockSet(node: number): void {
+    this.#add({ type: 'fault', ms: this.nowMs, message: `the clock of node ${node} is set`, clockOf: node })
   }
 
   close(): void {

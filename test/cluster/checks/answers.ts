@@ -12,7 +12,10 @@ import {
   type Operation,
 } from './operations.ts'
 import { isDeepStrictEqual } from 'node:util'
-import type { ListedEntry } from '../history.ts'
+import type { Event, ListedEntry } from '../history.ts'
+
+/** No combination of faults delays a request for longer after its client has given it up. */
+const maxLatenessMs = 15_000
 
 /** The errors that say something about the entry. After any other, a failed call was not executed at all. */
 const rejections: ReadonlySet<string | undefined> = new Set(['type_mismatch', 'out_of_range', 'version_mismatch'])
@@ -73,10 +76,15 @@ function isSame(a: Entry, b: Entry): boolean {
 
 /**
  * A client that changes nodes moves a job through ascending steps, and may then delete it. None of its reads shows a
- * step before the last acknowledged one, and neither does the end, unless a conflict shows both.
+ * step before the last acknowledged one, and neither does the end, unless a conflict shows both. Setting a node's
+ * clock voids the deadlines of its clients, which is a stated exception.
  */
-export function ownWrites(operations: readonly Operation[], count: Count): Anomaly[] {
+export function ownWrites(operations: readonly Operation[], events: readonly Event[], count: Count): Anomaly[] {
   const found: Anomaly[] = []
+  const clockSteps = events.filter((event) => event.type === 'fault').filter(({ clockOf }) => clockOf !== undefined)
+  const hasNoDeadline = (write: Operation): boolean =>
+    write.outcome === 'info' &&
+    clockSteps.some(({ clockOf, ms }) => clockOf === write.firstNode && ms < write.endMs + maxLatenessMs)
   const listing = finalListing(operations)
   for (const [key, ops] of byKey(of(operations, 'advance', 'read-job', 'delete-job'))) {
     const report = (message: string): void => void found.push({ check: 'own writes', message, evidence: ops })
@@ -89,6 +97,8 @@ export function ownWrites(operations: readonly Operation[], count: Count): Anoma
       if (step >= acknowledged) return
       const isFlagged = job?.hasConflict === true && job.concurrent.some((other) => Number(other) >= acknowledged)
       if (isFlagged) count('earlier writes shown, in a conflict')
+      else if (earlier.some((op) => op.work.step === step && hasNoDeadline(op)))
+        count('late writes, under a clock that was set')
       else report(`step ${acknowledged} was acknowledged, but ${key} ${when} step ${step}, without a conflict`)
     }
     for (const read of of(ops, 'read-job').filter(isOk)) {

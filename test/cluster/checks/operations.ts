@@ -9,6 +9,8 @@ export interface Operation extends Invoked {
   readonly result: Result
   /** The code of its error. */
   readonly reason: string | undefined
+  /** The node to which its client was connected at the invocation. */
+  readonly firstNode: number
   /** Whether its client changed nodes, or its node restarted, while it was in flight. */
   readonly hasMoved: boolean
 }
@@ -45,10 +47,18 @@ export function operationsOf(events: readonly Event[]): Operation[] {
     open.delete(event.id)
     const { type: outcome, ms: endMs, result = {}, reason, node = invoked.node, run = invoked.run } = event
     const hasMoved = node !== invoked.node || run !== invoked.run
-    done.push({ ...invoked, outcome, endMs, result, reason, node, run, hasMoved })
+    done.push({ ...invoked, outcome, endMs, result, reason, node, run, firstNode: invoked.node, hasMoved })
   }
   for (const invoked of open.values())
-    done.push({ ...invoked, outcome: 'info', endMs: Infinity, result: {}, reason: undefined, hasMoved: false })
+    done.push({
+      ...invoked,
+      outcome: 'info',
+      endMs: Infinity,
+      result: {},
+      reason: undefined,
+      firstNode: invoked.node,
+      hasMoved: false,
+    })
   return done.sort((a, b) => a.ms - b.ms || a.id - b.id)
 }
 
