@@ -4,7 +4,15 @@
  *
  * The runtime provides the WebSocket: see connect-from-node.ts and dial-from-web.ts.
  */
-import { asFields, errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
+import {
+  asFields,
+  errorTable,
+  fromForeignJson,
+  limits,
+  SkeinError,
+  tryParseJson,
+  type ErrorCode,
+} from '@skein/core/base'
 import type { EventHead, EventRow } from '@skein/core/plugin'
 
 /** The address of a node's stream. */
@@ -15,7 +23,7 @@ export type Target =
 
 /** The fields of a server message that a client reads. Their types are not validated. */
 export interface ServerMessage {
-  readonly hello?: { readonly node?: unknown; readonly at?: unknown }
+  readonly hello?: { readonly node?: unknown; readonly at?: unknown; readonly deadlines?: unknown }
   readonly id?: number
   readonly ok?: unknown
   readonly problem?: ReceivedProblem
@@ -117,7 +125,7 @@ export class Link {
   #received(text: string | undefined): void {
     if (this.#isEnded) return
     this.#handlers.heard()
-    const messages = text === undefined ? undefined : tryParseJson(text)
+    const messages = text === undefined ? undefined : parseFrame(text)
     if (!Array.isArray(messages) || !messages.every((message) => typeof message === 'object' && message !== null)) {
       const description = `${this.address} does not respond like a Skein node: connect to the node's HTTP port, 7401 by default`
       this.#end(new SkeinError('peer_rejected', description))
@@ -186,4 +194,11 @@ export function targetOf(address: string): Target {
   }
   const secure = url.protocol === 'https:' || url.protocol === 'wss:'
   return { kind: 'tcp', url: `${secure ? 'wss' : 'ws'}://${url.host}/v1/stream` }
+}
+
+/** Returns undefined if the text is not JSON. */
+function parseFrame(text: string): unknown {
+  const json = tryParseJson(text)
+  // A node that does not know the form of bytes sends any object as it is stored.
+  return text.includes('$base64"') ? fromForeignJson(json) : json
 }

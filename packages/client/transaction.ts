@@ -1,12 +1,13 @@
 /** Client transactions: operations are staged here and executed atomically by the node. */
 import type { Arguments, KeyedOperation } from '@skein/core/plugin'
+import { base64Of, fromJson, jsonOf } from '@skein/core/base'
 import { checkOperation, Handles, invalidOption, type Access } from '@skein/core/handles'
 import type { SpaceSchemas } from '@skein/core'
 import type { Remote } from './remote-handles.ts'
 import { checkJson } from './check-json.ts'
 import type { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
-import { base64Of, type RemoteSpaceAccess } from './space-access.ts'
+import type { RemoteSpaceAccess } from './space-access.ts'
 
 /** The `tx` argument that `transact` passes to its function. Its handles can write but cannot read. */
 export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {
@@ -57,7 +58,7 @@ class StagedAccess implements Access<Remote> {
     checkJson(args)
     if (this.#schemas !== undefined) checkOperation(this.#schemas, key, type, op, args)
     // The request is encoded only after the function has returned, which may change its arguments before then.
-    return this.#add({ ...(JSON.parse(JSON.stringify(args)) as Arguments), key, type, op })
+    return this.#add({ ...fromJson(JSON.parse(JSON.stringify(jsonOf(args))) as Arguments), key, type, op })
   }
 
   remove(key: string): ClientReceipt {

@@ -22,14 +22,15 @@ const everyApplication = {
   outcome_unknown: {
     meaning: 'A write was sent but got no response: its node failed, the caller aborted it, or the client was closed.',
     state: 'unknown: the write was applied once, or not at all',
-    action: 'Read the entry to find out whether the write was applied.',
+    action:
+      'Repeat the write only if applying it twice is harmless, as with `set`. A read that lacks the write proves nothing until the node that received it is back and has synced.',
   },
   catching_up: {
     meaning:
       'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. A node that its fleet refuses also rejects writes with this code. The message says which, and why.',
     retry: true,
     action:
-      'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. Pass `local` to accept the incomplete local state.',
+      'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the join token. A read of entries can pass `local` to accept the incomplete local state.',
   },
   evicted: {
     meaning: 'This node has been evicted from its fleet, and has stopped serving. The message says by whom.',
@@ -117,6 +118,12 @@ const rejectedWrites = {
   idempotency_conflict: {
     meaning: 'The Idempotency-Key was already used for a different request.',
     action: 'Use a new key for each request, and reuse a key only for retries.',
+  },
+  deadline_exceeded: {
+    meaning: 'The write reached the node after its `deadline`, so its client may have given it up.',
+    retry: true,
+    action:
+      "Send it again with a later deadline; clients do so automatically. `at` in the details is the node's clock.",
   },
   update_incomplete: {
     meaning: 'The Yjs update depends on edits that this node does not have.',
@@ -312,7 +319,7 @@ const hosts = {
     meaning: 'Data or the identity key on disk is corrupt. The message says what may be lost.',
     state: 'nothing was overwritten',
     action:
-      "Restore a backup. Or, if the data is corrupt, open with `onCorruption: 'quarantine'` (`skein up --quarantine`) to move it aside and start empty.",
+      "Restore a backup. Or, if the data is corrupt, open with `onCorruption: 'quarantine'` (`skein up --quarantine`) to move it aside and start empty. If only the redo log is corrupt, that keeps the database.",
   },
   store_failed: {
     meaning: 'The storage engine failed; the cause is attached.',
@@ -399,4 +406,9 @@ export class SkeinError extends Error {
   get hint(): string {
     return errorTable[this.code].action
   }
+}
+
+/** Reports whether an operation failed only for now, as a read does while the store is being reopened. */
+export function isBusy(error: unknown): error is SkeinError {
+  return error instanceof SkeinError && error.code === 'busy'
 }

@@ -10,9 +10,10 @@
  * any process that can write to the disk can write a new chain.
  */
 import { compareBytes, toHex } from '../base/encoding/bytes.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
+import { fromForeignJson } from '../base/encoding/json.ts'
 import { Reader, Writer, tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowRange, RowReader } from '../base/row-interfaces.ts'
 import { isObject, type Value } from '../base/encoding/value.ts'
@@ -132,6 +133,11 @@ export class Audit {
     this.#retention = retention
   }
 
+  /** Reads the head now, so that `append` works while the store cannot be read. */
+  load(): void {
+    this.#head = auditHead(this.#rows)
+  }
+
   get head(): AuditHead {
     return (this.#head ??= decodeHead(this.#rows.get(headKey)))
   }
@@ -143,8 +149,12 @@ export class Audit {
     this.#pageFor(next, last).rawPart(hashInput.bytes, from, hashInput.at)
     this.#head = { first, next: next + 1, anchor, last: digest() }
     // Delete up to two old pages, so that deletion can catch up after falling behind. It can fall behind because a page
-    // cannot be deleted until the next page is on disk.
-    if (this.#dropPage(atMs)) this.#dropPage(atMs)
+    // cannot be deleted until the next page is on disk and the store can be read.
+    try {
+      if (this.#dropPage(atMs)) this.#dropPage(atMs)
+    } catch (error) {
+      if (!isBusy(error)) throw error
+    }
     // Store the ends of the hash chain once per batch. The row is encoded only when the batch is written, so it
     // reflects all lines in the batch.
     if (this.#headBatch === this.#replica.batch) return
@@ -248,8 +258,8 @@ function summarizePage(page: Uint8Array | undefined): { readonly lines: number; 
  * breaks there, or undefined. Each line is rehashed, so both modified and missing lines are detected.
  */
 export function findChainBreak(line: AuditLine, before: AuditLine | undefined): string | undefined {
-  const [details, restored] = [line.details, restoreBytes(line.details)]
-  if (![details, restored].some((variant) => hashOf({ ...line, details: variant }) === line.hash))
+  const variants = [fromForeignJson(line.details), line.details, restoreBytes(line.details)]
+  if (!variants.some((details) => hashOf({ ...line, details }) === line.hash))
     return 'its hash does not match its content'
   // The hash does not cover the line number, so check the number separately.
   const isNext = line.number === (before?.number ?? 0) + 1
@@ -264,7 +274,7 @@ function hashOf(line: AuditLine): string {
   return digest()
 }
 
-/** Restores the byte strings that JSON encoding turned into `{ base64 }` objects. */
+/** Restores the byte strings that an export of 0.5 or earlier has as `{ base64 }` objects. */
 function restoreBytes(value: Value): Value {
   if (Array.isArray(value)) return (value as readonly Value[]).map(restoreBytes)
   if (!isObject(value)) return value

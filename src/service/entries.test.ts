@@ -363,7 +363,7 @@ test('an integer that JSON cannot represent exactly is rejected, not rounded', a
     expect(await write(value)).toMatchObject({
       body: { code, detail: expect.stringContaining('as a string') as string },
     })
-    expect(await write(value, { 'idempotency-key': 'a' })).toMatchObject({ body: { code } })
+    expect(await write(value, { 'idempotency-key': value })).toMatchObject({ body: { code } })
     const good = `{"id":2,"do":"op","space":"s","key":"good","operation":${set('1')}}`
     stream.socket.send(`[{"id":1,"do":"op","space":"s","key":"k","operation":${set(value)}},${good}]`)
     expect(await stream.take(({ id }) => id === 1)).toMatchObject({ problem: { code } })
@@ -386,7 +386,7 @@ test('bytes are base64 in requests and responses', async () => {
   const body = { type: 'text', op: 'update', update }
   expect(await it.request('POST', '/v1/spaces/b/entries/t/ops', { body })).toMatchObject({ status: 200 })
   expect(await it.request('GET', '/v1/spaces/b/entries/t?siblings=true')).toMatchObject({
-    body: { value: 'hello', siblings: [{ value: { base64: expect.any(String) as string } }] },
+    body: { value: 'hello', siblings: [{ value: { $base64: expect.any(String) as string } }] },
   })
 })
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import json
 import os
 import selectors
 import socket as sockets
@@ -18,8 +17,10 @@ from socket import SHUT_RDWR, socket
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
+from .values import dumps, loads
+
 JSON = Any
-"""A value that `json.dumps` accepts."""
+"""A value that `json.dumps` accepts, in which `bytes` may occur too."""
 
 READ_TIMEOUT_S = 40.0
 """A connection that is silent for this long is lost, even if its node is up. Watches get a keepalive every 15 s."""
@@ -140,6 +141,8 @@ class Request(NamedTuple):
     is_write: bool = False
     is_retryable: bool = True
     """False for a write that must not be sent twice, even to the same node."""
+    has_deadline: bool = False
+    """True for a write to entries, which the node applies only until a deadline."""
 
 
 Token = str | Callable[[], str]
@@ -194,6 +197,8 @@ class Node:
         self.url = url
         self.heard_at = 0.0
         """When the node last sent anything, by `time.monotonic`."""
+        self.clock_offset_s = 0.0
+        """How far the node's clock is known to be ahead of the local one."""
         self._probed_at = 0.0
         self._new_connection = _connection_factory(url)
         self._headers: dict[str, str] = {}
@@ -262,7 +267,7 @@ class Node:
                 headers["authorization"] = f"Bearer {self._token() if callable(self._token) else self._token}"
             body = None
             if request.body is not None:
-                body = json.dumps(request.body, allow_nan=False).encode()
+                body = dumps(request.body).encode()
                 headers["content-type"] = "application/json"
             query = urlencode(request.query, doseq=True)
             with _io(connection, timeout_s) as http:
@@ -374,7 +379,7 @@ def _is_open(connection: socket) -> bool:
 def _fields(body: bytes) -> Mapping[str, Any]:
     """Parses a JSON object. The result is empty if the response came from a proxy, for example, and not a node."""
     try:
-        fields: Any = json.loads(body)
+        fields: Any = loads(body)
         return dict(fields)
     except (TypeError, ValueError):
         return {}
@@ -388,5 +393,5 @@ def parse_events(lines: HTTPResponse) -> Iterator[tuple[str | None, str | None, 
         if name:
             fields[name] = value
         elif fields:
-            yield fields.get("id"), fields.get("event"), json.loads(fields.get("data", "null"))
+            yield fields.get("id"), fields.get("event"), loads(fields.get("data", "null"))
             fields = {}

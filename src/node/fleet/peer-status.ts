@@ -6,6 +6,7 @@ import { checkOptions } from '../../base/check-options.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
+import { listText } from '../../base/text/format.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { tryParseJson, asList } from '../../base/encoding/value.ts'
 import { emptyMemberInfo, type Member } from '../../gossip/member-table.ts'
@@ -16,6 +17,7 @@ import type { Journal } from './journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 import type { JoinTokens, JoinTokenStatus, RotateOptions } from './join-tokens.ts'
+import { isReachable } from './reachability.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 import type { SpaceHolders } from './space-holders.ts'
 import { wireLimits } from '../../base/wire-limits.ts'
@@ -47,6 +49,10 @@ export const peerFields = {
   'aheadMs?': {
     ...number,
     description: "The peer's clock minus this node's, if the skew makes them reject each other.",
+  },
+  'refusal?': {
+    ...string,
+    description: 'For an unreachable peer, why it and this node refused each other at their last contact.',
   },
   version: { ...string, description: 'The Skein version that the peer runs.' },
   linked: boolean,
@@ -80,7 +86,7 @@ export interface PeerStatus extends ValueOf<typeof fields> {
 export type MemberStatus = Omit<PeerStatus, 'spaces' | 'nameCollisions' | 'name'>
 
 export interface RemoveOptions {
-  /** Removes the member even if it may have the last copy of a space. Without it, that fails with `last_copy`. */
+  /** Removes the member even if it may have the last copy of a space. Without it, that fails with `last_copy`. It also permits an eviction on a node that is cut off. */
   readonly force?: boolean
 }
 
@@ -130,7 +136,7 @@ interface PeersHost extends Pick<
 > {
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
-  keys(): Pick<JoinTokens, 'evict'>
+  keys(): Pick<JoinTokens, 'evict' | 'lastRefusalOf'>
   readonly holders: Pick<SpaceHolders, 'checkRemovable' | 'lastCopiesOn'>
 }
 
@@ -229,6 +235,8 @@ export class Peers {
       const state = member?.state ?? 'unknown'
       const lostMs =
         state === 'dead' ? this.#suspectedMs.get(node as NodeId) : state === 'unknown' ? record?.lastMs : undefined
+      const isCutOff = !isReachable({ state, linked: link !== undefined, onRoster: roster.has(node) })
+      const refusal = isCutOff ? this.#node.keys().lastRefusalOf(node as NodeId) : undefined
       return {
         node,
         address: member?.address ?? record?.address ?? '',
@@ -236,6 +244,7 @@ export class Peers {
         zone,
         ...(problem !== '' && { problem }),
         ...(aheadMs !== undefined && { aheadMs }),
+        ...(refusal !== undefined && { refusal }),
         linked: link !== undefined,
         ...(machine.isDiskless(node as NodeId) && { diskless: true }),
         version: release,
@@ -343,7 +352,8 @@ export class Peers {
   /**
    * Locks members out of the fleet: removes their keys, replaces the join token, closes their links on every node, and
    * retires them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
-   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.joinToken.rotate`.
+   * only members that you know. Unless forced, it may throw `last_copy` like `forget`, and throws `peer_unreachable` if
+   * this node does not reach a majority of the hosts that stay. Otherwise like `node.joinToken.rotate`.
    */
   async evict(
     member: string | readonly string[],
@@ -355,8 +365,23 @@ export class Peers {
     }
     const { force, ...rotation } = options
     return this.#node.keys().evict(members, rotation, (nodes) => {
-      if (force !== true) this.#node.holders.checkRemovable(nodes)
+      if (force === true) return
+      this.#node.holders.checkRemovable(nodes)
+      this.#checkNotCutOff(nodes)
     })
+  }
+
+  /** An eviction shuts out every host that its author does not know, and a node that is cut off may not know them all. */
+  #checkNotCutOff(evicted: readonly NodeId[]): void {
+    const { links, membership } = this.#node.machine
+    const hosts = (this.#hosts() as NodeId[]).filter((node) => this.isMember(node) && !evicted.includes(node))
+    const unreachable = hosts.filter(
+      (node) => links.peer(node) === undefined && membership.member(node)?.state !== 'alive',
+    )
+    if (2 * unreachable.length <= hosts.length) return
+    const names = listText(unreachable.map((node) => this.nameOf(node)).sort())
+    const message = `this node cannot reach ${names}, and an eviction would shut out any host that has joined there since: evict on a node that reaches most hosts, or use \`--yes\` (\`force\`)`
+    throw new SkeinError('peer_unreachable', message, { nodes: unreachable })
   }
 
   /** @internal Returns the id of the one other node that has this id or name. `alsoKnown` are further valid ids. */

@@ -19,6 +19,7 @@ import type { ReachOptions } from './replication-progress.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 import type { EntryScans } from '../storage/entry-scans.ts'
 import { removeDroppedIndexes } from '../storage/secondary-index-builder.ts'
+import type { SpaceReclaimer } from '../storage/space-reclaimer.ts'
 import type { NodeHooks } from '../hooks.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'
 
@@ -39,6 +40,7 @@ interface PurgeHost extends Pick<
   'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'now' | 'checkWritable' | 'requestCommit' | 'flush'
 > {
   readonly scans: Pick<EntryScans, 'entries'>
+  readonly reclaimer: Pick<SpaceReclaimer, 'removeRowsOf'>
   readonly hooks: readonly NodeHooks[]
 }
 
@@ -208,6 +210,9 @@ export class Purges implements NodeHooks {
       !this.#isDoneBy(space, record, node.id) || this.#read(space, record).purges.some(isDue)
     const open = [...records].filter(isOpen)
     if (open.length === 0) return
+    // The entry may also have existed in a deleted generation of the space, whose rows must go before the compaction.
+    if (!(await node.reclaimer.removeRowsOf(space.name))) return this.#retryLater(space, open)
+    if (space.deleted) return
     // Postpone the purge during a snapshot transfer. The incoming snapshot is staged in separate rows, which are
     // removed only once it has been merged.
     if (space.catchingUp || space.staging !== undefined) return this.#retryLater(space, open)

@@ -15,6 +15,7 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { GapAges } from './missing-delta-ages.ts'
 import { RollCall } from './roll-call.ts'
+import { SimilarWaits, type WaitInterest } from './similar-waits.ts'
 import { SpaceRequests } from './space-requests.ts'
 import { isActive } from '../../gossip/member-table.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
@@ -122,6 +123,7 @@ export class Fleet {
    * keys are cleared when the two replicas are equal again.
    */
   readonly #differing = new WeakMap<Space, Map<string, Set<string>>>()
+  readonly #similarWaits = new SimilarWaits()
   #closed = false
 
   constructor(node: FleetHost) {
@@ -229,12 +231,18 @@ export class Fleet {
       return progress().reached.length >= peers
     }
     const request = (): void => {
-      this.#requestStored(space, dots)
+      const { reached, missing } = progress()
+      this.#node.driver.feed({ kind: 'request-stored', space, vector: dots, except: reached })
       if (peers !== 'all') return
-      const undecided = progress().missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
+      const undecided = missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
       this.#rollCall.ping(undecided, this.#rollCall.roundOf(space))
     }
-    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, request))
+    const interest: WaitInterest = {
+      subject: `write ${space.id}`,
+      hasAnswered: (node) => peers === 'all' && this.#rollCall.hasAnswered(node, this.#rollCall.roundOf(space)),
+      hasConfirmed: (reported, node) => reported === space && this.#hasStored(space, node, dots),
+    }
+    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, request, interest))
     if (space.deleted)
       throw new SkeinError('space_deleted', `space ${space.name} was deleted while waiting for replication`)
     const { reached, missing } = progress()
@@ -577,7 +585,12 @@ export class Fleet {
     this.#listeners.add(onLinkUp)
     try {
       const ping = (): void => this.#rollCall.ping(members(), round)
-      return (await this.#wait(() => isEmpty(silent()), timeoutMs, signal, ping)) ? allConfirmed : silent()
+      const interest: WaitInterest = {
+        subject: 'roll call',
+        hasAnswered: (node) => this.#rollCall.hasAnswered(node, round),
+        hasConfirmed: () => false,
+      }
+      return (await this.#wait(() => isEmpty(silent()), timeoutMs, signal, ping, interest)) ? allConfirmed : silent()
     } finally {
       this.#listeners.delete(onLinkUp)
     }
@@ -614,17 +627,23 @@ export class Fleet {
     const hasAnswered = (node: NodeId): boolean => round !== undefined && this.#rollCall.hasAnswered(node, round)
     /** The stages for which requests have been sent. */
     const bySpace = new Map<Space, (typeof stages)[number]>()
+    const isJoining = (node: NodeId): boolean => machine.links.peer(node)?.joiningSeeds !== undefined
+    /** The members that reported before they had joined. Such a report says nothing about what they joined with. */
+    const earlyReporters = new Set<NodeId>()
+    const isOutdated = (node: NodeId): boolean => earlyReporters.has(node) && !isJoining(node)
     const listener = (event: MachineEvent): void => {
       if (event.kind !== 'peer-report') return
       const { report } = event
       const stage = bySpace.get(report.space)
       if (stage === undefined) return
       const { peer } = report
+      if (isJoining(peer)) earlyReporters.add(peer)
       if (report.kind === 'stored') {
-        const vector = withDots(report.vector, report.unstored ?? [])
+        // The member may have answered the round on an earlier link, so only this shows that the vector is whole.
+        if (report.unstored === undefined) return
+        const vector = withDots(report.vector, report.unstored)
         stage.reported.set(peer, vector)
-        if (report.unstored !== undefined && hasAnswered(peer) && !stage.targets.has(peer))
-          stage.targets.set(peer, vector)
+        if (hasAnswered(peer) && !stage.targets.has(peer)) stage.targets.set(peer, vector)
       } else if (report.found === 'equal' && report.durable) stage.reported.set(peer, new Map(report.space.vector))
     }
     const isInSync = ({ space, dots, reported, targets }: (typeof stages)[number], node: NodeId): boolean => {
@@ -643,7 +662,7 @@ export class Fleet {
       const replicas = replicasOf(stage.space)
       const isOnlyCopy = peers === 'all' && replicas.length === 0 && this.#needsCopy(stage.dots)
       // Any exchange can end the first catch-up, so that a read after `synced` does not fail.
-      this.#node.firstCatchUp().exchanged(stage.space, (node) => isInSync(stage, node))
+      this.#node.firstCatchUp().exchanged(stage.space, (node) => !isOutdated(node) && isInSync(stage, node))
       return unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
     }
     using requests = new SpaceRequests<(typeof stages)[number]>(machine.links)
@@ -664,11 +683,18 @@ export class Fleet {
       asked.clear()
     }
     const isSynced = (stage: (typeof stages)[number]): boolean => isEmpty(lagging(stage))
+    const request = (): void => requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end })
+    const interest: WaitInterest = {
+      subject: `exchange ${spaces.length} ${spaces[0]?.id}`,
+      hasAnswered,
+      hasConfirmed(space, node) {
+        const stage = bySpace.get(space)
+        return stage !== undefined && isInSync(stage, node)
+      },
+    }
     this.#listeners.add(listener)
     try {
-      const isDone = await this.#wait(incrementalEvery(stages, isSynced), timeoutMs, signal, () =>
-        requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end }),
-      )
+      const isDone = await this.#wait(incrementalEvery(stages, isSynced), timeoutMs, signal, request, interest)
       const open = isDone ? [] : stages.map(lagging)
       return {
         nodes: [...new Set(open.flatMap(({ nodes }) => nodes))],
@@ -919,12 +945,16 @@ export class Fleet {
     return { late: unconfirmed(false), beyond: unconfirmed(true) }
   }
 
-  /** Calls `request` now and at intervals until `isDone`. Returns false on timeout. */
+  /**
+   * Calls `request` now and at intervals until `isDone`. Returns false on timeout. A wait of which callers can start many
+   * must state its `interest`.
+   */
   async #wait(
     isDone: () => boolean,
     timeoutMs: number,
     signal: AbortSignal | undefined,
     request: () => void,
+    interest?: WaitInterest,
   ): Promise<boolean> {
     checkTimeout(timeoutMs)
     const abortError = (): SkeinError => new SkeinError('aborted', 'the wait was aborted', {}, signal?.reason)
@@ -937,13 +967,17 @@ export class Fleet {
       else if (isDone()) resolve(true)
       else return
       // Unsubscribe now: hundreds of reports may arrive in this tick before the waiting caller resumes.
-      this.#listeners.delete(check)
+      this.#listeners.delete(listener)
+    }
+    using similar = interest && this.#similarWaits.add(interest)
+    const listener = (event: MachineEvent): void => {
+      if (similar?.isNews(event) !== false) check()
     }
     const abort = (): void => reject(abortError())
-    this.#listeners.add(check)
+    this.#listeners.add(listener)
     signal?.addEventListener('abort', abort)
     const retryTimer = setInterval(() => {
-      request()
+      if (similar?.takeTurn() !== false) request()
       check()
     }, retryIntervalMs)
     const deadlineTimer = setTimeout(() => resolve(isDone()), Math.min(timeoutMs, maxTimerMs))
@@ -954,7 +988,7 @@ export class Fleet {
     } finally {
       clearInterval(retryTimer)
       clearTimeout(deadlineTimer)
-      this.#listeners.delete(check)
+      this.#listeners.delete(listener)
       signal?.removeEventListener('abort', abort)
     }
   }

@@ -4,19 +4,19 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
-import { checkKey, checkName, type WriteSettings } from '../../crdt/handles/write-settings.ts'
+import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
-import type { DeferredWrites, ReplayedResponse, Sessions } from '../dedup/sessions.ts'
+import { isInterim, type DeferredWrites, type ReplayedResponse, type Sessions } from '../dedup/sessions.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
 import { rejectUnknownArguments } from '../../crdt/types/all-types.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
 import { versionAfter } from './client-versions-and-etags.ts'
 import { problemOf, type ProblemDetails } from '../problem-details.ts'
-import { Stopwatch } from './stopwatch.ts'
+import { Stopwatch } from '../../node/driver/stopwatch.ts'
 import {
   awaitWriteConcern,
   parseWriteConcern,
@@ -34,13 +34,15 @@ const groupSliceMs = 50
 export interface SessionResponses {
   readonly deferred: Pick<DeferredWrites, 'add'>
   replay(number: number): ReplayedResponse | undefined
-  retained(number: number): ReplayedResponse | undefined
+  hasAnswered(number: number): boolean
   retain(number: number, response: Value): void
+  reject(number: number, error: unknown): void
 }
 
 /** The arguments that all writes have in common. */
-export interface WriteRequest extends Omit<WriteSettings, 'basedOn'> {
+export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline'> {
   readonly idempotencyKey?: string
+  readonly deadline?: number
   /**
    * Deduplicates the writes of a stream client, in place of an idempotency key: the client's session, and the number of
    * this write in that session. The client sends only the number, and the server adds the session.
@@ -107,7 +109,7 @@ export class Writes {
 
   /**
    * Applies a group of writes to individual entries. A rejected write does not stop later ones. In the client's
-   * session, the writes are numbered consecutively from `once.number`, and the response to each successful write is
+   * session, the writes are numbered consecutively from `once.number`, and the response to each write is
    * retained separately for retries. A slow group calls `pause` between two writes.
    */
   async operateAll(
@@ -117,7 +119,7 @@ export class Writes {
     request: WriteRequest,
     pause: () => Promise<void>,
   ): Promise<GroupResponse> {
-    const { once, reason, durability, ttlMs, local, allowReserved } = request
+    const { once, reason, durability, ttlMs, local, allowReserved, deadline } = request
     const { timeoutMs } = parseWriteConcern(undefined, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     const settings = {
@@ -128,9 +130,6 @@ export class Writes {
       local,
       allowReserved,
     } as WriteSettings
-    // Check once for the whole group that the session has room to retain responses: `replay` throws if it has none. If
-    // there is room for the first write, all writes of the group are accepted.
-    const first = once?.session.replay(once.number)
     const others: Record<string, GroupWriteResult> = {}
     /**
      * The durability promises of the writes. There is nearly always just one, because a group that does not pause
@@ -140,15 +139,15 @@ export class Writes {
     const existed = this.#node.replica.find(space) !== undefined
     let isNeeded = existed
     // Fail the whole request, which the client resends. It would report the failure of a single write as final.
-    if (first === undefined && local !== true)
+    if (once?.session.hasAnswered(once.number) !== true && local !== true)
       this.#inSpace(space, once, () => this.#node.firstCatchUp.checkWritable(space))
-    const handle = this.#node.space(space).as(settings)
+    const handle = this.#node.space(space).withOnly({ ...checkSettings(settings), deadline })
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
       rejectUnknownArguments(type, op, args)
       return on.run(checkKey(key), type, op, decodeBinaryArguments(type, op, args))
     }
-    const areNew = rows.every((_, at) => once?.session.retained(once.number + at) === undefined)
+    const areNew = rows.every((_, at) => once?.session.hasAnswered(once.number + at) !== true)
     const held = this.#node.replica.find(space)
     const mayCombine = areNew && (held === undefined || !this.#separatesWrites(held))
     let slice = new Stopwatch()
@@ -161,25 +160,34 @@ export class Writes {
         await pause()
         slice = new Stopwatch()
       }
-      const replay = at === 0 ? first : once?.session.retained(once.number + at)
-      if (replay !== undefined) {
-        others[at] = replay.response as unknown as AppliedWrite
-        stored.add(replay.durable())
-        continue
-      }
       try {
+        const replay = once?.session.replay(once.number + at)
+        if (replay !== undefined) {
+          others[at] = replay.response as unknown as AppliedWrite
+          stored.add(replay.durable())
+          continue
+        }
         const [receipt, applied] = appliedTo(handle, row[0], combined?.[at] ?? run(handle, row))
         once?.session.retain(once.number + at, applied as unknown as Value)
         stored.add(receipt.durable)
         others[at] = applied
         isNeeded = true
       } catch (error) {
-        // If the node is closing, fail the whole request. The client retries the group on its next connection, and gets
+        // If the node is closing or the group is late, fail the whole request. The client resends the group, and gets
         // the retained responses for the writes that were already applied.
-        if (error instanceof SkeinError && error.code === 'closed') throw error
-        isNeeded ||= mayRetry(error)
+        const code = error instanceof SkeinError ? error.code : undefined
+        if (code === 'closed') throw error
+        if (code === 'deadline_exceeded' && once !== undefined) {
+          void Promise.allSettled(stored)
+          once.session.deferred.add(space, once.requestId, once.number, code)
+          if (!isNeeded) this.#removeSpace(space)
+          throw error
+        }
+        isNeeded ||= needsSpace(error)
         this.onRejected(error)
-        others[at] = { problem: problemOf(redactError(caller, error)) }
+        const rejection = redactError(caller, error)
+        once?.session.reject(once.number + at, rejection)
+        others[at] = { problem: problemOf(rejection) }
       }
     }
     if (!isNeeded) this.#removeSpace(space)
@@ -209,7 +217,7 @@ export class Writes {
       const applied = {
         version: receipt.version,
         changed: receipt.changed,
-        results: receipt.result.map((result) => jsonOf(result) ?? null),
+        results: receipt.result.map((result) => result ?? null),
         entries: keys.map((key) => ({ key, version: handle.version(key) })),
       }
       return [receipt, applied]
@@ -228,7 +236,7 @@ export class Writes {
     request: BasedWriteRequest,
     write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
   ): Promise<WriteOutcome<Result>> {
-    const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved } = request
+    const { idempotencyKey, reason, durability, ttlMs, basedOn, local, allowReserved, deadline } = request
     const wait = parseWriteConcern(request.wait, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     for (const key of keys) checkKey(key)
@@ -236,11 +244,21 @@ export class Writes {
     const once =
       idempotencyKey === undefined
         ? request.once
-        : this.#onceByKey(caller, agent, idempotencyKey, [space, keys, content, reason, ttlMs, basedOn])
+        : this.#onceByKey(caller, agent, idempotencyKey, [space, keys, jsonOf(content), reason, ttlMs, basedOn])
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local, allowReserved } as WriteSettings
-    const [receipt, applied] = this.#inSpace(space, request.once, (handle) => write(handle.as(settings)))
+    let written: readonly [Receipt<unknown>, Result]
+    try {
+      written = this.#inSpace(space, request.once, (handle) =>
+        write(handle.withOnly({ ...checkSettings(settings), deadline })),
+      )
+    } catch (error) {
+      // A stream retains its own rejections.
+      if (idempotencyKey !== undefined && usesUpKey(error, deadline)) once?.session.reject(once.number, error)
+      throw error
+    }
+    const [receipt, applied] = written
     once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
     // nothing has no delta, but it still waits until the state that it saw is durable.
@@ -263,9 +281,8 @@ export class Writes {
   }
 
   /**
-   * Runs a write, creating its space if necessary. If the write fails permanently, a newly created space is removed
-   * again. If the error is retryable, the space is kept, because the node needs it to ask its peers for what
-   * the retry lacks.
+   * Runs a write, creating its space if necessary. If the write fails, a newly created space is removed again, unless
+   * a retry needs it.
    */
   #inSpace<T>(name: string, once: WriteRequest['once'], write: (handle: SpaceHandle) => T): T {
     const existed = this.#node.replica.find(name) !== undefined
@@ -273,9 +290,9 @@ export class Writes {
     try {
       return write(handle)
     } catch (error) {
-      if (!existed && !mayRetry(error)) this.#removeSpace(name)
-      if (error instanceof SkeinError && error.code === 'catching_up')
-        once?.session.deferred.add(name, once.requestId, once.number)
+      if (!existed && !needsSpace(error)) this.#removeSpace(name)
+      if (error instanceof SkeinError && (error.code === 'catching_up' || error.code === 'deadline_exceeded'))
+        once?.session.deferred.add(name, once.requestId, once.number, error.code)
       throw error
     }
   }
@@ -300,8 +317,19 @@ export class Writes {
   }
 }
 
-function mayRetry(error: unknown): boolean {
-  return error instanceof SkeinError && error.retryable
+/**
+ * Whether a rejection is the answer to every later request with its key. A caller may repeat a request under its key
+ * after a failure of the server, or a rejection such as `claim_held`. A caller that sets a deadline expects delayed
+ * copies of its request, which must not succeed after it has seen such a rejection.
+ */
+function usesUpKey(error: unknown, deadline: number | undefined): boolean {
+  const { status, retryable } = problemOf(error)
+  return status < 500 && !isInterim(error) && (!retryable || deadline !== undefined)
+}
+
+/** Whether the node needs the space of a rejected write, to ask its peers for what a retry lacks. */
+function needsSpace(error: unknown): boolean {
+  return error instanceof SkeinError && error.retryable && error.code !== 'deadline_exceeded'
 }
 
 type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable'>
@@ -338,7 +366,7 @@ function applyAsOneDelta(
 }
 
 function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt: R): readonly [R, AppliedWrite] {
-  const result = jsonOf(receipt.result)
+  const { result } = receipt
   const version = versionAfter(handle.version(key), receipt.version)
   return [receipt, { version, changed: receipt.changed, ...(result !== undefined && { result }) }]
 }

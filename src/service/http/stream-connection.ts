@@ -163,6 +163,7 @@ export class StreamConnection {
         protocol: streamProtocol,
         at: service.node.now(),
         groups: true,
+        deadlines: true,
       },
     })
   }
@@ -236,7 +237,7 @@ export class StreamConnection {
         while (this.#inFlight >= limits.streamRequests)
           yield (this.#requestCompleted = Promise.withResolvers<void>()).promise
         if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
-        const request = this.#parseRequest(message)
+        const request = this.#inSession(this.#parseRequest(message), message)
         if (request.ready !== undefined) {
           // Wait until the request's preparation is done, such as loading a large entry. A failure can be ignored here,
           // because the request reports the error when it is executed.
@@ -305,11 +306,23 @@ export class StreamConnection {
       const begin = subscription ? () => this.#subscribe(id, subscription, args) : this.#controlRequest(id, name, args)
       return { id, ready: undefined, begin }
     } catch (error) {
+      // Refund a request that is only turned away behind a late write. Otherwise the rate limit would delay the resend
+      // of that write until it is late again.
+      if (error instanceof SkeinError && error.code === 'deadline_exceeded') this.#admit(-1 - extraWritesOf(message))
       const begin = (): never => {
         throw error
       }
       return { id, ready: undefined, begin }
     }
+  }
+
+  /** Makes a numbered request run in the session, which retains its rejection at whichever stage that occurs. */
+  #inSession(request: Request, message: unknown): Request {
+    const { once } = message as Arguments
+    const session = this.#session
+    if (session === undefined || !Number.isSafeInteger(once) || Number(once) < 1) return request
+    const writes = Math.min(1 + extraWritesOf(message), limits.streamRows)
+    return { ...request, begin: () => session.execute(Number(once), writes, request.begin) }
   }
 
   #requestOf(id: number, operation: Operation, args: Arguments, ownWrites: unknown): Request {
@@ -404,7 +417,7 @@ export class StreamConnection {
     if (ok === noResponse) return this.#completed()
     let text: string | undefined
     try {
-      text = `{"id":${id},"ok":${JSON.stringify(ok)}}`
+      text = `{"id":${id},"ok":${JSON.stringify(jsonOf(ok))}}`
     } catch (error) {
       // A `RangeError` means that the response exceeds the maximum string length. It is reported as `too_large` below.
       if (!(error instanceof RangeError)) return this.#failed(id, error)
@@ -416,7 +429,7 @@ export class StreamConnection {
 
   #failed(id: number, error: unknown): void {
     this.#host.onRejected(error)
-    this.#completed(`{"id":${id},"problem":${JSON.stringify(problemOf(error))}}`)
+    this.#completed(`{"id":${id},"problem":${JSON.stringify(jsonOf(problemOf(error)))}}`)
   }
 
   #completed(text?: string): void {

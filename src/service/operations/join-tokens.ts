@@ -12,7 +12,7 @@ const rotateParameters = {
   'timeoutMs?': timeoutMs,
 }
 
-const rotateCodes = ['invalid_argument', 'misconfigured'] as const
+const rotateCodes = ['invalid_argument', 'misconfigured', 'catching_up'] as const
 
 export const joinTokenOperations = [
   operation({
@@ -22,7 +22,7 @@ export const joinTokenOperations = [
     permission: 'admin',
     parameters: object({}),
     response: joinTokenStatus,
-    codes: ['misconfigured'],
+    codes: ['misconfigured', 'catching_up'],
     run: ({ node }) => node.joinToken.status(),
   }),
   operation({
@@ -62,11 +62,14 @@ export const joinTokenOperations = [
         maxItems: wireLimits.retiredMembers,
         description: 'Node ids or names.',
       },
-      'force?': force,
+      'force?': {
+        ...force,
+        description: 'Evict even if a node may have the last copy of a space, or this node is cut off.',
+      },
       ...rotateParameters,
     }),
     response: joinTokenStatus,
-    codes: [...rotateCodes, 'not_found', 'last_copy'],
+    codes: [...rotateCodes, 'not_found', 'last_copy', 'peer_unreachable'],
     run: ({ node }, caller, { nodes, force = false, ...args }) =>
       node.peers.evict(nodes, { ...rotateOptions(caller, args), force }),
   }),
