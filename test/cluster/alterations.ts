@@ -57,12 +57,23 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   },
   'lost-delta': {
     description: 'sometimes ignores the content of a delta from another node',
-    check: 'equal entries',
+    check: 'set',
     edits: [
       {
         file: 'src/replica/space.ts',
         from: 'for (const write of delta.writes) {\n        if (entry?.key',
         to: 'for (const write of own || seq % 20 !== 7 ? delta.writes : []) {\n        if (entry?.key',
+      },
+    ],
+  },
+  'own-winner': {
+    description: 'lets each node decide for itself which of the concurrent values a read shows',
+    check: 'equal entries',
+    edits: [
+      {
+        file: 'src/crdt/types/record.ts',
+        from: 'const scalar = newest(scalars)',
+        to: 'const scalar = scalars[process.pid % scalars.length]',
       },
     ],
   },
