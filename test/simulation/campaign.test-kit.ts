@@ -5,7 +5,7 @@ import { rules } from './rules.ts'
 import { shrink } from '../../packages/testing/sim/shrink.ts'
 import { describe, type Scenario } from '../../packages/testing/sim/scenario.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
-import { disputes } from './disputes.ts'
+import { disputes, lastingConflicts } from './disputes.ts'
 import { simulatedEffects } from './effects.ts'
 import { program } from './jobs.ts'
 import { tickets, withCopies } from './tickets.ts'
@@ -38,7 +38,7 @@ export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   tasks: { program, checkers: [...allCheckers, simulatedEffects()] },
   exclusive: { program, checkers: [...allCheckers, simulatedEffects(true)] },
   tickets: { checkers: [...allCheckers, tickets] },
-  conflicts: { program: disputes, checkers: allCheckers },
+  conflicts: { program: disputes, checkers: [...allCheckers, lastingConflicts] },
 }
 
 export function scenarioFor(work: Work, seed: number, corruptionRate: number = 0): Scenario {

@@ -109,7 +109,7 @@ export function makeWrite(
             operate(change, space, chance, options, agent, summary, fences)
           }
         }
-        if (options.extendedRules) layer.admit(change)
+        layer.admit(change)
       }
       const { dot } = decided ?? replica.transact(space, { nowMs: host.nowMs, agent, reason }, write)
       const issuedFences = dot === undefined ? [] : fences

@@ -5,7 +5,8 @@ import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts'
-import { ConflictOracle, listOpen, type Observed } from '../../support/conflicts/conflict-properties.test-model.ts'
+import { ConflictOracle } from '../../support/conflicts/conflict-properties.test-model.ts'
+import { listOpen, type Observed } from '../../support/conflicts/observed-values.test-model.ts'
 import { chronicleOf, type KnownDelta } from '../chronicle.ts'
 
 /** While faults last, a node is checked after one in so many of its batches. Each check reads all of its entries. */

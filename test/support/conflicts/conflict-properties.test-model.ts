@@ -9,11 +9,12 @@
  *    there is a conflict.
  * 6. Once a rule is withdrawn, it holds no entry and has no open conflict.
  *
+ * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
+ *
  * It is written from this wording, and looks only at what a user can see: the values of entries with their siblings,
  * their history, the declared rules, the listed conflicts, and the outcomes of calls. The one exception is `#checkIndex`.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { binaryString } from '../../../src/base/encoding/bytes.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
 import { isReservedKey } from '../../../src/base/reserved-keys.ts'
 import { conflictId, type Subject } from '../../../src/conflicts/record/subject.ts'
@@ -23,94 +24,72 @@ import { ConflictRecord } from '../../../src/conflicts/record/conflict-record.ts
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
 import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
 import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
-import type { SpaceConflicts } from '../../../src/conflicts/space-conflicts.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
-import { pathOf, type Path, type TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
+import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { typeOf } from '../../../src/crdt/types/all-types.ts'
-import { valueOfPath } from '../../../src/crdt/types/cell-helpers.ts'
 import { claim } from '../../../src/crdt/types/claim.ts'
 import { record } from '../../../src/crdt/types/record.ts'
 import { register } from '../../../src/crdt/types/register.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
-import type { Committed, Replica } from '../../../src/replica/replica.ts'
-
-/** The six promises in their order, then two that they rest on. */
-export type Property =
-  | 'equal conflicts'
-  | 'disputed cells'
-  | 'later writes'
-  | 'persons'
-  | 'conditional writes'
-  | 'withdrawn rules'
-  | 'conflicts'
-  | 'held'
-
-/** One run of one node, with the space that is observed. */
-export interface Observed {
-  readonly name: string
-  readonly replica: Replica
-  readonly layer: SpaceConflicts
-  /** The keys of all entries, including system entries. */
-  keys(): Iterable<string>
-  nowMs(): number
-}
-
-interface Reporter {
-  violate(property: Property, message: string): void
-  count(event: string): void
-  /** False once a fault has voided the promises, for example because a dot no longer identifies one write. */
-  isSound?(): boolean
-}
-
-interface Cell {
-  readonly key: string
-  readonly type: TypeId
-  readonly path: Path
-}
-
-interface LiveValue extends Cell, Dot {
-  /** Identifies the value among all that were ever written. */
-  readonly id: string
-  readonly agent: string
-  readonly bytes: string
-  readonly expires: number
-}
-
-interface Write {
-  readonly delta: Delta
-  readonly seen: ReadonlyVector
-}
+import type { Committed } from '../../../src/replica/replica.ts'
+import { bulkReason, InUseOracle, type Operation, type Showing } from './conflicts-in-use.test-model.ts'
+import {
+  areConcurrent,
+  collide,
+  fieldOf,
+  has,
+  hasExpired,
+  hasSameValues,
+  isEqual,
+  isOverwritten,
+  listOpen,
+  nameOf,
+  namesOf,
+  overlap,
+  pairsOf,
+  readEntries,
+  shownValues,
+  touches,
+  valuesOfSide,
+  without,
+  type Cell,
+  type CellValue,
+  type LiveValue,
+  type Observed,
+  type Reading,
+  type Reporter,
+  type Write,
+} from './observed-values.test-model.ts'
 
 interface Decision extends Write {
   readonly choice: Choice
   readonly keys: readonly string[]
-  /** The values that it removed, and their rivals that it left. */
   readonly removed: Reading
-  readonly kept: Reading
-  readonly sawDeletion: boolean
+  /** For a pick: the values of its side. */
+  readonly kept: readonly CellValue[]
   /** For a policy: the rules on its node that required a person, and that it does not name. */
   readonly reservedRules: readonly string[]
 }
-
-/** What an agent has read of an entry. */
-export type Reading = readonly LiveValue[]
-
-/** The reason that an entry's history gives for values which were written back. */
-const restoredReason = 'two decisions picked different sides'
 
 export class ConflictOracle {
   readonly #report: Reporter
   readonly #writes = new Map<string, Write>()
   readonly #decisions = new Map<string, Omit<Decision, 'delta'> & Dot>()
   readonly #conditional = new Set<string>()
-  /** The values of a conflict's entries when each revision was first shown. */
-  readonly #revisions = new Map<string, Reading>()
+  /** The deltas that may write values: the writes of applications, and decisions. */
+  readonly #authored = new Set<string>()
+  /** What each revision of a conflict showed when it was first listed. */
+  readonly #revisions = new Map<string, Showing>()
   readonly #listings = new Map<string, { readonly by: string; readonly conflicts: readonly object[] }>()
+  /** The last listing of each node, until the node changes or takes a step. */
+  readonly #lastListed = new WeakMap<Observed, readonly Conflict[]>()
+  readonly #inUse: InUseOracle
 
   constructor(report: Reporter) {
     this.#report = report
+    this.#inUse = new InUseOracle({ report, writes: this.#writes, list: (node) => this.list(node), isCompared })
   }
 
   /** Observes the decisions and writes of a node from now on, whoever makes them. */
@@ -129,6 +108,35 @@ export class ConflictOracle {
       space === layer.space
         ? this.#receive(node, dot, () => receive(space, dot, ...rest))
         : receive(space, dot, ...rest)
+    const [applied, merged, step] = [layer.applied.bind(layer), layer.merged.bind(layer), layer.step.bind(layer)]
+    layer.applied = (event, nowMs) => {
+      this.#lastListed.delete(node)
+      this.#inUse.applied(node, event.delta)
+      applied(event, nowMs)
+    }
+    layer.merged = (nowMs) => {
+      this.#lastListed.delete(node)
+      this.#inUse.merged(node)
+      merged(nowMs)
+    }
+    layer.step = (wallMs) => {
+      this.#lastListed.delete(node)
+      return step(wallMs)
+    }
+  }
+
+  /** Checks that the conflicts which a node listed last have not ended unseen. Call this after each of its steps. */
+  follow(node: Observed): void {
+    if (this.#canList(node) && node.layer.pending === 0) this.#inUse.follow(node)
+  }
+
+  /** See `InUseOracle.checkProgress`. */
+  checkProgress(node: Observed, monotonicMs: number, withinMs: number): void {
+    if (this.#canList(node)) this.#inUse.checkProgress(node, monotonicMs, withinMs)
+  }
+
+  resolverAsked(id: string): void {
+    this.#inUse.resolverAsked(id)
   }
 
   /** Call this for every delta. `seen` is what its writer had. */
@@ -136,32 +144,29 @@ export class ConflictOracle {
     this.#writes.set(nameOf(delta), { delta, seen })
   }
 
-  read({ layer: { space } }: Observed, key: string): Reading {
-    const entry = space.entry(key)
-    return entry.types().flatMap((type) =>
-      [...entry.cells(type).all()].flatMap(([path, siblings]) =>
-        siblings.map(({ origin, seq, agent, value, expires }) => {
-          const id = `${key} ${type} ${JSON.stringify(valueOfPath(path))} ${nameOf({ origin, seq })}`
-          return { id, key, type, path, origin, seq, agent, expires, bytes: binaryString(value) }
-        }),
-      ),
-    )
+  /** Returns the values of an entry that an application can read. */
+  read(node: Observed, key: string): Reading {
+    return readEntries(node, [key]).filter((value) => !hasExpired(node, value))
   }
 
   #readAll(node: Observed): Reading {
-    return [...node.keys()].flatMap((key) => (isReservedKey(key) ? [] : this.read(node, key)))
+    return readEntries(
+      node,
+      [...node.keys()].filter((key) => !isReservedKey(key)),
+    )
   }
 
   /** Lists the open conflicts, and notes what their revisions cover. */
-  list(node: Observed): Conflict[] {
+  list(node: Observed): readonly Conflict[] {
+    const isFinal = this.#canList(node)
+    const last = isFinal ? this.#lastListed.get(node) : undefined
+    if (last !== undefined) return last
     const conflicts = listOpen(node.layer, node.nowMs())
-    for (const { id, revision, keys } of conflicts) {
-      if (this.#revisions.has(id + revision)) continue
-      this.#revisions.set(
-        id + revision,
-        keys.flatMap((key) => this.read(node, key)),
-      )
+    for (const conflict of conflicts) {
+      const name = conflict.id + conflict.revision
+      if (!this.#revisions.has(name)) this.#revisions.set(name, showingOf(node, conflict))
     }
+    if (isFinal) this.#lastListed.set(node, conflicts)
     return conflicts
   }
 
@@ -174,16 +179,24 @@ export class ConflictOracle {
     return this.#report.isSound?.() !== false
   }
 
-  /** Makes a write that is based on the version of `key` that came with `reading`. */
-  writeConditionally(node: Observed, key: string, reading: Reading, write: () => Committed<void>): Committed<void> {
-    const isUnchanged = hasSameValues(reading, this.read(node, key))
-    this.#report.count(`a conditional write, based on ${isUnchanged ? 'the present' : 'an old'} version`)
-    const committed = write()
-    if (committed.dot !== undefined) this.#conditional.add(`${key} ${nameOf(committed.dot)}`)
-    if (!isUnchanged && this.#isSound)
+  /** Makes an application's write. `readings` has the entries on whose versions it is based, as they were read. */
+  write(
+    node: Observed,
+    operations: readonly Operation[],
+    readings: ReadonlyMap<string, Reading>,
+    write: () => Committed<void>,
+  ): Committed<void> {
+    const changed = [...readings].find(([key, reading]) => !hasSameValues(reading, this.read(node, key)))
+    if (readings.size > 0)
+      this.#report.count(`a conditional write, based on ${changed === undefined ? 'the present' : 'an old'} version`)
+    if (!this.#isSound) return write()
+    const committed = this.#inUse.write(node, operations, [...readings.keys()], this.#canList(node), write)
+    for (const key of readings.keys())
+      if (committed.dot !== undefined) this.#conditional.add(`${key} ${nameOf(committed.dot)}`)
+    if (changed !== undefined)
       this.#report.violate(
         'conditional writes',
-        `${node.name} accepts a write although ${key} changed since it was read`,
+        `${node.name} accepts a write although ${changed[0]} changed since it was read`,
       )
     return committed
   }
@@ -194,9 +207,23 @@ export class ConflictOracle {
     const { choice, agent } = resolution
     const wasComplete = this.#canList(node)
     const [listed, before, seen] = [this.list(node), this.#readAll(node), new Map(space.vector)]
-    const committed = resolve()
     const conflict = listed.find((each) => each.id === id)
-    if (committed.dot === undefined || conflict === undefined) return committed
+    const [shown, now] = [this.#revisions.get(id + resolution.revision), conflict && showingOf(node, conflict)]
+    let committed: Committed<void>
+    try {
+      committed = resolve()
+    } catch (error) {
+      const isStale = error instanceof SkeinError && error.code === 'version_mismatch'
+      if (isStale && shown !== undefined && now !== undefined) this.#inUse.checkRejection(node, choice, shown, now)
+      throw error
+    } finally {
+      // Rescued values are written in deltas of their own.
+      const { origin } = node.replica
+      for (let seq = (seen.get(origin) ?? 0) + 1; covers(space.vector, { origin, seq }); seq++)
+        this.#authored.add(nameOf({ origin, seq }))
+    }
+    if (committed.dot === undefined || conflict === undefined || now === undefined) return committed
+    this.#inUse.decided(node, resolution, { ...committed.dot, seen }, shown, now)
     const after = this.#readAll(node)
     const [removed, added] = [without(before, after), without(after, before)]
     const policy = rules.set.escalation.policies.find(({ name }) => agent === `policy:${name}`)
@@ -205,9 +232,8 @@ export class ConflictOracle {
       isAutomatic && decides === 'person' && policy?.rules?.includes(name) !== true ? [name] : [],
     )
     const { keys } = conflict
-    const kept = after.filter((value) => removed.some((other) => collide(value, other)))
-    const sawDeletion = conflict.reasons.some(({ kind }) => kind === 'delete')
-    const decision = { seen, choice, keys, removed, kept, sawDeletion, reservedRules }
+    const kept = choice.kind === 'pick' ? valuesOfSide(conflict, choice.side) : []
+    const decision = { seen, choice, keys, removed, kept, reservedRules }
     this.#decisions.set(nameOf(committed.dot), { ...committed.dot, ...decision })
     this.#report.count(
       `${policy === undefined ? 'an agent' : `a policy to ${policy.resolution}`} decides: ${choice.kind}`,
@@ -217,23 +243,43 @@ export class ConflictOracle {
     // To keep the writes to a deleted space is to write the values that the conflict shows.
     const changed = conflict.kind === 'deleted-space' ? [] : [...removed, ...added]
     for (const value of changed) {
-      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, after)) continue
+      if (isExplicit(value, choice, conflict) || isDisputed(value, choice, conflict, before, after)) continue
       this.#report.violate('disputed cells', `${label} changes ${value.id}`)
+    }
+    if (choice.kind === 'pick' && added.some(isOverwritten)) {
+      this.#report.count('a pick writes a value that was repeated, or removed by another pick')
+      if (isAutomatic || resolution.reason === bulkReason)
+        this.#report.violate('discarded writes', `${label} writes a value over another`)
+    }
+    const { result = [] } = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side) ?? {}
+    for (const { key, value } of result) {
+      const entry = space.entry(key)
+      const [type = 0, ...others] = entry.types()
+      if (value === undefined || others.length > 0 || (type !== 0 && type !== record.id && type !== register.id))
+        continue
+      if (!isDeepStrictEqual(typeOf(type)?.read(entry.cells(type)).value, value))
+        this.#report.violate('disputed cells', `${label} does not leave ${key} as ${JSON.stringify(value)}`)
     }
 
     // A policy that accepts a proposal decides on the revision of the proposer.
     const proposed = conflict.proposals.filter((proposal) => isDeepStrictEqual(proposal.choice, choice))
     const bases = policy?.resolution === 'accept' ? proposed : [resolution]
-    const isCoveredBy = ({ revision }: Pick<Resolution, 'revision'>): boolean =>
+    const readAt = ({ revision }: Pick<Resolution, 'revision'>): Reading =>
+      this.#revisions.get(id + revision)?.values ?? []
+    const isCoveredBy = (basis: Pick<Resolution, 'revision'>): boolean =>
       changed.every((value) => {
         // People may type, and a holder may renew its claim, while the conflict is decided.
         if (value.type === claim.id || (typeOf(value.type)?.isDocument === true && choice.side !== 'deletion'))
           return true
         const inCell = (values: Reading): Reading => values.filter((other) => overlap(other, value))
-        return hasSameValues(inCell(this.#revisions.get(id + revision) ?? []), inCell(before))
+        return hasSameValues(inCell(readAt(basis)), inCell(before))
       })
     if (!bases.some(isCoveredBy))
       this.#report.violate('later writes', `${label} changes a cell that was written after its revision`)
+    const disputed = shownValues(conflict.sides)
+    const hidden = after.filter((value) => value.isHidden && has(disputed, value))
+    if (!bases.some((basis) => without(hidden, readAt(basis)).length === 0))
+      this.#report.violate('later writes', `${label} leaves a value hidden that was written after its revision`)
 
     if (wasComplete && this.#canList(node)) {
       const still = this.list(node)
@@ -287,6 +333,7 @@ export class ConflictOracle {
   }
 
   #admit(node: Observed, change: ChangeSet, admit: () => void): void {
+    this.#authored.add(nameOf(change.dot))
     if (!this.#canList(node)) return admit()
     const holding = node.layer.rules.set.rules.filter(({ safe }) => safe === 'hold')
     const listed = (): readonly Conflict[] => (holding.length === 0 ? [] : this.list(node))
@@ -295,6 +342,10 @@ export class ConflictOracle {
       admit()
     } catch (error) {
       if (!(error instanceof SkeinError) || error.code !== 'entry_held') throw error
+      if (this.list(node).some((conflict) => this.#inUse.isRemovingFrom(conflict))) {
+        this.#report.count("a removal from a person's conflict is rejected")
+        throw error
+      }
       this.#report.count('a write to a held entry is rejected')
       if (!listed().some(({ keys, reasons }) => keys.includes(error.details['key'] as string) && reasons.some(holds)))
         this.#report.violate('withdrawn rules', `${node.name}: ${error.message}, but no rule in force holds it`)
@@ -327,17 +378,29 @@ export class ConflictOracle {
     }
     this.#compare(node, conflicts)
     this.#checkIndex(node, conflicts)
-    const byKey = Map.groupBy(this.#readAll(node), ({ key }) => key)
+    const live = this.#readAll(node)
+    this.#inUse.check(node, conflicts, live)
+    const byKey = Map.groupBy(live, ({ key }) => key)
     for (const [key, values] of byKey) {
       const isListed = reasonsOfEntry(node, key, conflicts).some(({ kind }) => kind === 'field')
       this.#checkConcurrentValues(node, values, isListed)
     }
-    for (const { keys, reasons, summary } of conflicts) {
-      if (!reasons.some(({ kind }) => kind === 'field')) continue
-      const pairs = keys.flatMap((key) => pairsOf(byKey.get(key) ?? []))
-      if (pairs.some(([a, b]) => a.type !== b.type || collide(a, b))) continue
-      this.#report.violate('conflicts', `${node.name}, ${space.name}: no values are rivals, but ${summary}`)
-    }
+    for (const conflict of conflicts)
+      if (conflict.reasons.some(({ kind }) => kind === 'field')) this.#checkRivals(node, conflict, live)
+  }
+
+  /** A `field` conflict has rival values. One that awaits a person, or has contradictory decisions, may have lost some. */
+  #checkRivals(node: Observed, { keys, sides, summary, decides, contradictory }: Conflict, live: Reading): void {
+    const shown = shownValues(sides)
+    const repeats = without(shown, live).filter((value) => this.#inUse.isRepeat(node, value))
+    const stored = live.filter(({ key }) => keys.includes(key))
+    const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
+    if (stored.some((a) => [...stored, ...repeats].some((b) => areRivals(a, b)))) return
+    if ((decides === 'person' || contradictory) && shown.some((a) => shown.some((b) => areRivals(a, b))))
+      return this.#report.count(
+        `a conflict outlasts its values, ${contradictory ? 'after opposite decisions' : 'for a person'}`,
+      )
+    this.#report.violate('conflicts', `${node.name}, ${node.layer.space.name}: no values are rivals, but ${summary}`)
   }
 
   #compare(node: Observed, listed: readonly Conflict[]): void {
@@ -400,24 +463,34 @@ export class ConflictOracle {
 
   /** A read shows one of two concurrent values. The other must be in an open conflict, unless a decider saw both. */
   #checkConcurrentValues(node: Observed, values: Reading, isListed: boolean): void {
-    const { rules, lastWriteWins } = node.layer.rules.set
-    if (!rules.some(({ name, prefix, settings }) => name === 'field' && prefix === '' && !('fields' in settings)))
-      return
     for (const [a, b] of pairsOf(values)) {
-      if (!collide(a, b) || lastWriteWins.includes(namesOf(a)[0] ?? '')) continue
+      if (!collide(a, b) || !isCompared(node, a)) continue
       const isConditional =
         a.agent !== b.agent && [a, b].every((each) => this.#conditional.has(`${a.key} ${nameOf(each)}`))
-      const isEqual = a.path === b.path && a.bytes === b.bytes
       if (isConditional)
-        this.#report.count(`two conditional writes of ${isEqual ? 'one value' : 'different values'} meet`)
-      if (isListed || (isEqual && !isConditional)) continue
-      const sawBoth = ({ keys, seen }: Omit<Decision, 'delta'>): boolean =>
-        keys.includes(a.key) && covers(seen, a) && covers(seen, b)
-      if (this.#acceptances(node).some(sawBoth)) continue
+        this.#report.count(`two conditional writes of ${isEqual(a, b) ? 'one value' : 'different values'} meet`)
+      if (isListed || (isEqual(a, b) && !isConditional)) continue
+      if (this.#isAccepted(node, a, b) || this.#isAccepted(node, b, a)) continue
       const isDecided = [...this.#decisions.values()].some(({ keys }) => keys.includes(a.key))
       const property = isConditional ? 'conditional writes' : isDecided ? 'later writes' : 'conflicts'
       this.#report.violate(property, `${node.name} lists no conflict between ${a.id} and ${b.id}`)
     }
+  }
+
+  /**
+   * Whether a decision has accepted that `hidden` stays beside `rival`. It must have seen both, unless the rival is a later
+   * write that had seen the hidden value, or that continues the value which a pick kept.
+   */
+  #isAccepted({ layer }: Observed, hidden: LiveValue, rival: LiveValue): boolean {
+    const { seen: seenByRival = new Map() } = this.#writes.get(nameOf(rival)) ?? {}
+    return [...this.#decisions.values()].some(({ choice, keys, seen, kept, ...dot }) => {
+      if (!hidden.isHidden || !covers(layer.space.vector, dot) || !keys.includes(hidden.key) || !covers(seen, hidden))
+        return false
+      const keptHere = kept.filter((value) => overlap(fieldOf(value), hidden))
+      if (!leavesValues(choice) && keptHere.length === 0) return false
+      const continuesKept = keptHere.some((value) => covers(seenByRival, value) && !sameDot(value, hidden))
+      return covers(seen, rival) || sameDot(dot, rival) || covers(seenByRival, hidden) || continuesKept
+    })
   }
 
   /** Compares the entries with their history. Call this when all replicas are equal, and no work is pending. */
@@ -433,7 +506,6 @@ export class ConflictOracle {
     })
     const picks = decisions.filter(({ choice }) => choice.kind === 'pick' && choice.side !== 'deletion')
     const isPick = ({ delta }: Write): boolean => picks.some((pick) => pick.delta === delta)
-    const isRestoration = ({ delta }: Write): boolean => delta.reason === restoredReason
     const violate = (message: string): void => this.#report.violate('later writes', `${node.name}: ${message}`)
 
     for (const { delta } of history) {
@@ -450,107 +522,44 @@ export class ConflictOracle {
     for (const pick of picks) {
       const concurrent = picks.filter((other) => other === pick || areConcurrent(pick, other))
       for (const removed of pick.removed.filter(isOverwritten)) {
-        const value = {
-          ...removed,
-          path: removed.type === record.id ? pathOf(namesOf(removed).slice(0, 1)) : removed.path,
-        }
+        const value = fieldOf(removed)
         const isLater = (write: Write): boolean => concurrent.some(({ seen }) => !covers(seen, write.delta))
         const isChanged = history.some(
-          (write) =>
-            !isPick(write) && !isRestoration(write) && touches(write, value) && removes(write, value) && isLater(write),
+          (write) => !isPick(write) && touches(write, value) && removes(write, value) && isLater(write),
         )
         if (isChanged || live.some((other) => overlap(other, value))) continue
-        violate(`only picks have emptied the field of ${value.id}`)
+        violate(`only picks have emptied the field of ${removed.id}`)
       }
     }
 
-    // A value comes back only after concurrent picks, of which one had kept it, and never into a deleted record. It may
-    // come back after its field or register was removed, because such a removal leaves no trace.
-    for (const write of history.filter(isRestoration)) {
-      const past = history.filter(({ delta }) => covers(write.seen, delta) && delta !== write.delta)
-      for (const cell of write.delta.writes.filter(isOverwritten)) {
-        this.#report.count('a value is written back after opposite picks')
-        const seenPicks = picks.filter((pick) => covers(write.seen, pick.delta) && pick.keys.includes(cell.key))
-        const bytes = cell.value && binaryString(cell.value)
-        const originals = seenPicks
-          .flatMap(({ kept }) => kept)
-          .filter((each) => overlap(each, cell) && each.bytes === bytes)
-        if (originals.length === 0 || !pairsOf(seenPicks).some(([a, b]) => areConcurrent(a, b)))
-          violate(`${nameOf(write.delta)} writes back a value of ${cell.key} that opposite picks had not kept`)
-        const revives = (other: Write): boolean =>
-          other.delta.writes.some(({ key, value }) => key === cell.key && value !== undefined) &&
-          !picks.some(({ delta, sawDeletion }) => delta === other.delta && !sawDeletion)
-        const isFinalDeletion = ({ delta, seen }: Write): boolean =>
-          delta.clears.some(({ key, type }) => key === cell.key && type === 0) &&
-          !past.some((other) => !covers(seen, other.delta) && revives(other))
-        if (cell.type === record.id && cell.expires === 0 && past.some(isFinalDeletion))
-          violate(`${nameOf(write.delta)} writes back a value of ${cell.key}, which was deleted`)
-      }
+    // Only applications and decisions write values. Skein never writes one back by itself.
+    for (const { delta } of history) {
+      const cell = delta.writes.find(
+        (each) => each.value !== undefined && isOverwritten(each) && !isReservedKey(each.key),
+      )
+      if (cell !== undefined && !this.#authored.has(nameOf(delta)))
+        violate(`${nameOf(delta)} (${delta.reason ?? 'no reason'}) writes a value of ${cell.key} without a decision`)
     }
   }
 }
 
-export function listOpen({ index, decisions }: SpaceConflicts, nowMs: number): Conflict[] {
-  return index.rows.sortedIds.flatMap((id) => {
-    const conflict = index.open(id)
-    return conflict === undefined ? [] : [decisions.evidence(conflict, nowMs)]
-  })
+function showingOf(node: Observed, conflict: Conflict): Showing {
+  return { conflict, values: readEntries(node, conflict.keys), rules: node.layer.rules.set.bytes }
+}
+
+/** Whether the `field` rule is in force for a cell, and the last write is not declared to win there. */
+function isCompared({ layer }: Observed, cell: Cell): boolean {
+  const { rules, lastWriteWins } = layer.rules.set
+  const isInForce = rules.some(
+    ({ name, prefix, settings }) => name === 'field' && prefix === '' && !('fields' in settings),
+  )
+  return isInForce && !lastWriteWins.includes(namesOf(cell)[0] ?? '')
 }
 
 /** The keys of a conflict also name the entries that its writes were based on, so only its id tells its own entry. */
 function reasonsOfEntry({ layer }: Observed, key: string, listed: readonly Conflict[]): readonly ConflictReason[] {
   const id = conflictId(layer.space.id, ['entry', key])
   return listed.find((conflict) => conflict.id === id)?.reasons ?? []
-}
-
-function nameOf({ origin, seq }: Dot): string {
-  // The end of the node's id, and the epoch.
-  return `${origin.slice(15)}-${seq}`
-}
-
-function namesOf({ type, path }: Cell): readonly string[] {
-  return type === record.id ? (valueOfPath(path) as string[]) : []
-}
-
-/** Whether a write to the cell replaces its value. The other types accumulate their writes. */
-function isOverwritten({ type }: Cell): boolean {
-  return type === record.id || type === register.id
-}
-
-function encloses(outer: Cell, inner: Cell): boolean {
-  const innerNames = namesOf(inner)
-  return outer.type === record.id && namesOf(outer).every((name, at) => name === innerNames[at])
-}
-
-function overlap(a: Cell, b: Cell): boolean {
-  return a.key === b.key && a.type === b.type && (a.path === b.path || encloses(a, b) || encloses(b, a))
-}
-
-/** Whether a read can show only one of two values. An empty object does not hide the fields inside it. */
-function collide(a: LiveValue, b: LiveValue): boolean {
-  if (!isOverwritten(a) || !overlap(a, b)) return false
-  return a.path === b.path || (encloses(a, b) ? a : b).bytes !== '\x80'
-}
-
-function pairsOf<T>(items: readonly T[]): (readonly [T, T])[] {
-  return items.flatMap((a, at) => items.slice(at + 1).map((b) => [a, b] as const))
-}
-
-function without(values: Reading, others: Reading): Reading {
-  const ids = new Set(others.map(({ id }) => id))
-  return values.filter(({ id }) => !ids.has(id))
-}
-
-function hasSameValues(a: Reading, b: Reading): boolean {
-  return a.length === b.length && without(a, b).length === 0
-}
-
-function areConcurrent(a: Write, b: Write): boolean {
-  return !covers(a.seen, b.delta) && !covers(b.seen, a.delta)
-}
-
-function touches({ delta }: Write, cell: Cell): boolean {
-  return delta.clears.some(({ key }) => key === cell.key) || delta.writes.some((write) => overlap(write, cell))
 }
 
 /** Whether a write deletes the entry of a cell, or removes or replaces a value in it. */
@@ -584,8 +593,8 @@ function isExplicit(value: LiveValue, { kind, operations }: Choice, conflict: Co
   )
 }
 
-/** Whether a choice may change a value. `after` is what the entries hold after the decision. */
-function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, after: Reading): boolean {
+/** Whether a choice may change a value. `before` and `after` are what the entries hold around the decision. */
+function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, before: Reading, after: Reading): boolean {
   const hasReason = (kind: string): boolean =>
     conflict.keys.includes(value.key) && conflict.reasons.some((reason) => reason.kind === kind)
   if (value.type === claim.id && hasReason('claim')) return true
@@ -594,8 +603,11 @@ function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, after:
   if (choice.side === 'deletion')
     return hasReason('delete') && conflict.sides.some(({ values }) => values.some(({ key }) => key === value.key))
   if (typeOf(value.type)?.isDocument === true) return hasReason('text')
-  // A pick writes nothing. It removes a value only in favour of a rival that the picked side wrote.
-  const { agent } = conflict.sides.find(({ name }) => name === choice.side) ?? {}
-  const isRemoved = !after.some(({ id }) => id === value.id)
-  return isRemoved && isShown(value, conflict) && after.some((kept) => kept.agent === agent && collide(kept, value))
+  // A pick writes only a value of its side that the entry does not hold. It removes a value only in favour of a rival on
+  // its side.
+  const side = valuesOfSide(conflict, choice.side)
+  const isRestored = (other: LiveValue): boolean =>
+    !has(before, other) && without(side, before).some((own) => isEqual(own, other))
+  if (has(after, value)) return isRestored(value)
+  return isShown(value, conflict) && after.some((kept) => (has(side, kept) || isRestored(kept)) && collide(kept, value))
 }

@@ -1,23 +1,24 @@
 /**
  * Agents that work on a few shared records, as applications do: several fields per write, versions that they read some
- * time ago, deletions, claims. They also decide and propose, and the owner replaces the rules now and then.
+ * time ago, repeated values, transactions, times to live, deletions, claims. They never wait for a conflict to end. They
+ * also decide and propose, at once or long after they have read a conflict, and the owner replaces the rules now and then.
  */
 import { SkeinError } from '../../../src/base/errors.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
+import { choiceFor } from '../../../src/conflicts/resolve/bulk-choice.ts'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
 import { declareRules, type RuleSet } from '../../../src/conflicts/rule-set.ts'
 import { checkVersion, noteConditionalWrites } from '../../../src/crdt/based-on.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
-import type { CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 import { summarizeEntry } from '../../../src/crdt/entry-summary.ts'
 import { versionOf } from '../../../src/crdt/entry-version.ts'
-import { requireOperation, typeOf } from '../../../src/crdt/types/all-types.ts'
-import { claim } from '../../../src/crdt/types/claim.ts'
+import { requireOperation, requireType, typeOf } from '../../../src/crdt/types/all-types.ts'
 import { record } from '../../../src/crdt/types/record.ts'
-import { register } from '../../../src/crdt/types/register.ts'
 import type { Prng } from '../../../src/base/prng.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
-import type { ConflictOracle, Observed, Reading } from './conflict-properties.test-model.ts'
+import type { ConflictOracle } from './conflict-properties.test-model.ts'
+import { bulkReason, type Operation } from './conflicts-in-use.test-model.ts'
+import type { Observed, Reading } from './observed-values.test-model.ts'
 
 const person = 'pia'
 const agents = ['ann', 'bob', 'cyd', person]
@@ -83,6 +84,25 @@ export function ruleSetOf(version: number): RuleSet {
   return (ruleSets[version % ruleSets.length] as (typeof ruleSets)[number])(version)
 }
 
+/** The rules under which a hot field must reach a target, a policy that decides, or a resolver. */
+const hotRuleSets: readonly RuleSet[] = [
+  declareRules([{ rule: 'field', severity: 'critical' }], 1),
+  declareRules([], 1, { policies: [{ name: 'both', resolution: 'keep-both', afterMs: 500 }] }),
+  declareRules([], 1, { policies: [{ name: 'advice', resolution: 'accept', resolver: 'model' }] }),
+  declareRules([], 1, { policies: [{ name: 'first', resolution: 'keep-first' }] }),
+]
+
+export function hotRuleSetOf(seed: number): RuleSet {
+  return hotRuleSets.at((seed % hotRuleSets.length) - 1) as RuleSet
+}
+
+/**
+ * The agents of three nodes write a hot field too often for its conflict ever to be quiet, and for long enough to pass the
+ * bound on hidden values and the deadline. That exceeds the wait before a conflict is acted on, a policy's delay, and
+ * the turns of the nodes.
+ */
+export const hotField = { intervalMs: 200, rounds: 36, deadlineMs: 6_000 } as const
+
 const expectedRejections = new Set([
   'version_mismatch',
   'replica_behind',
@@ -102,14 +122,16 @@ type Random = Pick<Prng, 'below'>
 interface Read {
   readonly key: string
   readonly version: string
+  readonly fields: Readonly<Record<string, unknown>>
   readonly values: Reading
 }
 
 /** The agents of one space. They remember what they have read, on whichever node. */
 export class DisputingAgents {
   readonly #oracle: ConflictOracle
-  readonly #reads: Read[] = []
-  readonly #shown: Conflict[] = []
+  readonly #reads = new Map<string, Read>()
+  /** The conflicts that deciders have read and are still thinking about, with the names of their nodes. */
+  readonly #considered: { readonly on: string; readonly conflict: Conflict }[] = []
   /** What the last action was, for the transcript of a failure. */
   last: string = ''
 
@@ -122,14 +144,27 @@ export class DisputingAgents {
     const drawn = random.below(100)
     this.last = 'nothing'
     try {
-      if (drawn < 3) return this.#declare(node, random)
-      const open = drawn < 40 ? this.#oracle.list(node) : []
-      return open.length > 0 ? this.#decide(node, pick(random, open), random) : this.#write(node, random)
+      if (drawn < 2) return this.#declare(node, random)
+      const open = this.#oracle.list(node)
+      if (open.length === 0) return this.#write(node, random)
+      if (drawn < 22) return this.#decide(node, pick(random, open), random)
+      const conflict = drawn < 38 ? this.#takeConsidered(node, open, random) : undefined
+      if (conflict !== undefined) return this.#decide(node, conflict, random)
+      if (drawn < 70) this.#considered.push({ on: node.name, conflict: pick(random, open) })
+      return this.#write(node, random)
     } catch (error) {
       if (!(error instanceof SkeinError) || !expectedRejections.has(error.code)) throw error
       this.last += `, rejected with ${error.code}`
       return nothing
     }
+  }
+
+  /** Writes the one field that the agents of all nodes keep changing, with `set` or `update`. */
+  writeHotField(node: Observed, random: Random): Committed<void> {
+    const agent = `agent of ${node.name}`
+    const read = this.#read(node, 'plan')
+    const args = { fields: { round: random.below(1_000_000) } }
+    return this.#commit(node, agent, [{ key: 'plan', type: 'record', op: 'set', args }], pick(random, [[], [read]]))
   }
 
   #declare(node: Observed, random: Random): Committed<unknown> {
@@ -139,58 +174,73 @@ export class DisputingAgents {
   }
 
   #write(node: Observed, random: Random): Committed<void> {
-    const { space } = node.layer
-    const agent = pick(random, agents)
-    const card = pick(random, cards)
-    const fields = someFields(random)
-    const [key, type, op, args] = pick<readonly [string, CrdtType | undefined, string, Record<string, unknown>]>(
-      random,
-      [
-        ...Array.from({ length: 10 }, () => [card, record, 'set', { fields }] as const),
-        [card, record, 'replace', { fields }],
-        [card, record, 'unset', { paths: [pick(random, ['amount', 'status', 'place', ['place', 'city']])] }],
-        [card, undefined, 'delete', {}],
-        [setting, register, 'set', { value: random.below(3) }],
-        [setting, ...pick(random, [[register, 'set', { value: 'x' }] as const, [undefined, 'delete', {}] as const])],
-        [`lock/${card}`, claim, 'acquire', { ttlMs: 1_000 }],
-      ],
-    )
-    const isConditional = type !== claim && random.below(2) === 0
+    const first = someOperation(random)
+    const second = random.below(6) === 0 ? someOperation(random) : first
+    const operations = second.key === first.key ? [first] : [first, second]
+    const isConditional = first.type !== 'claim' && random.below(2) === 0
     const premises = isConditional && random.below(3) === 0 ? [pick(random, [setting, ...cards])] : []
-    const reads = isConditional ? [...new Set([key, ...premises])].map((each) => this.#read(node, each, random)) : []
+    const reads = Array.from(new Set(isConditional ? [first.key, ...premises] : []), (key) => {
+      const earlier = this.#reads.get(key)
+      const read = this.#read(node, key)
+      return random.below(5) === 0 ? (earlier ?? read) : read
+    })
+    const updated = reads[0] === undefined || random.below(2) === 0 ? first : withRepeats(first, reads[0], random)
+    return this.#commit(node, pick(random, agents), operations.with(0, updated), reads)
+  }
+
+  /** Writes as a node does for an application. */
+  #commit(node: Observed, agent: string, operations: readonly Operation[], reads: readonly Read[]): Committed<void> {
+    const { space } = node.layer
     const versions = Object.fromEntries(reads.map((read) => [read.key, read.version]))
-    this.last = `${agent}: ${key} ${op} ${JSON.stringify(args)}${isConditional ? ` based on ${Object.keys(versions).join()}` : ''}`
+    const calls = operations.map(
+      ({ key, op, args, ttlMs }) => `${key} ${op} ${JSON.stringify(args)}${ttlMs ? ` for ${ttlMs} ms` : ''}`,
+    )
+    this.last = `${agent}: ${calls.join(' and ')}${reads.length > 0 ? ` based on ${Object.keys(versions).join()}` : ''}`
     const work = (change: ChangeSet): void => {
-      for (const read of reads) checkVersion(space.entry(read.key), read.version, space.vector)
-      if (type === undefined) change.delete(space.entry(key), typeOf)
-      else change.run(space.entry(key), type, requireOperation(type, op), args)
+      for (const { key, version } of reads) checkVersion(space.visibleEntry(key, change.nowMs), version, space.vector)
+      for (const { key, type, op, args, ttlMs } of operations) {
+        if (type === undefined) change.delete(space.entry(key), typeOf)
+        else change.run(space.entry(key), requireType(type), requireOperation(requireType(type), op), args, ttlMs)
+      }
       node.layer.admit(change)
-      if (isConditional) noteConditionalWrites(change, versions, (other) => space.entry(other))
+      if (reads.length > 0) noteConditionalWrites(change, versions, (other) => space.entry(other))
     }
-    const write = (): Committed<void> =>
-      node.replica.transact(space, { nowMs: node.nowMs(), agent, reason: undefined }, work)
-    return reads[0] === undefined ? write() : this.#oracle.writeConditionally(node, key, reads[0].values, write)
+    return this.#oracle.write(node, operations, new Map(reads.map(({ key, values }) => [key, values])), () =>
+      node.replica.transact(space, { nowMs: node.nowMs(), agent, reason: undefined, hidesExpired: true }, work),
+    )
   }
 
-  /** Reads an entry, and returns this read or a recent one. */
-  #read(node: Observed, key: string, random: Random): Read {
-    const { heads, digest } = summarizeEntry(node.layer.space.entry(key))
-    const read = { key, version: `${versionOf(heads)}~${digest}`, values: this.#oracle.read(node, key) }
-    const earlier = this.#reads.findLast((other) => other.key === key)
-    this.#reads.push(read)
-    return random.below(4) === 0 ? (earlier ?? read) : read
+  #read(node: Observed, key: string): Read {
+    const entry = node.layer.space.visibleEntry(key, node.replica.wall.now(node.nowMs()))
+    const { heads, digest } = summarizeEntry(entry)
+    const fields = record.read(entry.cells(record.id)).value
+    const read = { key, version: `${versionOf(heads)}~${digest}`, fields, values: this.#oracle.read(node, key) }
+    this.#reads.set(key, read)
+    return read
   }
 
-  #decide(node: Observed, current: Conflict, random: Random): Committed<unknown> {
+  /** Returns one of the last readings of a conflict that is still open, usually one that was made on this node. */
+  #takeConsidered(node: Observed, open: readonly Conflict[], random: Random): Conflict | undefined {
+    const isAnywhere = random.below(5) === 0
+    const candidates = this.#considered
+      .filter(({ on, conflict }) => (isAnywhere || on === node.name) && open.some(({ id }) => id === conflict.id))
+      .slice(-3)
+    if (candidates.length === 0) return undefined
+    return this.#considered.splice(this.#considered.indexOf(pick(random, candidates)), 1)[0]?.conflict
+  }
+
+  #decide(node: Observed, shown: Conflict, random: Random): Committed<unknown> {
     const { decisions, index } = node.layer
-    const earlier = this.#shown.findLast(({ id }) => id === current.id)
-    this.#shown.push(current)
-    const isProposal = random.below(4) === 0
-    const { id, revision } = !isProposal && random.below(4) === 0 ? (earlier ?? current) : current
-    const choice = someChoice(current, random)
+    const { id, revision } = shown
+    const isCurrent = this.#oracle.list(node).includes(shown)
+    const isProposal = isCurrent && random.below(4) === 0
+    const inBulk = isCurrent && !isProposal && random.below(6) === 0 ? bulkChoiceFor(shown, random) : undefined
+    const choice = inBulk ?? someChoice(shown, random)
     const agent = isProposal ? 'resolver:model' : pick(random, [person, person, 'ann'])
-    this.last = `${agent} ${isProposal ? 'proposes' : 'decides'} ${JSON.stringify(choice)} on "${current.summary}"`
-    const author = { agent, reason: 'by chance', nowMs: node.nowMs() }
+    const reason = inBulk === undefined ? 'by chance' : bulkReason
+    const what = `${isProposal ? 'proposes' : 'decides'} ${JSON.stringify(choice)} ${reason}`
+    this.last = `${agent} ${what} on ${isCurrent ? '' : 'an earlier reading of '}"${shown.summary}"`
+    const author = { agent, reason, nowMs: node.nowMs() }
     if (!isProposal) return decisions.resolve(id, { ...author, choice, revision }, author.nowMs)
     const signature = index.open(id)?.signature ?? ''
     return decisions.changeTriage(id, () => ({ kind: 'proposed', choice, revision, signature, confidence: 1 }), author)
@@ -199,6 +249,52 @@ export class DisputingAgents {
 
 function pick<T>(random: Random, items: readonly T[]): T {
   return items[random.below(items.length)] as T
+}
+
+function someOperation(random: Random): Operation {
+  const key = pick(random, cards)
+  const fields = someFields(random)
+  const paths = [pick(random, ['amount', 'status', 'place', ['place', 'city']])]
+  const set = { key, type: 'record', op: 'set', args: { fields } } as const
+  const setSetting = { key: setting, type: 'register', op: 'set', args: { value: random.below(3) } } as const
+  const ttlMs = 100 + random.below(1_500)
+  return pick<Operation>(random, [
+    ...Array.from({ length: 10 }, () => set),
+    { ...set, args: { fields: { updatedAt: random.below(1_000) } } },
+    pick<Operation>(random, [
+      { ...set, ttlMs },
+      { ...setSetting, ttlMs },
+    ]),
+    { ...set, op: 'replace' },
+    pick<Operation>(random, [
+      { ...set, op: 'unset', args: { paths } },
+      { ...set, args: { fields: { updatedAt: random.below(1_000) }, unset: paths } },
+    ]),
+    { key, type: undefined, op: 'delete', args: {} },
+    setSetting,
+    pick<Operation>(random, [setSetting, { key: setting, type: undefined, op: 'delete', args: {} }]),
+    { key: `lock/${key}`, type: 'claim', op: 'acquire', args: { ttlMs: 1_000 } },
+  ])
+}
+
+/** Makes an update name fields with the values that it has read, besides or instead of those that it changes. */
+function withRepeats(operation: Operation, read: Read, random: Random): Operation {
+  if (operation.type !== 'record' || operation.op !== 'set' || 'unset' in operation.args) return operation
+  const repeated = Object.entries(read.fields).filter(([name]) => !name.startsWith('note') && random.below(3) > 0)
+  const changed = repeated.length > 0 && random.below(2) === 0 ? {} : (operation.args['fields'] as object)
+  return { ...operation, args: { fields: { ...changed, ...Object.fromEntries(repeated) } } }
+}
+
+/** Returns what `resolveAll` would decide, unless it would leave the conflict open. */
+function bulkChoiceFor(conflict: Conflict, random: Random): Choice | undefined {
+  const { name = '', canPick = false } = pick(random, conflict.sides) ?? {}
+  const kind = pick(random, ['keep-first', 'keep-last', ...(canPick ? (['pick'] as const) : [])] as const)
+  try {
+    return choiceFor(conflict, { kind, ...(kind === 'pick' && { side: name }) })
+  } catch (error) {
+    if (error instanceof SkeinError && error.code === 'invalid_argument') return undefined
+    throw error
+  }
 }
 
 /** Few values, so that writers also agree by chance. Each agent also has fields that are seldom written. */

@@ -1,13 +1,75 @@
 /** Random histories under the oracle of `conflict-properties.test-model.ts`. */
-import { ConflictOracle, type Observed } from './conflict-properties.test-model.ts'
+import { ConflictOracle } from './conflict-properties.test-model.ts'
 import { History, type Site } from './conflicts.test-kit.ts'
-import { DisputingAgents, ruleSetOf } from './disputing-agents.test-kit.ts'
+import { DisputingAgents, hotField, hotRuleSetOf, ruleSetOf } from './disputing-agents.test-kit.ts'
+import { hasExpired, readEntries, type Observed } from './observed-values.test-model.ts'
+import { cellKey } from '../../../src/crdt/change-set.ts'
 import { covers } from '../../../src/crdt/version-vector.ts'
 import { prng } from '../../../src/base/prng.ts'
 
 const steps = 120
 
-/** Runs one history. Throws with its transcript at the first violation. */
+/** Connects the sites of a history to the oracle. Throws with the transcript at the first violation. */
+class WatchedHistory {
+  readonly oracle: ConflictOracle
+  readonly transcript: string[]
+  readonly #history: History
+  readonly #violations: string[] = []
+  readonly #observed = new Map<Site, Observed>()
+  readonly #checkedRoots = new Map<Observed, string>()
+
+  constructor(history: History, seed: number, count: (event: string) => void) {
+    this.#history = history
+    this.transcript = [`seed ${seed}`]
+    this.oracle = new ConflictOracle({
+      violate: (property, message) => this.#violations.push(`[${property}] ${message}`),
+      count,
+    })
+    for (const site of history.sites) {
+      this.watch(site)
+      const step = site.step.bind(site)
+      site.step = () => {
+        step()
+        const node = this.node(site)
+        // A site that restarts takes its first step before it is watched again.
+        if (node.replica === site.replica) this.oracle.follow(node)
+      }
+    }
+  }
+
+  node(site: Site): Observed {
+    return this.#observed.get(site) as Observed
+  }
+
+  watch(site: Site): void {
+    const { replica, layer } = site
+    const keys = (): Set<string> => new Set([...site.keys(), ...layer.space.entries.unstored('')])
+    this.#observed.set(site, { name: `site ${site.number}`, replica, layer, keys, nowMs: () => this.#history.nowMs })
+    this.oracle.watch(this.node(site))
+  }
+
+  check(site: Site, action: string, isAtRest: boolean = false): void {
+    const { oracle, transcript } = this
+    transcript.push(`site ${site.number}: ${action}`)
+    site.settle()
+    for (const { delta, seen } of this.#history.written.splice(0)) {
+      oracle.written(delta, seen)
+      transcript.push(`    ${delta.origin.slice(15)}-${delta.seq} by ${delta.agent} (${delta.reason ?? 'no reason'})`)
+    }
+    const node = this.node(site)
+    const root = site.space.tree.root.join()
+    if (isAtRest) oracle.checkAtRest(node)
+    else if (this.#checkedRoots.get(node) !== root) oracle.check(node)
+    this.#checkedRoots.set(node, root)
+    if (this.#violations.length > 0) throw new Error([...transcript, ...this.#violations].join('\n'))
+  }
+}
+
+function counterOf(counts: Map<string, number>): (event: string) => void {
+  return (event) => void counts.set(event, (counts.get(event) ?? 0) + 1)
+}
+
+/** Runs one history of sites that are mostly partitioned. */
 export function runHistory(seed: number, counts: Map<string, number>): void {
   const random = prng(seed)
   // The last site writes nothing, and receives everything in one snapshot at the end.
@@ -15,40 +77,26 @@ export function runHistory(seed: number, counts: Map<string, number>): void {
   const sites = history.sites.slice(0, -1)
   const joining = history.sites.at(-1) as Site
   joining.isDown = true
-  const transcript: string[] = []
-  const violations: string[] = []
-  const count = (event: string): void => void counts.set(event, (counts.get(event) ?? 0) + 1)
-  const oracle = new ConflictOracle({
-    violate: (property, message) => violations.push(`[${property}] ${message}`),
-    count,
-  })
-  const agents = new DisputingAgents(oracle)
-  const observed = new Map<Site, Observed>()
-  const checkedRoots = new Map<Observed, string>()
+  const count = counterOf(counts)
+  const watched = new WatchedHistory(history, seed, count)
+  const check = watched.check.bind(watched)
+  const agents = new DisputingAgents(watched.oracle)
 
-  const watch = (site: Site): void => {
-    const { replica, layer } = site
-    const keys = (): Set<string> => new Set([...site.keys(), ...layer.space.entries.unstored('')])
-    observed.set(site, { name: `site ${site.number}`, replica, layer, keys, nowMs: () => history.nowMs })
-    oracle.watch(observed.get(site) as Observed)
-  }
-  const check = (site: Site, action: string, isAtRest = false): void => {
-    transcript.push(`site ${site.number}: ${action}`)
-    site.settle()
-    for (const { delta, seen } of history.written.splice(0)) {
-      oracle.written(delta, seen)
-      transcript.push(`    ${delta.origin.slice(15)}-${delta.seq} by ${delta.agent} (${delta.reason ?? 'no reason'})`)
-    }
-    const node = observed.get(site) as Observed
-    const root = site.space.tree.root.join()
-    if (isAtRest) oracle.checkAtRest(node)
-    else if (checkedRoots.get(node) !== root) oracle.check(node)
-    checkedRoots.set(node, root)
-    if (violations.length > 0) throw new Error([`seed ${seed}`, ...transcript, ...violations].join('\n'))
-  }
   const restart = (site: Site): void => {
     site.restart()
-    watch(site)
+    watched.watch(site)
+  }
+  const removeExpired = (site: Site): void => {
+    const node = watched.node(site)
+    const expired = readEntries(node, [...node.keys()]).filter((value) => hasExpired(node, value))
+    if (expired.length === 0) return
+    const due = expired.map(({ key, type, path, origin, seq }) => ({
+      key,
+      name: cellKey(type, path),
+      dot: { origin, seq },
+    }))
+    site.replica.expire(site.space, due, history.nowMs)
+    check(site, 'removes expired values')
   }
   const isBehind = (to: Site, from: Site): boolean =>
     [...from.space.vector].some(([origin, seq]) => !covers(to.space.vector, { origin, seq }))
@@ -74,16 +122,16 @@ export function runHistory(seed: number, counts: Map<string, number>): void {
     check(site, 'runs its policies')
   }
 
-  for (const site of history.sites) watch(site)
   sites[0]?.layer.declare(ruleSetOf(1 + random.below(5)), history.nowMs, 'owner')
   syncAll()
   for (let step = 0; step < steps; step++) {
     history.nowMs += 1 + random.below(100)
     const site = random.pick(sites)
     const other = random.pick(sites.filter((each) => each !== site))
+    if (random.chance(0.2)) removeExpired(site)
     const drawn = random.below(100)
     if (drawn < 66) {
-      agents.act(observed.get(site) as Observed, random)
+      agents.act(watched.node(site), random)
       check(site, agents.last)
       // A proposal waits for its policy, sometimes while further writes arrive.
       if (agents.last.startsWith('resolver:') && random.chance(0.3)) check(site, sync(site, other))
@@ -98,7 +146,7 @@ export function runHistory(seed: number, counts: Map<string, number>): void {
     else if (drawn < 94) runPolicies(site)
     else if (drawn < 97) {
       site.prune()
-      transcript.push(`site ${site.number}: prunes its log`)
+      watched.transcript.push(`site ${site.number}: prunes its log`)
     } else {
       // The site stops before it has evaluated what it received last.
       site.isPaused = true
@@ -117,4 +165,33 @@ export function runHistory(seed: number, counts: Map<string, number>): void {
   }
   if (new Set(history.sites.map(({ space }) => space.tree.root.join())).size > 1)
     throw new Error(`seed ${seed}: the sites do not converge`)
+}
+
+/** Runs a history of connected sites whose agents all write one field at the same moments, and never stop. */
+export function runHotHistory(seed: number, counts: Map<string, number>): void {
+  const random = prng(seed)
+  const history = new History(3, { targets: 1, resolvers: new Set(['model']), actions: new Set() })
+  const { sites } = history
+  const watched = new WatchedHistory(history, seed, counterOf(counts))
+  const { oracle } = watched
+  const agents = new DisputingAgents(oracle)
+  sites[0]?.layer.declare(hotRuleSetOf(seed), history.nowMs, 'owner')
+  history.exchange()
+  for (let round = 0; round < hotField.rounds; round++) {
+    history.nowMs += hotField.intervalMs
+    for (const site of sites) agents.writeHotField(watched.node(site), random)
+    for (const site of sites) {
+      // The deltas of a round arrive together, and take one step.
+      site.isPaused = true
+      for (const other of sites) site.pullAll(other)
+      site.isPaused = false
+      site.settle()
+      site.due()
+      site.commit()
+      const jobs = site.runJobs(() => ({ kind: 'done' }))
+      for (const id of jobs.some(({ kind }) => kind === 'ask') ? site.ids() : []) oracle.resolverAsked(id)
+      oracle.checkProgress(watched.node(site), history.nowMs, hotField.deadlineMs)
+      watched.check(site, `writes and receives round ${round}`)
+    }
+  }
 }

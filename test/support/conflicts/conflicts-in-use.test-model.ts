@@ -1,0 +1,560 @@
+/**
+ * The part of the oracle for conflicts that is about entries which agents keep writing. It checks these promises:
+ *
+ * 7. A conflict that any node has listed stays open until it is decided, or its rule is withdrawn. An ordinary write does
+ *    not end it. Where a write must end it, because it deletes the entry or repairs an invariant, or because the entry
+ *    expires, that is recorded like a decision, with the author and the values that lost. If the rule requires a person,
+ *    no other agent can end it in any of these ways.
+ * 8. It reaches its targets, policies and resolvers within a bounded time, however often its entry changes.
+ * 9. It can be decided while its entry is in use. Only a change to what the decider was shown as disputed, or to what the
+ *    decision would overwrite, makes a decision stale.
+ * 10. Its size is bounded. If hidden values must be dropped, the conflict says how many.
+ * 11. A conditional write counts for every field that it names, also if the value is the present one. Two writers who both
+ *     only repeat a value do not collide, and a repeated value never hides a changed one in a read.
+ * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
+ *     other side is shown what that discards.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { isFields } from '../../../src/base/encoding/value.ts'
+import type { Choice } from '../../../src/conflicts/record/choice.ts'
+import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
+import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
+import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
+import type { Delta } from '../../../src/crdt/delta.ts'
+import { claim } from '../../../src/crdt/types/claim.ts'
+import { record } from '../../../src/crdt/types/record.ts'
+import { register } from '../../../src/crdt/types/register.ts'
+import { covers, type Dot, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
+import type { Committed } from '../../../src/replica/replica.ts'
+import {
+  bytesOf,
+  cellOf,
+  cellValueOf,
+  collide,
+  fieldOf,
+  has,
+  hasExpired,
+  hasSameValues,
+  idOf,
+  isAboutRivals,
+  isEqual,
+  isOverwritten,
+  nameOf,
+  namesOf,
+  overlap,
+  readEntries,
+  shownValues,
+  touches,
+  valuesOfSide,
+  without,
+  type Cell,
+  type CellValue,
+  type Observed,
+  type Reading,
+  type Reporter,
+  type Write,
+} from './observed-values.test-model.ts'
+
+/** One operation of an application's write, as its caller states it. */
+export interface Operation {
+  readonly key: string
+  /** Undefined for the deletion of the entry. */
+  readonly type: 'record' | 'register' | 'claim' | undefined
+  readonly op: string
+  readonly args: Readonly<Record<string, unknown>>
+  readonly ttlMs?: number
+}
+
+/** A conflict as a decider was shown it, with the values of its entries. */
+export interface Showing {
+  readonly conflict: Conflict
+  readonly values: Reading
+  readonly rules: Uint8Array
+}
+
+/** What the rest of the oracle knows. */
+interface Knowledge {
+  readonly report: Reporter
+  /** Every delta, by the name of its dot. */
+  readonly writes: ReadonlyMap<string, Write>
+  list(node: Observed): readonly Conflict[]
+  /** Whether a `field` rule compares the values of this cell. */
+  isCompared(node: Observed, cell: Cell): boolean
+}
+
+/** One reason for which a conflict is open. Rival values are one reason for each rule and top-level field. */
+interface Ground {
+  readonly name: string
+  readonly conflict: Conflict
+  readonly reason: ConflictReason
+  readonly field: Cell | undefined
+  readonly values: readonly CellValue[]
+}
+
+/** What a node has listed last, and what it has applied since. */
+interface Listing {
+  readonly grounds: readonly Ground[]
+  readonly vector: ReadonlyVector
+  readonly rules: Uint8Array
+  readonly deltas: Delta[]
+  hasMergedSnapshot: boolean
+}
+
+interface Decision extends Dot {
+  readonly id: string
+  readonly seen: ReadonlyVector
+  readonly keys: readonly string[]
+  readonly grounds: readonly string[]
+}
+
+/** A field that a conditional write named with its present value. */
+interface Repeat extends CellValue {
+  readonly seen: ReadonlyVector
+  readonly present: CellValue
+}
+
+/** The reason that agents give for a decision that they make as `resolveAll` does. */
+export const bulkReason: string = 'in bulk'
+/** The documented bound on the hidden values of a field. */
+const maxHiddenValues = 64
+
+export class InUseOracle {
+  readonly #known: Knowledge
+  readonly #report: Reporter
+  readonly #listings = new WeakMap<Observed, Listing>()
+  readonly #decisions: Decision[] = []
+  readonly #repeats: Repeat[] = []
+  /** For each application's write, the conflicts on its entries that its node listed. */
+  readonly #listedAtWrite = new Map<string, readonly Conflict[]>()
+  /** The hidden values that writes have dropped, each with the first write that did. */
+  readonly #dropped = new Map<string, { readonly key: string; readonly by: Dot }>()
+  /** For each open conflict, since when it has waited and how often it has changed since. Undefined once it was reached. */
+  readonly #waits = new Map<string, { readonly sinceMs: number; readonly revisions: Set<string> } | undefined>()
+  /** The operations of the write that is being made. */
+  #operations: readonly Operation[] = []
+
+  constructor(known: Knowledge) {
+    this.#known = known
+    this.#report = known.report
+  }
+
+  /** Makes an application's write. `conditional` has the keys whose versions it is based on. */
+  write(
+    node: Observed,
+    operations: readonly Operation[],
+    conditional: readonly string[],
+    isListingFinal: boolean,
+    write: () => Committed<void>,
+  ): Committed<void> {
+    const keys = [...new Set(operations.map(({ key }) => key))]
+    const listed = this.#known.list(node).filter((conflict) => conflict.keys.some((key) => keys.includes(key)))
+    const [before, seen] = [readEntries(node, keys), new Map(node.layer.space.vector)]
+    this.#operations = operations
+    let committed: Committed<void>
+    try {
+      committed = write()
+    } finally {
+      this.#operations = []
+    }
+    // A write that left no delta can have reached another node only together with the next one.
+    const { origin } = node.replica
+    const dot = committed.dot ?? { origin, seq: (seen.get(origin) ?? 0) + 1 }
+    for (const operation of operations)
+      if (conditional.includes(operation.key)) this.#noteRepeats(operation, before, dot, seen)
+    if (committed.dot === undefined) return committed
+    this.#listedAtWrite.set(nameOf(dot), listed)
+    if (listed.length > 0 && isListingFinal) this.#checkWrite(node, operations, dot, listed, before)
+    return committed
+  }
+
+  /** Whether the write that is being made deletes or removes something of a conflict that requires a person. */
+  isRemovingFrom({ decides, keys, sides }: Conflict): boolean {
+    const removesFrom = (operation: Operation): boolean =>
+      keys.includes(operation.key) &&
+      (operation.type === undefined || shownValues(sides).some((value) => removes(operation, value)))
+    return decides === 'person' && this.#operations.some(removesFrom)
+  }
+
+  #noteRepeats(operation: Operation, before: Reading, dot: Dot, seen: ReadonlyVector): void {
+    // A write that changes when a value expires is no repetition.
+    if (operation.op !== 'set' || operation.ttlMs !== undefined) return
+    for (const leaf of leavesOf(operation)) {
+      const named = { ...leaf, ...dot, id: idOf(leaf, dot) }
+      const present = before.find((value) => !value.isHidden && value.expires === 0 && isEqual(value, named))
+      if (present === undefined || removes(operation, present)) continue
+      this.#report.count('a conditional write repeats a value')
+      this.#repeats.push({ ...named, seen, present })
+    }
+  }
+
+  /** Properties 7 and 10, on the node that knew the conflict when it wrote. */
+  #checkWrite(
+    node: Observed,
+    operations: readonly Operation[],
+    dot: Dot,
+    listed: readonly Conflict[],
+    before: Reading,
+  ): void {
+    const after = readEntries(node, [...new Set(operations.map(({ key }) => key))])
+    const still = this.#known.list(node)
+    const stillOpen = new Set(still.flatMap(groundsOf).map(({ name }) => name))
+    const label = `${node.name}: the write ${nameOf(dot)}`
+    const mayEnd = (value: CellValue): boolean =>
+      operations.some((operation) => removes(operation, value)) ||
+      before.some((live) => live.id === value.id && hasExpired(node, live))
+    for (const { name, conflict, reason, field, values } of listed.flatMap(groundsOf)) {
+      if (isInvariant(reason) || reason.kind === 'claim' || values.some(mayEnd)) continue
+      if (conflict.keys.some((key) => operations.some((each) => each.key === key && deletes(each, after)))) continue
+      this.#report.count(`an ordinary write meets an open conflict of kind ${reason.kind}`)
+      if (!stillOpen.has(name)) {
+        this.#report.violate('lasting conflicts', `${label} ends the ${reason.rule} conflict: ${conflict.summary}`)
+        continue
+      }
+      if (field === undefined || !after.some((value) => sameDot(value, dot) && overlap(value, field))) continue
+      this.#report.count('an ordinary write changes a disputed field')
+      const hidden = before.filter((value) => value.isHidden && overlap(value, field))
+      const lost = without(hidden, after).filter((value) => has(values, value) || conflict.isTruncated)
+      const left = after.filter((value) => value.isHidden && overlap(value, field))
+      if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
+        this.#report.violate('bounded conflicts', `${label} leaves ${left.length} hidden values in ${field.key}`)
+      if (lost.length === 0) continue
+      if (left.length < maxHiddenValues) {
+        this.#report.violate('lasting conflicts', `${label} replaces the hidden value ${lost[0]?.id}`)
+        continue
+      }
+      this.#report.count('a write drops hidden values')
+      for (const { id, key } of lost) if (!this.#dropped.has(id)) this.#dropped.set(id, { key, by: dot })
+      const { droppedValues = 0, summary = '' } = still.find(({ id }) => id === conflict.id) ?? {}
+      if (droppedValues < conflict.droppedValues + lost.length || !summary.includes(String(droppedValues))) {
+        const counts = `drops ${lost.length} values after ${conflict.droppedValues}, and the conflict says ${droppedValues}`
+        this.#report.violate('bounded conflicts', `${label} ${counts}: ${summary}`)
+      }
+    }
+  }
+
+  applied(node: Observed, delta: Delta): void {
+    this.#listings.get(node)?.deltas.push(delta)
+  }
+
+  merged(node: Observed): void {
+    const listing = this.#listings.get(node)
+    if (listing !== undefined) listing.hasMergedSnapshot = true
+  }
+
+  /** Property 7: compares what a node lists with what it listed last. Call it when the node has no work pending. */
+  follow(node: Observed): void {
+    const last = this.#listings.get(node)
+    if (last?.deltas.length === 0 && !last.hasMergedSnapshot) return
+    const { space, rules } = node.layer
+    const grounds = this.#known.list(node).flatMap(groundsOf)
+    const vector = new Map(space.vector)
+    this.#listings.set(node, { grounds, vector, rules: rules.set.bytes, deltas: [], hasMergedSnapshot: false })
+    const open = new Set(grounds.map(({ name }) => name))
+    for (const ground of last?.grounds ?? []) if (!open.has(ground.name)) this.#checkEnd(node, ground, last as Listing)
+  }
+
+  #checkEnd(node: Observed, { name, conflict, reason, field, values }: Ground, last: Listing): void {
+    const { space, rules, index, decisions } = node.layer
+    const isNew = (dot: Dot): boolean => covers(space.vector, dot) && !covers(last.vector, dot)
+    if (this.#decisions.some((decision) => isNew(decision) && decision.grounds.includes(name))) return
+    const rule = rules.inForce.rules.find((each) => each.name === reason.rule)
+    const causes = last.deltas.filter(({ writes, clears }) =>
+      [...writes, ...clears].some(({ key }) => conflict.keys.includes(key)),
+    )
+    if (rule === undefined || (field !== undefined && !this.#known.isCompared(node, field))) return
+    // A change of the rules records nothing, not even about the writes that arrive together with it.
+    if (!isDeepStrictEqual(last.rules, rules.set.bytes) && (causes.length > 0 || last.hasMergedSnapshot)) return
+
+    const label = `${node.name}: the ${reason.rule} conflict "${conflict.summary}" has ended`
+    const live = readEntries(node, conflict.keys)
+    // If several changes came together, the earlier ones may have replaced values that were listed.
+    const isOnlyChange = causes.length === 1 && !last.hasMergedSnapshot
+    const lost = isOnlyChange ? without(values, live) : []
+    const recorded = index.read(conflict.id)?.record.decisions ?? []
+    const endings = recorded.flatMap((decision) => {
+      const decided = index.asDecided(conflict.id, (other) => sameDot(other, decision))
+      if (decided === undefined || !isEnding(decision.choice)) return []
+      const { reasons, sides } = decisions.evidence(decided, node.nowMs())
+      const shown = shownValues(sides).filter((value) => field === undefined || overlap(value, field))
+      const isAbout = reasons.some((each) => each.rule === reason.rule) && shown.length > 0
+      const isOwn = decision.origin === node.replica.origin && isNew(decision)
+      const isSameIncident = isNew(decision) || shown.some((value) => has(values, value))
+      return isAbout && isSameIncident ? [{ agent: decision.agent, isOwn, shown }] : []
+    })
+    const ending = endings.findLast(({ shown }) => without(lost, shown).length === 0)
+    if (ending === undefined) {
+      const problem = endings.length === 0 ? 'no decision is on record' : 'its record lacks values that lost'
+      return this.#report.violate('lasting conflicts', `${label}, and ${problem}`)
+    }
+    this.#report.count(`the end of a conflict of kind ${reason.kind} is recorded`)
+    if (causes.some((delta) => delta.reason === 'expired')) this.#report.count('an expiry ends a conflict')
+    const authors = causes.map((delta) => (delta.reason === 'expired' ? 'skein' : delta.agent))
+    if (ending.isOwn && causes.length > 0 && !last.hasMergedSnapshot && !authors.includes(ending.agent))
+      this.#report.violate('lasting conflicts', `${label} by ${authors.join()}, but its record names ${ending.agent}`)
+    if (rule.decides === 'person' && !rules.set.escalation.approvers.includes(ending.agent))
+      this.#report.violate('lasting conflicts', `${label} by a write of ${ending.agent}, although it requires a person`)
+  }
+
+  /** Property 9: call this when a decision on what was `shown` is rejected as stale. */
+  checkRejection(node: Observed, choice: Choice, shown: Showing, now: Showing): void {
+    this.#report.count('a decision is rejected as stale')
+    if (this.#hasDisputeChanged(shown, now)) return
+    const isOverwrittenBy = overwrittenBy(choice, shown)
+    if (!hasSameValues(shown.values.filter(isOverwrittenBy), now.values.filter(isOverwrittenBy))) return
+    const label = `${node.name} rejects ${JSON.stringify(choice)} on "${shown.conflict.summary}" as stale`
+    const written = without(now.values, shown.values).map(({ id }) => id)
+    this.#report.violate('decidable conflicts', `${label}, although only [${written.join(', ')}] was written since`)
+  }
+
+  #hasDisputeChanged(shown: Showing, now: Showing): boolean {
+    const outline = ({ conflict, rules }: Showing): unknown => [
+      rules,
+      conflict.keys,
+      groundsOf(conflict).map(({ name }) => name),
+      conflict.decisions.map(({ dot }) => dot),
+    ]
+    if (!isDeepStrictEqual(outline(shown), outline(now))) return true
+    const [before, after] = [shownValues(shown.conflict.sides), shownValues(now.conflict.sides)]
+    if (hasSameValues(before, after)) return false
+    if (now.conflict.reasons.some((reason) => isInvariant(reason) || reason.kind === 'claim')) return true
+    // A value that continues a visible one, written by an agent whose node had the whole dispute, is no new side.
+    const isLaterWrite = (value: CellValue): boolean => {
+      const { seen = new Map() } = this.#known.writes.get(nameOf(value)) ?? {}
+      const knew = this.#listedAtWrite.get(nameOf(value))?.some(({ id }) => id === shown.conflict.id) === true
+      const isVisible = now.values.some((live) => live.id === value.id && !live.isHidden)
+      return knew && isVisible && before.every((each) => covers(seen, each))
+    }
+    const added = without(after, before)
+    const isContinued = (value: CellValue): boolean =>
+      shown.values.some((live) => live.id === value.id && !live.isHidden) && added.some((each) => overlap(each, value))
+    return !added.every(isLaterWrite) || !without(before, after).every(isContinued)
+  }
+
+  /** Properties 9 and 12: call this after a decision on what was `shown`. `now` is what it found. */
+  decided(
+    node: Observed,
+    { choice, agent, reason }: Resolution,
+    made: Dot & { readonly seen: ReadonlyVector },
+    shown: Showing | undefined,
+    now: Showing,
+  ): void {
+    const { conflict, values: before } = now
+    const { id, keys } = conflict
+    this.#decisions.push({ ...made, id, keys, grounds: groundsOf(conflict).map(({ name }) => name) })
+    const isAutomatic = /^(policy|resolver):/.test(agent) || reason === bulkReason
+    if (isAutomatic) this.#reach(id, 'a policy')
+    this.#waits.delete(id)
+    const written = without(before, shown?.values ?? before)
+    const disputed = shownValues(conflict.sides)
+    if (written.length > 0) {
+      const place = written.some((value) => has(disputed, value)) ? 'a disputed field' : 'another field'
+      this.#report.count(`a decision is accepted after a write to ${place}`)
+    }
+    if (choice.kind !== 'pick') return
+
+    const hasSeenCollision = (value: CellValue): boolean => {
+      const { seen = new Map() } = this.#known.writes.get(nameOf(value)) ?? {}
+      const listed = this.#listedAtWrite.get(nameOf(value))?.filter((each) => each.id === id) ?? []
+      // The conflict that the writer's node listed may be an earlier one on the same entry.
+      const isDecided = this.#decisions.some((each) => each.id === id && !sameDot(each, made) && !covers(seen, each))
+      return listed
+        .flatMap(groundsOf)
+        .some(({ reason: { kind }, values }) =>
+          kind === 'delete'
+            ? choice.side === 'deletion' && !isDecided
+            : isAboutRivals({ kind }) && values.some((rival) => has(disputed, rival) && collide(rival, value)),
+        )
+    }
+    const discarded = without(before, readEntries(node, keys)).filter(
+      (value) => isOverwritten(value) && hasSeenCollision(value),
+    )
+    if (isAutomatic && disputed.some(hasSeenCollision)) this.#report.count('a policy picks after a later write')
+    if (discarded.length === 0) return
+    const label = `${node.name}: ${agent} picks ${choice.side} in "${conflict.summary}"`
+    if (isAutomatic)
+      return this.#report.violate('discarded writes', `${label}, and discards the later write ${discarded[0]?.id}`)
+    this.#report.count('an agent picks a side that discards a later write')
+    const { discards = [] } = (shown ?? now).conflict.sides.find(({ name }) => name === choice.side) ?? {}
+    const [unseen] = without(discarded, discards.map(cellValueOf))
+    if (unseen !== undefined)
+      this.#report.violate('discarded writes', `${label}, and was not shown that this discards ${unseen.id}`)
+  }
+
+  /** Properties 10 and 11, as far as they must hold in every state. */
+  check(node: Observed, listed: readonly Conflict[], live: Reading): void {
+    const { vector } = node.layer.space
+    for (const { droppedValues, keys, summary } of listed) {
+      const dropped = [...this.#dropped.values()].filter(({ key }) => keys.includes(key))
+      if (droppedValues > dropped.length)
+        this.#report.violate('bounded conflicts', `${node.name}: ${dropped.length} values were dropped, but ${summary}`)
+      const isUndecided = ({ by }: { readonly by: Dot }): boolean =>
+        covers(vector, by) && !this.#decisions.some((decision) => decision.keys.some((key) => keys.includes(key)))
+      if (!(droppedValues > 0) && dropped.some(isUndecided))
+        this.#report.violate('bounded conflicts', `${node.name} does not say that values were dropped: ${summary}`)
+    }
+    const repeats = this.#repeats.filter((repeat) => covers(vector, repeat) && this.#known.isCompared(node, repeat))
+    const grounds = repeats.length === 0 ? [] : listed.flatMap(groundsOf)
+    for (const repeat of repeats) {
+      const areConcurrent = (value: CellValue): boolean => !covers(repeat.seen, value) && !this.#hadSeen(value, repeat)
+      if (repeats.some((other) => isEqual(other, repeat) && areConcurrent(other)))
+        this.#report.count('two repeats of one value meet')
+      for (const changed of live) {
+        if (!collide(changed, repeat) || isEqual(changed, repeat) || !areConcurrent(changed)) continue
+        if (!this.#repeats.some(({ id }) => id === changed.id)) this.#checkRepeat(node, repeat, changed, grounds, live)
+      }
+    }
+  }
+
+  #hadSeen(writer: Dot, dot: Dot): boolean {
+    const seen = this.#known.writes.get(nameOf(writer))?.seen
+    return sameDot(writer, dot) || seen === undefined || covers(seen, dot)
+  }
+
+  #checkRepeat(node: Observed, repeat: Repeat, changed: Reading[number], grounds: Ground[], live: Reading): void {
+    const { vector } = node.layer.space
+    const label = `${node.name}: ${repeat.id} repeats a value, and ${changed.id} changes it concurrently`
+    const isShown = live.some((value) => value.id === repeat.id && !value.isHidden)
+    if (isShown && changed.isHidden && this.#hadSeen(changed, repeat.present))
+      this.#report.violate('repeated values', `${label}, but a read shows the repeated one`)
+    const isReplaced = [...this.#known.writes.values()].some(
+      (write) =>
+        covers(write.seen, repeat) &&
+        covers(vector, write.delta) &&
+        !sameDot(write.delta, repeat) &&
+        touches(write, repeat),
+    )
+    const isDecided = this.#decisions.some(
+      (decision) => covers(vector, decision) && decision.keys.includes(repeat.key) && covers(decision.seen, repeat),
+    )
+    if (isReplaced || isDecided) return
+    this.#report.count('a repeat meets a concurrent change')
+    if (!grounds.some(({ field, values }) => field !== undefined && values.some((value) => isEqual(value, repeat))))
+      this.#report.violate('repeated values', `${label}, but no conflict shows both`)
+  }
+
+  /** Whether a value that a conflict shows was a repeat. If so, it must have met a concurrent change. */
+  isRepeat(node: Observed, value: CellValue): boolean {
+    const repeat = this.#repeats.find(({ id }) => id === value.id)
+    if (repeat === undefined) return false
+    const isConcurrentChange = (write: Write): boolean =>
+      !covers(repeat.seen, write.delta) && !this.#hadSeen(write.delta, repeat) && touches(write, repeat)
+    if (![...this.#known.writes.values()].some(isConcurrentChange))
+      this.#report.violate('repeated values', `${node.name} disputes ${value.id}, which met no concurrent change`)
+    return true
+  }
+
+  /**
+   * Property 8: no conflict may be open for longer than `withinMs` before a target was notified, a policy has decided, or
+   * a resolver was asked. Call this regularly, on nodes that are connected and have no faults.
+   */
+  checkProgress(node: Observed, monotonicMs: number, withinMs: number): void {
+    const listed = this.#known.list(node)
+    for (const { id, notifications, revision, summary } of listed) {
+      if (!this.#waits.has(id)) this.#waits.set(id, { sinceMs: monotonicMs, revisions: new Set() })
+      const isDecided = this.#decisions.some((each) => each.id === id && !covers(node.layer.space.vector, each))
+      if (isDecided) this.#waits.delete(id)
+      this.#waits.get(id)?.revisions.add(revision)
+      if (notifications.some(({ state }) => state === 'done')) this.#reach(id, 'a target')
+      const { sinceMs = monotonicMs } = this.#waits.get(id) ?? {}
+      if (monotonicMs - sinceMs <= withinMs) continue
+      const waited = `${monotonicMs - sinceMs} ms`
+      this.#report.violate('timely conflicts', `${node.name}: no target, policy or resolver in ${waited}: ${summary}`)
+    }
+  }
+
+  resolverAsked(id: string): void {
+    this.#reach(id, 'a resolver')
+  }
+
+  #reach(id: string, what: string): void {
+    const wait = this.#waits.get(id)
+    if (wait === undefined) return
+    if (wait.revisions.size > 1) this.#report.count(`a conflict that keeps changing reaches ${what}`)
+    this.#waits.set(id, undefined)
+  }
+}
+
+/** Whether a decision on record is the note of a write that ended the conflict. */
+function isEnding({ kind, value, operations }: Choice): boolean {
+  return kind === 'write' && value === undefined && operations === undefined
+}
+
+function isInvariant({ kind }: ConflictReason): boolean {
+  return kind === 'unique' || kind === 'schema'
+}
+
+const groundsOfConflicts = new WeakMap<Conflict, readonly Ground[]>()
+
+function groundsOf(conflict: Conflict): readonly Ground[] {
+  let grounds = groundsOfConflicts.get(conflict)
+  if (grounds === undefined) {
+    const shown = shownValues(conflict.sides)
+    grounds = conflict.reasons.flatMap((reason) => groundsOfReason(conflict, reason, shown))
+    groundsOfConflicts.set(conflict, grounds)
+  }
+  return grounds
+}
+
+function groundsOfReason(conflict: Conflict, reason: ConflictReason, shown: readonly CellValue[]): Ground[] {
+  if (reason.kind === 'deleted-space') return []
+  if (reason.kind === 'claim') {
+    // A double claim is listed by itself, or as a part of the conflict of the entry that the claim guards.
+    const values = shown.filter(({ type }) => type === claim.id)
+    return [{ name: `${values[0]?.key} ${reason.rule}`, conflict, reason, field: undefined, values }]
+  }
+  const name = `${conflict.id} ${reason.rule}`
+  const values = shown.filter(isOverwritten)
+  if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values }]
+  const byField = Map.groupBy(values, (value) => `${value.key} ${namesOf(value)[0] ?? ''}`)
+  return [...byField].flatMap(([place, inField]) => {
+    const field = fieldOf(inField[0] as Cell)
+    // The other reasons of the conflict may show further values, so only the description tells the disputed fields.
+    const isNamed = new RegExp(`\\b${namesOf(field)[0] ?? ''}\\b`).test(reason.description)
+    const rivals = inField.filter((value) => inField.some((other) => collide(value, other)))
+    return isNamed && rivals.length > 0 ? [{ name: `${name} ${place}`, conflict, reason, field, values: rivals }] : []
+  })
+}
+
+/** Returns the cells that an operation names, with their values. */
+function leavesOf({
+  key,
+  type,
+  args,
+}: Pick<Operation, 'key' | 'args'> & { readonly type?: string | undefined }): (Cell & {
+  readonly bytes: string
+})[] {
+  if (type === register.name) return [{ ...cellOf(key, register.id, []), bytes: bytesOf(args['value']) }]
+  const below = (value: unknown, names: readonly string[]): ReturnType<typeof leavesOf> =>
+    isFields(value) && (names.length === 0 || Object.keys(value).length > 0)
+      ? Object.entries(value).flatMap(([name, field]) => below(field, [...names, name]))
+      : [{ ...cellOf(key, record.id, names), bytes: bytesOf(value) }]
+  return type === record.name ? below(args['fields'] ?? {}, []) : []
+}
+
+/** Whether an operation asks for a value to be removed, rather than for another to take its place. */
+function removes(operation: Operation, value: Cell): boolean {
+  const { key, type, op, args } = operation
+  if (key !== value.key) return false
+  if (type === undefined) return true
+  if (op === 'replace') return !leavesOf(operation).some((leaf) => leaf.path === value.path)
+  const paths = (args['paths'] ?? args['unset'] ?? []) as readonly (string | readonly string[])[]
+  return paths.some((path) => overlap(cellOf(key, record.id, [path].flat()), value))
+}
+
+/** Removing the last field of a record deletes it too. */
+function deletes({ key, type }: Operation, after: Reading): boolean {
+  return type === undefined || !after.some((value) => value.key === key)
+}
+
+/** Returns a test for the values that a choice would overwrite, judging by what its decider was shown. */
+function overwrittenBy(choice: Choice, { conflict, values }: Showing): (value: Cell) => boolean {
+  const within = (cells: readonly Cell[]) => (value: Cell) => cells.some((cell) => overlap(cell, value))
+  if (choice.side === 'deletion') return ({ key }) => conflict.keys.includes(key)
+  if (choice.kind === 'pick') {
+    const visible = values.filter(({ isHidden }) => !isHidden)
+    return within(without(valuesOfSide(conflict, choice.side), visible))
+  }
+  if (choice.kind !== 'write') return () => false
+  if (choice.operations === undefined) return within(shownValues(conflict.sides))
+  return within(choice.operations.flatMap(({ key, type, ...args }) => leavesOf({ key, type, args })))
+}
