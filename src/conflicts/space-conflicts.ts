@@ -383,7 +383,7 @@ export class SpaceConflicts {
     }
     const { kind, conflict } = transition
     const { id, rule, severity, keys, marks } = conflict
-    jobs.changed(space, id, kind !== 'touched')
+    jobs.changed(space, id, kind)
     if (kind === 'touched') return
     if (kind === 'opened' && severity !== 'low')
       this.#audit({ what: kind, id, rule: rule.name, agent: systemAgent, details: { keys, writes: marks } }, nowMs)

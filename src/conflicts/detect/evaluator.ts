@@ -57,7 +57,7 @@ export class Evaluator {
     const isPartOfAnother = kind === 'claim' && this.#guardedEntry(key) !== undefined
     if (own.length === 0 || isPartOfAnother) return { ...found, conflict: undefined }
     const guards = kind === 'entry' ? this.#guardsOf(key) : none
-    const conflict = new DerivedConflict(subject, 'open', [...own, ...guards], record)
+    const conflict = new DerivedConflict(subject, 'open', [...own, ...guards], record, this.#rules.version)
     return { ...found, conflict, keys: guards.length === 0 ? found.keys : [...found.keys, ...keysOf(guards)] }
   }
 

@@ -7,9 +7,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
 import { asFields, type Value } from '../../base/encoding/value.ts'
 import { actionKey, externalTaskName, type ExternalTask } from '../resolve/external-tasks.ts'
-import { resolverAgent } from '../resolve/escalation-policy.ts'
+import { isCallWanted, resolverAgent } from '../resolve/resolver-calls.ts'
 import { checkChoice } from '../resolve/stage-decision.ts'
 import { ruleView } from '../rules/space-view.ts'
 import type { Choice } from '../record/choice.ts'
@@ -133,10 +134,8 @@ export class ConflictTaskWorker {
       this.#onReport({ kind, name: callee.name, outcome, count: 1, seconds, ...(error !== undefined && { error }) })
     }
     if (kind === 'resolve') {
-      const { index } = conflictsOf(this.#node.machine).of(space)
-      if (!index.isComplete) return { laterMs: pauseMs }
-      // Delivery is causal, so this node has every write that the task is about. Another signature is a later one.
-      if (index.open(conflict)?.signature !== key) return { result: null }
+      if (!conflictsOf(this.#node.machine).of(space).index.isComplete) return { laterMs: pauseMs }
+      if (this.#conflictOfCall(space, conflict, callee.name, key) === undefined) return { result: null }
     }
     try {
       const result = await {
@@ -169,7 +168,8 @@ export class ConflictTaskWorker {
         conflictsOf(this.#node.machine).of(space).groups.missed++
         return { result: { failed: message } }
       }
-      this.#recordOutcome(space, conflict, jobNames.ask(callee.name, key), { state: 'failed', result: message })
+      if (this.#conflictOfCall(space, conflict, callee.name, key) !== undefined)
+        this.#recordOutcome(space, conflict, jobNames.ask(callee.name, key), { state: 'failed', result: message })
       return { result: null }
     }
   }
@@ -184,21 +184,29 @@ export class ConflictTaskWorker {
     return result ?? null
   }
 
-  async #callResolver(space: Space, { name, endpoint }: Callee, id: string, signature: string): Promise<null> {
-    const { index } = conflictsOf(this.#node.machine).of(space)
-    const asked = index.open(id) as DerivedConflict
+  /** Returns the conflict as it is now, or undefined if the incident for which the call was requested is over. */
+  #conflictOfCall(space: Space, id: string, resolver: string, key: string): DerivedConflict | undefined {
+    const conflict = conflictsOf(this.#node.machine).of(space).index.open(id)
+    return conflict !== undefined && isCallWanted(conflict, { resolver, key }) ? conflict : undefined
+  }
+
+  /** The resolver gets the present evidence. Its proposal is recorded even if it has become stale during the call. */
+  async #callResolver(space: Space, { name, endpoint }: Callee, id: string, key: string): Promise<null> {
+    const asked = this.#conflictOfCall(space, id, name, key) as DerivedConflict
+    const { signature } = asked
     const passages = passagesOfConflict(ruleView(space), asked)
     const conflict = await this.#view(space, asked)
     const body: ResolverBody = { event: 'resolve', resolver: name, conflict, passages }
-    const { choice, confidence, reason } = parseResolverResponse(await this.#call(endpoint, `${id} ${signature}`, body))
-    const current = index.open(id)
-    if (current?.signature !== signature) return null
-    checkChoice(current, choice)
+    // A receiver may replay its response to an idempotency key, so the key must change with the evidence.
+    const response = await this.#call(endpoint, `${id} ${digestOf([key, conflict.revision])}`, body)
+    const { choice, confidence, reason } = parseResolverResponse(response)
+    if (this.#conflictOfCall(space, id, name, key) === undefined) return null
+    checkChoice(asked, choice)
     const proposal = { choice, revision: conflict.revision, signature, confidence }
     this.#recordOutcome(
       space,
       id,
-      jobNames.ask(name, signature),
+      jobNames.ask(name, key),
       { state: 'done' },
       { agent: resolverAgent(name), reason },
       proposal,

@@ -400,28 +400,26 @@ test("[M23] a resolver's proposal closes the conflict on all nodes", async () =>
   expect(calls).toBe(1)
 })
 
-test('[M23] a resolver task ends without another call once the values in dispute have changed', async () => {
-  const asked: unknown[] = []
+test('[M23] a resolver has one call at a time, and is called again if its proposal has become stale', async () => {
+  const asked: string[] = []
   const changed = Promise.withResolvers<void>()
   const model = async ({ conflict }: ResolverBody): Promise<ResolverResponse> => {
-    if (asked.push(conflict.sides[0]?.values[0]?.value) > 1) return { choice: { kind: 'keep-both' }, confidence: 0.1 }
+    asked.push(conflict.summary)
     await changed.promise
-    throw new Error('unavailable')
+    return { choice: { kind: 'keep-both' } }
   }
-  const policies = [{ name: 'sure', resolution: 'accept', resolver: 'model', confidence: 0.9 }] as const
+  const policies = [{ name: 'sure', resolution: 'accept', resolver: 'model' }] as const
   const { nodes } = await nodePair({ rules: [], policies, conflicts: { resolvers: { model } } })
   collide(nodes, 1)
   await until(() => asked[0])
-  collide(nodes, 2)
-  await expect.poll(() => Array.fromAsync(nodes[0].conflicts.list({ stage: 'proposed' })), eventually).toHaveLength(1)
+  for (const node of nodes) node.space('s').record('t').set({ title: node.settings.agent })
+  await sleep(turnMs)
+  expect(asked).toHaveLength(1)
   changed.resolve()
-  const tasks = async (): Promise<string[]> =>
-    (await nodes[0].space('s').tasks.list({ name: 'skein:resolver:model' })).tasks
-      .map(({ state, attempts }) => `${state} ${attempts.length}`)
-      .sort()
-  await expect.poll(tasks, eventually).toEqual(['done 1', 'done 2'])
-  expect(asked).toEqual([expect.stringMatching(/ 1$/), expect.stringMatching(/ 2$/)])
-  expect(await Array.fromAsync(nodes[0].conflicts.list())).toMatchObject([{ rule: 'field' }])
+  await expect
+    .poll(() => Array.fromAsync(nodes[0].conflicts.list({ state: 'closed' })), eventually)
+    .toMatchObject([{ decisions: [{ agent: 'policy:sure' }] }])
+  expect(asked).toEqual([expect.not.stringContaining('title'), expect.stringContaining('title')])
 })
 
 test("[M23] a target is notified if the resolver's response is invalid", async () => {

@@ -64,10 +64,19 @@ export class DerivedConflict {
   readonly reasons: readonly Reason[]
   readonly record: ConflictRecord
   readonly keys: readonly string[]
+  /** The version of the rules under which an open conflict was found. */
+  readonly #rulesVersion: number
   #witnesses: readonly Witness[] | undefined
   #sides: readonly Side[] | undefined
 
-  constructor(subject: Subject, state: 'open' | 'closed', reasons: readonly Reason[], record: ConflictRecord) {
+  constructor(
+    subject: Subject,
+    state: 'open' | 'closed',
+    reasons: readonly Reason[],
+    record: ConflictRecord,
+    rulesVersion = 0,
+  ) {
+    this.#rulesVersion = rulesVersion
     this.id = record.id
     this.subject = subject
     this.state = state
@@ -124,6 +133,25 @@ export class DerivedConflict {
   /** Reports whether something that was recorded with these marks is about the present incident. */
   hasAnyOf(marks: readonly Value[]): boolean {
     return this.#allMarks.some((mark) => marks.includes(mark))
+  }
+
+  /** Identifies the incident for triage and jobs, which hold for as long as `isIncident` is true of it. */
+  get incident(): readonly string[] {
+    return [...this.marks, ...this.#anchors]
+  }
+
+  isIncident(incident: readonly Value[]): boolean {
+    return this.hasAnyOf(incident) || this.#anchors.some((anchor) => incident.includes(anchor))
+  }
+
+  /**
+   * Writes can replace every value of a violation without ending it. Its end is recorded as a decision unless the rules
+   * change, so the last decision and the rules identify it.
+   */
+  get #anchors(): readonly string[] {
+    if (!this.reasons.some(({ rule }) => rule.kind.invariant !== undefined)) return none
+    const last = this.record.decisions.at(-1)
+    return [`rules ${this.#rulesVersion} after ${last === undefined ? 'none' : dotName(last)}`]
   }
 
   /** Changes with the rules and values in dispute and with each decision, but not with other writes to the entries. */

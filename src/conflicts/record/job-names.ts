@@ -5,14 +5,20 @@ import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 
 /**
  * Builds the names of a conflict's jobs. Each includes what must change for the job to run again: the strictest rule,
- * the conflict's signature, or the idempotency key of an action.
+ * the key of a resolver's call, or the idempotency key of an action.
  */
 export const jobNames = {
   notify: (level: number, rule: string): string => `notify ${level} ${rule}`,
-  ask: (resolver: string, signature: string): string => `ask ${signature} ${resolver}`,
+  ask: (resolver: string, key: string): string => `ask ${key} ${resolver}`,
   run: (key: string): string => `run ${key}`,
   /** The job that notifies operators when a decision requires an action that no node provides. */
   missing: (key: string): string => `notify-missing ${key}`,
+}
+
+/** The inverse of `jobNames.ask`. Returns undefined for any other job. */
+export function parseResolverJob(name: string = ''): { readonly resolver: string; readonly key: string } | undefined {
+  const [, key, resolver] = /^ask (\S+) (.*)$/s.exec(name) ?? []
+  return key === undefined || resolver === undefined ? undefined : { resolver, key }
 }
 
 /** Reports whether a job carries out a decision, and therefore outlasts it. */

@@ -40,7 +40,7 @@ export interface JobOutcome {
 export interface JobStatusUpdate extends Pick<JobStatus, 'name' | 'node'> {
   readonly state: JobStatus['state'] | undefined
   readonly result?: Value | undefined
-  /** The marks of the incident, if the status holds only for that one. */
+  /** The conflict's `incident`, if the status holds only for that one. */
   readonly about?: readonly string[] | undefined
 }
 
@@ -73,7 +73,7 @@ export function setJobStatus(
 export function aboutIncident(conflict: DerivedConflict, siblings: Siblings): Siblings {
   return siblings.filter(({ value }) => {
     const { about } = asFields(tryDecodeValue(value))
-    return about === undefined || (conflict.state === 'open' && conflict.hasAnyOf(asList(about)))
+    return about === undefined || (conflict.state === 'open' && conflict.isIncident(asList(about)))
   })
 }
 

@@ -117,10 +117,10 @@ function listCompensations(statuses: readonly JobStatus[]): Compensation[] {
   })
 }
 
-function listMissingEndpoints(statuses: readonly JobStatus[], signature: string): MissingEndpoint[] {
+function listMissingEndpoints(statuses: readonly JobStatus[]): MissingEndpoint[] {
   return statuses.flatMap(({ name, state, at, result }): MissingEndpoint[] => {
-    const [kind, about] = name.split(' ')
-    if (state !== 'missing' || typeof result !== 'string' || (kind === 'ask' && about !== signature)) return []
+    const [kind] = name.split(' ')
+    if (state !== 'missing' || typeof result !== 'string') return []
     return [{ kind: kind === 'ask' ? 'resolver' : 'action', name: result, at }]
   })
 }
@@ -193,7 +193,7 @@ export function readTriageState(
     proposals,
     notifications: listNotifications(statuses),
     compensations: listCompensations(statuses),
-    missing: listMissingEndpoints(statuses, statuses.length === 0 ? '' : conflict.signature),
+    missing: listMissingEndpoints(statuses),
     raisedAt,
     dueAt,
     overdue: isOpen && dueAt <= nowMs,
@@ -236,7 +236,7 @@ export function stageTriage(
   const why: Fields = reason === undefined ? {} : { reason }
   if (change.kind !== 'proposed') {
     const { kind, ...fields } = change
-    return writer.put(recordPath(kind), { ...fields, ...why, about: conflict.marks })
+    return writer.put(recordPath(kind), { ...fields, ...why, about: conflict.incident })
   }
   const limit = limits.conflictProposals
   const current = proposals.filter(({ isStale }) => !isStale).map(({ dot }) => dot)

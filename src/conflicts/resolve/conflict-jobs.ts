@@ -7,6 +7,8 @@
  *
  * Notifications therefore survive the loss of their node. Without crashes or partitions each is sent once; otherwise it
  * may be sent twice, under the same name.
+ *
+ * A conflict may never stop changing, so no wait here is unbounded under changes, and none is named after the values.
  */
 import type { FactFormat } from '../meaning/facts.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -36,7 +38,8 @@ import {
   taskEntry,
   type ExternalTask,
 } from './external-tasks.ts'
-import type { PolicyStep } from './escalation-policy.ts'
+import { backoffBefore, countEarlierCalls, pendingCalls, type ResolverCall } from './resolver-calls.ts'
+import { dotName } from '../../crdt/dot-codec.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
 import type { Decisions } from './decisions.ts'
 import { ConflictRecord } from '../record/conflict-record.ts'
@@ -71,24 +74,31 @@ export interface ConflictJob {
   readonly rule: string
   readonly severity: Severity
   readonly group: string
-  /** The marks of the incident that is reported. Undefined if the job reports a decision. */
+  /** The incident that is reported. Undefined if the job reports a decision. */
   readonly about: readonly string[] | undefined
 }
 
 interface TrackedConflict {
   readonly space: Space
   readonly id: string
-  /**
-   * For each job name, the time at which this node began waiting for its turn to run the job. Nodes take turns in
-   * rendezvous hash order.
-   */
-  readonly waits: Map<string, number>
-  /** Wall-clock time at which the conflict was first checked with its present values. */
+  /** This node's waits for its turn, by job. Nodes take turns in rendezvous hash order. */
+  readonly waits: Map<string, Wait>
+  /** Wall-clock time at which the conflict was first checked since it opened. */
   seenMs: number | undefined
+  /** The last decision, and when this node first checked the conflict after it. */
+  round: { readonly decision: string | undefined; readonly sinceMs: number } | undefined
   /** When the disputed values last changed. Infinity until the check that follows the change. */
   changedAtMs: number
+  /** Since when checks have been postponed because of changes. Infinity if they are not. */
+  postponedSinceMs: number
   /** When to check the conflict next. */
   atMs: number
+}
+
+interface Wait {
+  readonly sinceMs: number
+  /** The state of the job in which the wait began. If another node advances the job, the wait starts again. */
+  readonly progress: string
 }
 
 interface DueJob {
@@ -120,10 +130,11 @@ const maxChecksPerStep = 100
 /** Check times are rounded up to a multiple of this, so that conflicts due at about the same time are handled together. */
 const tickMs = 250
 /**
- * Policies and notifications wait until the disputed values have been unchanged for this long. The writes of a healing
- * partition arrive one by one, and the collisions on a hot key are overwritten at once. Untuned.
+ * Policies and notifications wait until the disputed values have been unchanged for `quietMs`, because the writes
+ * of a healing partition arrive one by one, but no longer than `maxPostponeMs`. Untuned.
  */
 const quietMs = 250
+const maxPostponeMs = 2_000
 /**
  * How long a live node has to finish a job that it claimed, before another node takes over. This is longer than a call
  * takes with all its retries.
@@ -202,14 +213,15 @@ export class ConflictJobs {
     if (hasWork || this.#tracked.has(`${space.id} ${id}`)) this.#watch(space, id)
   }
 
-  /** Schedules a check of an open conflict that was evaluated again. `isNew` if its disputed values have changed. */
-  changed(space: Space, id: string, isNew: boolean): void {
+  /** Schedules a check of an open conflict that was evaluated again. `touched`: its disputed values are the same. */
+  changed(space: Space, id: string, kind: 'opened' | 'changed' | 'touched'): void {
     if (this.isIdle(space) && !this.#tracked.has(`${space.id} ${id}`)) return
-    if (isNew) {
-      // Both times are taken at the next check, which is when the clock is read.
-      const subject = this.#track(space, id)
-      subject.changedAtMs = Infinity
+    // The times are taken at the next check, which is when the clock is read.
+    const subject = this.#track(space, id)
+    if (kind !== 'touched') subject.changedAtMs = Infinity
+    if (kind === 'opened') {
       subject.seenMs = undefined
+      subject.round = undefined
     }
     this.#watch(space, id)
   }
@@ -217,7 +229,16 @@ export class ConflictJobs {
   #track(space: Space, id: string): TrackedConflict {
     let subject = this.#tracked.get(`${space.id} ${id}`)
     if (subject === undefined) {
-      subject = { space, id, waits: new Map(), seenMs: undefined, changedAtMs: -Infinity, atMs: Infinity }
+      subject = {
+        space,
+        id,
+        waits: new Map(),
+        seenMs: undefined,
+        round: undefined,
+        changedAtMs: -Infinity,
+        postponedSinceMs: Infinity,
+        atMs: Infinity,
+      }
       this.#schedule(subject, Infinity)
     }
     return subject
@@ -273,7 +294,11 @@ export class ConflictJobs {
   #check(subject: TrackedConflict, nowMs: number, wallMs: number): number | undefined {
     const { space, id } = subject
     subject.changedAtMs = Math.min(subject.changedAtMs, nowMs)
-    if (nowMs < subject.changedAtMs + quietMs) return subject.changedAtMs + quietMs
+    subject.postponedSinceMs = Math.min(subject.postponedSinceMs, nowMs)
+    const settledAtMs = Math.min(subject.changedAtMs + quietMs, subject.postponedSinceMs + maxPostponeMs)
+    if (nowMs < settledAtMs) return settledAtMs
+    subject.changedAtMs = -Infinity
+    subject.postponedSinceMs = Infinity
     if (space.snapshotMerge !== undefined) return nowMs + tickMs
     const { index, decisions } = this.#config.conflicts(space)
     const conflict = index.read(id)
@@ -283,19 +308,23 @@ export class ConflictJobs {
     const triage = decisions.triage(conflict, wallMs, revision)
     const step = decisions.step(conflict, triage)
     const toMonotonic = this.#monotonicOffset(subject, triage.raisedAt, nowMs, wallMs)
+    const undecidedSinceMs = beginRound(subject, conflict, nowMs) - toMonotonic
     let next = Infinity
     if (step.kind === 'resolve') {
-      const name = `resolve ${conflict.signature}`
+      const name = 'resolve'
       const atMs = this.#turnAt(subject, name, id, step.atMs + toMonotonic, nowMs)
       if (atMs > nowMs) next = atMs
       else {
         const { policy, choice } = step
         const decision = { choice, revision, agent: `policy:${policy}`, reason: `policy ${policy}` }
-        // The policy's choice may be rejected as invalid for this conflict. The conflict then stays open, and notifications
-        // are sent as usual.
-        const rejection = tryWrite(() => decisions.resolve(id, { ...decision, automatic: true }, wallMs))
-        if (rejection === undefined) return Infinity
-        if (rejection.retryable) {
+        // The policy's choice may be rejected for this conflict, or have been recorded already. The conflict then stays
+        // open, and notifications are sent as usual.
+        let isWritten = false
+        const rejection = tryWrite(() => {
+          isWritten = decisions.resolve(id, { ...decision, automatic: true }, wallMs).dot !== undefined
+        })
+        if (isWritten) return Infinity
+        if (rejection?.retryable === true) {
           // The write was rejected temporarily, for example because the disk is slow. Restart this node's wait for its
           // turn, so that the nodes do not all retry at once.
           subject.waits.delete(name)
@@ -303,11 +332,13 @@ export class ConflictJobs {
         }
       }
     }
-    const tasks = [...actionTasks(conflict.record)]
-    if (step.kind === 'call-resolver')
-      tasks.push({ kind: 'resolver', name: step.resolver, conflict: id, key: conflict.signature })
-    for (const task of tasks) next = Math.min(next, this.#ensureTask(subject, conflict, task, nowMs, wallMs))
-    const dueJobs = this.#dueJobs(space, conflict, triage, step, decisions.escalation.dueMs[conflict.severity])
+    const calls = pendingCalls(conflict)
+    if (step.kind === 'call-resolver' && !calls.some(({ resolver }) => resolver === step.call.resolver))
+      next = Math.min(next, this.#requestCall(subject, conflict, step.call, nowMs, wallMs))
+    for (const task of [...actionTasks(conflict.record), ...calls.map((call) => resolverTask(id, call))])
+      next = Math.min(next, this.#ensureTask(subject, conflict, task, nowMs, wallMs))
+    const firstAt = step.kind === 'nothing' ? triage.raisedAt : Math.max(step.atMs, undecidedSinceMs) + policyGraceMs
+    const dueJobs = this.#dueJobs(space, conflict, triage, firstAt, decisions.escalation.dueMs[conflict.severity])
     for (const due of dueJobs) {
       next = Math.min(next, this.#tryClaim(subject, conflict, { ...due, atMs: due.atMs + toMonotonic }, nowMs, wallMs))
     }
@@ -317,16 +348,16 @@ export class ConflictJobs {
     return this.isIdle(space) && next === Infinity ? undefined : next
   }
 
-  /** Yields the jobs of a conflict, with the wall-clock time at which each is due. */
+  /** Yields the jobs of a conflict, with the wall-clock time at which each is due. No notification is due before `firstAt`. */
   *#dueJobs(
     space: Space,
     conflict: DerivedConflict,
     triage: TriageState,
-    step: PolicyStep,
+    firstAt: number,
     dueMs: number,
   ): Generator<DueJob> {
     const { targets } = this.#config.capabilities
-    const { id, severity, keys, marks } = conflict
+    const { id, severity, keys, incident } = conflict
     const rule = conflict.rule.name
     const common = { space: space.name, id, rule, severity, group: conflictGroupKey(rule, keys) }
     // If no node provides a decided action, notify the operators. An action that runs and fails needs no notification
@@ -336,16 +367,41 @@ export class ConflictJobs {
       yield { job: { ...common, name: jobNames.missing(key), level: 0, about: undefined }, atMs: -Infinity }
     }
     if (conflict.state === 'closed' || triage.snoozed !== undefined) return
-    const delayMs = step.kind === 'nothing' ? 0 : Math.max(step.atMs - triage.raisedAt, 0) + policyGraceMs
-    const firstAt = triage.raisedAt + delayMs
     // Schedule each notification target by time alone, so that an unreachable target does not prevent later targets
     // from being notified.
     for (let level = 0; level < targets; level++) {
       yield {
-        job: { ...common, name: jobNames.notify(level, rule), level, about: marks },
+        job: { ...common, name: jobNames.notify(level, rule), level, about: incident },
         atMs: level === 0 ? firstAt : Math.max(firstAt, triage.dueAt + (level - 1) * dueMs),
       }
     }
+  }
+
+  /** Adds the task of a call with its status, once it is this node's turn. Returns when to check next. */
+  #requestCall(
+    subject: TrackedConflict,
+    conflict: DerivedConflict,
+    call: ResolverCall,
+    nowMs: number,
+    wallMs: number,
+  ): number {
+    const { space, id } = subject
+    const progress = `${countEarlierCalls(call)}`
+    const turnMs = this.#turnAt(subject, `call ${call.resolver}`, id, nowMs, nowMs, progress) + backoffBefore(call)
+    if (turnMs > nowMs) return turnMs
+    const task = resolverTask(id, call)
+    tryWrite(() => {
+      this.#config.replica.transact(space, { nowMs: wallMs, ...writer }, (change) => {
+        addExternalTask(taskEntry(change, space, externalTaskKey(task)), task)
+        setJobStatus(this.#config.conflicts(space).decisions.writerOf(change, conflict), {
+          name: jobNames.ask(call.resolver, call.key),
+          node: this.#config.node,
+          state: 'taken',
+          about: conflict.incident,
+        })
+      })
+    })
+    return nowMs + tickMs
   }
 
   /**
@@ -367,16 +423,19 @@ export class ConflictJobs {
     if (phase === 'open' || phase === 'running') this.#config.externalTasks(space)
     const jobStatus = readJobStatus(conflict, name)
     const hasEnded = phase === 'done' || phase === 'cancelled' || phase === 'escalated'
-    if (isTerminal(jobStatus) || (hasEnded && task.kind === 'action')) return Infinity
+    if (hasEnded ? task.kind === 'action' : isTerminal(jobStatus)) return Infinity
     if (phase === 'running') return nowMs + missingMs
     const extraMs = existing === undefined || hasEnded ? 0 : missingMs
-    const turnMs = this.#turnAt(subject, `${name} ${existing?.attempts.length}`, id, nowMs, nowMs) + extraMs
+    const wait = task.kind === 'action' ? name : `ask ${task.name}`
+    const progress = `${task.key} ${existing?.attempts.length}`
+    const turnMs = this.#turnAt(subject, wait, id, nowMs, nowMs, progress) + extraMs
     if (turnMs > nowMs) return turnMs
     const rejection = tryWrite(() => {
       this.#config.replica.transact(space, { nowMs: wallMs, ...writer }, (change) => {
         if (existing === undefined) return addExternalTask(taskEntry(change, space, externalTaskKey(task)), task)
         const state = hasEnded ? 'failed' : 'missing'
-        const update: JobStatusUpdate = { name, node: this.#config.node, state, result: task.name }
+        const about = task.kind === 'action' ? undefined : conflict.incident
+        const update: JobStatusUpdate = { name, node: this.#config.node, state, result: task.name, about }
         setJobStatus(this.#config.conflicts(space).decisions.writerOf(change, conflict), update)
       })
     })
@@ -432,10 +491,18 @@ export class ConflictJobs {
    * Returns the time at which this node may perform a job that is due. The node that ranks first in rendezvous hash
    * order may act immediately. Every other node waits `graceMs` for each node ahead of it.
    */
-  #turnAt({ space, waits }: TrackedConflict, name: string, rendezvous: string, dueMs: number, nowMs: number): number {
+  #turnAt(
+    { space, waits }: TrackedConflict,
+    name: string,
+    rendezvous: string,
+    dueMs: number,
+    nowMs: number,
+    progress = '',
+  ): number {
     if (dueMs > nowMs) return dueMs
-    let from = waits.get(name)
-    if (from === undefined) waits.set(name, (from = nowMs))
+    const wait = waits.get(name)
+    const from = wait?.progress === progress ? wait.sinceMs : nowMs
+    waits.set(name, { sinceMs: from, progress })
     return from + graceMs * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)
   }
 
@@ -534,7 +601,7 @@ export class ConflictJobs {
   /** Returns undefined if the incident of the job is over. The status of that name then belongs to a later one. */
   #readStatus(space: Space, { id, name, about }: ConflictJob): JobStatus | undefined {
     const conflict = this.#config.conflicts(space).index.read(id)
-    return conflict === undefined || (about !== undefined && !conflict.hasAnyOf(about))
+    return conflict === undefined || (about !== undefined && !conflict.isIncident(about))
       ? undefined
       : readJobStatus(conflict, name)
   }
@@ -571,6 +638,24 @@ export class ConflictJobs {
     this.#tracked.delete(`${subject.space.id} ${subject.id}`)
     this.#ready.delete(subject)
   }
+}
+
+/**
+ * Returns since when this node has seen the conflict without a further decision. A decision may leave the conflict open,
+ * or be followed at once by a new collision. The jobs that follow it are new ones, for which the node waits again.
+ */
+function beginRound(subject: TrackedConflict, { record }: DerivedConflict, nowMs: number): number {
+  const last = record.decisions.at(-1)
+  const decision = last && dotName(last)
+  if (subject.round === undefined || subject.round.decision !== decision) {
+    subject.round = { decision, sinceMs: nowMs }
+    subject.waits.clear()
+  }
+  return subject.round.sinceMs
+}
+
+function resolverTask(conflict: string, { resolver, key }: ResolverCall): ExternalTask {
+  return { kind: 'resolver', name: resolver, conflict, key }
 }
 
 /** Runs a write and returns the error if it is rejected, for example because the disk is behind. */

@@ -12,7 +12,7 @@ import type { ConflictIndex } from '../detect/conflict-index.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
 import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
-import { isActionJob, jobNameAt } from '../record/job-names.ts'
+import { jobNameAt, parseResolverJob } from '../record/job-names.ts'
 import { setJobStatus, type JobStatusUpdate } from '../record/job-status.ts'
 import {
   isRepetition,
@@ -217,10 +217,12 @@ export class Decisions {
       if (proposal !== undefined)
         stageTriage(writer, conflict, triage, { kind: 'proposed', ...proposal }, author.reason)
       // Only the last call of a resolver matters, however often the conflict has changed.
-      for (const [path] of isActionJob(update.name) ? none : conflict.record.list('job'))
-        if (jobNameAt(path)?.startsWith('ask ') === true && !jobNameAt(path)?.includes(conflict.signature))
-          writer.remove(path)
-      setJobStatus(writer, update)
+      const call = parseResolverJob(update.name)
+      for (const [path] of call === undefined ? none : conflict.record.list('job')) {
+        const other = parseResolverJob(jobNameAt(path))
+        if (other?.resolver === call?.resolver && other?.key !== call?.key) writer.remove(path)
+      }
+      setJobStatus(writer, { ...update, about: call && conflict.incident })
     })
   }
 }

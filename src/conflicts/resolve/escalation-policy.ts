@@ -18,8 +18,7 @@ import type { Proposal, TriageState } from '../record/triage.ts'
 import { byStrictness, type Reason } from '../rules/finding.ts'
 import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { none } from '../../base/collections/short-lists.ts'
-import { jobNames } from '../record/job-names.ts'
-import { readJobStatus } from '../record/job-status.ts'
+import { countEarlierCalls, nextCall, resolverAgent, type ResolverCall } from './resolver-calls.ts'
 import { question } from '../rules/task-escalation.ts'
 import type { RecordedDecision } from '../record/conflict-record.ts'
 import { textOverlap } from '../rules/text.ts'
@@ -29,10 +28,6 @@ import type { EscalationPolicy, Policy } from '../policy-declarations.ts'
 
 export function detectorAgent(name: string): string {
   return `detector:${name}`
-}
-
-export function resolverAgent(name: string): string {
-  return `resolver:${name}`
 }
 
 /** Whether a list of agents includes this one. A pattern that ends in `*` is a prefix. */
@@ -55,10 +50,13 @@ function needsHumanReview(repeats: number): boolean {
 export type PolicyStep =
   | { readonly kind: 'resolve'; readonly policy: string; readonly choice: Choice; readonly atMs: number }
   /** Call a resolver. The policies listed after this one wait until the resolver has responded or failed. */
-  | { readonly kind: 'call-resolver'; readonly policy: string; readonly resolver: string; readonly atMs: number }
+  | { readonly kind: 'call-resolver'; readonly policy: string; readonly call: ResolverCall; readonly atMs: number }
   | { readonly kind: 'nothing' }
 
 const nothing: PolicyStep = { kind: 'nothing' }
+
+/** The calls for which later policies wait. A conflict may change faster than its resolver responds. Untuned. */
+const maxAwaitedCalls = 3
 
 interface PolicyInputs {
   /** Reports whether a choice could end or prevent a conflict that requires a person, other than those of these rules. */
@@ -73,6 +71,7 @@ export function nextPolicyStep(
 ): PolicyStep {
   const isBeingHandled = (triage.snoozed ?? triage.owner ?? triage.acknowledged) !== undefined
   if (conflict.state !== 'open' || needsHumanReview(repeatsOf(conflict)) || isBeingHandled) return nothing
+  let fallback: PolicyStep = nothing
   for (const policy of policies) {
     if (!applies(policy, conflict)) continue
     const choice = choiceBy(policy, conflict, triage, approvers)
@@ -81,11 +80,13 @@ export function nextPolicyStep(
     }
     const { resolver } = policy
     if (resolver === undefined || !mayDecide(conflict, approvers)) continue
-    const call = readJobStatus(conflict, jobNames.ask(resolver, conflict.signature))
-    if ((call?.state ?? 'taken') === 'taken')
-      return { kind: 'call-resolver', policy: policy.name, resolver, atMs: triage.raisedAt }
+    const call = nextCall(conflict, triage.proposals, resolver)
+    if (call === undefined) continue
+    const step = { kind: 'call-resolver', policy: policy.name, call, atMs: triage.raisedAt } as const
+    if (countEarlierCalls(call) < maxAwaitedCalls) return step
+    if (fallback === nothing) fallback = step
   }
-  return nothing
+  return fallback
 }
 
 /** Returns how often the subject was decided before. A task that is escalated several times does not count. */

@@ -22,7 +22,7 @@ export interface ExternalTask {
   /** The name of the action, resolver or detector. */
   readonly name: string
   readonly conflict: string
-  /** The idempotency key of an action, or the signature of the conflict that a resolver is asked about. Empty for a detector. */
+  /** The idempotency key of an action, or the key of a `ResolverCall`. Empty for a detector. */
   readonly key: string
 }
 

@@ -43,6 +43,13 @@ export const resolutionFaults: readonly Fault[] = [
     tests: jobs,
   },
   {
+    name: 'resolution: each change postpones the jobs of a conflict further',
+    file: 'src/conflicts/resolve/conflict-jobs.ts',
+    find: 'subject.postponedSinceMs + maxPostponeMs',
+    replace: 'nowMs + maxPostponeMs',
+    tests: ['src/conflicts/resolve/hot-conflicts'],
+  },
+  {
     name: 'resolution: every node acts at once',
     file: 'src/conflicts/resolve/conflict-jobs.ts',
     find: 'return from + graceMs * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)',

@@ -26,6 +26,8 @@ import {
 import type { ConflictEvent } from '../../../src/conflicts/record/conflict-events.ts'
 import type { ConflictCapabilities, ConflictJob } from '../../../src/conflicts/resolve/conflict-jobs.ts'
 import { taskEntry } from '../../../src/conflicts/resolve/external-tasks.ts'
+import { isCallWanted } from '../../../src/conflicts/resolve/resolver-calls.ts'
+import type { DerivedConflict } from '../../../src/conflicts/record/derived-conflict.ts'
 import { jobNames } from '../../../src/conflicts/record/job-names.ts'
 import type { JobOutcome } from '../../../src/conflicts/record/job-status.ts'
 import { beginAttempt, endAttempt } from '../../../src/tasks/task-transitions.ts'
@@ -46,7 +48,7 @@ export interface Written {
   readonly seen: Vector
 }
 
-/** External work by a site: notifying a target, calling a resolver for a signature, or running an action under a key. */
+/** External work by a site: notifying a target, or calling a resolver or running an action under a key. */
 export type ExternalJob =
   | ({ readonly kind: 'notify' } & ConflictJob)
   | { readonly kind: 'ask' | 'run'; readonly name: string; readonly key: string }
@@ -187,20 +189,25 @@ export class Site {
       const { conflict, key } = task.inputs[0] as { readonly conflict: string; readonly key: string }
       const job = { kind: kind === 'action' ? 'run' : 'ask', name, key } as const
       const asked = this.layer.index.open(conflict)
-      if (job.kind === 'ask' && asked?.signature !== key) continue
+      const isWanted = (now: DerivedConflict | undefined): boolean =>
+        job.kind === 'run' || (now !== undefined && isCallWanted(now, { resolver: name, key }))
+      if (!isWanted(asked)) continue
+      // `outcome` may write, as agents do during a call.
+      const seen = asked && { revision: this.layer.decisions.revision(asked), signature: asked.signature }
       const response = outcome(job)
       done.push(job)
       const isSuccess = response.kind === 'done' || response.kind === 'proposed'
       const jobName = job.kind === 'run' ? jobNames.run(key) : jobNames.ask(name, key)
       const result = response.kind === 'proposed' ? null : (response.result ?? null)
       const by = response.kind === 'proposed' ? response : { agent: 'skein', reason: 'conflict job' }
-      if (isSuccess || (response.kind === 'failed' && job.kind === 'ask')) {
+      if (
+        (isSuccess || (response.kind === 'failed' && job.kind === 'ask')) &&
+        isWanted(this.layer.index.open(conflict))
+      ) {
         const update = { name: jobName, state: isSuccess ? 'done' : 'failed', node: this.node, result } as const
         const { decisions } = this.layer
         const proposal =
-          response.kind === 'proposed' && asked !== undefined
-            ? { ...response.proposal, revision: decisions.revision(asked), signature: key }
-            : undefined
+          response.kind === 'proposed' && seen !== undefined ? { ...response.proposal, ...seen } : undefined
         decisions.outcome(conflict, update, { nowMs, agent: by.agent, reason: by.reason }, proposal)
       }
       const error = { at: nowMs, error: typeof result === 'string' ? result : '' }
