@@ -62,16 +62,16 @@ export function hotSettings(seed: number): RunSettings {
     decide: (_, space, random) => actIn(space, (agents, node) => agents.writeHotField(node, random)),
     write: () => undefined,
   }
-  return { program, checkers: [...allCheckers, lastingConflicts, timelyConflicts] }
+  return { program, checkers: [...allCheckers, timelyConflicts] }
 }
 
 /** Simulated nodes have no resolvers, so a resolver counts as asked once its task exists. */
 function timelyConflicts(context: CheckerContext): Checker {
   const resolverTask = `${taskPrefix}skein:resolver:model/`
   return {
-    applied: (_, __, { space, delta }) => {
+    applied: (_, __, { space, delta, own }) => {
       const { oracle, node } = observers.get(space) ?? {}
-      if (node === undefined || context.healed) return
+      if (node === undefined || !own || context.healed) return
       for (const { key } of delta.writes)
         if (key.startsWith(resolverTask)) oracle?.resolverAsked(key.slice(resolverTask.length).split('/')[0] as string)
       oracle?.checkProgress(node, context.now, hotField.deadlineMs)

@@ -147,11 +147,14 @@ export class DisputingAgents {
       if (drawn < 2) return this.#declare(node, random)
       const open = this.#oracle.list(node)
       if (open.length === 0) return this.#write(node, random)
-      if (drawn < 22) return this.#decide(node, pick(random, open), random)
-      const conflict = drawn < 38 ? this.#takeConsidered(node, open, random) : undefined
-      if (conflict !== undefined) return this.#decide(node, conflict, random)
-      if (drawn < 70) this.#considered.push({ on: node.name, conflict: pick(random, open) })
-      return this.#write(node, random)
+      const current = pick(random, open)
+      if (drawn < 20) return this.#decide(node, current, random)
+      const earlier = drawn < 42 ? this.#takeConsidered(node, open, random) : undefined
+      if (earlier !== undefined) return this.#decide(node, earlier, random)
+      if (drawn >= 75) return this.#write(node, random)
+      // While a decider thinks, agents keep working on the entries of its conflict, and often on a disputed field.
+      this.#considered.push({ on: node.name, conflict: current })
+      return this.#write(node, random, laterWriteTo(current, random))
     } catch (error) {
       if (!(error instanceof SkeinError) || !expectedRejections.has(error.code)) throw error
       this.last += `, rejected with ${error.code}`
@@ -173,8 +176,7 @@ export class DisputingAgents {
     return node.layer.declare(ruleSetOf(version), node.nowMs(), 'owner')
   }
 
-  #write(node: Observed, random: Random): Committed<void> {
-    const first = someOperation(random)
+  #write(node: Observed, random: Random, first: Operation = someOperation(random)): Committed<void> {
     const second = random.below(6) === 0 ? someOperation(random) : first
     const operations = second.key === first.key ? [first] : [first, second]
     const isConditional = first.type !== 'claim' && random.below(2) === 0
@@ -277,6 +279,16 @@ function someOperation(random: Random): Operation {
   ])
 }
 
+function laterWriteTo({ sides }: Conflict, random: Random): Operation | undefined {
+  const values = sides.flatMap((side) => side.values)
+  const { key = '', type, path } = pick(random, values) ?? {}
+  if (type === 'register') return { key, type, op: 'set', args: { value: random.below(5) } }
+  if (type !== 'record') return undefined
+  const [disputed = ''] = path as readonly string[]
+  const name = random.below(3) === 0 ? 'updatedAt' : disputed
+  return { key, type, op: 'set', args: { fields: { [name]: someValue(name, random) } } }
+}
+
 /** Makes an update name fields with the values that it has read, besides or instead of those that it changes. */
 function withRepeats(operation: Operation, read: Read, random: Random): Operation {
   if (operation.type !== 'record' || operation.op !== 'set' || 'unset' in operation.args) return operation
@@ -297,19 +309,30 @@ function bulkChoiceFor(conflict: Conflict, random: Random): Choice | undefined {
   }
 }
 
-/** Few values, so that writers also agree by chance. Each agent also has fields that are seldom written. */
+/** Besides the shared fields, there are some that are seldom written. */
 function someFields(random: Random): Record<string, unknown> {
-  const field = (): readonly [string, unknown] =>
-    pick<readonly [string, unknown]>(random, [
-      ['amount', random.below(3)],
-      ['amount', random.below(2)],
-      ['status', pick(random, ['open', 'done', 'cancelled'])],
-      ['seat', random.below(4)],
-      ['place', pick(random, ['home', {}, { city: 'Oslo' }, { city: 'Rome', zip: 1 }, { city: { name: 'Rome' } }])],
-      ['updatedAt', random.below(1_000)],
-      [`note ${random.below(8)}`, 'only here'],
-    ])
-  return Object.fromEntries(Array.from({ length: 1 + random.below(3) }, field))
+  const names = Array.from({ length: 1 + random.below(3) }, () =>
+    pick(random, ['amount', 'amount', 'status', 'seat', 'place', 'updatedAt', `note ${random.below(8)}`]),
+  )
+  return Object.fromEntries(names.map((name) => [name, someValue(name, random)]))
+}
+
+/** Few values, so that writers also agree by chance. */
+function someValue(name: string, random: Random): unknown {
+  switch (name) {
+    case 'amount':
+      return random.below(3)
+    case 'status':
+      return pick(random, ['open', 'done', 'cancelled'])
+    case 'seat':
+      return random.below(4)
+    case 'place':
+      return pick(random, ['home', {}, { city: 'Oslo' }, { city: 'Rome', zip: 1 }, { city: { name: 'Rome' } }])
+    case 'updatedAt':
+      return random.below(1_000)
+    default:
+      return 'only here'
+  }
 }
 
 function someChoice({ kind, sides, keys, canWriteValue }: Conflict, random: Random): Choice {
