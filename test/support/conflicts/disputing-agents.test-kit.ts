@@ -281,7 +281,8 @@ function someOperation(random: Random): Operation {
 
 function laterWriteTo({ sides }: Conflict, random: Random): Operation | undefined {
   const values = sides.flatMap((side) => side.values)
-  const { key = '', type, path } = pick(random, values) ?? {}
+  if (values.length === 0) return undefined
+  const { key, type, path } = pick(random, values)
   if (type === 'register') return { key, type, op: 'set', args: { value: random.below(5) } }
   if (type !== 'record') return undefined
   const [disputed = ''] = path as readonly string[]
@@ -299,7 +300,8 @@ function withRepeats(operation: Operation, read: Read, random: Random): Operatio
 
 /** Returns what `resolveAll` would decide, unless it would leave the conflict open. */
 function bulkChoiceFor(conflict: Conflict, random: Random): Choice | undefined {
-  const { name = '', canPick = false } = pick(random, conflict.sides) ?? {}
+  if (conflict.sides.length === 0) return undefined
+  const { name, canPick } = pick(random, conflict.sides)
   const kind = pick(random, ['keep-first', 'keep-last', ...(canPick ? (['pick'] as const) : [])] as const)
   try {
     return choiceFor(conflict, { kind, ...(kind === 'pick' && { side: name }) })
