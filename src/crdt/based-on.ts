@@ -3,7 +3,8 @@
  * if this node knows that one of them has changed.
  *
  * Otherwise the write leaves a note in the entry, because a change that this node has not received can only be seen
- * after a merge. The note lists the write's *premises*, which are the entries that it read but did not write.
+ * after a merge. The note lists the write's *premises*, which are the entries that it read but did not write. A
+ * field to which the write gives its present value gets a note of its own; see `field-notes.ts`.
  */
 import { anyVersion, checkPremiseCount, splitBasedOn, type EntryVersions } from '../base/based-on-validation.ts'
 import { none } from '../base/collections/short-lists.ts'
@@ -20,6 +21,7 @@ import type { CellWrite } from './delta.ts'
 import { listNotes, notePath, writeNote } from './entry-notes.ts'
 import { summarizeEntry } from './entry-summary.ts'
 import { dotsOf, versionOf } from './entry-version.ts'
+import { noteRepetitions, type Field } from './field-notes.ts'
 import { typeOf } from './types/all-types.ts'
 import { covers, type ReadonlyVector } from './version-vector.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
@@ -42,7 +44,9 @@ export interface ConditionalWrite {
   /** The note, whose dot, time and agent are those of the write. */
   readonly note: Sibling
   /** The cells that still hold a value of the write. */
-  readonly cells: readonly { readonly type: TypeId; readonly path: Path }[]
+  readonly cells: readonly Field[]
+  /** The cells that it wrote, or the first of them. */
+  readonly written: readonly Field[]
   readonly premises: readonly Premise[]
 }
 
@@ -87,12 +91,13 @@ export function noteConditionalWrites(
   const written: { readonly entry: Entry; readonly puts: readonly CellWrite[] }[] = []
   change.eachChanged((entry, writes) => {
     changed.add(entry.key)
-    const puts = writes.filter(({ value }) => value !== undefined)
+    const puts = writes.filter(({ type, value }) => value !== undefined && type !== notesTypeId)
     if (puts.length > 0 && !isReservedKey(entry.key)) written.push({ entry, puts })
   })
-  const premises = Object.keys(versions)
-    .filter((key) => !changed.has(key) && versions[key] !== anyVersion)
-    .map((key): Value => [key, versionOf(summarizeEntry(entryOf(key)).heads)])
+  const read = Object.keys(versions).filter((key) => versions[key] !== anyVersion)
+  const premises = read
+    .filter((key) => !changed.has(key))
+    .map((key) => [key, versionOf(summarizeEntry(entryOf(key)).heads)] as const)
   checkPremiseCount(premises.length)
   const overwriting = written.filter(({ puts }) => puts.some(({ type }) => typeOf(type)?.overwrites === true))
   const bearer = premises.length === 0 ? undefined : (overwriting[0] ?? written[0])
@@ -100,12 +105,23 @@ export function noteConditionalWrites(
     const isConditional = (versions[each.entry.key] ?? anyVersion) !== anyVersion && overwriting.includes(each)
     if (each === bearer || isConditional) noteWrite(change, each.entry, each.puts, each === bearer ? premises : none)
   }
+  for (const key of read) if (!isReservedKey(key)) noteRepetitions(change, entryOf(key))
 }
 
-function noteWrite(change: ChangeSet, entry: Entry, puts: readonly CellWrite[], premises: readonly Value[]): void {
+function noteWrite(
+  change: ChangeSet,
+  entry: Entry,
+  puts: readonly CellWrite[],
+  premises: readonly (readonly [key: string, version: string])[],
+): void {
   const staged = { cells: (id: TypeId) => change.cells(entry, { id }) }
+  // What an overwritten write was based on may yet prove stale. If this write names the same entries, it will show that.
+  const isNeeded = (earlier: ConditionalWrite): boolean =>
+    earlier.cells.length > 0 || earlier.premises.some(({ key }) => !premises.some(([other]) => other === key))
   const retained = new Set(
     conditionalWrites(staged)
+      .filter(isNeeded)
+      .sort((a, b) => Math.sign(a.premises.length) - Math.sign(b.premises.length))
       .slice(1 - maxNotes)
       .map(({ path }) => path),
   )
@@ -122,23 +138,21 @@ export function hasPremises(note: Uint8Array): boolean {
   return note.at(-1) !== 0x90
 }
 
-/** Returns the conditional writes that still have a live value in the entry, oldest first. Skips malformed notes. */
+/** Returns the conditional writes that have premises or a live value, oldest first. Skips malformed notes. */
 export function conditionalWrites(entry: Pick<Entry, 'cells'>): ConditionalWrite[] {
   const writes = listNotes(entry.cells(notesTypeId), 'basedOn').flatMap(([path, notes]) =>
     notes.flatMap((note) => {
-      const [written, premises] = asList(tryDecodeValue(note.value))
-      const cells = asList(written)
-        .slice(0, maxNotedCells)
-        .flatMap(parseCell)
-        .filter((cell) => hasDot(entry.cells(cell.type).get(cell.path), note))
-      if (cells.length === 0) return []
-      return [{ path, note, cells, premises: asList(premises).slice(0, limits.premises).flatMap(parsePremise) }]
+      const [noted, read] = asList(tryDecodeValue(note.value))
+      const written = asList(noted).slice(0, maxNotedCells).flatMap(parseCell)
+      const cells = written.filter((cell) => hasDot(entry.cells(cell.type).get(cell.path), note))
+      const premises = written.length === 0 ? none : asList(read).slice(0, limits.premises).flatMap(parsePremise)
+      return cells.length + premises.length === 0 ? [] : [{ path, note, cells, written, premises }]
     }),
   )
   return writes.sort((a, b) => a.note.time - b.note.time)
 }
 
-function parseCell(value: Value): ConditionalWrite['cells'] {
+function parseCell(value: Value): Field[] {
   const [type, path] = asList(value)
   const isValid = typeof type === 'number' && typeOf(type) !== undefined && path instanceof Uint8Array
   return isValid ? [{ type, path: binaryString(path) }] : []

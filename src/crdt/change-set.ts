@@ -18,6 +18,7 @@ import {
   hasDot,
   hasExpired,
   noSiblings,
+  sameDot,
   writeCell,
   type Path,
   type Sibling,
@@ -51,6 +52,8 @@ export interface Entry {
   cells(type: TypeId): Cells
   /** The ids of the CRDT types that have live values in the entry, in ascending order. Empty if it does not exist. */
   types(): readonly TypeId[]
+  /** False if the entry is known to have none of the notes of `field-notes.ts`. */
+  readonly hasFieldNotes?: boolean
 }
 
 /** The restrictions on a transaction whose origin is a revocable writer name. */
@@ -161,6 +164,8 @@ class StagedEntry {
   readonly puts: Pick<PendingWrite, 'type' | 'path' | 'version'>[] = []
   /** The CRDT types of the staged cell writes. */
   readonly pendingTypes: Set<TypeId> = new Set()
+  /** The cells to which an operation has given their present values. */
+  repeated: Pick<PendingWrite, 'type' | 'path'>[] = none
   /** The in-memory version number (see `nextVersion`) at which this transaction last cleared the entry. */
   clearedAt = 0
   /** The estimated memory of the entry's Yjs or Automerge document, or 0 if the entry is not a document. */
@@ -527,13 +532,16 @@ export class ChangeSet {
 
   /** Stages the removal of the sibling with the given dot, if it is still live. `name` is the cell's `cellKey`. */
   expire(entry: Entry, name: string, dot: Dot): void {
+    const [type, path] = [name.charCodeAt(0), name.slice(1)]
+    if (hasDot(this.#stage(entry).get(type, path), dot)) this.removeSibling(entry, type, path, dot)
+  }
+
+  /** Stages a cell without one of its siblings, and keeps a value that the transaction has written to it. */
+  removeSibling(entry: Entry, type: TypeId, path: Path, dot: Dot | undefined): void {
     const staged = this.#stage(entry)
-    const type = name.charCodeAt(0)
-    const path = name.slice(1)
-    const siblings = staged
-      .get(type, path)
-      .filter((sibling) => sibling.seq === dot.seq && sibling.origin === dot.origin)
-    if (siblings.length > 0) this.put(staged, type, path, undefined, siblings, 0)
+    const cell = staged.pending.get(cellKey(type, path))
+    const removed = staged.get(type, path).filter((sibling) => dot !== undefined && sameDot(sibling, dot))
+    this.put(staged, type, path, cell && ensureEncoded(cell), removed, cell?.expires ?? 0)
   }
 
   /**
@@ -555,10 +563,18 @@ export class ChangeSet {
     const value = ensureEncoded(cell)
     const shown = cell.base.filter((sibling) => !hasDot(spared, sibling)).slice(-1)
     const isRepeated = value !== undefined && holdsOnly(shown, value, cell.expires)
-    if (isRepeated) cell.value = undefined
+    if (isRepeated) {
+      cell.value = undefined
+      staged.repeated = appended(staged.repeated, { type, path })
+    }
     cell.supersedes = isRepeated ? none : cell.supersedes.filter((dot) => !hasDot(spared, dot))
     cell.siblings = undefined
     staged.dropMemos()
+  }
+
+  /** Returns the cells to which an operation has given their present values. A later one may have changed them. */
+  repeated(entry: Entry): readonly Pick<CellWrite, 'type' | 'path'>[] {
+    return this.#staged.get(entry.key)?.repeated ?? none
   }
 
   /** Reports whether the transaction has staged a write or removal of this cell. */
@@ -803,6 +819,10 @@ class EntryChange implements Change {
       if (value.length > limits.valueBytes) throw tooLarge('value', value.length, limits.valueBytes)
       return value
     })
+  }
+
+  repeat(path: Path): void {
+    this.#staged.repeated = appended(this.#staged.repeated, { type: this.#type.id, path })
   }
 
   remove(path: Path, supersedes?: Siblings): void {

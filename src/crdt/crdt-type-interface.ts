@@ -119,6 +119,8 @@ export interface Change {
    * that each operation rewrites, so that a transaction with many operations encodes the value only once.
    */
   putLater(path: Path, encode: () => Uint8Array): void
+  /** Says that the operation names a cell that already has the value. A conditional write notes that. */
+  repeat(path: Path): void
   /** Supersedes siblings of a cell without writing a value. */
   remove(path: Path, supersedes?: Siblings): void
   /**

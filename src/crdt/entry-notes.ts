@@ -7,11 +7,11 @@
  * | --- | --- |
  * | nil | the entry exists. Its creation writes this note and updates leave it, so a concurrent deletion removes it |
  * | `[1, time]` | the write at that time was conditional; see `based-on.ts` |
- * | `[2, digest]` | the values that a pick kept; see `conflicts/resolve/pick.ts` |
+ * | `[2, digest]`, `[3, cell]`, `[4, cell]` | a pick, a later write and a repetition; see `field-notes.ts` |
+ * | `[5, 0]` | the entry was written after its deletion had met an update |
  */
-import { none } from '../base/collections/short-lists.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
-import { pathOf, rootPath, type Path, type Sibling, type Siblings, type TypeId } from './cell-model-and-merge.ts'
+import { pathOf, rootPath, type Path, type Siblings, type TypeId } from './cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type CrdtType } from './crdt-type-interface.ts'
 import { bytesToWrite, type CellWrite } from './delta.ts'
@@ -27,12 +27,12 @@ export const notesType: CrdtType<undefined> = {
   read: () => ({ value: undefined, concurrent: [] }),
 }
 
-const noteKinds = { basedOn: 1, kept: 2 } as const
+const noteKinds = { basedOn: 1, kept: 2, later: 3, repeated: 4, inUse: 5 } as const
 type NoteKind = keyof typeof noteKinds
 
 const encodedTrue = new Uint8Array([0xc3])
 
-export function notePath(kind: NoteKind, name: string | number): Path {
+export function notePath(kind: NoteKind, name: string | number | Uint8Array): Path {
   return pathOf([noteKinds[kind], name])
 }
 
@@ -42,6 +42,12 @@ export function keptNotePath(type: TypeId, path: Path): Path {
 
 export function isNoteOf(kind: NoteKind, path: Path): boolean {
   return path.charCodeAt(0) === 0x92 && path.charCodeAt(1) === noteKinds[kind]
+}
+
+/** The paths of the notes of `field-notes.ts` begin with `from`, and sort before `to`. */
+export const fieldNotePaths: { readonly from: Path; readonly to: Path } = {
+  from: String.fromCharCode(0x92, noteKinds.kept),
+  to: String.fromCharCode(0x92, noteKinds.repeated + 1),
 }
 
 export function listNotes(notes: Cells, kind: NoteKind): (readonly [Path, Siblings])[] {
@@ -61,6 +67,19 @@ export function writeNote(
 
 export function noteExistence(change: ChangeSet, entry: Entry): void {
   writeNote(change, entry, rootPath, encodedTrue)
+}
+
+const inUsePath = notePath('inUse', 0)
+
+/** Notes that the entry is written although this node knows that it was deleted and updated, or removes that note. */
+export function noteInUse(change: ChangeSet, entry: Entry, isInUse: boolean): void {
+  const isNoted = inUseSince(entry) < Infinity
+  if (isInUse !== isNoted) writeNote(change, entry, inUsePath, isInUse ? encodedTrue : undefined)
+}
+
+/** Returns the hybrid time of the first write that `noteInUse` has noted, or Infinity. */
+export function inUseSince(entry: Entry): number {
+  return entry.cells(notesTypeId).get(inUsePath)[0]?.time ?? Infinity
 }
 
 export function hasExistenceNote(entry: Entry): boolean {
@@ -86,14 +105,9 @@ export function notesExistence(type: TypeId): boolean {
   return typeOf(type)?.notesExistence === true
 }
 
-function hasLastingValue(
-  types: readonly TypeId[],
-  cellsOf: (type: TypeId) => Cells,
-  matches: (sibling: Sibling) => boolean = () => true,
-): boolean {
+function hasLastingValue(types: readonly TypeId[], cellsOf: (type: TypeId) => Cells): boolean {
   for (const type of types.filter(notesExistence)) {
-    for (const [, siblings] of cellsOf(type).all())
-      if (siblings.some((sibling) => sibling.expires === 0 && matches(sibling))) return true
+    for (const [, siblings] of cellsOf(type).all()) if (siblings.some(({ expires }) => expires === 0)) return true
   }
   return false
 }
@@ -103,17 +117,15 @@ export function updateNotes(change: ChangeSet): void {
   change.eachChanged((entry, writes, isCleared) => {
     if (isReservedKey(entry.key)) return
     if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes, isCleared)
-    if (!writes.some(isLastingWrite) || change.cells(entry, notesType).get(rootPath).length > 0) return
+    if (!writes.some(isLastingWrite) || hasExistenceNote(isCleared ? change.after(entry) : entry)) return
     // A write that is merged with a deletion has removed the note on purpose; see `merge-write.ts`.
     if (change.wrote(entry, notesTypeId, rootPath)) return
-    // An entry that still has values from before a concurrent deletion stays without the note.
-    const isOlder = (sibling: Sibling): boolean => !change.isOwn(sibling)
-    const isCreated = entry.types().length === 0 || !hasLastingValue(entry.types(), stagedCells(change, entry), isOlder)
-    if (isCreated) noteExistence(change, entry)
+    // An entry that had values from before a concurrent deletion stays without the note, even if all are replaced.
+    if (isCleared || !hasLastingValue(entry.types(), (type) => entry.cells(type))) noteExistence(change, entry)
   })
 }
 
-/** Upper bounds on what `updateNotes` adds to a delta that changes this entry, for callers that fill deltas. */
+/** Upper bounds on what the upkeep of notes adds to a delta that changes this entry, for callers that fill deltas. */
 export function maxNoteUpdates(entry: Entry): { readonly writes: number; readonly sizeBytes: number } {
   let [writes, sizeBytes] = [1, bytesToWrite(entry.key, cellKey(notesTypeId, rootPath), encodedTrue, 0)]
   for (const [path, siblings] of entry.cells(notesTypeId).all()) {
@@ -148,22 +160,11 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
       .cells(type)
       .get(path)
       .some(({ expires }) => expires === 0)
-  let emptied: ReadonlySet<Path> | undefined
-  const isEmptied = (note: Path): boolean => {
-    emptied ??= new Set(
-      writes.flatMap(({ type, path }) => (cellsOf(type).get(path).length === 0 ? keptNotePath(type, path) : none)),
-    )
-    return emptied.has(note)
-  }
   const isObsolete = (path: Path): boolean => {
     if (types.length === 0) return true
     // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
-    if (path === rootPath)
-      return (
-        (isCleared || writes.some(replacesLastingValue)) && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
-      )
-    // A kept value must not be restored after its field was removed.
-    return isNoteOf('kept', path) && !change.wrote(entry, notesTypeId, path) && isEmptied(path)
+    const isReplaced = path === rootPath && (isCleared || writes.some(replacesLastingValue))
+    return isReplaced && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
   }
   const obsolete = Array.from(cellsOf(notesTypeId).all(), ([path]) => path).filter(isObsolete)
   for (const path of obsolete) writeNote(change, entry, path, undefined)

@@ -2,6 +2,7 @@
  * An entry in memory. A small entry holds its live cells in one buffer, encoded as in its row on disk. A large entry
  * holds them in several chunks.
  */
+import { none } from '../base/collections/short-lists.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
@@ -10,6 +11,7 @@ import { hasExpired, type Path, type Siblings, type TypeId } from '../crdt/cell-
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { notesTypeId, type Cells } from '../crdt/crdt-type-interface.ts'
+import { fieldNotePaths } from '../crdt/entry-notes.ts'
 import type { Ring } from './entry-cache.ts'
 import { Chunks, chunkBytes } from './entry-chunks.ts'
 import { Memos } from './entry-memos.ts'
@@ -41,6 +43,8 @@ export function isChunkDirectory(entryRow: Uint8Array): boolean {
 }
 
 const emptyBytes = new Uint8Array(0)
+const firstFieldNote = cellKey(notesTypeId, fieldNotePaths.from)
+const endOfFieldNotes = cellKey(notesTypeId, fieldNotePaths.to)
 
 /**
  * Memory overhead of an entry, excluding its cells. Measured at 225 bytes over 200,000 entries; the rest is a margin
@@ -57,6 +61,8 @@ export class StoredEntry extends CellPage implements Entry {
   #memos: Memos | undefined = undefined
   /** The CRDT types of the cells of an entry without chunks. Computed on first use. */
   #types: readonly TypeId[] | undefined = undefined
+  /** Computed on first use, because every write asks for it. */
+  #hasFieldNotes: boolean | undefined = undefined
   version: number = nextVersion()
   /**
    * The number of the batch that writes the entry's last change to disk. The entry may leave the cache once that batch
@@ -165,6 +171,14 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks === undefined ? (this.#types ??= this.cellTypes()) : this.#chunks.types
   }
 
+  get hasFieldNotes(): boolean {
+    if (this.#hasFieldNotes === undefined) {
+      const [first] = this.sizeBytes === 0 && this.#chunks === undefined ? none : this.cellsFrom(firstFieldNote)
+      this.#hasFieldNotes = first?.[0] !== undefined && first[0].name < endOfFieldNotes
+    }
+    return this.#hasFieldNotes
+  }
+
   cells(type: TypeId): Cells {
     return new EntryCells(this, type)
   }
@@ -225,6 +239,7 @@ export class StoredEntry extends CellPage implements Entry {
   set(name: string, siblings: Siblings): void {
     this.version = nextVersion()
     this.#memos?.changed(this.version, name, this.weighed)
+    if (name >= firstFieldNote && name < endOfFieldNotes) this.#hasFieldNotes = undefined
     if (this.#chunks !== undefined) return this.#chunks.set(name, siblings)
     if (siblings.length === 0 || this.#types?.includes(name.charCodeAt(0)) !== true) this.#types = undefined
     this.setCell(name, siblings, this.#owner)
@@ -245,7 +260,7 @@ export class StoredEntry extends CellPage implements Entry {
   /** Gives a blank entry all its cells at once. They must fit in one row. The caller updates the Merkle tree. */
   fill(page: CellPage): void {
     this.version = nextVersion()
-    this.#types = undefined
+    this.#types = this.#hasFieldNotes = undefined
     this.holdCopy(page)
   }
 

@@ -542,6 +542,7 @@ class Bench implements Cells {
       remove: (path) => this.set(path, noSiblings),
       clear: () => undefined,
       mayHold: () => undefined,
+      repeat: () => undefined,
     }
     list.operations[name]?.run(this, change, args)
   }

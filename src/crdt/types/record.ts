@@ -131,7 +131,7 @@ function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   }
 }
 
-type CellWriter = Pick<Change, 'expires' | 'putBytes' | 'remove'>
+type CellWriter = Pick<Change, 'expires' | 'putBytes' | 'remove' | 'repeat'>
 
 /** Stages the cell writes of one operation. */
 class RecordEdit {
@@ -144,6 +144,8 @@ class RecordEdit {
   #isNested: boolean | undefined
   /** Whether the operation also removes fields, so that an object may not outlive its present ones. */
   #isRemoving = false
+  /** Whether the operation gives the whole record, and so names only the fields that it changes. */
+  #isWhole = false
 
   constructor(cells: Cells, change: CellWriter) {
     this.#cells = cells
@@ -157,7 +159,7 @@ class RecordEdit {
   }
 
   replace(fields: Readonly<Record<string, unknown>>): void {
-    this.#isRemoving = true
+    this.#isRemoving = this.#isWhole = true
     for (const [path] of this.#cells.all()) if (!hasLeafAt(fields, namesOf.get(path))) this.#change.remove(path)
     this.#setFields(fields, 0, '')
   }
@@ -200,6 +202,7 @@ class RecordEdit {
   #setLeaf(path: Path, value: unknown, depth: number): void {
     const bytes = encodeValue(value, depth)
     if (!holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
+    else if (!this.#isWhole) this.#change.repeat(path)
     for (const below of this.#below(path)) this.#change.remove(below)
   }
 
@@ -233,7 +236,12 @@ class RecordEdit {
 /** Validates the fields, and returns the cells of a new record that has them. */
 export function cellsOfFields(fields: Fields): ReadonlyMap<Path, Uint8Array> {
   const cells = new Map<Path, Uint8Array>()
-  const writer: CellWriter = { expires: 0, putBytes: (path, value) => void cells.set(path, value), remove() {} }
+  const writer: CellWriter = {
+    expires: 0,
+    putBytes: (path, value) => void cells.set(path, value),
+    remove() {},
+    repeat() {},
+  }
   new RecordEdit(new CellMap('', new Map()), writer).set(fields, noPaths)
   return cells
 }
@@ -341,6 +349,13 @@ function resolveFields(node: Node, losers: Loser[]): Fields {
     if (value !== undefined) fields[name] = value
   }
   return fields
+}
+
+/** Returns the siblings that a read of these cells does not show. */
+export function hiddenSiblings(cells: Cells): Sibling[] {
+  const losers: Loser[] = []
+  resolveFields(treeOf(cells.all()), losers)
+  return losers.map(({ sibling }) => sibling)
 }
 
 /**

@@ -24,7 +24,8 @@ export const register: CrdtType<Value | undefined> = {
       parameters: ['value'],
       run(cells, change, args) {
         const bytes = valueArgument(args, 'value')
-        if (!holdsOnly(cells.get(rootPath), bytes, change.expires)) change.putBytes(rootPath, bytes)
+        if (holdsOnly(cells.get(rootPath), bytes, change.expires)) change.repeat(rootPath)
+        else change.putBytes(rootPath, bytes)
       },
     },
   },

@@ -7,6 +7,7 @@ import type { AuthoredText, Cells, CrdtType, NamedVersion } from '../../crdt/crd
 import type { ChangeFunction, DocRoot } from '../../crdt/types/automerge-change.ts'
 import { automergeDoc, doc } from '../../crdt/types/doc.ts'
 import { log } from '../../crdt/types/log.ts'
+import { withoutRejected } from '../../crdt/field-notes.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { yjs } from '../../crdt/types/document-libraries.ts'
 import { listVersions, loadVersion, versionsKey, versionsType } from '../../crdt/types/named-versions.ts'
@@ -170,7 +171,7 @@ export abstract class EntryAccess implements Access<Embedded> {
       // A record with no live fields reads as undefined, not as an empty object.
       value: stamp === undefined && name === 'record' ? undefined : value,
       exists: stamp !== undefined,
-      concurrent,
+      concurrent: concurrent.length === 0 ? concurrent : withoutRejected(entry, concurrent),
       ...this.conflicts(key),
       by: stamp?.by,
       version: stamp?.version ?? '',

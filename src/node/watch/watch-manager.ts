@@ -10,6 +10,7 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { notesTypeId, type CrdtType } from '../../crdt/crdt-type-interface.ts'
+import { isRepetition, withoutRejected } from '../../crdt/field-notes.ts'
 import { typeOrUnknown } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { emptiedBy, type AppliedDelta } from '../../replica/replica.ts'
@@ -206,7 +207,8 @@ export class Watchers implements NodeHooks {
     const watchers = new Set<Watcher>()
     const interests = this.#interests.get(space)
     if (interests === undefined) return watchers
-    for (const { key } of writes) interests.find(key, watchers)
+    for (const write of writes)
+      if (write.type !== notesTypeId || !isRepetition(write)) interests.find(write.key, watchers)
     for (const { key } of clears) interests.find(key, watchers)
     return watchers
   }
@@ -323,7 +325,7 @@ function matchesKey(key: string, { exact, prefix }: Interest): boolean {
 }
 
 function matchesDelta({ clears, writes }: Delta, interest: Interest): boolean {
-  for (const { key } of writes) if (matchesKey(key, interest)) return true
+  for (const write of writes) if (matchesKey(write.key, interest) && !isRepetition(write)) return true
   for (const { key } of clears) if (matchesKey(key, interest)) return true
   return false
 }
@@ -332,7 +334,11 @@ function matchesDelta({ clears, writes }: Delta, interest: Interest): boolean {
 function changedKeys({ clears, writes }: Delta, interest: Interest): readonly string[] {
   let keys: string[] = none
   for (const { key } of clears) if (key !== keys.at(-1) && matchesKey(key, interest)) keys = appended(keys, key)
-  for (const { key } of writes) if (key !== keys.at(-1) && matchesKey(key, interest)) keys = appended(keys, key)
+  for (const write of writes) {
+    const { key } = write
+    if (key !== keys.at(-1) && matchesKey(key, interest) && (write.type !== notesTypeId || !isRepetition(write)))
+      keys = appended(keys, key)
+  }
   return keys.length > 1 ? [...new Set(keys)] : keys
 }
 
@@ -352,5 +358,6 @@ function hasConcurrent(entry: StoredEntry, type: CrdtType): boolean {
   const cells = entry.cells(type.id)
   // Two kinds of concurrent writes do not share a cell: those inside a document, and a field beside its subfields.
   if (entry.hasSingleValues && type.mergesWithin !== true && !(type === record && hasNestedFields(cells))) return false
+  if (entry.hasFieldNotes) return withoutRejected(entry, type.read(cells).concurrent).length > 0
   return type.isContested?.(cells) ?? type.read(cells).concurrent.length > 0
 }

@@ -1,0 +1,330 @@
+/**
+ * The notes about single fields of a record, and about the value of a register; see `entry-notes.ts`. Each keeps
+ * something that the values alone would not show, until the next write of its field:
+ *
+ * - A **pick** keeps some values of a field, and rejects their rivals.
+ * - A **later write** has replaced the visible value of a field that was in dispute.
+ * - A **repetition** is a conditional write of the value that the field already had. As a sibling it would be the
+ *   newest, and hide a concurrent change.
+ *
+ * A faulty peer may write anything, so the parsers skip what is malformed.
+ */
+import { none } from '../base/collections/short-lists.ts'
+import { binaryString, equalBytes, fromBinaryString } from '../base/encoding/bytes.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { asFields, asList, isNonNegativeInteger, type Value } from '../base/encoding/value.ts'
+import { limits } from '../base/limits.ts'
+import { CellMap } from './cell-map.ts'
+import {
+  compareSiblings,
+  hasDot,
+  hasExpired,
+  noSiblings,
+  pathOf,
+  rootPath,
+  sameDot,
+  type Path,
+  type Sibling,
+  type TypeId,
+} from './cell-model-and-merge.ts'
+import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
+import { notesTypeId, type Written } from './crdt-type-interface.ts'
+import type { CellWrite } from './delta.ts'
+import { dotOf } from './dot-codec.ts'
+import { isNoteOf, keptNotePath, listNotes, notePath } from './entry-notes.ts'
+import { fieldNamesOf, valueOfPath } from './types/cell-helpers.ts'
+import { hiddenSiblings, namesOfField, record } from './types/record.ts'
+import { register } from './types/register.ts'
+import type { Dot } from './version-vector.ts'
+
+/** A field of a record, or the value of a register. */
+export interface Field {
+  readonly type: TypeId
+  readonly path: Path
+}
+
+/** Identifies one value that was written to a field. */
+export type FieldDot = Field & Dot
+
+/** A copy of a value, with its write. */
+export interface NotedValue extends FieldDot, Pick<Sibling, 'time' | 'agent'> {
+  /** Undefined if it was too long to copy. */
+  readonly value: Uint8Array | undefined
+  /** The size of a value that was too long to copy, otherwise 0. */
+  readonly omittedBytes: number
+}
+
+/** Identifies one note of an entry. Its dot is that of the write that made it. */
+export interface NoteDot extends Dot {
+  readonly path: Path
+}
+
+export interface PickNote {
+  readonly note: NoteDot
+  readonly kept: readonly NotedValue[]
+  /** Those that the kept values hide are still live; see `conflicts/resolve/pick.ts`. */
+  readonly rejected: readonly FieldDot[]
+}
+
+export interface LaterWriteNote extends Field {
+  readonly note: NoteDot
+  /** The value that had collided, and that this write or an earlier one has replaced. */
+  readonly original: NotedValue | undefined
+  /** A digest of the hidden values that the write left in place. */
+  readonly hidden: string
+  /** How many hidden values this write and those before it had no room for. */
+  readonly dropped: number
+}
+
+export interface Repetition extends NotedValue {
+  readonly note: NoteDot
+}
+
+export interface FieldNotes {
+  readonly picks: readonly PickNote[]
+  readonly laterWrites: readonly LaterWriteNote[]
+  readonly repetitions: readonly Repetition[]
+}
+
+const noFieldNotes: FieldNotes = { picks: none, laterWrites: none, repetitions: none }
+
+/** Reports whether `outer` is a field that has `inner` inside it. */
+export function encloses(outer: Path, inner: Path): boolean {
+  const [outerNames, innerNames] = [fieldNamesOf(outer), fieldNamesOf(inner)]
+  return outerNames.length < innerNames.length && outerNames.every((name, at) => name === innerNames[at])
+}
+
+/** Reports whether two fields are the same, or one is inside the other. */
+export function overlaps(a: Field, b: Field): boolean {
+  return a.type === b.type && (a.path === b.path || encloses(a.path, b.path) || encloses(b.path, a.path))
+}
+
+export function isSameFieldDot(a: FieldDot, b: FieldDot): boolean {
+  return sameDot(a, b) && a.type === b.type && a.path === b.path
+}
+
+/** Returns those of some values, all of one type and oldest first, that a read would not show. */
+export function hiddenAmong<Item extends FieldDot & Pick<NotedValue, 'time' | 'agent' | 'value'>>(
+  values: readonly Item[],
+): readonly Item[] {
+  if (values.every(({ path }) => path === values[0]?.path)) return values.slice(0, -1)
+  const siblings = new Map(values.map((item) => [{ ...item, value: item.value ?? encodedNil, expires: 0 }, item]))
+  const cells = Map.groupBy(siblings.keys(), ({ path }) => path)
+  const hidden = new Set<object>(hiddenSiblings(new CellMap('', cells)))
+  return Array.from(siblings).flatMap(([sibling, item]) => (hidden.has(sibling) ? [item] : none))
+}
+
+const encodedNil = new Uint8Array([0xc0])
+
+/** Returns the live values of a field and of those that overlap it, oldest first. */
+export function liveValuesOf(entry: Pick<Entry, 'cells'>, field: Field): (Field & Sibling)[] {
+  const { type } = field
+  return Array.from(entry.cells(type).all())
+    .flatMap(([path, siblings]) =>
+      overlaps({ type, path }, field)
+        ? siblings.map(({ origin, seq, time, agent, value, expires }) => {
+            return { type, path, origin, seq, time, agent, value, expires }
+          })
+        : none,
+    )
+    .sort(compareSiblings)
+}
+
+export function readFieldNotes(entry: Entry): FieldNotes {
+  if (entry.hasFieldNotes === false) return noFieldNotes
+  const read = <Note>(kind: 'kept' | 'later' | 'repeated', parse: (path: Path, note: Sibling) => Note[]): Note[] =>
+    listNotes(entry.cells(notesTypeId), kind).flatMap(([path, notes]) => notes.flatMap((note) => parse(path, note)))
+  return {
+    picks: read('kept', parsePick),
+    laterWrites: read('later', parseLaterWrite),
+    repetitions: read('repeated', parseRepetition),
+  }
+}
+
+function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
+  const [type, kept, rejected] = asList(tryDecodeValue(value))
+  if (type !== record.id && type !== register.id) return []
+  const note = { path, origin, seq }
+  return [
+    {
+      note,
+      kept: asList(kept).flatMap((item) => parseValue(type, item, note)),
+      rejected: asList(rejected).flatMap((item) => {
+        const [encodedPath, ...dot] = asList(item)
+        const [field, written] = [parseField(type, encodedPath), dotOf(dot[0], dot[1])]
+        return field === undefined || written === undefined ? [] : [{ ...field, ...written }]
+      }),
+    },
+  ]
+}
+
+function parseLaterWrite(path: Path, { origin, seq, value }: Sibling): LaterWriteNote[] {
+  const field = fieldOfNote(path)
+  const [original, hidden, dropped] = asList(tryDecodeValue(value))
+  if (field === undefined || typeof hidden !== 'string' || !isNonNegativeInteger(dropped)) return []
+  const note = { path, origin, seq }
+  return [{ ...field, note, original: parseValue(field.type, original, note)[0], hidden, dropped }]
+}
+
+function parseRepetition(path: Path, { origin, seq, time, agent, value }: Sibling): Repetition[] {
+  const field = fieldOfNote(path)
+  if (field === undefined || tryDecodeValue(value) === undefined) return []
+  return [{ ...field, origin, seq, time, agent, value, omittedBytes: 0, note: { path, origin, seq } }]
+}
+
+function fieldOfNote(path: Path): Field | undefined {
+  const [, name] = asList(valueOfPath(path))
+  return name instanceof Uint8Array ? parseField(name[0], name.subarray(1)) : undefined
+}
+
+function parseField(type: Value | undefined, encodedPath: Value | undefined): Field | undefined {
+  if (!(encodedPath instanceof Uint8Array) || encodedPath.length > limits.pathBytes) return undefined
+  const path = binaryString(encodedPath)
+  const isValid = type === record.id ? namesOfField(path).length > 0 : type === register.id && path === rootPath
+  return isValid ? { type: type as TypeId, path } : undefined
+}
+
+/** A value without a dot, as 0.5 noted it, takes that of its note. */
+function parseValue(type: TypeId, item: Value | undefined, note: Dot): NotedValue[] {
+  const [encodedPath, agent, time, , stored, origin, seq] = asList(item)
+  const field = parseField(type, encodedPath)
+  if (field === undefined || typeof agent !== 'string' || !isNonNegativeInteger(time)) return []
+  const value = stored instanceof Uint8Array && tryDecodeValue(stored) !== undefined ? stored : undefined
+  const omittedBytes = isNonNegativeInteger(stored) ? stored : 0
+  const dot = dotOf(origin, seq) ?? note
+  return [{ ...field, origin: dot.origin, seq: dot.seq, time, agent, value, omittedBytes }]
+}
+
+function copyOf({ path, agent, time, origin, seq, ...noted }: NotedValue, expires: number, maxBytes: number): Value {
+  const sizeBytes = noted.value?.length ?? noted.omittedBytes
+  const stored = (sizeBytes <= maxBytes ? noted.value : undefined) ?? sizeBytes
+  return [fromBinaryString(path), agent, time, expires, stored, origin, seq]
+}
+
+/** Adds a note beside those that its cell has. A field whose path leaves no room for that of a note gets none. */
+function addNote(change: ChangeSet, entry: Entry, path: Path, value: Uint8Array, expires: number): void {
+  if (path.length <= limits.pathBytes && value.length <= limits.valueBytes)
+    change.repair(entry, cellKey(notesTypeId, path), noSiblings, value, expires)
+}
+
+function pathOfNote(kind: 'later' | 'repeated', { type, path }: Field): Path {
+  return notePath(kind, fromBinaryString(cellKey(type, path)))
+}
+
+export function notePick(
+  change: ChangeSet,
+  entry: Entry,
+  { type, path }: Field,
+  { kept, rejected }: Omit<PickNote, 'note'>,
+  expires: number,
+): void {
+  const maxBytes = limits.valueBytes / 2 / kept.length
+  const dots = rejected.map((value) => [fromBinaryString(value.path), value.origin, value.seq])
+  const note = encodeValue([type, kept.map((value) => copyOf(value, expires, maxBytes)), dots])
+  addNote(change, entry, keptNotePath(type, path), note, expires)
+}
+
+export function noteLaterWrite(
+  change: ChangeSet,
+  entry: Entry,
+  written: Field & Pick<CellWrite, 'expires'>,
+  { original, hidden, dropped }: Pick<LaterWriteNote, 'original' | 'hidden' | 'dropped'>,
+): void {
+  const copy = original === undefined ? null : copyOf(original, 0, limits.conflictValueBytes)
+  addNote(change, entry, pathOfNote('later', written), encodeValue([copy, hidden, dropped]), written.expires)
+}
+
+/** Notes the fields of an entry to which a conditional write has given their present values. */
+export function noteRepetitions(change: ChangeSet, entry: Entry): void {
+  for (const field of change.repeated(entry)) {
+    const present = change.cells(entry, { id: field.type }).get(field.path).at(-1)
+    if (present === undefined || change.isOwn(present)) continue
+    const path = pathOfNote('repeated', field)
+    const earlier = change.cells(entry, { id: notesTypeId }).get(path)
+    const replaced = earlier.filter(({ value }) => equalBytes(value, present.value))
+    if (replaced.length > 0) change.repair(entry, cellKey(notesTypeId, path), replaced, undefined, 0)
+    addNote(change, entry, path, present.value.slice(), present.expires)
+  }
+}
+
+/** Reports whether a staged write stores or removes anything. */
+export function hasEffect({ value, supersedes }: CellWrite): boolean {
+  return value !== undefined || supersedes.length > 0
+}
+
+/**
+ * Removes the notes of the fields that a transaction writes, and the values that picks have left hidden in them. Call it
+ * after the last operation. A note stays if the transaction has already staged its cell.
+ */
+export function updateFieldNotes(change: ChangeSet): void {
+  change.eachChanged((entry, writes) => {
+    if (entry.hasFieldNotes === false) return
+    const isExpiry = ({ type, path, value, supersedes }: CellWrite): boolean => {
+      const removed = entry
+        .cells(type)
+        .get(path)
+        .filter((sibling) => hasDot(supersedes, sibling))
+      return value === undefined && removed.every((sibling) => hasExpired(sibling, change.nowMs))
+    }
+    const written = writes.filter((write) => write.type !== notesTypeId && hasEffect(write) && !isExpiry(write))
+    clearFields(change, entry, written)
+  })
+}
+
+/** Does the work of `updateFieldNotes` for some fields, but leaves the `spared` values and the notes that hold them. */
+export function clearFields(
+  change: ChangeSet,
+  entry: Entry,
+  fields: readonly Field[],
+  spared: readonly (FieldDot & { readonly note?: NoteDot })[] = none,
+): void {
+  const { picks, laterWrites, repetitions } = readFieldNotes(entry)
+  const byName = Map.groupBy(fields, ({ path }) => fieldNamesOf(path)[0])
+  const isCleared = (field: Field): boolean =>
+    byName.get(fieldNamesOf(field.path)[0])?.some((other) => overlaps(field, other)) === true
+  const isUnstaged = ({ note }: { readonly note: NoteDot }): boolean => !change.wrote(entry, notesTypeId, note.path)
+  const isReplaced = ({ type, path, note }: LaterWriteNote): boolean =>
+    !hasDot(change.cells(entry, { id: type }).get(path), note)
+  const endedPicks = picks.filter((pick) => [...pick.kept, ...pick.rejected].some(isCleared) && isUnstaged(pick))
+  const ended = [
+    ...endedPicks,
+    ...laterWrites.filter((later) => isCleared(later) && isReplaced(later) && isUnstaged(later)),
+    ...repetitions.filter((repetition) => isCleared(repetition) && isUnstaged(repetition)),
+  ]
+  for (const value of hiddenRejections(entry, endedPicks))
+    if (!spared.some((other) => isSameFieldDot(other, value)))
+      change.removeSibling(entry, value.type, value.path, value)
+  for (const { note } of ended) {
+    const isSpared = spared.some((value) => value.note?.path === note.path && sameDot(value.note, note))
+    // The cell of a spared note is staged too, which keeps `updateFieldNotes` from removing it.
+    change.removeSibling(entry, notesTypeId, note.path, isSpared ? undefined : note)
+  }
+}
+
+/** Returns the values that picks have rejected, and that are still live but hidden. */
+export function hiddenRejections(entry: Entry, picks: readonly PickNote[] = readFieldNotes(entry).picks): FieldDot[] {
+  const rejected = picks.flatMap((pick) => pick.rejected)
+  const fields = new Map(rejected.map((value) => [cellKey(value.type, value.path), value]))
+  return Array.from(fields.values()).flatMap((field) =>
+    hiddenAmong(liveValuesOf(entry, field)).filter((value) => rejected.some((other) => isSameFieldDot(other, value))),
+  )
+}
+
+/** Returns the concurrent values of a read without those that a pick has rejected. */
+export function withoutRejected(entry: Entry, concurrent: readonly Written<unknown>[]): readonly Written<unknown>[] {
+  if (concurrent.length === 0 || entry.hasFieldNotes === false) return concurrent
+  const rejected = readFieldNotes(entry).picks.flatMap((pick) => pick.rejected)
+  const isRejected = ({ dot, value }: Written<unknown>): boolean =>
+    rejected.some(
+      (other) =>
+        sameDot(other, dot) &&
+        (other.type === register.id || other.path === pathOf(asFields(value as Value)['path'] ?? null)),
+    )
+  return concurrent.filter((written) => !isRejected(written))
+}
+
+/** Reports whether a cell of a delta only notes a repetition, which changes nothing that a reader can see. */
+export function isRepetition({ type, path }: Field): boolean {
+  return type === notesTypeId && isNoteOf('repeated', path)
+}
