@@ -16,6 +16,7 @@ import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId } from '../record/subject.ts'
 import type { ConflictRecord } from '../record/conflict-record.ts'
+import { hasNotedDispute } from '../rules/disputes.ts'
 import { ifDisputed, mayBeContested } from '../rules/entry-state.ts'
 import { isUserKey } from '../rules/finding.ts'
 import { mayEscalate } from '../rules/task-escalation.ts'
@@ -23,8 +24,11 @@ import type { ConflictRows } from './conflict-rows.ts'
 
 /** Call this after a delta was applied. */
 export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: Delta): void {
-  for (const { key } of clears) markCell(rows, space.entry(key), undefined)
-  for (const write of writes) markCell(rows, space.entry(write.key), write)
+  for (const { key } of clears) markCell(rows, space.entry(key), undefined, true)
+  for (let at = 0; at < writes.length; at++) {
+    const write = writes[at] as CellWrite
+    markCell(rows, space.entry(write.key), write, writes[at + 1]?.key !== write.key)
+  }
   for (const { key, type, value } of writes) {
     const journal = type === journalType.id && value !== undefined ? ifDisputed(space.entry(key)) : undefined
     if (journal !== undefined) markText(rows, journal)
@@ -39,7 +43,7 @@ function markText(rows: ConflictRows, journal: Cells): void {
 /** Call this after a snapshot has changed an entry. It reads no other entry. */
 export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   const { key } = entry
-  markCell(rows, entry, undefined)
+  markCell(rows, entry, undefined, true)
   if (isSystemKey(key)) return markText(rows, entry.cells(journalType.id))
   for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
     const cells = entry.cells(type)
@@ -50,12 +54,15 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
 
 type Written = Pick<CellWrite, 'type' | 'path' | 'value'>
 
-function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined): void {
+/** `isLast` is false if another cell of the entry follows. The notes are then examined only once. */
+function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined, isLast: boolean): void {
   const { key } = entry
   if (isSystemKey(key)) return
   rows.changed(key)
   if (written !== undefined) markValue(rows, entry, written)
-  if (!isReservedKey(key) && mayBeContested(entry, written)) rows.mark(['entry', key])
+  if (isReservedKey(key)) return
+  if (mayBeContested(entry, written) || (isLast && entry.hasFieldNotes && hasNotedDispute(entry)))
+    rows.mark(['entry', key])
 }
 
 function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written): void {
@@ -65,9 +72,8 @@ function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }
     if (isTask && mayEscalate(path, value, entry.cells(type))) rows.mark(['entry', key])
   } else if (type === claim.id) {
     if (path !== rootPath || entry.cells(type).get(path).length > 1) rows.mark(['claim', key])
-  } else if (type === notesTypeId && value !== undefined) {
-    const isCrossed = isNoteOf('kept', path) && entry.cells(type).get(path).length > 1
-    if (isCrossed || (isNoteOf('basedOn', path) && hasPremises(value))) rows.mark(['entry', key])
+  } else if (type === notesTypeId && value !== undefined && isNoteOf('basedOn', path) && hasPremises(value)) {
+    rows.mark(['entry', key])
   }
 }
 

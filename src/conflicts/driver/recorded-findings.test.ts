@@ -41,7 +41,11 @@ test('a recorded finding that claims to have concurrent values offers no pick', 
     const values = ['ada', 'bob'].map((agent, at) =>
       witnessOf(cell, { ...change.dot, seq: 100 + at, time: 1, agent, value: Uint8Array.of(at) }),
     )
-    const finding = { rule: plainRule(raised), witnesses: values, dispute: { ...cell, values } }
+    const finding = {
+      rule: plainRule(raised),
+      witnesses: values,
+      dispute: { shown: [], hidden: [], dropped: 0, ...cell, values },
+    }
     new ConflictRecordWriter(change, space, ['entry', 'k'], ['k']).addFinding(finding)
   })
   const [conflict] = await Array.fromAsync(node.conflicts.list())

@@ -9,7 +9,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import type { ConflictRecord } from './conflict-record.ts'
-import { isSameValue } from '../rules/entry-state.ts'
+import { isSameValue } from '../rules/disputes.ts'
 import {
   deciders,
   severities,
@@ -31,9 +31,14 @@ import {
   type Reason,
   keysOf,
   byStrictness,
+  collided,
+  valueNameOf,
 } from '../rules/finding.ts'
 
-/** An agent with its disputed values, or the deletion of the entry, which leaves neither a value nor an author. */
+/**
+ * An agent with its disputed values and the later writes that continue them, or the deletion of the entry, which leaves
+ * neither a value nor an author.
+ */
 export interface Side {
   /** The agent's name. If one agent is on several sides, a number follows it. */
   readonly name: string
@@ -48,8 +53,8 @@ const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
 
 /** Reports whether a value is one of a side's, in constant time. */
 export function isOnSide(side: Side, value: Witness): boolean {
-  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(dotName)))
-  return value.agent === side.agent && writesOfSides.get(side)?.has(dotName(value)) === true
+  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(valueNameOf)))
+  return writesOfSides.get(side)?.has(valueNameOf(value)) === true
 }
 
 /** Marks that identify an incident. One that still has any of them is the same incident. Untuned. */
@@ -102,8 +107,9 @@ export class DerivedConflict {
     return deciders.findLast((decider) => this.reasons.some(({ rule }) => rule.decides === decider)) ?? 'agent'
   }
 
+  /** Returns the reasons of this kind, except those that the entries no longer show. */
   reasonsOf(kind: RuleKind): readonly Reason[] {
-    return this.reasons.filter(({ rule }) => rule.kind === kind)
+    return this.reasons.filter(({ rule, isKept }) => rule.kind === kind && isKept !== true)
   }
 
   get witnesses(): readonly Witness[] {
@@ -116,14 +122,14 @@ export class DerivedConflict {
     ]
   }
 
-  /** Ordered by their newest values, oldest first. A deletion comes last. */
+  /** Ordered by the newest of their values that collided, oldest first. A deletion comes last. */
   get sides(): readonly Side[] {
     return (this.#sides ??= sidesOf(this))
   }
 
   /** Names everything that is in dispute. */
   get #allMarks(): readonly string[] {
-    return [...new Set(this.reasons.flatMap(({ mark, witnesses }) => mark ?? witnesses.map(dotName)))]
+    return [...new Set(this.reasons.flatMap(marksOf))]
   }
 
   get marks(): readonly string[] {
@@ -149,26 +155,34 @@ export class DerivedConflict {
    * change, so the last decision and the rules identify it.
    */
   get #anchors(): readonly string[] {
-    if (!this.reasons.some(({ rule }) => rule.kind.invariant !== undefined)) return none
+    if (!this.reasons.some(({ rule: { kind } }) => (kind.invariant ?? kind.isAboutWholeEntry) !== undefined))
+      return none
     const last = this.record.decisions.at(-1)
     return [`rules ${this.#rulesVersion} after ${last === undefined ? 'none' : dotName(last)}`]
   }
 
-  /** Changes with the rules and values in dispute and with each decision, but not with other writes to the entries. */
+  /** Changes with the rules and values in dispute and with each decision, but not with later writes. */
   get signature(): string {
     const rules = this.reasons.map(({ rule }) => rule.name)
-    return digestOf([rules, this.#allMarks, this.record.decisions.map(dotName)]).slice(0, 16)
+    const disputed = this.reasons.flatMap((reason) =>
+      reason.rule.kind.isAboutWholeEntry === true ? (reason.detail ?? '') : marksOf(reason),
+    )
+    return digestOf([rules, [...new Set(disputed)].sort(), this.record.decisions.map(dotName)]).slice(0, 16)
   }
 
   /** Whether the conflict is open because two concurrent decisions differ. */
   get isContradictory(): boolean {
-    const { rivalDecisions, restorations } = this.record
+    const { rivalDecisions } = this.record
     if (this.state === 'closed' || rivalDecisions.length === 0) return false
     return (
       rivalDecisions.some(({ marks }) => this.hasAnyOf(marks)) ||
-      this.witnesses.some((each) => hasDot(restorations, each) || hasDot(rivalDecisions, each))
+      this.witnesses.some((each) => hasDot(rivalDecisions, each))
     )
   }
+}
+
+function marksOf({ mark, witnesses }: Reason): readonly string[] {
+  return mark === undefined ? witnesses.map(collided).sort(byTime).map(dotName) : [mark]
 }
 
 /**
@@ -177,10 +191,10 @@ export class DerivedConflict {
  */
 function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
   const splits = new Map<string, (witness: Witness) => string>()
-  const hasSeveralAgents = new Set(witnesses.map(({ agent }) => agent)).size > 1
+  const hasSeveralAgents = new Set(witnesses.map((each) => collided(each).agent)).size > 1
   for (const { rule, dispute, witnesses: values } of reasons) {
-    for (const [agent, own] of Map.groupBy(values, (value) => value.agent)) {
-      // Copies of one value, which several nodes may have restored, are no contradiction.
+    for (const [agent, own] of Map.groupBy(values.map(collided), (value) => value.agent)) {
+      // Copies of one value are no contradiction.
       const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
       if (dispute !== undefined && !differs && hasSeveralAgents) continue
       const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
@@ -192,12 +206,16 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
     }
   }
   const hasFacts = reasons.some(isBetweenFacts)
-  const groups = Map.groupBy(witnesses, (each) =>
-    hasFacts ? each.key : `${each.agent}\u0000${splits.get(each.agent)?.(each) ?? ''}`,
-  )
-  const sides: Side[] = [...groups.values()]
-    .sort((a, b) => byTime(a.at(-1) as Witness, b.at(-1) as Witness))
-    .map((values) => ({ name: (values.at(-1) as Witness).agent, agent: (values.at(-1) as Witness).agent, values }))
+  const groups = Map.groupBy(witnesses, (each) => {
+    const original = collided(each)
+    return hasFacts ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
+  })
+  const sides: Side[] = Array.from(groups.values(), (values) => ({
+    values,
+    last: values.map(collided).sort(byTime).at(-1) as Witness,
+  }))
+    .sort((a, b) => byTime(a.last, b.last))
+    .map(({ values, last: { agent } }) => ({ name: agent, agent, values }))
   const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
   const named = sides.map((side) => {
     const namesakes = sides.filter(({ name }) => name === side.name)

@@ -1,9 +1,11 @@
 /** Encodes the reasons of a conflict for its record. A faulty peer may write anything, so the parser accepts any value. */
+import { none } from '../../base/collections/short-lists.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { binaryString, fromBinaryString, utf8Length } from '../../base/encoding/bytes.ts'
 import { asFields, asList, isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { isUserKey, keysOf, withoutValue, type Reason, type Witness } from '../rules/finding.ts'
-import { dotOf } from '../../crdt/dot-codec.ts'
+import { dotOf, parseDots } from '../../crdt/dot-codec.ts'
 import { builtInKinds, ruleKinds } from '../rules/all-rules.ts'
 import { deciders, plainRule, safeOutcomes, severities, type ConflictRule } from '../rules/rule-interface.ts'
 
@@ -13,25 +15,46 @@ const maxEvidenceBytes = 131_072
 const witnessOverheadBytes = 400
 /** Keys that a reason records beside those of its witnesses. */
 const maxFurtherKeys = 16
+/** Origins that the version of a premise records. It only serves to show what was read. */
+const maxPremiseOrigins = 16
+/** The hidden values of a field, and the visible one. */
+const maxWitnesses = limits.conflictWrites + 1
 
 /** Encodes as much of the evidence as fits into one cell. It has at least one witness. */
-export function reasonsValue(reasons: readonly Reason[]): Value {
+export function reasonsValue(reasons: readonly Reason[], maxValueBytes: number = limits.conflictValueBytes): Value {
   let leftBytes = maxEvidenceBytes
   const fits = (sizeBytes: number): boolean => (leftBytes -= sizeBytes) >= 0
+  const encode = (witness: Witness): Value[] => {
+    const isLong = (witness.value?.length ?? 0) > Math.min(maxValueBytes, leftBytes / 2)
+    const { origin, seq, time, agent, key, type, path, value, omittedBytes } = isLong ? withoutValue(witness) : witness
+    if (!fits(witnessOverheadBytes + utf8Length(key) + path.length + (value?.length ?? 0))) return []
+    const { isLater, absence } = witness
+    const [original] = witness.original === undefined ? none : encode(witness.original)
+    const more = {
+      ...(isLater && { isLater }),
+      ...(original && { original }),
+      ...(absence === 'repeated' && { absence }),
+    }
+    const items = [origin, seq, time, agent, key, type, fromBinaryString(path), value ?? omittedBytes]
+    return [Object.keys(more).length === 0 ? items : [...items, more]]
+  }
   return reasons.slice(0, limits.conflictWrites).flatMap((reason): Value[] => {
-    const { rule, detail, mark, dispute } = reason
+    const { rule, detail, mark, dispute, premise, heldKeys, isKept } = reason
     const keys = keysOf([reason]).slice(0, maxFurtherKeys)
-    if (!fits(witnessOverheadBytes + utf8Length(keys.join('') + (detail ?? '')))) return []
-    const witnesses = reason.witnesses.slice(-limits.conflictWrites).flatMap((witness): Value[] => {
-      const isLong = (witness.value?.length ?? 0) > Math.min(limits.conflictValueBytes, leftBytes / 2)
-      const { origin, seq, time, agent, key, type, path, value, omittedBytes } = isLong
-        ? withoutValue(witness)
-        : witness
-      if (!fits(witnessOverheadBytes + utf8Length(key) + path.length + (value?.length ?? 0))) return []
-      return [[origin, seq, time, agent, key, type, fromBinaryString(path), value ?? omittedBytes]]
-    })
+    const read = premise && [premise.key, Array.from(premise.read).slice(0, maxPremiseOrigins)]
+    const sizeBytes = utf8Length(keys.join('') + (detail ?? '')) + (read === undefined ? 0 : encodeValue(read).length)
+    if (!fits(witnessOverheadBytes + sizeBytes)) return []
+    const witnesses = reason.witnesses.slice(-maxWitnesses).flatMap(encode)
     const { name, kind, severity, safe, decides } = rule
-    const optional = { ...(detail && { detail }), ...(mark && { mark }), ...(dispute && { isDispute: true }) }
+    const optional = {
+      ...(detail && { detail }),
+      ...(mark && { mark }),
+      ...(dispute && { isDispute: true }),
+      ...(dispute !== undefined && dispute.dropped > 0 && { dropped: dispute.dropped }),
+      ...(read && { premise: read }),
+      ...(heldKeys && { heldKeys }),
+      ...(isKept && { isKept }),
+    }
     return [{ rule: name, kind: kind.name, severity, safe, decides, keys, witnesses, ...optional }]
   })
 }
@@ -49,8 +72,8 @@ export function parseReasons(value: Value | undefined): Reason[] {
       safe: safeOutcomes.find((safe) => safe === fields['safe']) ?? kind.safe,
       decides: deciders.find((decider) => decider === fields['decides']) ?? kind.decides,
     }
-    const witnesses = asList(fields['witnesses']).flatMap(parseWitness)
-    const [first] = witnesses
+    const witnesses = asList(fields['witnesses']).flatMap((witness) => parseWitness(witness))
+    const [premise, read] = asList(fields['premise'])
     return [
       {
         rule,
@@ -58,18 +81,48 @@ export function parseReasons(value: Value | undefined): Reason[] {
         keys: [...new Set([...asList(fields['keys']).filter(isUserKey), ...witnesses.map(({ key }) => key)])],
         ...(typeof detail === 'string' && { detail }),
         ...(typeof mark === 'string' && { mark }),
-        ...(fields['isDispute'] === true && first !== undefined && { dispute: { ...first, values: witnesses } }),
+        ...(fields['isDispute'] === true && recordedDispute(witnesses, fields['dropped'])),
+        ...(isUserKey(premise) && {
+          premise: { key: premise, read: new Map(parseDots(read).map(({ origin, seq }) => [origin, seq])) },
+        }),
+        ...(fields['heldKeys'] !== undefined && { heldKeys: asList(fields['heldKeys']).filter(isUserKey) }),
+        ...(fields['isKept'] === true && { isKept: true as const }),
       },
     ]
   })
 }
 
-function parseWitness(item: Value): Witness[] {
-  const [origin, seq, time, agent, key, type, path, stored] = asList(item)
+/** The record does not say which of the values a read showed. */
+function recordedDispute(values: readonly Witness[], dropped: Value | undefined): Pick<Reason, 'dispute'> {
+  const [first] = values
+  if (first === undefined) return {}
+  const { key, type, path } = first
+  return {
+    dispute: {
+      key,
+      type,
+      path,
+      values,
+      shown: none,
+      hidden: none,
+      dropped: isNonNegativeInteger(dropped) ? dropped : 0,
+    },
+  }
+}
+
+function parseWitness(item: Value | undefined, isOriginal: boolean = false): Witness[] {
+  const [origin, seq, time, agent, key, type, path, stored, more] = asList(item)
   const dot = dotOf(origin, seq)
   if (dot === undefined || !isNonNegativeInteger(time) || typeof agent !== 'string' || !isUserKey(key)) return []
   if (!isNonNegativeInteger(type) || type > 255 || !(path instanceof Uint8Array)) return []
   const value = stored instanceof Uint8Array ? stored : undefined
   const omittedBytes = isNonNegativeInteger(stored) ? stored : 0
-  return [{ ...dot, time, agent, key, type, path: binaryString(path), value, omittedBytes }]
+  const { isLater, absence, original: encoded } = asFields(more)
+  const [original] = isOriginal ? none : parseWitness(encoded, true)
+  const optional: Partial<Witness> = {
+    ...(isLater === true && { isLater }),
+    ...(original && { original }),
+    ...(absence === 'repeated' && { absence }),
+  }
+  return [{ ...dot, time, agent, key, type, path: binaryString(path), value, omittedBytes, ...optional }]
 }

@@ -18,6 +18,7 @@ export const deletion = defineRule({
   advice: 'Decide whether it should stay deleted. Until then only the update is visible.',
   hasDeletionSide: true,
   hasOneSide: true,
+  isAboutWholeEntry: true,
   // A pick may remove the only value that a concurrent deletion has left.
   readsCell: notesExistence,
   inspect: ({ entry }) => {

@@ -19,7 +19,7 @@ import { editorReason } from '../../crdt/crdt-type-interface.ts'
 import type { Put } from './delta-edits.ts'
 import { automergeEdit, yjsEdit, type LocationChange } from './describe-document-edit.ts'
 import { bucketOf, defineRule, type ConcurrentEdit, type Touch } from './rule-interface.ts'
-import { isSameValue } from './entry-state.ts'
+import { isSameValue } from './disputes.ts'
 
 export const documentOverlap = defineRule({
   name: 'document',

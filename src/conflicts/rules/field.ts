@@ -5,10 +5,11 @@ import type { Entry } from '../../crdt/change-set.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { byTime, type Dispute, type Finding } from './finding.ts'
+import { byTime, collided, type Dispute, type Finding } from './finding.ts'
 import { defineRule, fieldNameList, type ConflictRule } from './rule-interface.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
-import { isSameValue, liveValues } from './entry-state.ts'
+import { isSameValue } from './disputes.ts'
+import { liveValues } from './entry-state.ts'
 
 export const field = defineRule({
   name: 'field',
@@ -40,7 +41,8 @@ function isListed(fields: readonly string[], type: TypeId, path: Path): boolean 
 
 /** Equal values are in dispute only if both writes were conditional. No pick can then restore what was lost. */
 function describeEqualValues({ key, path, values }: Dispute): Pick<Finding, 'detail'> {
-  if (!values.every(({ value }) => isSameValue(value, values[0]?.value))) return {}
+  const [first, ...others] = values.map(collided)
+  if (!others.every(({ value }) => isSameValue(value, first?.value))) return {}
   const place = fieldNamesOf(path).join('.') || key
   return { detail: `both wrote the same value to ${place} based on one version, so an update may have been lost` }
 }

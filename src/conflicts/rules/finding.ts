@@ -6,6 +6,7 @@ import type { Premise } from '../../crdt/based-on.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { compareDots, type Dot } from '../../crdt/version-vector.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
+import type { NoteDot } from '../../crdt/field-notes.ts'
 import { severities, type ConflictRule } from './rule-interface.ts'
 
 /** Reports whether an untrusted value can be looked up as the key of an entry. */
@@ -33,6 +34,19 @@ export interface Witness extends Timed {
   readonly value: Uint8Array | undefined
   /** The size of a value that was too long to record, otherwise 0. */
   readonly omittedBytes: number
+  /** Set if its node had the collision when it was written. */
+  readonly isLater?: true
+  /** For a later write that a read shows: the value that had collided, which it continues. */
+  readonly original?: Witness
+  /** Set if the value is no sibling: it only repeated the one that was there, or it has been removed. */
+  readonly absence?: 'repeated' | 'removed'
+  /** The note of the entry that holds an absent value, unless the record of the conflict does. */
+  readonly note?: NoteDot
+}
+
+/** Returns the value by which a witness is in dispute. It stays the same while later writes replace each other. */
+export function collided(witness: Witness): Witness {
+  return witness.original ?? witness
 }
 
 export function witnessOf(
@@ -48,21 +62,36 @@ export function withoutValue(witness: Witness): Witness {
 
 /** Returns the witnesses without duplicates, oldest first. */
 export function distinctWitnesses(witnesses: readonly Witness[]): Witness[] {
-  const byName = new Map(witnesses.map((each) => [`${dotName(each)} ${cellNameOf(each)}`, each]))
+  const byName = new Map<string, Witness>()
+  for (const witness of witnesses) {
+    const name = valueNameOf(witness)
+    const known = byName.get(name)
+    // Only the witness of a dispute says whether it is a later write.
+    byName.set(name, known === undefined ? witness : { ...witness, ...known })
+  }
   return [...byName.values()].sort((a, b) => byTime(a, b) || (cellNameOf(a) < cellNameOf(b) ? -1 : 1))
+}
+
+export function valueNameOf(witness: Witness): string {
+  return `${dotName(witness)} ${cellNameOf(witness)}`
 }
 
 export function cellNameOf({ key, type, path }: Pick<Witness, 'key' | 'type' | 'path'>): string {
   return `${key}\u0000${type}\u0000${path}`
 }
 
-/** Live values of which a read can show only one: those of one field, and of the fields nested in it. */
+/** Values of which a read can show only one: those of one field, and of the fields nested in it. */
 export interface Dispute {
   readonly key: string
   readonly type: TypeId
   readonly path: Path
   /** Oldest first. */
   readonly values: readonly Witness[]
+  /** Those of the values that a read shows, and the others. */
+  readonly shown: readonly Witness[]
+  readonly hidden: readonly Witness[]
+  /** A lower bound on the hidden values for which writes had no room. */
+  readonly dropped: number
 }
 
 /** One thing that a rule has found. A decision can accept it, and it then no longer counts. */
@@ -86,6 +115,8 @@ export interface Finding {
 
 export interface Reason extends Finding {
   readonly rule: ConflictRule
+  /** Set if the entries no longer show it, and the record keeps it because a person must decide. */
+  readonly isKept?: true
 }
 
 export function keysOf(reasons: readonly Finding[]): readonly string[] {

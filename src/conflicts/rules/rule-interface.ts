@@ -73,6 +73,8 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
   readonly hasOneSide?: true
   /** Set if the deletion of the entry is a side. */
   readonly hasDeletionSide?: true
+  /** Set if the witnesses are whatever values the entry has at the moment, so that replacing one changes no finding. */
+  readonly isAboutWholeEntry?: true
   /** The settings specific to this kind, in addition to those common to all rules. */
   readonly settings: Settings
   /** Checks settings that depend on each other. Throws `invalid_argument`. */

@@ -28,6 +28,7 @@ export const schema = defineRule({
   description: 'a record violates its schema',
   severity: 'high',
   advice: 'Write a valid combination of fields, or revert one of the two changes.',
+  isAboutWholeEntry: true,
   settings: { schema: jsonValue },
   check: (settings) => void new JsonSchema(settings['schema'] as Value),
   invariant: ({ prefix, settings, schemas }) =>

@@ -10,7 +10,7 @@ import { listOf, mapOf, string } from '../../base/schema.ts'
 import { newest, pathOf, rootPath, type Path, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import type { Witness } from './finding.ts'
+import { byTime, collided, type Witness } from './finding.ts'
 import { defineRule, fieldName, type ConflictRule, type RuleKind } from './rule-interface.ts'
 import { isField } from '../../crdt/types/cell-helpers.ts'
 import { valueExcerpt } from './invariant-interface.ts'
@@ -80,12 +80,15 @@ function checkSteps(
       disputes.flatMap((dispute) => {
         if (!isStateCell(dispute.type, dispute.path, rule)) return none
         const machine = machineOf(rule)
-        const states = dispute.values.flatMap((value) =>
-          value.path === dispute.path ? (stateIn(value) ?? none) : none,
-        )
-        const collides = (from: string, at: number): boolean =>
-          states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to))
-        return states.some(collides) ? [{ witnesses: dispute.values, dispute }] : none
+        const isIllegal = (values: readonly Witness[]): boolean => {
+          const states = values
+            .toSorted(byTime)
+            .flatMap((value) => (value.path === dispute.path ? (stateIn(value) ?? none) : none))
+          return states.some((from, at) => states.slice(at + 1).some((to) => from !== to && !machine.leadsTo(from, to)))
+        }
+        // A writer that only repeated the state took no step.
+        const steps = dispute.values.filter(({ absence }) => absence !== 'repeated')
+        return isIllegal(steps) || isIllegal(steps.map(collided)) ? [{ witnesses: dispute.values, dispute }] : none
       }),
     forbids: (before, after, rule) => {
       const name = rule.settings['field'] as string | undefined

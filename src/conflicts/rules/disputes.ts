@@ -1,0 +1,184 @@
+/** Finds the fields of an entry that have rival values: from its siblings, its notes, and what its conflict has recorded. */
+import { none } from '../../base/collections/short-lists.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import type { ConditionalWrite } from '../../crdt/based-on.ts'
+import { hasDot, sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import { dotName } from '../../crdt/dot-codec.ts'
+import { hasExistenceNote } from '../../crdt/entry-notes.ts'
+import {
+  encloses,
+  hiddenAmong,
+  isSameFieldDot,
+  overlaps,
+  readFieldNotes,
+  type Field,
+  type FieldDot,
+  type FieldNotes,
+  type NotedValue,
+} from '../../crdt/field-notes.ts'
+import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { contestedCells, record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { isReservedField } from './delta-edits.ts'
+import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
+
+/** `recorded` are disputed values that the record of the conflict keeps, in case that the entry no longer has them. */
+export function disputesOf(
+  entry: Entry,
+  conditional: readonly ConditionalWrite[],
+  recorded: readonly Witness[] = none,
+): Dispute[] {
+  const { key } = entry
+  const notes = readFieldNotes(entry)
+  const asWitness = (value: NotedValue): Witness => ({ ...value, key })
+  const copies = [
+    ...recorded.map((value): Witness => ({ ...value, absence: value.absence ?? 'removed' })),
+    ...notes.repetitions.map((value): Witness => ({ ...asWitness(value), absence: 'repeated' })),
+    ...notes.picks.flatMap(({ note, kept }) =>
+      kept.map((value): Witness => ({ ...asWitness(value), note, absence: 'removed' })),
+    ),
+  ]
+  return [record.id, register.id].flatMap((type) => {
+    const ofType = copies.filter((value) => value.type === type)
+    if (ofType.length === 0 && !entry.types().includes(type)) return none
+    const live = candidateCells(entry, type, ofType).flatMap(([path, siblings]) =>
+      isReservedField({ type, path }) ? none : siblings.map((sibling) => witnessOf({ key, type, path }, sibling)),
+    )
+    return Array.from(groupByField([...live, ...ofType])).flatMap(([path, values]) => {
+      const dispute = disputeOf(entry, { type, path }, values.sort(byTime), notes)
+      return areRivals(dispute.values, conditional) ? [dispute] : none
+    })
+  })
+}
+
+function candidateCells(
+  entry: Entry,
+  type: TypeId,
+  copies: readonly Witness[],
+): readonly (readonly [Path, Siblings])[] {
+  const cells = entry.cells(type)
+  if (type !== record.id) return [...cells.all()]
+  const contested = contestedCells(cells)
+  if (copies.length === 0) return contested
+  const paths = new Set(contested.map(([path]) => path))
+  const byName = Map.groupBy(copies, ({ path }) => fieldNamesOf(path)[0])
+  const isCopied = (path: Path): boolean =>
+    byName.get(fieldNamesOf(path)[0])?.some((copy) => overlaps(copy, { type, path })) === true
+  return [...cells.all()].filter(([path]) => paths.has(path) || isCopied(path))
+}
+
+/** Groups values by their cell. Those of a nested field join the outermost field that also holds a plain value. */
+function groupByField(values: readonly Witness[]): ReadonlyMap<Path, Witness[]> {
+  const nameOf = (names: readonly string[]): string => JSON.stringify(names)
+  const hasNested = values.some(({ path }) => fieldNamesOf(path).length > 1)
+  const plain = new Map(
+    hasNested
+      ? values.filter((each) => !isObjectMarker(each)).map(({ path }) => [nameOf(fieldNamesOf(path)), path])
+      : [],
+  )
+  return Map.groupBy(values, ({ path }) => {
+    const names = fieldNamesOf(path)
+    for (let depth = 1; depth < names.length; depth++) {
+      const outer = plain.get(nameOf(names.slice(0, depth)))
+      if (outer !== undefined) return outer
+    }
+    return path
+  })
+}
+
+/** `candidates` are the live values of a field, and the copies of values that may count too. */
+function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], notes: FieldNotes): Dispute {
+  const { key } = entry
+  const live = candidates.filter(({ absence }) => absence === undefined)
+  const hiddenLive = new Set(hiddenAmong(live))
+  const shown = live.filter((value) => !hiddenLive.has(value))
+  const laterWriteOf = (value: Witness): FieldNotes['laterWrites'][number] | undefined =>
+    notes.laterWrites.find((later) => sameDot(later.note, value) && later.path === value.path)
+  const lineOf = (value: Witness): FieldDot[] => [value, value.original ?? laterWriteOf(value)?.original ?? value]
+
+  const picks = notes.picks.filter(({ kept }) => kept.some((value) => overlaps(value, field)))
+  const isRejected = (value: FieldDot): boolean =>
+    picks.some(({ rejected }) => rejected.some((other) => isSameFieldDot(other, value)))
+  // Picks have no effect if a read shows what one of them has rejected, as it does after two opposite ones.
+  const arePicksVoid =
+    live.length === 0 ? picks.length > 1 && hasExistenceNote(entry) : shown.flatMap(lineOf).some(isRejected)
+
+  const counted = live.filter((value) => arePicksVoid || !isRejected(value))
+  const counts = (copy: Witness): boolean => {
+    if (counted.some((value) => lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other)))))
+      return false
+    if (copy.note === undefined) return true
+    return copy.absence === 'repeated'
+      ? shown.some((value) => collides(value, copy) && !isEqual(value, copy))
+      : arePicksVoid
+  }
+  // A copy in a note comes first, because a write must spare that note.
+  const copies = candidates.filter(({ absence }) => absence !== undefined)
+  for (const copy of copies.sort((a, b) => Number(a.note === undefined) - Number(b.note === undefined)))
+    if (counts(copy)) counted.push(copy)
+
+  const hidden = counted.filter((value) => !shown.includes(value)).sort(byTime)
+  const digest = notes.laterWrites.length === 0 ? '' : digestOfHidden(hidden)
+  const annotate = (value: Witness): Witness => {
+    const later = laterWriteOf(value)
+    if (later === undefined) return value
+    // Against a value that it had not seen, a later write has collided itself.
+    const original = later.hidden === digest ? later.original : undefined
+    return { ...value, isLater: true, ...(original && { original: { ...original, key } }) }
+  }
+  const annotated = { shown: shown.map(annotate), hidden: hidden.map(annotate) }
+  return {
+    key,
+    ...field,
+    ...annotated,
+    values: [...annotated.hidden, ...annotated.shown].sort(byTime),
+    dropped: Math.max(0, ...live.map((value) => laterWriteOf(value)?.dropped ?? 0)),
+  }
+}
+
+export function digestOfHidden(hidden: readonly Witness[]): string {
+  return digestOf(hidden.map(dotName)).slice(0, 8)
+}
+
+/**
+ * Equal values are rivals too if they were written conditionally. Both then built on one read, as when each adds 1 to
+ * the number that it read. That holds for one agent name on two nodes too, which may be two copies of a worker.
+ */
+function areRivals(values: readonly Witness[], conditional: readonly ConditionalWrite[]): boolean {
+  const [first, second] = values
+  if (first === undefined || second === undefined) return false
+  if (values.some((value) => value.absence !== undefined || value.original !== undefined)) return true
+  if (values.some((value) => !isEqual(value, first)))
+    return values.some((value) => values.some((other) => other !== value && collides(value, other)))
+  const notes = conditional.flatMap(({ note, cells }) => (cells.length > 0 ? [note] : none))
+  return values.filter((value) => hasDot(notes, value)).length > 1
+}
+
+/** Reports whether a read can show only one of two values. */
+export function collides(a: Witness, b: Witness): boolean {
+  const hides = (outer: Witness, inner: Witness): boolean => !isObjectMarker(outer) && encloses(outer.path, inner.path)
+  return a.path === b.path || hides(a, b) || hides(b, a)
+}
+
+function isEqual(a: Witness, b: Witness): boolean {
+  return a.path === b.path && isSameValue(a.value, b.value)
+}
+
+export function isSameValue(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
+  return a !== undefined && b !== undefined && equalBytes(a, b)
+}
+
+/** Reports whether a value of a record is `{}`, which only marks its field as an object. */
+export function isObjectMarker({ type, value }: Pick<Witness, 'type' | 'value'>): boolean {
+  return type === record.id && value?.length === 1 && value[0] === 0x80
+}
+
+/** A cheap test of whether the notes of an entry put one of its fields in dispute. */
+export function hasNotedDispute(entry: Entry): boolean {
+  const { picks, repetitions } = readFieldNotes(entry)
+  const isPresent = ({ type, path, value }: NotedValue): boolean =>
+    isSameValue(entry.cells(type).get(path).at(-1)?.value, value)
+  return (picks.length > 0 || !repetitions.every(isPresent)) && disputesOf(entry, none).length > 0
+}
