@@ -34,7 +34,6 @@ test('[M65] every value stays until a writer that knew it replaces it, and rival
       worker.known = { ...known, [field]: value }
       site.change('ada', (change) => {
         worker.version = stageMergeWrite(change, entry, { version, before: known, after: worker.known })
-        site.layer.spareHiddenValues(change, 'k')
       })
       unreplaced.add(value).delete(known[field] ?? -1)
     }

@@ -1,5 +1,4 @@
 import type { SkeinError } from '../base/errors.ts'
-import type { EntryVersions } from '../base/based-on-validation.ts'
 import type { Fields, Value } from '../base/encoding/value.ts'
 import type { ChangeSet, Entry } from '../crdt/change-set.ts'
 import type { Read } from '../crdt/handles/access-interface.ts'
@@ -16,8 +15,6 @@ import type { Purge } from '../replica/purge-record.ts'
 export interface StagedWrite {
   readonly space: Space
   readonly change: ChangeSet
-  /** The versions that the write is based on, which have been checked. */
-  readonly basedOn: EntryVersions | undefined
 }
 
 /** An operation of a transaction on a virtual type. */

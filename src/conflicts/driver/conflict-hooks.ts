@@ -140,13 +140,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
       if (jsonSchemas !== undefined) warnOfSuperseded(space.name, api.declareSchemas(space, jsonSchemas).superseded)
     },
     checkRecordOperation: (space, key, args, entry) => manager.of(space).rules.schemas.checkUnset(key, args, entry),
-    staged({ space, change, basedOn }) {
-      const conflicts = manager.of(space)
-      if (basedOn !== undefined)
-        for (const [key, version] of Object.entries(basedOn))
-          if (version !== '*') conflicts.spareHiddenValues(change, key)
-      conflicts.admit(change)
-    },
+    staged: ({ space, change }) => manager.of(space).admit(change),
     mayReject: (space, key) => manager.of(space).mayReject(key),
     merged: () => api.merged(),
     conflictsOn: (space, key) => manager.of(space).index.idsOn(key),

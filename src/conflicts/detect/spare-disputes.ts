@@ -1,0 +1,92 @@
+/**
+ * Keeps an ordinary write from ending the conflict of its entry. The write replaces what a read shows, and leaves the
+ * hidden values, which its author has not read. It notes that it came after the collision, and what it has replaced.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
+import type { CellWrite } from '../../crdt/delta.ts'
+import { noteInUse } from '../../crdt/entry-notes.ts'
+import { clearFields, encloses, hasEffect, noteLaterWrite, overlaps } from '../../crdt/field-notes.ts'
+import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import type { DerivedConflict } from '../record/derived-conflict.ts'
+import { builtInKinds } from '../rules/all-rules.ts'
+import { deletion } from '../rules/deletion.ts'
+import { digestOfHidden } from '../rules/disputes.ts'
+import { collided, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
+import { meaning } from '../rules/meaning.ts'
+
+/**
+ * A write that deletes the entry or removes a disputed field leaves nothing. If it thereby ends something that a person
+ * must decide, this returns the error with which to reject it.
+ */
+export function spareDisputes(
+  change: ChangeSet,
+  conflict: DerivedConflict,
+  entry: Entry,
+  writes: readonly CellWrite[],
+  isCleared: boolean,
+): SkeinError | undefined {
+  const isDeleted = isCleared
+    ? !entry.types().some((type) => survives(change, entry, type))
+    : change.types(entry).length === 0
+  const removed = conflict.disputes.filter((dispute) => isDeleted || isRemoved(change, entry, dispute, writes))
+  for (const dispute of conflict.disputes) if (!removed.includes(dispute)) spare(change, entry, dispute, writes)
+  if (!isDeleted && conflict.reasonsOf(deletion).length > 0 && writes.some(hasEffect)) noteInUse(change, entry, true)
+  const isEnded = (reason: Reason): boolean =>
+    isDeleted ? keysOf([reason]).includes(entry.key) : removed.some(({ path }) => path === reason.dispute?.path)
+  // A report is an opinion, which must not block a write.
+  const isReport = ({ rule: { kind } }: Reason): boolean => kind === meaning || builtInKinds.includes(kind)
+  const reserved = conflict.reasons.find(
+    (reason) => reason.rule.decides === 'person' && !isReport(reason) && isEnded(reason),
+  )
+  if (reserved === undefined) return undefined
+  const { key } = entry
+  const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`
+  const message = `${place} must not be removed until a person has decided conflict ${conflict.id}`
+  return new SkeinError('entry_held', message, { key, conflict: conflict.id })
+}
+
+/** Reports whether a cleared entry keeps a value from before the transaction. */
+function survives(change: ChangeSet, entry: Entry, id: number): boolean {
+  for (const [, siblings] of change.cells(entry, { id }).all())
+    if (siblings.some((sibling) => !change.isOwn(sibling))) return true
+  return false
+}
+
+function isRemoved(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readonly CellWrite[]): boolean {
+  const own = writes.filter((write) => overlaps(write, dispute) && hasEffect(write))
+  const cells = change.cells(entry, { id: dispute.type })
+  return (
+    own.length > 0 &&
+    own.every(({ value }) => value === undefined) &&
+    !dispute.shown.some((value) => hasDot(cells.get(value.path), value))
+  )
+}
+
+function spare(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readonly CellWrite[]): void {
+  const { type, shown } = dispute
+  // The oldest values stay, so that the incident keeps its marks.
+  const hidden = dispute.hidden.slice(0, limits.conflictWrites)
+  // A value that hides the fields inside it stays too, or a write of one more field would end their dispute.
+  const covering = shown.filter(
+    ({ path }) =>
+      hidden.some((value) => encloses(path, value.path)) &&
+      !writes.some((write) => write.type === type && write.path === path && write.value !== undefined),
+  )
+  const live = [...hidden.filter(({ absence }) => absence === undefined), ...covering]
+  for (const [path, values] of Map.groupBy(live, (value) => value.path)) change.spare(entry, type, path, values)
+  const own = writes.filter((write) => overlaps(write, dispute) && hasEffect(write))
+  clearFields(
+    change,
+    entry,
+    own,
+    dispute.values.filter((value) => !dispute.hidden.includes(value) || hidden.includes(value)),
+  )
+  const note = { hidden: digestOfHidden(hidden), dropped: dispute.dropped + dispute.hidden.length - hidden.length }
+  for (const write of own.filter(({ value }) => value !== undefined)) {
+    const replaced = shown.find(({ path }) => path === write.path) ?? shown.at(-1)
+    noteLaterWrite(change, entry, write, { ...note, original: replaced && collided(replaced) })
+  }
+}
