@@ -27,7 +27,7 @@ export interface ConflictsConfig {
   /** The external endpoints that this node can call. */
   readonly capabilities?: ConflictCapabilities | undefined
   requestWork(event: ConflictWorkEvent): void
-  /** Called when declared rules lose to another rule set, and when picked values cannot be written back. */
+  /** Called when declared rules lose to another rule set. */
   failed?(error: SkeinError): void
 }
 

@@ -17,7 +17,7 @@ import { claim, claimAfterSettling } from '../../src/crdt/types/claim.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import { DerivedConflict } from '../../src/conflicts/record/derived-conflict.ts'
 import { ConflictRecord, recordType } from '../../src/conflicts/record/conflict-record.ts'
-import { crossedPicks } from '../../src/conflicts/detect/crossed-picks.ts'
+import { hiddenRejections } from '../../src/crdt/field-notes.ts'
 import { listLostRuleSets, readRuleSet, rulesType } from '../../src/conflicts/rule-set.ts'
 import { findDoubleClaim } from '../../src/conflicts/rules/double-claim.ts'
 import { EntryState } from '../../src/conflicts/rules/entry-state.ts'
@@ -98,7 +98,7 @@ function readNotes(notes: Cells): unknown {
   return [written.entry('k'), site.space.entry('absent')].map((values) => {
     const cells = (type: TypeId): Cells => (type === notesTypeId ? notes : values.cells(type))
     const entry: Entry = { key: 'plan', types: () => values.types(), cells }
-    return [new EntryState(entry, (key) => site.space.entry(key), []), crossedPicks(entry)]
+    return [new EntryState(entry, (key) => site.space.entry(key), []), hiddenRejections(entry)]
   })
 }
 

@@ -1,102 +1,154 @@
 /**
- * A pick keeps one side's values in the disputed cells. It only removes their rivals, so it cannot hide a later write
- * or undo a later deletion, and a field that only one side wrote stays.
+ * A pick keeps one side's values in the disputed fields, and rejects their rivals. It removes only the rivals that hide
+ * a kept value. The older ones stay hidden, and a note says that they no longer count. No pick therefore removes the
+ * oldest value of a field, and two opposite picks never leave it empty: a read then shows a value that one of them has
+ * rejected, which opens the conflict again.
  *
- * Two opposite picks, on two sides of a partition, would leave a cell empty. A pick therefore notes in the entry what it
- * kept. If two different notes meet in an empty cell, one node writes the values back, and the conflict is open again.
+ * A pick writes only a value that the entry does not have: a repetition, or one that an opposite pick has removed.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { equalBytes, fromBinaryString } from '../../base/encoding/bytes.ts'
-import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { noteConditionalWrites } from '../../crdt/based-on.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
-import { hasDot, noSiblings, sameDot, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import {
+  compareSiblings,
+  noSiblings,
+  sameDot,
+  type Path,
+  type Sibling,
+  type TypeId,
+} from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
-import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
-import { keptNotePath, writeNote } from '../../crdt/entry-notes.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { inUseSince } from '../../crdt/entry-notes.ts'
+import {
+  clearFields,
+  hiddenRejections,
+  isSameFieldDot,
+  noteLaterWrite,
+  notePick,
+  overlaps,
+} from '../../crdt/field-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import type { Replica } from '../../replica/replica.ts'
-import type { Space } from '../../replica/space.ts'
-import type { Dispute, Reason, Witness } from '../rules/finding.ts'
+import { byTime, collided, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { deletionSide, isOnSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
-import { ConflictRecordWriter, recordPath } from '../record/conflict-record.ts'
 import { deletion } from '../rules/deletion.ts'
+import { collides } from '../rules/disputes.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
-import { isObjectMarker } from '../rules/entry-state.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
+import type { SpaceView } from '../rules/space-view.ts'
 import { textOverlap } from '../rules/text.ts'
-import { crossedPicks, encloses } from '../detect/crossed-picks.ts'
 
-/** The values of a dispute that picking a side keeps, and those that it removes. */
-function split(
-  { values }: Dispute,
-  side: Side,
-): { readonly kept: readonly Witness[]; readonly lost: readonly Witness[] } {
-  const kept = values.filter((value) => isOnSide(side, value))
-  const others = values.filter((value) => !isOnSide(side, value))
-  const hides = (outer: Witness, inner: Witness): boolean => !isObjectMarker(outer) && encloses(outer.path, inner.path)
-  const collides = (other: Witness): boolean =>
-    kept.some((own) => own.path === other.path || hides(own, other) || hides(other, own))
-  return { kept, lost: others.filter(collides) }
+/** What picking a side does to one dispute. */
+interface FieldPick {
+  readonly dispute: Dispute
+  readonly kept: readonly Witness[]
+  readonly rejected: readonly Witness[]
+  /** The kept values that the entry does not have. */
+  readonly written: readonly Witness[]
+  /** The rejected values that the entry has, and that would hide a kept one or be rivals of a written one. */
+  readonly removed: readonly Witness[]
+}
+
+/** Returns nothing for a dispute in which the side has no rival, or a value that is no longer known. */
+function pickIn(dispute: Dispute, side: Side): FieldPick[] {
+  const own = dispute.values.filter((value) => isOnSide(side, value))
+  const isLive = ({ absence }: Witness): boolean => absence === undefined
+  const isNeeded = (value: Witness): boolean =>
+    isLive(value) || !own.some((other) => collides(other, value) && (isLive(other) || byTime(other, value) > 0))
+  const kept = own.filter(isNeeded)
+  const written = kept.filter((value) => !isLive(value))
+  const rejected = dispute.values.filter(
+    (value) => !own.includes(value) && kept.some((other) => collides(other, value)),
+  )
+  const mustYieldTo = (value: Witness, other: Witness): boolean =>
+    collides(value, other) && (!isLive(other) || byTime(other, value) < 0)
+  const removed = rejected.filter((value) => isLive(value) && kept.some((other) => mustYieldTo(value, other)))
+  const isPossible = rejected.length > 0 && written.every(({ value }) => value !== undefined)
+  return isPossible ? [{ dispute, kept, rejected, written, removed }] : none
+}
+
+export function fieldPicks({ disputes }: DerivedConflict, side: Side): FieldPick[] {
+  return disputes.flatMap((dispute) => pickIn(dispute, side))
 }
 
 /** Reports whether picking a side would settle anything. */
 export function canPick(conflict: DerivedConflict, side: Side): boolean {
   if (conflict.state === 'closed') return false
-  const isPickable = ({ rule: { kind }, witnesses }: Reason): boolean =>
-    [deletion, doubleClaim, textOverlap].some((each) => each === kind) && witnesses.some((each) => isOnSide(side, each))
-  if (side === deletionSide || conflict.reasons.some((reason) => isPickable(reason) || isBetweenFacts(reason)))
-    return true
-  return conflict.disputes.some((dispute) => split(dispute, side).lost.length > 0)
+  const hasOwnValue = ({ witnesses }: Reason): boolean => witnesses.some((each) => isOnSide(side, each))
+  const pickable = [deletion, doubleClaim, textOverlap].flatMap((kind) => conflict.reasonsOf(kind))
+  if (side === deletionSide || pickable.some(hasOwnValue) || conflict.reasons.some(isBetweenFacts)) return true
+  return fieldPicks(conflict, side).length > 0
+}
+
+/** Returns the values that picking a side would remove although they were written after the collision had merged. */
+export function discardedBy(
+  space: Pick<SpaceView, 'entry'>,
+  conflict: DerivedConflict,
+  side: Side,
+): readonly Witness[] {
+  if (side !== deletionSide)
+    return fieldPicks(conflict, side).flatMap(({ removed }) => removed.filter(({ isLater }) => isLater))
+  const sinceTime = inUseSince(space.entry(conflict.subject[1]))
+  return conflict.reasonsOf(deletion)[0]?.witnesses.filter(({ time }) => time >= sinceTime) ?? none
 }
 
 /** Stages what a pick does to the values of the conflict's entry. */
 export function stagePick(change: ChangeSet, entry: Entry, conflict: DerivedConflict, side: Side): void {
   if (side === deletionSide) return change.delete(entry, typeOf)
-  for (const dispute of conflict.disputes) {
+  for (const { dispute, kept, rejected, written, removed } of fieldPicks(conflict, side)) {
     const { type } = dispute
-    const { kept, lost } = split(dispute, side)
-    if (lost.length === 0) continue
-    const siblingOf = (value: Witness): Sibling =>
-      entry
-        .cells(type)
-        .get(value.path)
-        .find((each) => sameDot(each, value)) as Sibling
-    for (const value of lost) change.repair(entry, cellKey(type, value.path), [siblingOf(value)], undefined, 0)
-    const values = kept.map((value) => {
-      const { agent, time, expires, value: bytes } = siblingOf(value)
-      return [fromBinaryString(value.path), agent, time, expires, bytes]
-    })
-    writeNote(change, entry, keptNotePath(type, dispute.path), encodeValue([type, values]))
-  }
-}
-
-/** Returns the cells of one type as a pick would leave them. */
-export function cellsAfterPick(entry: Entry, type: TypeId, conflict: DerivedConflict, side: Side): Cells {
-  const lost = conflict.disputes.flatMap((dispute) =>
-    dispute.key === entry.key && dispute.type === type ? split(dispute, side).lost : none,
-  )
-  const lostAt = Map.groupBy(lost, ({ path }) => path)
-  const cells = Array.from(entry.cells(type).all(), ([path, siblings]) => {
-    return [path, siblings.filter((sibling) => !hasDot(lostAt.get(path) ?? none, sibling))] as const
-  })
-  return new CellMap(entry.key, new Map(cells.filter(([, siblings]) => siblings.length > 0)))
-}
-
-/** Writes back the values that opposite picks removed, each under the name of its author. */
-export function undoCrossedPicks(replica: Replica, space: Space, key: string, nowMs: number): void {
-  const reason = 'two decisions picked different sides'
-  for (const { note, values } of crossedPicks(space.entry(key))) {
-    for (const { agent, type, path, value, expires } of values) {
-      replica.transact(space, { nowMs, agent, reason, rescues: true }, (change) => {
-        const entry = space.entry(key)
-        change.repair(entry, cellKey(type, path), noSiblings, value, expires)
-        // Equal values are rivals only as conditional writes.
-        if (values.every((other) => equalBytes(other.value, value)))
-          noteConditionalWrites(change, { [key]: '' }, (other) => space.entry(other))
-        if (entry.cells(notesTypeId).get(note).length > 0) writeNote(change, entry, note, undefined)
-        new ConflictRecordWriter(change, space, ['entry', key], [key]).put(recordPath('restored', change.time), true)
-      })
+    const expiryOf = (value: Witness): number => siblingOf(entry, value)?.expires || Infinity
+    const expires = Math.max(...kept.map(expiryOf))
+    // A rival must not become visible when the kept value expires.
+    const outliving = rejected.filter((value) => value.absence === undefined && expiryOf(value) > expires)
+    for (const value of [...removed, ...outliving]) change.removeSibling(entry, type, value.path, value)
+    for (const { path, value } of written) change.repair(entry, cellKey(type, path), noSiblings, value?.slice(), 0)
+    clearFields(
+      change,
+      entry,
+      [dispute],
+      dispute.values.filter((value) => value.absence === undefined),
+    )
+    const asWritten = (value: Witness): Witness => ({ ...value, ...change.dot, time: change.time })
+    const note = {
+      kept: kept.map((value) => (written.includes(value) ? asWritten(value) : value)),
+      rejected: [...new Set([...rejected, ...rejected.map(collided)])],
     }
+    notePick(change, entry, dispute, note, expires === Infinity ? 0 : expires)
+    // An opposite pick rejects the value under its first dot.
+    for (const original of written)
+      noteLaterWrite(change, entry, { type, path: original.path, expires: 0 }, { original, hidden: '', dropped: 0 })
   }
+}
+
+function siblingOf(entry: Entry, value: Witness): Sibling | undefined {
+  return entry
+    .cells(value.type)
+    .get(value.path)
+    .find((sibling) => sameDot(sibling, value))
+}
+
+/** Returns the cells of one type as a read would find them after a pick. */
+export function cellsAfterPick(entry: Entry, type: TypeId, conflict: DerivedConflict, side: Side): Cells {
+  const picks = fieldPicks(conflict, side).filter(({ dispute }) => dispute.key === entry.key && dispute.type === type)
+  const rejectedBefore = hiddenRejections(entry).filter((value) =>
+    picks.some(
+      ({ dispute }) => overlaps(dispute, value) && !dispute.values.some((other) => isSameFieldDot(other, value)),
+    ),
+  )
+  const removed = Map.groupBy([...picks.flatMap((pick) => pick.removed), ...rejectedBefore], ({ path }) => path)
+  const cells = new Map<Path, Sibling[]>()
+  for (const [path, siblings] of entry.cells(type).all())
+    cells.set(
+      path,
+      siblings.filter((sibling) => removed.get(path)?.some((value) => sameDot(value, sibling)) !== true),
+    )
+  for (const { path, value = new Uint8Array(), ...write } of picks.flatMap(({ written }) => written))
+    cells.set(
+      path,
+      [...(cells.get(path) ?? none), { ...write, value, expires: 0, time: Number.MAX_SAFE_INTEGER }].sort(
+        compareSiblings,
+      ),
+    )
+  const remaining = [...cells].filter(([, siblings]) => siblings.length > 0).sort(([a], [b]) => (a < b ? -1 : 1))
+  return new CellMap(entry.key, new Map(remaining))
 }

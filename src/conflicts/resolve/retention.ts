@@ -1,5 +1,6 @@
 /**
- * Ends what would otherwise accumulate: the records of conflicts that closed long ago, and conflicts over claims whose
+ * Ends what would otherwise accumulate: the records of conflicts that closed long ago with the values that their picks left
+ * hidden, and conflicts over claims whose
  * leases have long ended. One node does this for the fleet. If two do, both write the same.
  */
 import { firstItems, none } from '../../base/collections/short-lists.ts'
@@ -7,6 +8,7 @@ import { limits } from '../../base/limits.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { listNotes, writeNote } from '../../crdt/entry-notes.ts'
+import { hiddenRejections } from '../../crdt/field-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { claim, overlappingTenures } from '../../crdt/types/claim.ts'
 import type { Replica } from '../../replica/replica.ts'
@@ -96,6 +98,7 @@ export class ConflictRetention {
     if (subject?.[0] !== 'entry') return
     const entry = this.#space.entry(subject[1])
     if (!entry.exists) return change.delete(entry, typeOf)
+    for (const value of hiddenRejections(entry)) change.removeSibling(entry, value.type, value.path, value)
     for (const [path] of listNotes(entry.cells(notesTypeId), 'kept')) writeNote(change, entry, path, undefined)
   }
 }
