@@ -12,7 +12,6 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import { checkChoice } from '../resolve/stage-decision.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import {
   defaultRuleSet,
@@ -55,7 +54,7 @@ import { byDueTime, filterOf, needsHumanDecision, requestedState, type ConflictO
 import { EventReader } from '../../base/async/event-reader.ts'
 import { check, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkBulkChoice, choiceFor, type BulkChoice, type BulkResult } from '../resolve/bulk-choice.ts'
-import { hasDot, newest } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { plainRule, type Severity } from '../rules/rule-interface.ts'
 import { raised } from '../rules/meaning.ts'
 import { raiseConflict, raiseSchema, type RaiseArguments } from '../meaning/raise-conflict.ts'
@@ -63,7 +62,7 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { conflictNotFound, type Author, type Decisions } from '../resolve/decisions.ts'
 import type { TriageChange } from '../record/triage.ts'
 import type { SpaceConflicts } from '../space-conflicts.ts'
-import { ConflictRecord, recordPath, recordType, type RecordedDecision } from '../record/conflict-record.ts'
+import { ConflictRecord, recordType, type RecordedDecision } from '../record/conflict-record.ts'
 import { recordIdOf, recordKey, recordPrefix } from '../system-keys.ts'
 import type { RuleImpact } from '../detect/rule-preview.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
@@ -96,7 +95,7 @@ export interface AssignOptions extends ConflictCallOptions {
 export type SnoozeOptions = ConflictCallOptions & ({ readonly untilMs: number } | { readonly forMs: number })
 
 export interface ResolveOptions extends ConflictCallOptions {
-  /** The revision that the decision is based on. The decision fails if the conflict has changed since. */
+  /** The revision that the decision is based on. The decision fails if what it depends on has changed since. */
   readonly revision: string
   readonly choice: Choice
 }
@@ -333,7 +332,7 @@ export class NodeConflicts {
     }
   }
 
-  /** Returns an open or decided conflict. One that has ended without a decision is gone. */
+  /** Returns an open or decided conflict. One that has ended with its rule is gone. */
   get(id: string, options: { readonly space?: string } = {}): Conflict | undefined {
     for (const space of this.#spaces(checkOptions(options, ['space']).space)) {
       const { index, decisions } = this.#conflicts.of(this.#node.replica.read(space))
@@ -401,7 +400,8 @@ export class NodeConflicts {
 
   /**
    * Decides a conflict in one delta, for the revision that was read. Repeating the same decision has no effect. Throws
-   * `version_mismatch` if the conflict has been decided since, or if one of its entries has been written.
+   * `version_mismatch` if the conflict has been decided since, if what is in dispute has changed, or if the decision
+   * would overwrite a value that was written since.
    *
    * The result is the state that the conflict is then in. It stays open if the entries still show a reason for it, such
    * as a field in which the picked side has no value.
@@ -514,8 +514,7 @@ export class NodeConflicts {
       throw new SkeinError('invalid_argument', 'confidence must be a number from 0 to 1')
     }
     return this.#updateTriage(id, rest, (conflict, decisions) => {
-      decisions.checkRevision(conflict, revision)
-      checkChoice(conflict, choice)
+      decisions.checkChoice(conflict, choice, revision)
       return { kind: 'proposed', choice, revision, signature: conflict.signature, confidence }
     })
   }
@@ -602,7 +601,7 @@ export class NodeConflicts {
       const closedBy = { policy: 0, person: 0, agent: 0 }
       const read = (entry: StoredEntry): { id: string; last: Pick<RecordedDecision, 'agent' | 'time'> | undefined } => {
         const id = recordIdOf(entry.key) ?? ''
-        const last = newest(new ConflictRecord(id, entry.cells(recordType.id)).get(recordPath('latest')))
+        const last = new ConflictRecord(id, entry.cells(recordType.id)).decisions.at(-1)
         return { id, last: last && { agent: last.agent, time: last.time } }
       }
       for await (const { id, last } of this.#node.scans.entries(space, recordPrefix, '', read)) {

@@ -13,7 +13,7 @@ import {
   type Attribution,
   type JobStatus,
 } from './job-status.ts'
-import { choiceDigest, choiceValue, conflictChoice, parseChoice } from './choice.ts'
+import { choiceDigest, choiceValue, conflictChoice, parseChoice, type Choice } from './choice.ts'
 import {
   boolean,
   integer,
@@ -125,23 +125,22 @@ function listMissingEndpoints(statuses: readonly JobStatus[]): MissingEndpoint[]
   })
 }
 
-/** A proposal with operations may change any field, so any write to the entries outdates it. */
-function listProposals({ record, state, signature }: DerivedConflict, revision: string): Proposal[] {
+function listProposals({ record, state }: DerivedConflict, isCurrent: TriageInputs['isCurrent']): Proposal[] {
   const proposals = record.list('proposed').flatMap(([, siblings]) =>
     siblings.flatMap((sibling): Proposal[] => {
       const attributed = readAttributedValue([sibling])
       const choice = attributed && parseChoice(attributed.value)
       if (attributed === undefined || choice === undefined) return []
-      const { confidence, revision: onRevision, signature: onSignature } = attributed.value
-      const isCurrent = choice.operations === undefined ? onSignature === signature : onRevision === revision
+      const { confidence } = attributed.value
+      const revision = asString(attributed.value['revision']) ?? ''
       return [
         {
           ...attributionOf(attributed),
           dot: plainDot(sibling),
           choice,
           confidence: typeof confidence === 'number' ? confidence : undefined,
-          revision: asString(onRevision) ?? '',
-          isStale: state === 'closed' || !isCurrent,
+          revision,
+          isStale: state === 'closed' || !isCurrent(choice, revision),
         },
       ]
     }),
@@ -158,7 +157,8 @@ function readCell(conflict: DerivedConflict, cell: RecordCell): AttributedValue 
 }
 
 interface TriageInputs {
-  readonly revision: string
+  /** Reports whether a choice that was made on this revision can still be applied. */
+  readonly isCurrent: (choice: Choice, revision: string) => boolean
   readonly raisedAt: number
   readonly dueMs: DueTimes
   readonly nowMs: number
@@ -166,7 +166,7 @@ interface TriageInputs {
 
 export function readTriageState(
   conflict: DerivedConflict,
-  { revision, raisedAt, dueMs, nowMs }: TriageInputs,
+  { isCurrent, raisedAt, dueMs, nowMs }: TriageInputs,
 ): TriageState {
   const ack = readCell(conflict, 'acknowledged')
   const snooze = readCell(conflict, 'snoozed')
@@ -174,7 +174,7 @@ export function readTriageState(
   const owner = asString(assignment?.value['to'])
   const untilMs = typeof snooze?.value['until'] === 'number' ? snooze.value['until'] : 0
   const snoozed = snooze !== undefined && untilMs > nowMs ? { ...attributionOf(snooze), untilMs } : undefined
-  const proposals = listProposals(conflict, revision)
+  const proposals = listProposals(conflict, isCurrent)
   const statuses = listJobStatuses(conflict)
   const dueAt = Math.max(raisedAt + dueMs[conflict.severity], untilMs)
   const isOpen = conflict.state === 'open'

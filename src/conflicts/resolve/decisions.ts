@@ -9,6 +9,7 @@ import { decideTask } from '../../tasks/decisions.ts'
 import type { Witness } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
+import { spareDisputes } from '../detect/spare-disputes.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
 import { ConflictRecord, ConflictRecordWriter, type RecordedDecision } from '../record/conflict-record.ts'
 import { resolveRescued } from '../record/deleted-space-writes.ts'
@@ -32,7 +33,9 @@ import { includesAgent, nextPolicyStep, type PolicyStep } from './escalation-pol
 import type { EscalationPolicy } from '../policy-declarations.ts'
 import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.ts'
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
-import { acceptedReasons, checkChoice, revisionOf, sideOf, stageDecision } from './stage-decision.ts'
+import { discardedBy } from './pick.ts'
+import { isCurrent, revisionOf } from './revision.ts'
+import { acceptedReasons, checkChoice, sideOf, stageDecision } from './stage-decision.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -83,7 +86,7 @@ export class Decisions {
     const raisedAt =
       state === 'open' ? this.#index.rows.get(id)?.sinceMs || nowMs : timeToMs(witnesses.at(-1)?.time ?? 0)
     const triage = readTriageState(conflict, {
-      revision,
+      isCurrent: (choice, seen) => isCurrent(this.#view, conflict, choice, seen, revision),
       raisedAt: Math.floor(raisedAt),
       dueMs: this.escalation.dueMs,
       nowMs,
@@ -97,8 +100,16 @@ export class Decisions {
   step(conflict: DerivedConflict, triage: TriageState): PolicyStep {
     if (this.escalation.policies.length === 0) return { kind: 'nothing' }
     const isReserved = (choice: Choice, except: readonly string[]): boolean =>
-      this.#reservingRule(conflict, choice) !== undefined || this.#isWatchedForPerson(conflict, choice, except)
+      this.#discardsLaterWrite(conflict, choice) ||
+      this.#reservingRule(conflict, choice) !== undefined ||
+      this.#isWatchedForPerson(conflict, choice, except)
     return nextPolicyStep(conflict, triage, this.escalation, { isReserved })
+  }
+
+  /** Reports whether a choice is a pick that would undo a write which was made after the collision had merged. */
+  #discardsLaterWrite(conflict: DerivedConflict, choice: Choice): boolean {
+    const side = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
+    return side !== undefined && discardedBy(this.#space, conflict, side).length > 0
   }
 
   /** Returns the rule of another open conflict that requires a person, and that this choice could end. */
@@ -134,13 +145,23 @@ export class Decisions {
     return conflict
   }
 
-  /** Throws `version_mismatch` unless the conflict is at this revision. */
-  checkRevision(conflict: DerivedConflict, seen: string): void {
+  /** Throws `version_mismatch` unless a valid choice that was made on the revision `seen` can still be applied. */
+  checkRevision(conflict: DerivedConflict, seen: string, choice: Choice): void {
     const { id } = conflict
     const revision = this.revision(conflict)
-    if (revision === seen) return
+    if (isCurrent(this.#view, conflict, choice, seen, revision)) return
     const message = `conflict ${id} has changed and is now at revision ${revision}`
     throw new SkeinError('version_mismatch', message, { id, revision })
+  }
+
+  /** Validates an untrusted choice. One that no longer fits because the conflict has changed is reported as stale. */
+  checkChoice(conflict: DerivedConflict, choice: Choice, seen: string): void {
+    this.checkRevision(conflict, seen, {
+      kind: 'keep-both',
+      ...(typeof choice.side === 'string' && { side: choice.side }),
+    })
+    checkChoice(conflict, choice)
+    this.checkRevision(conflict, seen, choice)
   }
 
   /** Changes the triage of an open conflict. `make` may throw to reject the change. */
@@ -171,8 +192,7 @@ export class Decisions {
     if (ConflictRecord.read(this.#space, id).decisions.some(isSame))
       return { result: undefined, dot: undefined, batch: 0 }
     const conflict = this.#requireOpen(id)
-    this.checkRevision(conflict, revision)
-    checkChoice(conflict, choice)
+    this.checkChoice(conflict, choice, revision)
     if (automatic !== true) this.#checkApprover(conflict, choice, agent)
     if (choice.kind === 'dismiss' && (reason ?? '').trim() === '') {
       throw new SkeinError('invalid_argument', 'resolve: dismiss requires a reason')
@@ -190,6 +210,13 @@ export class Decisions {
         return decideTask(entry, `${choice.value as string | number}`, { agent, nowMs }, reason)
       }
       stageDecision(change, this.#view, conflict, choice)
+      // A correction is an ordinary write to the entries that have conflicts of their own.
+      change.eachChanged((entry, writes, isCleared) => {
+        const other = this.#index.beforeWrite(entry.key)
+        const rejection =
+          other === undefined || other.id === id ? undefined : spareDisputes(change, other, entry, writes, isCleared)
+        if (rejection !== undefined) throw rejection
+      })
       const { error } = this.#index.invariants.admit(change) ?? {}
       if (error !== undefined) throw error
     })

@@ -1,17 +1,15 @@
 /** Validates a choice against its conflict, and stages the changes that it makes to the entries. */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { digestOf } from '../../base/encoding/value-digest.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
 import { withEntryContext } from '../../base/error-context.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { check } from '../../base/schema.ts'
-import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
-import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
+import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
-import { noteExistence } from '../../crdt/entry-notes.ts'
-import { summarizeCells } from '../../crdt/entry-summary.ts'
+import { noteExistence, noteInUse } from '../../crdt/entry-notes.ts'
+import { clearFields } from '../../crdt/field-notes.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -21,6 +19,7 @@ import { deletionSide, type DerivedConflict, type Side } from '../record/derived
 import { isRecorded } from '../detect/evaluator.ts'
 import { stageFactPick } from '../meaning/facts.ts'
 import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
+import { isShownDispute } from '../record/conflict-record.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -29,33 +28,13 @@ import { doubleClaim } from '../rules/double-claim.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
-import { canPick, stagePick } from './pick.ts'
+import { canPick, fieldPicks, stagePick } from './pick.ts'
 import { keepVersion, settleText } from './text-versions.ts'
 
 type NamedView = SpaceView & { readonly name: string }
 
 function invalidChoice(message: string): SkeinError {
   return new SkeinError('invalid_argument', `resolve: ${message}`)
-}
-
-/**
- * Returns the revision of a conflict. It changes with the signature, and with each write to one of the entries. Texts,
- * documents and tasks are left out, or a conflict could not be decided while people type, and a claim counts only with
- * its holder.
- */
-export function revisionOf(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict): string {
-  const { state, keys, signature } = conflict
-  if (state === 'closed' || conflict.rule.kind === question || conflict.rule.kind === deletedSpace) return signature
-  const fingerprintOf = (entry: Entry, type: TypeId): Value => {
-    if (typeOf(type)?.isDocument === true) return type
-    if (type !== claim.id) return summarizeCells(type, entry.cells(type)).digest
-    const { fence, holder } = claim.read(entry.cells(type)).value
-    return [fence, holder]
-  }
-  const entries = keys
-    .map((key) => space.entry(key))
-    .map((entry) => entry.types().map((type) => fingerprintOf(entry, type)))
-  return digestOf([signature, entries]).slice(0, 16)
 }
 
 /** Validates an untrusted choice against its conflict. */
@@ -130,7 +109,10 @@ export function canWriteValue(conflict: DerivedConflict): boolean {
 }
 
 /** Returns the one field or register that is in dispute, if there is just one. */
-function valueCellOf({ disputes, witnesses }: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
+export function valueCellOf({
+  disputes,
+  witnesses,
+}: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
   const cells = disputes.length > 0 ? disputes : witnesses
   const [first] = cells
   if (first === undefined || typeOf(first.type)?.overwrites !== true) return undefined
@@ -145,7 +127,10 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
     const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked?.agent)
     change.run(space.entry(claimKey), claim, { parameters: [], run }, {})
   }
-  if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) noteExistence(change, space.entry(key))
+  if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) {
+    noteExistence(change, space.entry(key))
+    noteInUse(change, space.entry(key), false)
+  }
   if (picked !== undefined && subject === 'entry') {
     stagePick(change, space.entry(key), conflict, picked)
     if (picked !== deletionSide) keepVersion(change, space, conflict, picked)
@@ -155,6 +140,9 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
   for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
   const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined
   if (cell !== undefined) applyOperation(change, space, writeOf(cell, choice.value ?? null))
+  // A decision also settles a field by naming the value that it has.
+  const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
+  if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
 }
 
 function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, value: Value): EntryOperation {
@@ -167,14 +155,25 @@ function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, va
  * Returns the reasons that no longer count after a decision. A choice that leaves the entries alone accepts them all. A
  * pick or a write accepts only what no write can end; whatever the state then still shows keeps the conflict open.
  */
-export function acceptedReasons({ reasons, rule }: DerivedConflict, { kind }: Choice): readonly Reason[] {
+export function acceptedReasons(conflict: DerivedConflict, choice: Choice): readonly Reason[] {
+  const { reasons, rule } = conflict
   // A task is escalated for as long as its own record says so.
   if (rule.kind === question) return none
-  if (kind !== 'pick' && kind !== 'write') return reasons
-  return reasons.filter(
+  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there.
+  const kept = reasons.flatMap((reason): Reason[] =>
+    reason.rule.decides === 'person' || reason.dispute !== undefined ? [{ ...reason, isKept: true }] : none,
+  )
+  const { kind } = choice
+  if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
+  const side = sideOf(conflict, choice)
+  const picked = side === undefined ? none : fieldPicks(conflict, side).map(({ dispute }) => dispute)
+  const isSettled = ({ rule: own }: Reason): boolean =>
+    reasons.every((other) => other.rule !== own || picked.some(({ path }) => path === other.dispute?.path))
+  const accepted = reasons.filter(
     (reason) =>
       isRecorded(reason) ||
       reason.rule.kind.hasExternalEffects === true ||
-      (kind === 'write' && reason.rule.kind === stale),
+      (kind === 'write' ? reason.rule.kind === stale : isShownDispute(reason) && isSettled(reason)),
   )
+  return [...accepted, ...kept]
 }
