@@ -1,17 +1,18 @@
 /** One choice for many conflicts, whose sides differ. */
 import { SkeinError } from '../../base/errors.ts'
 import { check, integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
+import { listText } from '../../base/text/format.ts'
 import type { Choice } from '../record/choice.ts'
 import { deletion } from '../rules/deletion.ts'
 import { textOverlap } from '../rules/text.ts'
-import type { Conflict } from './evidence.ts'
+import type { Conflict, ConflictSide } from './evidence.ts'
 
 export const bulkChoice = object(
   {
     kind: oneOf(['pick', 'keep-first', 'keep-last', 'keep-both', 'dismiss']),
     'side?': { ...string, description: 'For `pick`: the name of the side, which is an agent or `deletion`.' },
   },
-  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text or against a deletion.',
+  '`keep-first` and `keep-last` pick the side that wrote first or last, except in a text or against a deletion. No pick is made that would discard a later write.',
 )
 
 export interface BulkChoice extends ValueOf<typeof bulkChoice> {}
@@ -33,11 +34,22 @@ export function checkBulkChoice(choice: BulkChoice): void {
     throw new SkeinError('invalid_argument', 'choice: side is required for pick, and not allowed otherwise')
 }
 
-/** Returns the choice for one conflict. Throws `invalid_argument` if the conflict has no side to pick by time. */
-export function choiceFor({ sides, reasons }: Conflict, { kind, side }: BulkChoice): Choice {
-  if (kind !== 'keep-first' && kind !== 'keep-last') return { kind, ...(side !== undefined && { side }) }
+/**
+ * Returns the choice for one conflict. Throws `invalid_argument` if the conflict has no side to pick by time, or if the
+ * pick would discard a later write, which the caller has not been shown.
+ */
+export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choice {
+  if (kind === 'keep-both' || kind === 'dismiss') return { kind }
+  const picked = kind === 'pick' ? conflict.sides.find(({ name }) => name === side) : sideByTime(conflict, kind)
+  if (picked?.discards === undefined) return { kind: 'pick', side: picked?.name ?? side ?? '' }
+  const agents = listText([...new Set(picked.discards.map(({ agent }) => agent))])
+  const message = `picking ${picked.name} would discard what ${agents} wrote after the collision; decide it by its id`
+  throw new SkeinError('invalid_argument', message)
+}
+
+function sideByTime({ sides, reasons }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {
   const needsJudgement = reasons.some((reason) => reason.kind === textOverlap.name || reason.kind === deletion.name)
   const picked = sides.filter((each) => each.canPick).at(kind === 'keep-first' ? 0 : -1)
-  if (picked !== undefined && !needsJudgement) return { kind: 'pick', side: picked.name }
+  if (picked !== undefined && !needsJudgement && !picked.values.some(({ repeated }) => repeated)) return picked
   throw new SkeinError('invalid_argument', `${kind} does not apply to this conflict; decide it by its id`)
 }

@@ -9,6 +9,7 @@
  * - It skips a conflict that is acknowledged, assigned or snoozed.
  * - If a human has decided the incident, or two decisions differ, only the `person` policy acts. It repeats the human's
  *   decision.
+ * - It never discards a write that was made after the collision had merged.
  * - If a rule requires a human, only a policy that names the rule may resolve its conflicts or change what it watches.
  */
 import { limits } from '../../base/limits.ts'
@@ -59,7 +60,10 @@ const nothing: PolicyStep = { kind: 'nothing' }
 const maxAwaitedCalls = 3
 
 interface PolicyInputs {
-  /** Reports whether a choice could end or prevent a conflict that requires a person, other than those of these rules. */
+  /**
+   * Reports whether a choice is for a person: it would discard a later write, or could end or prevent a conflict
+   * that requires a person, other than those of these rules.
+   */
   readonly isReserved: (choice: Choice, except: readonly string[]) => boolean
 }
 
@@ -110,7 +114,9 @@ function applies({ resolution, rules, severities: allowed, prefix }: Policy, con
 /** Returns the decisions on the present incident, which did not end it or were contradicted. */
 function earlierDecisions(conflict: DerivedConflict): readonly RecordedDecision[] {
   const { rivalDecisions, decisions } = conflict.record
-  return conflict.isContradictory ? rivalDecisions : decisions.filter(({ marks }) => conflict.hasAnyOf(marks))
+  return conflict.isContradictory
+    ? rivalDecisions
+    : decisions.filter(({ marks, isEnding }) => !isEnding && conflict.hasAnyOf(marks))
 }
 
 /** A value that a human's decision wrote counts as that decision, also in a dispute with a write that arrived later. */
@@ -132,8 +138,11 @@ function choiceBy(
     case 'accept':
       return acceptedChoice(policy, triage.proposals)
     case 'keep-first':
-    case 'keep-last':
-      return pick(pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1))
+    case 'keep-last': {
+      const side = pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1)
+      // The time of a write says nothing for a value that it only repeated.
+      return side?.values.some(({ absence }) => absence !== undefined) === true ? undefined : pick(side)
+    }
     case 'compensate':
       return { kind: 'compensate', action: policy.action as string }
     case 'keep-both':

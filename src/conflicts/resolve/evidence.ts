@@ -14,7 +14,7 @@ import {
   type Serializable,
   type ValueOf,
 } from '../../base/schema.ts'
-import { listText } from '../../base/text/format.ts'
+import { countText, listText } from '../../base/text/format.ts'
 import type { Premise } from '../../crdt/based-on.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
@@ -24,7 +24,7 @@ import { record } from '../../crdt/types/record.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
 import { taskView, viewOf, type TaskView } from '../../tasks/task-view.ts'
-import { cellNameOf, keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import { byTime, cellNameOf, collided, keysOf, type Reason, type Witness } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side, escalationReasonOf } from '../record/derived-conflict.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import { passage } from '../meaning/edited-passages.ts'
@@ -40,7 +40,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question, readEscalation } from '../rules/task-escalation.ts'
 import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
-import { canPick, cellsAfterPick } from './pick.ts'
+import { canPick, cellsAfterPick, discardedBy, fieldPicks } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
 import { passagesOfConflict } from './text-versions.ts'
 import { dot } from '../../crdt/entry-version.ts'
@@ -53,6 +53,12 @@ const disputedValue = object({
   omittedBytes: { ...integer, description: 'The size of a value that is too long to show, otherwise 0.' },
   dot,
   at: integer,
+  agent: { ...string, description: 'Its author. A later write stays on the side whose value it has replaced.' },
+  'original?': object(
+    { 'value?': jsonValue, at: integer },
+    'For a later write: the value of this side that had collided.',
+  ),
+  'repeated?': { ...boolean, description: 'A conditional write named the value that the field had. No read shows it.' },
 })
 
 export interface DisputedValue extends Serializable<ValueOf<typeof disputedValue>> {}
@@ -68,9 +74,13 @@ export interface EntryPreview extends Serializable<ValueOf<typeof entryPreview>>
 export const conflictSide = object({
   name: { ...string, description: "Pass it to `pick`. It is the agent's name, or `deletion`." },
   'agent?': string,
-  'at?': { ...integer, description: 'The time of its newest value.' },
+  'at?': { ...integer, description: 'The time of its newest value that collided.' },
   values: { ...listOf(disputedValue), description: 'Its values that are in dispute.' },
   canPick: boolean,
+  'discards?': {
+    ...listOf(disputedValue),
+    description: 'What was written after the collision had merged, and picking this side would undo.',
+  },
   'result?': { ...listOf(entryPreview), description: 'The entries as picking this side would leave them.' },
 })
 
@@ -112,15 +122,20 @@ export const conflictFields = {
   state: oneOf(['open', 'closed']),
   revision: {
     ...string,
-    description: 'Changes with each decision and each write to one of the entries, other than typing in a document.',
+    description:
+      'Identifies what is shown. A decision on it stays valid until the dispute changes, or what the decision would overwrite.',
   },
   'task?': {
     ...taskView,
     description: 'For an open task escalation: the task, with its attempts and the available options.',
   },
   keys: { ...listOf(string), description: 'The keys of the entries involved.' },
-  sides: { ...listOf(conflictSide), description: 'Ordered by their newest values, oldest first.' },
+  sides: { ...listOf(conflictSide), description: 'Ordered by their times, oldest first.' },
   isTruncated: { ...boolean, description: 'More values are in dispute than are shown.' },
+  droppedValues: {
+    ...integer,
+    description: `At least so many hidden values were dropped, because a field keeps ${limits.conflictWrites}.`,
+  },
   current: {
     ...listOf(entryPreview),
     description: 'The entries of an open conflict as they are now, and as `keep-both` and `dismiss` leave them.',
@@ -200,7 +215,7 @@ export function buildEvidence(
     kind: rule.kind.name,
     description: rule.kind.description,
     reasons: describeReasons(derived),
-    summary: task === undefined ? summaryOf(derived) : `${task.id}: ${task.summary}`,
+    summary: task === undefined ? [summaryOf(derived), ...sinceThen(derived)].join(' ') : `${task.id}: ${task.summary}`,
     severity,
     safe,
     decides,
@@ -210,6 +225,7 @@ export function buildEvidence(
     sides,
     ...(task !== undefined && { task }),
     isTruncated: derived.sides.some(({ values }) => values.length > limits.conflictWrites),
+    droppedValues: countDropped(derived),
     current: isOpen && task === undefined ? previewEntries(space, derived, undefined) : none,
     ...(hasDetailsOf(stale) && { premises: describePremises(space, derived) }),
     ...(hasDetailsOf(textOverlap) && { passages: passagesOfConflict(space, derived) }),
@@ -268,6 +284,25 @@ function summaryOf(derived: DerivedConflict): string {
   return `${writers} changed ${place} concurrently: ${description}.`
 }
 
+function countDropped({ disputes }: DerivedConflict): number {
+  return disputes.reduce((sum, { dropped }) => sum + dropped, 0)
+}
+
+/** Returns sentences about what has happened since the collision. */
+function sinceThen(derived: DerivedConflict): string[] {
+  const later = new Set(derived.witnesses.flatMap(({ original, agent }) => (original === undefined ? none : agent)))
+  const dropped = countDropped(derived)
+  const isGone = ({ isKept, witnesses }: Reason): boolean =>
+    isKept === true || witnesses.some(({ absence, note }) => absence === 'removed' && note === undefined)
+  return [
+    ...(later.size > 0 ? [`It has since been written by ${listText([...later])}.`] : none),
+    ...(dropped > 0 ? [`At least ${countText(dropped, 'further value')} had to be dropped.`] : none),
+    ...(derived.state === 'open' && derived.reasons.some(isGone)
+      ? ['A later write has removed the cause, but a person must still decide.']
+      : none),
+  ]
+}
+
 function describeSide(
   space: SpaceView,
   derived: DerivedConflict,
@@ -275,13 +310,17 @@ function describeSide(
   budget: { leftBytes: number },
 ): ConflictSide {
   const { name, agent } = side
-  const last = side.values.at(-1)
+  const last = side.values.map(collided).sort(byTime).at(-1)
   const isPickable = canPick(derived, side)
+  const describe = (values: readonly Witness[]): DisputedValue[] =>
+    values.slice(-limits.conflictWrites).map((witness) => describeValue(space, witness, budget))
+  const discarded = isPickable ? discardedBy(space, derived, side) : none
   return {
     name,
     ...(agent !== undefined && last !== undefined && { agent, at: timeToMs(last.time) }),
-    values: side.values.slice(-limits.conflictWrites).map((witness) => describeValue(space, witness, budget)),
+    values: describe(side.values),
     canPick: isPickable,
+    ...(discarded.length > 0 && { discards: describe(discarded) }),
     ...(isPickable && { result: previewEntries(space, derived, side) }),
   }
 }
@@ -301,7 +340,19 @@ function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: 
     omittedBytes: bytes === undefined ? sizeBytes : 0,
     dot: plainDot(witness),
     at: timeToMs(witness.time),
+    agent: witness.agent,
+    ...(witness.original && { original: describeOriginal(space, witness.original, budget) }),
+    ...(witness.absence === 'repeated' && { repeated: true }),
   }
+}
+
+function describeOriginal(
+  space: SpaceView,
+  original: Witness,
+  budget: { leftBytes: number },
+): NonNullable<DisputedValue['original']> {
+  const { value, at } = describeValue(space, original, budget)
+  return { ...(value !== undefined && { value }), at }
 }
 
 /** Returns the entries as a pick of `side` would leave them, or without a side as they are. */
@@ -311,7 +362,10 @@ function previewEntries(space: SpaceView, derived: DerivedConflict, side: Side |
   const deleted = side === deletionSide ? [derived.subject[1]] : side ? rivalFactKeys(derived, side) : none
   return ownFirst.slice(0, maxPreviews).map((key) => {
     const entry = space.entry(key)
-    const id = entry.types().at(-1)
+    // A pick may write the only value of an entry.
+    const written =
+      side && fieldPicks(derived, side).find((pick) => pick.dispute.key === key && pick.written.length > 0)
+    const id = entry.types().at(-1) ?? written?.dispute.type
     if (id === undefined || deleted.includes(key)) return { key, exists: false }
     const type = typeOf(id)
     if (type === undefined || type.isDocument === true || !fitsInto(entry.cells(id), maxPreviewBytes))
