@@ -23,6 +23,7 @@ export function choiceText({ kind, side, value, operations, action = '' }: Choic
     case 'pick':
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
     case 'write':
+      if (value === undefined && operations === undefined) return 'an ordinary write'
       return operations === undefined
         ? `write “${valueText(value)}”`
         : `apply ${operations.map(operationText).join(', ')}`

@@ -19,11 +19,10 @@ import { rendezvousRank } from '../base/rendezvous.ts'
 import { ActiveRules } from './active-rules.ts'
 import { schemasType, type PrefixSchema } from './declared-schemas.ts'
 import { conflictId } from './record/subject.ts'
-import { hiddenValues } from './rules/entry-state.ts'
 import { keysOf, type Reason } from './rules/finding.ts'
 import { type DerivedConflict, escalationReasonOf } from './record/derived-conflict.ts'
 import { ConflictIndex, type Transition } from './detect/conflict-index.ts'
-import type { ConflictRow, ConflictRows } from './detect/conflict-rows.ts'
+import type { ConflictRows } from './detect/conflict-rows.ts'
 import { EditCollisions } from './detect/edit-collisions.ts'
 import { violationError, type Admission } from './detect/invariants.ts'
 import { markRecord } from './detect/mark-changes.ts'
@@ -33,20 +32,14 @@ import { PendingGroups } from './meaning/unexamined-entry-groups.ts'
 import type { AuditFact } from '../replica/audit-log.ts'
 import { choiceValue } from './record/choice.ts'
 import { triageEventOf, type ConflictEvent } from './record/conflict-events.ts'
-import {
-  ConflictRecord,
-  ConflictRecordWriter,
-  findingPath,
-  parseDecision,
-  type RecordedDecision,
-} from './record/conflict-record.ts'
+import { ConflictRecord, parseDecision, type RecordedDecision } from './record/conflict-record.ts'
 import type { ConflictsConfig } from './replica-conflict-manager.ts'
 import { tryWrite, type ConflictJobs } from './resolve/conflict-jobs.ts'
 import { Decisions } from './resolve/decisions.ts'
 import { includesAgent, repeatsOf } from './resolve/escalation-policy.ts'
 import { actionTasks } from './resolve/external-tasks.ts'
-import { undoCrossedPicks } from './resolve/pick.ts'
-import { crossedPicks, lastCrossedPick } from './detect/crossed-picks.ts'
+import { EvidenceRecorder } from './resolve/evidence-recorder.ts'
+import { spareDisputes } from './detect/spare-disputes.ts'
 import { ConflictRetention } from './resolve/retention.ts'
 import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
 import { nestable } from './rules/delta-edits.ts'
@@ -79,10 +72,7 @@ export class SpaceConflicts {
   readonly #retention: ConflictRetention
   #edits!: EditCollisions
   #editsUsedMs = 0
-  /** The collisions of edits that have yet to be recorded, by the key of their entry. */
-  readonly #collisions = new Map<string, Reason[]>()
-  /** The entries in which two opposite picks have emptied a cell. */
-  readonly #crossed = new Set<string>()
+  readonly #recorder: EvidenceRecorder
 
   constructor(config: SpaceConflictsConfig) {
     this.#config = config
@@ -96,7 +86,11 @@ export class SpaceConflicts {
         this.#requestBuild()
       },
       wake: () => config.wake(),
+      found: (subject, reason) => this.#recorder.found(subject, reason),
+      ended: (subject, reasons, delta) => this.#recorder.ended(subject, reasons, delta),
+      hasEnding: (id) => this.#recorder.hasEnding(id),
     })
+    this.#recorder = new EvidenceRecorder(space, replica, this.index, this.rules)
     this.decisions = new Decisions(space, replica, this.index, this.rules)
     this.#retention = new ConflictRetention(space, replica, this.index, this.decisions)
     const notify = (): void => config.requestWork({ kind: 'detect', space })
@@ -113,7 +107,7 @@ export class SpaceConflicts {
   /** The number of changes that have yet to be evaluated or recorded. */
   get pending(): number {
     const { rows, isComplete } = this.index
-    return rows.dirty.size + this.#collisions.size + Number(!isComplete)
+    return rows.dirty.size + this.#recorder.size + Number(!isComplete)
   }
 
   /** Returns the highest sequence number of `origin` that the writer of a delta had seen, as far as the log shows. */
@@ -158,10 +152,12 @@ export class SpaceConflicts {
   }
 
   /**
-   * Checks a local change before it is committed. Throws `constraint_violation` if it breaks an invariant or takes an
-   * illegal step, `schema_violation` if it violates a schema, and `entry_held` if an open conflict blocks writes to one of its entries.
+   * Checks a local change before it is committed, and keeps it from replacing disputed values that a read does not show.
+   * Throws `constraint_violation` if it breaks an invariant or takes an illegal step, `schema_violation` if it violates a
+   * schema, and `entry_held` if an open conflict blocks it.
    */
   admit(change: ChangeSet): void {
+    const rejection = this.index.rows.size === 0 ? undefined : this.#spareDisputes(change)
     const { declared } = this.rules.set
     // The default rules reject nothing.
     if (declared.length === 0 && this.rules.schemas.all.length === 0) return
@@ -169,6 +165,7 @@ export class SpaceConflicts {
     if (admission?.recordsEffect === true) return
     if (this.index.rows.size > 0 && declared.some(({ safe }) => safe === 'hold'))
       change.eachChanged(({ key }) => this.#checkNotHeld(key, admission))
+    if (rejection !== undefined) throw rejection
     if (admission?.error !== undefined) throw admission.error
     const stepRules = declared.filter(({ kind }) => kind.forbids !== undefined)
     if (stepRules.length > 0) change.eachChanged((entry) => this.#checkSteps(change, entry, stepRules))
@@ -181,18 +178,14 @@ export class SpaceConflicts {
     return declared.some((rule) => watches(rule, key) && (rule.safe === 'hold' || rejects(rule)))
   }
 
-  /**
-   * Keeps a change from replacing the disputed values that a read of the entry does not show. Its author has not read
-   * them, so their conflict stays open.
-   */
-  spareHiddenValues(change: ChangeSet, key: string): void {
-    if (this.index.rows.size === 0) return
-    const disputes = this.index
-      .conflictsOn(key)
-      .flatMap(({ reasons }) => reasons.flatMap(({ dispute }) => dispute ?? []))
-    for (const dispute of disputes.filter((each) => each.key === key))
-      for (const [path, hidden] of Map.groupBy(hiddenValues(dispute), (value) => value.path))
-        change.spare(this.space.entry(key), dispute.type, path, hidden)
+  #spareDisputes(change: ChangeSet): SkeinError | undefined {
+    let rejection: SkeinError | undefined
+    change.eachChanged((entry, writes, isCleared) => {
+      const conflict = this.index.beforeWrite(entry.key)
+      const error = conflict && spareDisputes(change, conflict, entry, writes, isCleared)
+      rejection ??= error
+    })
+    return rejection
   }
 
   /** A held entry accepts only a write that ends the violation for which it is held. */
@@ -223,13 +216,14 @@ export class SpaceConflicts {
     this.index.applied(delta)
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
+    if (this.index.rows.touched.length > 0) this.index.checkTouched(delta)
     this.groups.applied(delta)
     const collisions = own ? undefined : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
     if (collisions === undefined) return
     this.#editsUsedMs = nowMs
     for (const collision of collisions) {
       const [key = ''] = keysOf([collision])
-      this.#collisions.set(key, [...(this.#collisions.get(key) ?? none), collision])
+      this.#recorder.found(['entry', key], collision)
     }
     this.#config.wake()
   }
@@ -239,8 +233,8 @@ export class SpaceConflicts {
   }
 
   #hasMaxCollisions(key: string): boolean {
-    const room = limits.conflictWrites - (this.#collisions.get(key)?.length ?? 0)
     const stored = this.#recordOfEntry(key)
+    const room = limits.conflictWrites - this.#recorder.countFindings(stored.id)
     if (stored.list('found').length < room) return false
     // A record also holds collisions that no longer count, such as those of a text that was deleted since.
     const open = this.index.open(stored.id)?.reasons ?? none
@@ -256,6 +250,7 @@ export class SpaceConflicts {
   /** Call this after a snapshot was merged. */
   merged(nowMs: number): void {
     this.#edits.clear()
+    this.index.checkTouched(undefined)
     this.#refreshRules(nowMs)
     this.#defineIndexes()
     this.#requestRescan()
@@ -323,6 +318,8 @@ export class SpaceConflicts {
     if (cell !== 'head') this.#config.jobs.examine(this.space, id)
     const { value } = write
     const [decision] = cell === 'decision' && value !== undefined ? parseDecision({ ...delta, value }) : none
+    // Several nodes record the same ending.
+    if (decision?.isEnding === true && ConflictRecord.read(this.space, id).get(write.path).length > 1) return
     if (decision !== undefined) return this.#decided(id, decision, own, nowMs)
     const triage = triageEventOf(write)
     const conflict = triage && this.index.read(id)
@@ -343,7 +340,7 @@ export class SpaceConflicts {
     this.#audit({ what: 'closed', ...fact }, nowMs)
     const row = this.index.rows.get(id)
     const sinceMs = row?.sinceMs || nowMs
-    const transition = row && this.#refresh(row, nowMs)
+    const transition = row && this.index.refresh(row, nowMs)
     if (transition !== undefined && transition.kind !== 'closed') return this.#report(transition, nowMs)
     const by = this.deciderOf(agent)
     this.#config.event({ ...this.#describe(decided), change: 'closed', local: own, by, waitedMs: nowMs - sinceMs })
@@ -401,60 +398,21 @@ export class SpaceConflicts {
     // An entry may be merged before the entry that it refers to, so nothing is evaluated until the snapshot is complete.
     if (this.space.snapshotMerge !== undefined) return retryMs
     const { rows, dependents } = this.index
-    let rejection = tryWrite(() => this.#recordCollisions(wallMs))
+    const record = (): boolean => this.#recorder.size === 0 || this.#recorder.step(wallMs)
+    let isWritable = record()
     dependents.step()
     for (const row of firstItems(rows.dirty, maxRowsPerStep)) {
-      const transition = this.#refresh(row, wallMs)
+      const transition = this.index.refresh(row, wallMs)
       if (transition !== undefined) this.#report(transition, wallMs)
     }
-    rejection ??= tryWrite(() => this.#undoCrossedPicks(wallMs))
-    if (this.#retention.size > 0) rejection ??= tryWrite(() => this.#retention.step(wallMs))
+    isWritable &&= record()
+    if (this.#retention.size > 0) isWritable &&= tryWrite(() => this.#retention.step(wallMs)) === undefined
     const editsLeftMs = Math.min(keepEditsMs, this.#editsUsedMs + keepEditsMs - wallMs)
     if (editsLeftMs <= 0) this.#edits.clear()
-    if (rows.dirty.size + dependents.size > 0 || (rejection === undefined && this.#retention.size > 0)) return 0
-    if (rejection !== undefined || this.#crossed.size > 0) return retryMs
+    if (rows.dirty.size + dependents.size > 0 || (isWritable && this.#recorder.size + this.#retention.size > 0))
+      return 0
+    if (!isWritable) return retryMs
     return this.#edits.isEmpty ? Infinity : editsLeftMs
-  }
-
-  #refresh(row: ConflictRow, wallMs: number): Transition | undefined {
-    // This comes first, because it takes the row off the queue even if a corrupt entry makes it throw.
-    const transition = this.index.refresh(row, wallMs)
-    const [kind, key] = row.subject
-    if (kind === 'entry' && crossedPicks(this.space.entry(key)).length > 0) this.#crossed.add(key)
-    return transition
-  }
-
-  /** Every node that finds a collision records it. They all write the same cells. */
-  #recordCollisions(nowMs: number): void {
-    const { space, replica } = this.#config
-    for (const [key, collisions] of this.#collisions) {
-      const stored = this.#recordOfEntry(key)
-      const fresh = collisions.filter((each) => stored.get(findingPath(each)).length === 0 && !stored.accepts(each))
-      replica.transact(space, { nowMs, agent: systemAgent, reason: 'conflict' }, (change) => {
-        const writer = fresh.length === 0 ? undefined : new ConflictRecordWriter(change, space, ['entry', key], [key])
-        for (const collision of fresh.slice(0, limits.conflictWrites)) writer?.addFinding(collision)
-      })
-      this.#collisions.delete(key)
-    }
-  }
-
-  /**
-   * The node that made the later pick undoes both, or another if that one is gone. If every node did, one that catches
-   * up on old picks would write their values over whatever has happened since.
-   */
-  #undoCrossedPicks(nowMs: number): void {
-    const { space, node, replica } = this.#config
-    for (const key of this.#crossed) {
-      const pick = lastCrossedPick(space.entry(key))
-      if (pick !== undefined && !pick.origin.startsWith(node)) {
-        const isLive = this.#config.livePeers(space).some((peer) => pick.origin.startsWith(peer))
-        if (isLive || !this.#isInCharge) continue
-      }
-      const rejection = tryWrite(() => undoCrossedPicks(replica, space, key, nowMs))
-      if (rejection?.retryable === true) throw rejection
-      if (rejection !== undefined) this.#config.failed?.(rejection)
-      this.#crossed.delete(key)
-    }
   }
 
   /** The driver calls this for each record after a `rescan` event, and then `revisited`. */
@@ -478,6 +436,7 @@ export class SpaceConflicts {
 
   purged({ keys }: Purge): void {
     this.#edits.clear()
-    for (const key of keys) this.#collisions.delete(key)
+    this.index.purged(keys)
+    this.#recorder.purged(keys)
   }
 }

@@ -3,14 +3,16 @@
  * background, the rows that changes have marked are evaluated too, to report which conflicts have opened or closed.
  */
 import { none } from '../../base/collections/short-lists.ts'
+import { limits } from '../../base/limits.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Delta } from '../../crdt/delta.ts'
+import { hiddenRejections, isSameFieldDot } from '../../crdt/field-notes.ts'
 import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
 import type { IndexObserver } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Subject } from '../record/subject.ts'
-import type { Witness } from '../rules/finding.ts'
+import type { Reason, Witness } from '../rules/finding.ts'
 import { DerivedConflict, escalationReasonOf } from '../record/derived-conflict.ts'
 import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import type { RuleSet } from '../rule-set.ts'
@@ -19,6 +21,7 @@ import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows }
 import { Dependents, premiseIndex } from './dependents.ts'
 import { Evaluator, type Evaluation } from './evaluator.ts'
 import { Invariants, isReferenced, subjectOf } from './invariants.ts'
+import { replaceListed } from './listed-reasons.ts'
 import { markDelta } from './mark-changes.ts'
 
 /** What the evaluation of a row has changed. */
@@ -38,7 +41,16 @@ interface IndexHost {
   /** Called when `definitions` has changed other than by new rules. */
   definitionsChanged(): void
   wake(): void
+  /** Called for a finding that must be recorded, because later writes may hide it. */
+  found(subject: Subject, reason: Reason): void
+  /** Called for reasons that have ended without a decision, with the delta that ended them if it is known. */
+  ended(subject: Subject, reasons: readonly Reason[], delta: Delta | undefined): void
+  /** Reports whether such reasons have yet to be recorded. */
+  hasEnding(id: string): boolean
 }
+
+/** Bytes of a value that the row of an open conflict keeps in memory. The log usually has a longer one. Untuned. */
+const maxListedValueBytes = 256
 
 export class ConflictIndex implements IndexObserver {
   readonly #space: Space
@@ -68,7 +80,7 @@ export class ConflictIndex implements IndexObserver {
       ({ signature }) => space.indexes.find(signature) as SecondaryIndex,
     )
     this.#evaluator = new Evaluator(space, this.rows, rules, this.invariants)
-    this.rows.changedAll()
+    this.rows.rulesChanged()
   }
 
   /** The secondary indexes that the rules need. They must be defined before the next change to the space. */
@@ -78,15 +90,41 @@ export class ConflictIndex implements IndexObserver {
 
   /** Whether every change has marked its rows, so that a listing misses nothing. */
   get isComplete(): boolean {
+    return this.dependents.size === 0 && this.#hasIndexes
+  }
+
+  get #hasIndexes(): boolean {
     const { indexes, snapshotMerge } = this.#space
     const isBuilt = ({ signature }: IndexDefinition): boolean => indexes.find(signature)?.isBuilt === true
-    return snapshotMerge === undefined && this.dependents.size === 0 && this.definitions.every(isBuilt)
+    return snapshotMerge === undefined && this.definitions.every(isBuilt)
   }
 
   applied(delta: Delta): void {
     markDelta(this.rows, this.#space, delta)
     for (const { key, value } of this.#hasPremises ? delta.writes : none)
       if (value !== undefined) this.valueArrived(key, delta.time)
+  }
+
+  /** Looks for reasons that the latest change has ended. `delta` is undefined for a snapshot, which must wait for `refresh`. */
+  checkTouched(delta: Delta | undefined): void {
+    const { touched, unchecked } = this.rows
+    this.rows.touched = none
+    for (const row of delta === undefined ? none : touched)
+      if (unchecked.has(row)) this.#evaluate(row, maxListedValueBytes, delta)
+  }
+
+  /** Forgets the listed values of entries that are purged. */
+  purged(keys: readonly string[]): void {
+    for (const key of keys) for (const row of this.rows.on(key)) row.listed = undefined
+  }
+
+  /** Returns the open conflict whose subject is this entry. Call it before a local write, which may end it. */
+  beforeWrite(key: string): DerivedConflict | undefined {
+    for (const row of this.rows.on(key)) {
+      if (row.subject[0] === 'entry' && row.subject[1] === key && this.#mayBeOpen(row))
+        return this.#evaluate(row, limits.conflictValueBytes).conflict
+    }
+    return undefined
   }
 
   /** Notes that an entry has a new value, which makes it a stale premise of later writes that had not read it. */
@@ -136,7 +174,7 @@ export class ConflictIndex implements IndexObserver {
     return this.rows.dirty.has(row) ? this.#evaluate(row).conflict !== undefined : row.label !== undefined
   }
 
-  /** Returns an open conflict, or else a closed one as it was last decided. One that ended by itself is gone. */
+  /** Returns an open conflict, or else a closed one as it was last decided. One that ended with its rule is gone. */
   read(id: string): DerivedConflict | undefined {
     return this.open(id) ?? this.asDecided(id, () => true)
   }
@@ -153,8 +191,11 @@ export class ConflictIndex implements IndexObserver {
   needsRecord(subject: Subject, id: string): boolean {
     const { reasons = none } = this.#evaluator.evaluate(subject, new ConflictRecord(id)).conflict ?? {}
     // Receipts that only the record holds end with it.
-    const isLive = (witness: Witness): boolean =>
-      hasDot(this.#space.entry(witness.key).cells(witness.type).get(witness.path), witness)
+    const isLive = (witness: Witness): boolean => {
+      const entry = this.#space.entry(witness.key)
+      const isRejected = hiddenRejections(entry).some((value) => isSameFieldDot(value, witness))
+      return !isRejected && hasDot(entry.cells(witness.type).get(witness.path), witness)
+    }
     return reasons.some(({ rule, witnesses }) => rule.kind !== doubleEffect || witnesses.filter(isLive).length > 1)
   }
 
@@ -181,18 +222,31 @@ export class ConflictIndex implements IndexObserver {
     return row.label !== undefined || this.rows.dirty.has(row)
   }
 
-  #evaluate({ id, subject }: ConflictRow): Evaluation {
-    return this.#evaluator.evaluate(subject, ConflictRecord.read(this.#space, id))
+  /** Whatever a caller is shown counts as listed. Without `maxValueBytes`, it is remembered only if it may be new. */
+  #evaluate(row: ConflictRow, maxValueBytes?: number, delta?: Delta): Evaluation {
+    const { id, subject } = row
+    const evaluation = this.#evaluator.evaluate(subject, ConflictRecord.read(this.#space, id))
+    const isNew = maxValueBytes !== undefined || this.rows.dirty.has(row)
+    // Without its index, an invariant would seem to be repaired.
+    if (!isNew || (row.listed !== undefined && !this.#hasIndexes)) return evaluation
+    this.rows.unchecked.delete(row)
+    const ended = replaceListed(row, evaluation, maxValueBytes ?? maxListedValueBytes)
+    if (ended.length > 0) this.#host.ended(subject, ended, delta)
+    if (evaluation.all.length - evaluation.unrecorded.length < limits.conflictWrites)
+      for (const reason of evaluation.unrecorded) this.#host.found(subject, reason)
+    if (ended.length + evaluation.unrecorded.length > 0) this.#host.wake()
+    return evaluation
   }
 
   /** Evaluates a marked row, and removes it unless it is contested. */
   refresh(row: ConflictRow, wallMs: number): Transition | undefined {
     this.rows.dirty.delete(row)
-    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#evaluate(row)
+    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#evaluate(row, maxListedValueBytes)
     if (usesPremises && !this.#hasPremises) {
       this.#hasPremises = true
       this.#host.definitionsChanged()
     }
+    if (this.#host.hasEnding(row.id)) return undefined
     const { id, label, sinceMs, signature } = row
     const named = namedKeys(row)
     row.label = conflict && this.#labelOf(conflict)

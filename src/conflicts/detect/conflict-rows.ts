@@ -3,7 +3,7 @@
  * row in the batch that stores the change, and the evaluation that follows removes it if it finds nothing. The rows are
  * therefore complete after a crash. They do not depend on the rules, so new rules need only evaluate them again.
  */
-import { none } from '../../base/collections/short-lists.ts'
+import { appended, none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { asList } from '../../base/encoding/value.ts'
 import type { Replica } from '../../replica/replica.ts'
@@ -42,6 +42,8 @@ export interface ConflictRow {
   keys: readonly string[] | undefined
   /** Part of the open conflict's signature, small enough to need no memory of its own. */
   signature: number
+  /** The reasons of the last evaluation, encoded; see `listed-reasons.ts`. */
+  listed: string | undefined
 }
 
 export class ConflictRows {
@@ -54,6 +56,10 @@ export class ConflictRows {
   #sortedIds: readonly string[] | undefined
   /** The rows that must be evaluated again. */
   readonly dirty: Set<ConflictRow> = new Set()
+  /** The rows whose listed reasons may have ended since they were last evaluated. */
+  readonly unchecked: Set<ConflictRow> = new Set()
+  /** Those of them that only the latest delta has changed. */
+  touched: ConflictRow[] = none
 
   constructor(space: Space, replica: Replica, onDirty: () => void) {
     this.#space = space
@@ -100,12 +106,20 @@ export class ConflictRows {
     for (const row of this.on(key)) this.#setDirty(row)
   }
 
-  changedAll(): void {
-    for (const row of this.all()) this.#setDirty(row)
+  /** A reason that ends with its rule needs no record. */
+  rulesChanged(): void {
+    for (const row of this.all()) {
+      row.listed = undefined
+      this.#setDirty(row)
+    }
   }
 
   #setDirty(row: ConflictRow): void {
     this.dirty.add(row)
+    if (row.listed !== undefined && !this.unchecked.has(row)) {
+      this.unchecked.add(row)
+      this.touched = appended(this.touched, row)
+    }
     this.#onDirty()
   }
 
@@ -128,6 +142,7 @@ export class ConflictRows {
     this.#byId.delete(row.id)
     this.#sortedIds = undefined
     this.dirty.delete(row)
+    this.unchecked.delete(row)
     for (const key of keysOfRow(row)) this.#unlink(key, row)
     this.#replica.putLocal(this.#rowKey(row), undefined)
   }
@@ -145,7 +160,7 @@ export class ConflictRows {
   }
 
   #add(id: string, subject: Subject, otherKeys: readonly string[], sinceMs: number): ConflictRow {
-    const row = { id, subject, otherKeys, sinceMs, label: undefined, keys: undefined, signature: 0 }
+    const row = { id, subject, otherKeys, sinceMs, label: undefined, keys: undefined, signature: 0, listed: undefined }
     this.#byId.set(id, row)
     this.#sortedIds = undefined
     for (const key of keysOfRow(row)) this.#link(key, row)

@@ -1,24 +1,33 @@
 /** Derives the conflict about a subject from the entries, the rules and the conflict's record. It changes nothing. */
 import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
+import { limits } from '../../base/limits.ts'
 import { isReservedKey, taskPrefix } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { wasCreatedAfter } from '../../crdt/entry-notes.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
-import { keysOf, type Dispute, type Finding, type Reason, type Witness } from '../rules/finding.ts'
+import {
+  collided,
+  keysOf,
+  valueNameOf,
+  type Dispute,
+  type Finding,
+  type Reason,
+  type Witness,
+} from '../rules/finding.ts'
 import { DerivedConflict } from '../record/derived-conflict.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { ConflictRecord } from '../record/conflict-record.ts'
 import { isLiveValue } from '../meaning/facts.ts'
-import { crossedPicks } from './crossed-picks.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { doubleClaim, findDoubleClaim, guardedKeys } from '../rules/double-claim.ts'
 import { EntryState } from '../rules/entry-state.ts'
 import { isBetweenFacts, meaning, meaningSettings } from '../rules/meaning.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
+import { stale } from '../rules/stale-premise.ts'
 import { findEscalation } from '../rules/task-escalation.ts'
 import type { ConflictRows } from './conflict-rows.ts'
 import type { Invariants } from './invariants.ts'
@@ -31,11 +40,21 @@ export interface Evaluation {
   /** The entries on which the result depends. */
   readonly keys: readonly string[]
   readonly hasPremises: boolean
+  /** The subject's reasons that no decision has accepted, even if they are part of another conflict. */
+  readonly own: readonly Reason[]
+  /** Its reasons, including the accepted ones. */
+  readonly all: readonly Reason[]
+  /** Changes with each decision that may concern the subject. */
+  readonly decisions: string
+  /** The stale premises that the record does not have yet. Any write of a premise can hide them. */
+  readonly unrecorded: readonly Reason[]
 }
 
-interface Findings extends Omit<Evaluation, 'conflict'> {
-  /** Without those that a decision has accepted. */
+type Findings = Omit<Evaluation, 'conflict'>
+
+interface StateFindings extends Pick<Evaluation, 'isContested' | 'keys' | 'hasPremises'> {
   readonly reasons: readonly Reason[]
+  readonly disputes?: readonly Dispute[]
 }
 
 export class Evaluator {
@@ -52,7 +71,8 @@ export class Evaluator {
   }
 
   evaluate(subject: Subject, record: ConflictRecord = this.#recordOf(subject)): Evaluation {
-    const { reasons: own, ...found } = this.#find(subject, record)
+    const found = this.#find(subject, record)
+    const { own } = found
     const [kind, key] = subject
     const isPartOfAnother = kind === 'claim' && this.#guardedEntry(key) !== undefined
     if (own.length === 0 || isPartOfAnother) return { ...found, conflict: undefined }
@@ -69,7 +89,7 @@ export class Evaluator {
   #guardedEntry(claimKey: string): string | undefined {
     return guardedKeys(claimKey).find((key) => {
       const subject: Subject = ['entry', key]
-      return !isReservedKey(key) && this.#find(subject, this.#recordOf(subject)).reasons.length > 0
+      return !isReservedKey(key) && this.#find(subject, this.#recordOf(subject)).own.length > 0
     })
   }
 
@@ -77,27 +97,46 @@ export class Evaluator {
     return [...this.#rows.on(key)]
       .flatMap(({ subject }) => (subject[0] === 'claim' && this.#guardedEntry(subject[1]) === key ? [subject] : none))
       .sort((a, b) => compareUtf8(a[1], b[1]))
-      .flatMap((subject) => this.#find(subject, this.#recordOf(subject)).reasons)
+      .flatMap((subject) => this.#find(subject, this.#recordOf(subject)).own)
   }
 
   #find(subject: Subject, record: ConflictRecord): Findings {
-    const shown = this.#findInState(subject)
-    const recorded = [...record.found, ...record.rivalDecisions.flatMap(({ reasons }) => reasons)].filter(isRecorded)
-    const all = [
-      ...shown.reasons,
-      ...recorded.flatMap((reason) => this.#ifStillValid(withDispute(reason, shown.disputes), record)),
-    ]
     // A decision on the entry that a claim guards has also accepted the double claim.
     const guarded = subject[0] === 'claim' ? guardedKeys(subject[1]).map((key) => this.#recordOf(['entry', key])) : none
+    const records = [record, ...guarded]
+    const isOpen = (reason: Reason): boolean => !records.some((each) => each.accepts(reason))
+    const recorded = [...record.found, ...record.rivalDecisions.flatMap(({ reasons }) => reasons)].filter(
+      (reason) => isRecorded(reason) || reason.rule.kind === stale,
+    )
+    // Rival values that the record keeps count as values of the entry, so the rules find them as they did before.
+    const isKeptDispute = (reason: Reason): boolean =>
+      reason.dispute !== undefined && reason.rule.kind.inspect !== undefined
+    const keptValues = recorded.filter(isKeptDispute).flatMap((reason) => {
+      const rule = this.#ruleInForce(subject, reason)
+      return rule !== undefined && isOpen({ ...reason, rule })
+        ? reason.witnesses.filter(({ key }) => key === subject[1])
+        : none
+    })
+    const shown = this.#findInState(subject, keptValues)
+    const valid = recorded
+      .filter((reason) => !isKeptDispute(reason))
+      .flatMap((reason) => this.#ifStillValid(subject, withDispute(reason, shown.disputes), record))
+    const further = shown.reasons.filter(
+      (reason) => reason.rule.kind !== stale || !valid.some((other) => includes(other, reason)),
+    )
+    const all = [...further, ...valid]
     return {
-      reasons: all.filter((reason) => ![record, ...guarded].some((each) => each.accepts(reason))),
+      own: all.filter(isOpen),
+      all,
+      decisions: records.map(({ decisions }) => decisions.at(-1)?.time ?? 0).join() + ` ${record.decisions.length}`,
+      unrecorded: further.filter((reason) => reason.rule.kind === stale && isOpen(reason)),
       isContested: shown.isContested || all.length + recorded.length > 0,
       keys: [...new Set([...shown.keys, ...keysOf(all)])],
       hasPremises: shown.hasPremises,
     }
   }
 
-  #findInState(subject: Subject): Findings & { readonly disputes?: readonly Dispute[] } {
+  #findInState(subject: Subject, keptValues: readonly Witness[]): StateFindings {
     const [kind, key] = subject
     const nothing = { reasons: none, isContested: false, keys: none, hasPremises: false }
     if (kind === 'report') return nothing
@@ -111,26 +150,36 @@ export class Evaluator {
       const reasons = rules.flatMap((rule) => (rule.kind === doubleClaim ? reasonsOf(rule, findings) : none))
       return { ...nothing, reasons, isContested: findings.length > 0, keys: guardedKeys(key) }
     }
-    const state = new EntryState(entry, (other) => this.#space.entry(other), this.#rules.lastWriteWins)
+    const state = new EntryState(entry, (other) => this.#space.entry(other), this.#rules.lastWriteWins, keptValues)
     const inspected = rules.flatMap((rule) => reasonsOf(rule, rule.kind.inspect?.(state, rule) ?? none))
     return {
       reasons: [...inspected, ...this.#invariants.find(subject)],
       disputes: state.disputes,
-      isContested: state.isContested || crossedPicks(entry).length > 0,
+      isContested: state.isContested,
       keys: state.stalePremises.map(({ premise }) => premise.key),
       hasPremises: state.conditionalWrites.some(({ premises }) => premises.length > 0),
     }
   }
 
-  /** Returns a recorded finding under the rule that is now in force, or nothing if that rule or its cause is gone. */
-  #ifStillValid(reason: Reason, record: ConflictRecord): readonly Reason[] {
+  /** Returns the rule under which a recorded finding now counts, if there is one. */
+  #ruleInForce(subject: Subject, reason: Reason): ConflictRule | undefined {
     const { name, kind } = reason.rule
-    if (builtInKinds.includes(kind)) return [reason]
-    const keys = keysOf([reason])
-    const rule = this.#rules.rules.find(
+    if (subject[0] === 'invariant') return this.#invariants.withSignature(subject[1])?.rule
+    // The premises of a write, and the entry that it refers to, may be outside the rule's prefix.
+    const keys = kind === meaning || subject[0] === 'report' ? keysOf([reason]) : [subject[1]]
+    return this.#rules.rules.find(
       (other) => other.name === name && other.kind === kind && keys.every((key) => watches(other, key)),
     )
+  }
+
+  /** Returns a recorded finding under the rule that is now in force, or nothing if that rule or its cause is gone. */
+  #ifStillValid(subject: Subject, reason: Reason, record: ConflictRecord): readonly Reason[] {
+    const { kind } = reason.rule
+    if (builtInKinds.includes(kind)) return [reason]
+    const keys = keysOf([reason])
+    const rule = this.#ruleInForce(subject, reason)
     if (rule === undefined) return none
+    if (reason.isKept === true || kind === stale) return [{ ...reason, rule }]
     if (isBetweenFacts(reason)) {
       // Opposite picks have deleted both facts, which neither decision meant.
       const hasOppositePicks = record.rivalDecisions.filter(({ choice }) => choice.kind === 'pick').length > 1
@@ -161,11 +210,21 @@ function reasonsOf(rule: ConflictRule, findings: readonly Finding[]): Reason[] {
  */
 function withDispute(recorded: Reason, disputes: readonly Dispute[] = none): Reason {
   const { dispute: _, ...reason } = recorded
-  const dispute = disputes.find(({ values }) => values.filter((value) => hasDot(reason.witnesses, value)).length > 1)
+  const dispute = disputes.find(
+    ({ values }) =>
+      values.filter((value) => [value, collided(value)].some((each) => hasDot(reason.witnesses, each))).length > 1,
+  )
   return { ...reason, ...(dispute && { dispute }) }
 }
 
+/** Reports whether one reason is of the same rule as another, and has all its witnesses. */
+function includes(reason: Reason, other: Reason): boolean {
+  const names = new Set(reason.witnesses.map(valueNameOf))
+  const recordable = other.witnesses.slice(-limits.conflictWrites)
+  return reason.rule.name === other.rule.name && recordable.every((witness) => names.has(valueNameOf(witness)))
+}
+
 /** Reports whether a reason comes from the conflict's record, because the state of the entries cannot show it. */
-export function isRecorded({ rule: { kind } }: Reason): boolean {
-  return kind.edits !== undefined || kind === meaning || builtInKinds.includes(kind)
+export function isRecorded({ rule: { kind }, isKept }: Reason): boolean {
+  return isKept === true || kind.edits !== undefined || kind === meaning || builtInKinds.includes(kind)
 }

@@ -5,17 +5,16 @@
  * | cell | holds |
  * | --- | --- |
  * | `head` | the subject, and keys of the entries involved |
- * | `found` | a collision of edits, a report, rescued values, or a receipt that was overwritten |
- * | `decision` | a choice, the conflict as it was then, and what the choice accepts |
+ * | `found` | a collision of edits, a stale premise, a report, rescued values, an overwritten receipt, or a reason that a person must still decide |
+ * | `decision` | a choice, the conflict as it was then, and what the choice accepts. Or an ordinary write that has ended the conflict |
  * | `latest` | the digest of the last choice. It has several values if decisions were concurrent |
- * | `restored` | a write that undid two opposite picks; see `../resolve/pick.ts` |
  * | others | triage, jobs and verdicts; see `triage.ts`, `job-status.ts` and `verdicts.ts` |
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { asFields, asList, asString, type Value } from '../../base/encoding/value.ts'
+import { asFields, asList, asString, type Fields, type Value } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import {
@@ -23,6 +22,7 @@ import {
   newest,
   noSiblings,
   pathOf,
+  rootPath,
   type Path,
   type Sibling,
   type Siblings,
@@ -31,14 +31,14 @@ import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/chang
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
-import { covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
+import { fieldNamesOf, valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, parseSubject, type Subject } from './subject.ts'
-import { byTime, distinctWitnesses, isUserKey, keysOf, type Reason, type Timed } from '../rules/finding.ts'
+import { byTime, collided, distinctWitnesses, isUserKey, keysOf, type Reason, type Timed } from '../rules/finding.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import { dotName, dotValue, parseDots } from '../../crdt/dot-codec.ts'
-import { isSameValue } from '../rules/entry-state.ts'
+import { isSameValue } from '../rules/disputes.ts'
 import { recordKey } from '../system-keys.ts'
 import { choiceDigest, choiceValue, parseChoice, type Choice } from './choice.ts'
 import { isActionJob, jobNameAt } from './job-names.ts'
@@ -52,7 +52,6 @@ export type RecordCell =
   | 'found'
   | 'decision'
   | 'latest'
-  | 'restored'
   | 'acknowledged'
   | 'assigned'
   | 'snoozed'
@@ -78,6 +77,8 @@ export interface RecordedDecision extends Timed {
   readonly seen: ReadonlyVector
   /** For a bound: the excess up to which it is accepted. */
   readonly excess: bigint
+  /** Set if it stands for an ordinary write by `agent`, which has ended the reasons. Its choice is a bare `write`. */
+  readonly isEnding: boolean
 }
 
 export function recordPath(cell: RecordCell, ...names: readonly (string | number)[]): Path {
@@ -85,8 +86,8 @@ export function recordPath(cell: RecordCell, ...names: readonly (string | number
 }
 
 /** A decision on a lenient rule does not accept the same values under a rule of that name that requires a person. */
-function acceptanceName({ rule, mark = '' }: Reason): string {
-  return `${rule.name} ${rule.decides === 'person'} ${mark}`
+function acceptanceName({ rule, mark = '', isKept }: Reason): string {
+  return `${isKept === true ? 'kept ' : ''}${rule.name} ${rule.decides === 'person'} ${mark}`
 }
 
 export class ConflictRecord {
@@ -147,7 +148,8 @@ export class ConflictRecord {
   /** Oldest first. */
   get decisions(): readonly RecordedDecision[] {
     return (this.#decisions ??= this.list('decision')
-      .flatMap(([, siblings]) => siblings.flatMap(parseDecision))
+      // Each node that has seen a write end the conflict records that in the same cell.
+      .flatMap(([, siblings]) => siblings.flatMap(parseDecision).filter(({ isEnding }, at) => !isEnding || at === 0))
       .sort(byTime))
   }
 
@@ -158,22 +160,25 @@ export class ConflictRecord {
     return differ ? this.decisions.filter((decision) => hasDot(latest, decision)) : none
   }
 
-  get restorations(): readonly Dot[] {
-    return this.list('restored').flatMap(([, siblings]) => siblings)
-  }
-
   /** Reports whether a decision has accepted a finding, which then opens no conflict. */
   accepts(reason: Reason): boolean {
     const { excess, witnesses } = reason
     const accepts = (decision: RecordedDecision): boolean => {
       if (!decision.accepted.includes(acceptanceName(reason))) return false
-      const unseen = witnesses.filter((each) => !covers(decision.seen, each))
+      // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
+      if (decision.choice.kind === 'pick' && isShownDispute(reason)) return false
+      const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
       if (excess === undefined) return unseen.length === 0
       // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
       return excess <= decision.excess && new Set(unseen.map(({ origin }) => origin)).size < 2
     }
     return this.decisions.some((decision) => accepts(decision) && !this.rivalDecisions.includes(decision))
   }
+}
+
+/** Reports whether a rule has found rival values in the state, as opposed to a report about them. */
+export function isShownDispute({ rule, dispute, isKept }: Reason): boolean {
+  return dispute !== undefined && rule.kind.inspect !== undefined && isKept !== true
 }
 
 function newestValue(siblings: Siblings): Value | undefined {
@@ -187,12 +192,14 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
   const reasons = parseReasons(fields['reasons'])
   if (choice === undefined || reasons.length === 0) return []
   const excess = asString(fields['excess']) ?? ''
+  const endedBy = asString(fields['endedBy'])
   return [
     {
       origin,
       seq,
       time,
-      agent,
+      agent: endedBy ?? agent,
+      isEnding: endedBy !== undefined,
       choice,
       reasons,
       reason: asString(fields['reason']),
@@ -262,35 +269,59 @@ export class ConflictRecordWriter {
     { choice, reason, revision }: Pick<RecordedDecision, 'choice' | 'reason' | 'revision'>,
     accepted: readonly Reason[],
   ): void {
+    this.#putDecision(this.change.time, conflict, accepted, {
+      ...choiceValue(choice),
+      ...(reason !== undefined && { reason }),
+      revision,
+    })
+    this.#endTriage()
+    this.put(recordPath('latest'), choiceDigest(choice))
+  }
+
+  /** Records that the write of `agent` at `time` has ended these reasons. `isClosed` if the conflict has no others. */
+  addEnding(
+    ended: DerivedConflict,
+    { agent, time, reason }: Pick<RecordedDecision, 'agent' | 'time'> & { readonly reason: string },
+    isClosed: boolean,
+  ): void {
+    const accepted = ended.reasons.map((each): Reason => ({ ...each, isKept: true }))
+    this.#putDecision(time, ended, accepted, { kind: 'write', endedBy: agent, reason, revision: ended.signature })
+    if (isClosed) this.#endTriage()
+  }
+
+  #putDecision(time: number, conflict: DerivedConflict, accepted: readonly Reason[], fields: Fields): void {
     const { record } = this
-    const origins = new Set(accepted.flatMap(({ witnesses }) => witnesses.map(({ origin }) => origin)))
+    const values = accepted.flatMap(({ witnesses }) => [...witnesses, ...witnesses.map(collided)])
+    const origins = new Set(values.map(({ origin }) => origin))
     const excess = accepted.reduce((max, { excess: next = 0n }) => (next > max ? next : max), 0n)
     const names = [...new Set(accepted.map(acceptanceName))]
     for (const [path] of record.list('decision').slice(0, 1 - maxDecisions)) this.remove(path)
-    for (const cell of ['acknowledged', 'assigned', 'snoozed', 'restored'] as const)
-      for (const [path] of record.list(cell)) this.remove(path)
-    for (const [path] of record.list('job')) if (!isActionJob(jobNameAt(path))) this.remove(path)
     for (const [path, siblings] of record.list('found')) {
       const [found] = parseReasons(newestValue(siblings))
       // A receipt must still count if a third one appears.
-      if (found?.rule.kind.invariant === undefined && (found === undefined || names.includes(acceptanceName(found))))
-        this.remove(path)
+      const isReceipt = found?.rule.kind.invariant !== undefined && found.isKept !== true
+      if (!isReceipt && (found === undefined || names.includes(acceptanceName(found)))) this.remove(path)
     }
-    this.put(recordPath('decision', this.change.time), {
-      ...choiceValue(choice),
-      ...(reason !== undefined && { reason }),
+    this.put(recordPath('decision', time), {
+      ...fields,
       ...(excess > 0n && { excess: String(excess) }),
-      revision,
       reasons: reasonsValue(conflict.reasons),
       marks: conflict.marks,
       accepted: names,
       seen: Array.from(origins, (origin) => dotValue({ origin, seq: this.#space.vector.get(origin) ?? 0 })),
     })
-    this.put(recordPath('latest'), choiceDigest(choice))
+  }
+
+  #endTriage(): void {
+    const { record } = this
+    for (const cell of ['acknowledged', 'assigned', 'snoozed'] as const)
+      for (const [path] of record.list(cell)) this.remove(path)
+    for (const [path] of record.list('job')) if (!isActionJob(jobNameAt(path))) this.remove(path)
   }
 }
 
-export function findingPath({ rule, mark, witnesses }: Reason): Path {
+export function findingPath({ rule, mark, witnesses, dispute, isKept }: Reason): Path {
   const names = distinctWitnesses(witnesses).map((each) => [dotName(each), each.key])
+  if (isKept === true) return recordPath('found', digestOf([rule.name, names, fieldNamesOf(dispute?.path ?? rootPath)]))
   return recordPath('found', mark ?? digestOf([rule.name, names]))
 }

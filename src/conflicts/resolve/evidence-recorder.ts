@@ -1,0 +1,165 @@
+/**
+ * Writes to the records of conflicts what this node has seen and the entries cannot show, or soon may not: collisions of
+ * edits, stale premises, and reasons that have ended without a decision. Every node that sees the same writes the same cells.
+ */
+import { firstItems } from '../../base/collections/short-lists.ts'
+import { limits } from '../../base/limits.ts'
+import { systemAgent } from '../../base/reserved-keys.ts'
+import { listText } from '../../base/text/format.ts'
+import type { ChangeSet } from '../../crdt/change-set.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import type { Replica } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import type { ConflictIndex } from '../detect/conflict-index.ts'
+import { writtenValue } from '../meaning/load-written-values.ts'
+import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/conflict-record.ts'
+import { DerivedConflict } from '../record/derived-conflict.ts'
+import { conflictId, type Subject } from '../record/subject.ts'
+import type { RuleSet } from '../rule-set.ts'
+import { keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import { ruleView } from '../rules/space-view.ts'
+import { tryWrite } from './conflict-jobs.ts'
+
+/** The write that ended a reason. It is unknown if a snapshot brought the change. */
+export type EndingWrite = Pick<Delta, 'agent' | 'time' | 'reason'>
+
+interface Unrecorded {
+  readonly subject: Subject
+  readonly findings: Map<string, Reason>
+  readonly endings: { readonly reasons: readonly Reason[]; readonly write: EndingWrite | undefined }[]
+}
+
+/** Bytes of evidence after which a delta takes no further conflict. Untuned. */
+const maxBatchBytes = 131_072
+
+export class EvidenceRecorder {
+  readonly #space: Space
+  readonly #replica: Replica
+  readonly #index: ConflictIndex
+  readonly #rules: { readonly set: RuleSet }
+  readonly #queue = new Map<string, Unrecorded>()
+
+  constructor(space: Space, replica: Replica, index: ConflictIndex, rules: { readonly set: RuleSet }) {
+    this.#space = space
+    this.#replica = replica
+    this.#index = index
+    this.#rules = rules
+  }
+
+  get size(): number {
+    return this.#queue.size
+  }
+
+  countFindings(id: string): number {
+    return this.#queue.get(id)?.findings.size ?? 0
+  }
+
+  /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
+  hasEnding(id: string): boolean {
+    return (this.#queue.get(id)?.endings.length ?? 0) > 0
+  }
+
+  found(subject: Subject, reason: Reason): void {
+    this.#of(subject).findings.set(findingPath(reason), reason)
+  }
+
+  ended(subject: Subject, reasons: readonly Reason[], write: EndingWrite | undefined): void {
+    this.#of(subject).endings.push({ reasons, write })
+  }
+
+  #of(subject: Subject): Unrecorded {
+    const id = conflictId(this.#space.id, subject)
+    let unrecorded = this.#queue.get(id)
+    if (unrecorded === undefined) this.#queue.set(id, (unrecorded = { subject, findings: new Map(), endings: [] }))
+    return unrecorded
+  }
+
+  /** Forgets everything that involves one of these entries. */
+  purged(keys: readonly string[]): void {
+    for (const [id, { findings, endings }] of this.#queue) {
+      const reasons = [...findings.values(), ...endings.flatMap((ending) => ending.reasons)]
+      if (keysOf(reasons).some((key) => keys.includes(key))) this.#done(id)
+    }
+  }
+
+  /** The evaluation of a row waits for its endings. */
+  #done(id: string): void {
+    const row = this.hasEnding(id) ? this.#index.rows.get(id) : undefined
+    this.#queue.delete(id)
+    if (row !== undefined) this.#index.rows.mark(row.subject)
+  }
+
+  /** Writes one delta. Returns false if that was rejected, in which case the evidence waits. */
+  step(nowMs: number): boolean {
+    const staged: string[] = []
+    const rejection = tryWrite(() => {
+      this.#replica.transact(this.#space, { nowMs, agent: systemAgent, reason: 'conflict' }, (change) => {
+        for (const [id, unrecorded] of firstItems(this.#queue, limits.conflictsPerDelta)) {
+          if (change.stagedBytes > maxBatchBytes || change.stagedCells > limits.deltaWrites / 2) return
+          staged.push(id)
+          this.#stage(change, id, unrecorded)
+        }
+      })
+    })
+    // Evidence that is too large would be rejected for ever, and keep all other evidence from being recorded.
+    if (rejection !== undefined && rejection.code !== 'too_large') return false
+    for (const id of staged) this.#done(id)
+    return true
+  }
+
+  #stage(change: ChangeSet, id: string, { subject, findings, endings }: Unrecorded): void {
+    const stored = ConflictRecord.read(this.#space, id)
+    const writerOf = (reasons: readonly Reason[]): ConflictRecordWriter =>
+      new ConflictRecordWriter(change, this.#space, subject, keysOf(reasons))
+    const isNew = (reason: Reason): boolean => stored.get(findingPath(reason)).length === 0 && !stored.accepts(reason)
+    const add = (reasons: readonly Reason[]): void => {
+      const fresh = reasons.filter(isNew).slice(0, limits.conflictWrites)
+      for (const reason of fresh) writerOf(fresh).addFinding(this.#withValues(reason))
+    }
+    add([...findings.values()])
+    for (const { reasons, write } of endings) {
+      const kept = reasons.map((reason): Reason => ({ ...reason, isKept: true }))
+      const reserved = kept.filter((reason) => this.#needsPerson(reason))
+      if (reserved.length > 0) add(reserved)
+      else if (!kept.every((reason) => stored.accepts(reason))) {
+        const ended = new DerivedConflict(
+          subject,
+          'closed',
+          reasons.map((reason) => this.#withValues(reason)),
+          stored,
+        )
+        const isExpiry = write?.reason === 'expired'
+        const ending = {
+          agent: write === undefined || isExpiry ? systemAgent : write.agent,
+          time: write?.time ?? change.time,
+          reason: isExpiry ? 'a disputed value has expired' : this.#describe(ended),
+        }
+        writerOf(reasons).addEnding(ended, ending, this.#index.open(id) === undefined)
+      }
+    }
+  }
+
+  /** The default `meaning` rule requires a person only to keep policies out, unless the space names its approvers. */
+  #needsPerson({ rule }: Reason): boolean {
+    const { declared, escalation } = this.#rules.set
+    const isDeclared = declared.some(({ name }) => name === rule.name)
+    return rule.decides === 'person' && (isDeclared || escalation.approvers.length > 0)
+  }
+
+  #describe({ keys }: DerivedConflict): string {
+    const missing = keys.filter((key) => !this.#space.entry(key).exists)
+    return missing.length > 0 ? `${listText(missing)} no longer exists` : `a write has changed ${listText(keys)}`
+  }
+
+  /** Takes the values that were not remembered from the entries or the log. */
+  #withValues(reason: Reason): Reason {
+    const view = ruleView(this.#space)
+    const withValue = (witness: Witness): Witness => {
+      const isKnown = witness.value !== undefined || typeOf(witness.type)?.isDocument === true
+      const value = isKnown ? undefined : writtenValue(view, witness)
+      return value === undefined ? witness : { ...witness, value, omittedBytes: 0 }
+    }
+    return { ...reason, witnesses: reason.witnesses.map(withValue) }
+  }
+}
