@@ -89,11 +89,14 @@ interface Ground {
   readonly reason: ConflictReason
   readonly field: Cell | undefined
   readonly values: readonly CellValue[]
+  /** False if the conflict names only some of its many fields, and this is not among them. */
+  readonly isCertain: boolean
 }
 
 /** What a node has listed last, and what it has applied since. */
 interface Listing {
   readonly grounds: readonly Ground[]
+  readonly live: Reading
   readonly vector: ReadonlyVector
   readonly rules: Uint8Array
   readonly deltas: Delta[]
@@ -202,7 +205,7 @@ export class InUseOracle {
     const mayEnd = (value: CellValue): boolean =>
       operations.some((operation) => removes(operation, value)) ||
       before.some((live) => live.id === value.id && hasExpired(node, live))
-    for (const { name, conflict, reason, field, values } of listed.flatMap(groundsOf)) {
+    for (const { name, conflict, reason, field, values } of listed.flatMap(certainGroundsOf)) {
       if (isInvariant(reason) || reason.kind === 'claim' || values.some(mayEnd)) continue
       if (conflict.keys.some((key) => operations.some((each) => each.key === key && deletes(each, after)))) continue
       this.#report.count(`an ordinary write meets an open conflict of kind ${reason.kind}`)
@@ -246,11 +249,26 @@ export class InUseOracle {
     const last = this.#listings.get(node)
     if (last?.deltas.length === 0 && !last.hasMergedSnapshot) return
     const { space, rules } = node.layer
-    const grounds = this.#known.list(node).flatMap(groundsOf)
-    const vector = new Map(space.vector)
-    this.#listings.set(node, { grounds, vector, rules: rules.set.bytes, deltas: [], hasMergedSnapshot: false })
-    const open = new Set(grounds.map(({ name }) => name))
-    for (const ground of last?.grounds ?? []) if (!open.has(ground.name)) this.#checkEnd(node, ground, last as Listing)
+    const listed = this.#known.list(node)
+    this.#listings.set(node, {
+      grounds: listed.flatMap(certainGroundsOf),
+      live: readEntries(node, [...new Set(listed.flatMap(({ keys }) => keys))]),
+      vector: new Map(space.vector),
+      rules: rules.set.bytes,
+      deltas: [],
+      hasMergedSnapshot: false,
+    })
+    const open = listed.flatMap(groundsOf)
+    // What awaits a person stays open under that rule. The lenient rules that had found the same need no record.
+    const continues = (ground: Ground, earlier: Ground): boolean =>
+      ground.name === earlier.name ||
+      (ground.conflict.id === earlier.conflict.id &&
+        requiresPerson(node, ground.reason) &&
+        !requiresPerson(node, earlier.reason) &&
+        ground.field?.path === earlier.field?.path &&
+        (ground.field !== undefined || ground.reason.kind === earlier.reason.kind))
+    for (const earlier of last?.grounds ?? [])
+      if (!open.some((ground) => continues(ground, earlier))) this.#checkEnd(node, earlier, last as Listing)
   }
 
   #checkEnd(node: Observed, { name, conflict, reason, field, values }: Ground, last: Listing): void {
@@ -269,7 +287,7 @@ export class InUseOracle {
     const live = readEntries(node, conflict.keys)
     // If several changes came together, the earlier ones may have replaced values that were listed.
     const isOnlyChange = causes.length === 1 && !last.hasMergedSnapshot
-    const lost = isOnlyChange ? without(values, live) : []
+    const lost = isOnlyChange ? without(values, live).filter((value) => has(last.live, value)) : []
     const recorded = index.read(conflict.id)?.record.decisions ?? []
     const endings = recorded.flatMap((decision) => {
       const decided = index.asDecided(conflict.id, (other) => sameDot(other, decision))
@@ -291,7 +309,7 @@ export class InUseOracle {
     const authors = causes.map((delta) => (delta.reason === 'expired' ? 'skein' : delta.agent))
     if (ending.isOwn && causes.length > 0 && !last.hasMergedSnapshot && !authors.includes(ending.agent))
       this.#report.violate('lasting conflicts', `${label} by ${authors.join()}, but its record names ${ending.agent}`)
-    if (rule.decides === 'person' && !rules.set.escalation.approvers.includes(ending.agent))
+    if (requiresPerson(node, reason) && !rules.set.escalation.approvers.includes(ending.agent))
       this.#report.violate('lasting conflicts', `${label} by a write of ${ending.agent}, although it requires a person`)
   }
 
@@ -310,7 +328,8 @@ export class InUseOracle {
     const outline = ({ conflict, rules }: Showing): unknown => [
       rules,
       conflict.keys,
-      groundsOf(conflict).map(({ name }) => name),
+      conflict.reasons.map(({ rule }) => rule),
+      certainGroundsOf(conflict).map(({ name }) => name).sort(),
       conflict.decisions.map(({ dot }) => dot),
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
@@ -358,7 +377,7 @@ export class InUseOracle {
       // The conflict that the writer's node listed may be an earlier one on the same entry.
       const isDecided = this.#decisions.some((each) => each.id === id && !sameDot(each, made) && !covers(seen, each))
       return listed
-        .flatMap(groundsOf)
+        .flatMap(certainGroundsOf)
         .some(({ reason: { kind }, values }) =>
           kind === 'delete'
             ? choice.side === 'deletion' && !isDecided
@@ -479,6 +498,10 @@ function isEnding({ kind, value, operations }: Choice): boolean {
   return kind === 'write' && value === undefined && operations === undefined
 }
 
+function requiresPerson({ layer }: Observed, { rule }: ConflictReason): boolean {
+  return layer.rules.set.rules.some(({ name, decides }) => name === rule && decides === 'person')
+}
+
 function isInvariant({ kind }: ConflictReason): boolean {
   return kind === 'unique' || kind === 'schema'
 }
@@ -495,23 +518,28 @@ function groundsOf(conflict: Conflict): readonly Ground[] {
   return grounds
 }
 
+function certainGroundsOf(conflict: Conflict): readonly Ground[] {
+  return groundsOf(conflict).filter(({ isCertain }) => isCertain)
+}
+
 function groundsOfReason(conflict: Conflict, reason: ConflictReason, shown: readonly CellValue[]): Ground[] {
   if (reason.kind === 'deleted-space') return []
   if (reason.kind === 'claim') {
     // A double claim is listed by itself, or as a part of the conflict of the entry that the claim guards.
     const values = shown.filter(({ type }) => type === claim.id)
-    return [{ name: `${values[0]?.key} ${reason.rule}`, conflict, reason, field: undefined, values }]
+    return [{ name: `${values[0]?.key} ${reason.rule}`, conflict, reason, field: undefined, values, isCertain: true }]
   }
   const name = `${conflict.id} ${reason.rule}`
   const values = shown.filter(isOverwritten)
-  if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values }]
+  if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values, isCertain: true }]
   const byField = Map.groupBy(values, (value) => `${value.key} ${namesOf(value)[0] ?? ''}`)
   return [...byField].flatMap(([place, inField]) => {
     const field = fieldOf(inField[0] as Cell)
     // The other reasons of the conflict may show further values, so only the description tells the disputed fields.
-    const isNamed = new RegExp(`\\b${namesOf(field)[0] ?? ''}\\b`).test(reason.description)
+    const isCertain = new RegExp(`\\b${namesOf(field)[0] ?? ''}\\b`).test(reason.description)
     const rivals = inField.filter((value) => inField.some((other) => collide(value, other)))
-    return isNamed && rivals.length > 0 ? [{ name: `${name} ${place}`, conflict, reason, field, values: rivals }] : []
+    if (rivals.length === 0 || !(isCertain || /\d+ more/.test(reason.description))) return []
+    return [{ name: `${name} ${place}`, conflict, reason, field, values: rivals, isCertain }]
   })
 }
 
