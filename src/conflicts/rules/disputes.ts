@@ -110,9 +110,13 @@ function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], n
     if (counted.some((value) => lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other)))))
       return false
     if (copy.note === undefined) return true
-    return copy.absence === 'repeated'
-      ? shown.some((value) => collides(value, copy) && !isEqual(value, copy))
-      : arePicksVoid
+    if (copy.absence !== 'repeated') return arePicksVoid
+    // A later write may have restored the repeated value, which does not settle the change that it had met.
+    const isChange = (value: Witness): boolean => {
+      const original = laterWriteOf(value)?.original
+      return !isEqual(value, copy) || (original !== undefined && !isEqual({ ...original, key }, copy))
+    }
+    return shown.some((value) => collides(value, copy) && isChange(value))
   }
   // A copy in a note comes first, because a write must spare that note.
   const copies = candidates.filter(({ absence }) => absence !== undefined)
