@@ -13,7 +13,7 @@ import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
-import { digestOfHidden } from '../rules/disputes.ts'
+import { digestOfHidden, isObjectMarker } from '../rules/disputes.ts'
 import { collided, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 
@@ -70,10 +70,9 @@ function spare(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readon
   // The oldest values stay, so that the incident keeps its marks.
   const hidden = dispute.hidden.slice(0, limits.conflictWrites)
   // A value that hides the fields inside it stays too, or a write of one more field would end their dispute.
+  const plain = writes.filter((write) => write.type === type && write.value !== undefined && !isObjectMarker(write))
   const covering = shown.filter(
-    ({ path }) =>
-      hidden.some((value) => encloses(path, value.path)) &&
-      !writes.some((write) => write.type === type && write.path === path && write.value !== undefined),
+    ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
   )
   const live = [...hidden.filter(({ absence }) => absence === undefined), ...covering]
   for (const [path, values] of Map.groupBy(live, (value) => value.path)) change.spare(entry, type, path, values)

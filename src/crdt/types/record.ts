@@ -171,20 +171,20 @@ class RecordEdit {
 
   /**
    * Writes the fields of an object. `body` is the encoded names of the enclosing fields, concatenated, and `depth` is
-   * the number of those names.
+   * the number of those names. `isCovered` if one of them had a scalar, which may have hidden the present values.
    */
-  #setFields(fields: Readonly<Record<string, unknown>>, depth: number, body: string): void {
+  #setFields(fields: Readonly<Record<string, unknown>>, depth: number, body: string, isCovered = false): void {
     for (const name of Object.keys(fields)) {
       const value = fields[name]
       if (value === undefined) continue
-      if (depth === 0) this.#set(topPaths.get(name), value, 1)
-      else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1)
+      if (depth === 0) this.#set(topPaths.get(name), value, 1, false)
+      else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1, isCovered)
     }
   }
 
-  #set(path: Path, value: unknown, depth: number): void {
+  #set(path: Path, value: unknown, depth: number, isCovered: boolean): void {
     if (typeof value !== 'object' || value === null || Array.isArray(value) || value instanceof Uint8Array) {
-      this.#setLeaf(path, value, depth)
+      this.#setLeaf(path, value, depth, isCovered)
     } else if (!isFields(value)) {
       // The value is not a plain object, so it is invalid. Call `encodeValue` only to throw the appropriate error.
       encodeValue(value)
@@ -192,35 +192,36 @@ class RecordEdit {
       throw new SkeinError('too_large', `fields must be nested at most ${limits.valueDepth} levels deep`, {
         limit: limits.valueDepth,
       })
-    } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path)
+    } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path, isCovered)
     else {
-      this.#removeScalars(path)
-      this.#setFields(value, depth, path.slice(headLength(path)))
+      const hadScalars = this.#removeScalars(path)
+      this.#setFields(value, depth, path.slice(headLength(path)), isCovered || hadScalars)
     }
   }
 
-  #setLeaf(path: Path, value: unknown, depth: number): void {
+  #setLeaf(path: Path, value: unknown, depth: number, isCovered: boolean): void {
     const bytes = encodeValue(value, depth)
-    if (!holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
+    if (isCovered || !holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
     else if (!this.#isWhole) this.#change.repeat(path)
     for (const below of this.#below(path)) this.#change.remove(below)
   }
 
-  #setEmpty(path: Path): void {
+  #setEmpty(path: Path, isCovered: boolean): void {
     const { expires } = this.#change
     // Make the field an object by writing `{}`, unless the field is an object already. If the existing object would
     // expire before this write does, write `{}` anyway.
     const lasts = (at: Path): boolean => this.#cells.get(at).some((sibling) => lastsUntil(expires, sibling))
     const survives = lasts(path) || (!this.#isRemoving && this.#below(path).some(lasts))
     const isObject = survives && this.#cells.get(path).every(isMarker)
-    if (!isObject) this.#change.putBytes(path, emptyObject)
+    if (isCovered || !isObject) this.#change.putBytes(path, emptyObject)
   }
 
-  #removeScalars(path: Path): void {
+  #removeScalars(path: Path): boolean {
     const siblings = this.#cells.get(path)
-    if (siblings.length === 0) return
+    if (siblings.length === 0) return false
     const scalars = siblings.filter((sibling) => !isMarker(sibling))
     if (scalars.length > 0) this.#change.remove(path, scalars)
+    return scalars.length > 0
   }
 
   unset(paths: readonly Path[]): void {
