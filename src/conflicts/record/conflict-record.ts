@@ -86,8 +86,10 @@ export function recordPath(cell: RecordCell, ...names: readonly (string | number
 }
 
 /** A decision on a lenient rule does not accept the same values under a rule of that name that requires a person. */
-function acceptanceName({ rule, mark = '', isKept }: Reason): string {
-  return `${isKept === true ? 'kept ' : ''}${rule.name} ${rule.decides === 'person'} ${mark}`
+function acceptanceName({ rule, mark = '', isKept, dispute }: Reason): string {
+  const name = `${rule.name} ${rule.decides === 'person'} ${mark}`
+  // The disputes of an entry end one by one.
+  return isKept === true ? `kept ${digestOf(fieldNamesOf(dispute?.path ?? rootPath)).slice(0, 8)} ${name}` : name
 }
 
 export class ConflictRecord {

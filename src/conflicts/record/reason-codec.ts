@@ -94,9 +94,10 @@ export function parseReasons(value: Value | undefined): Reason[] {
 
 /** The record does not say which of the values a read showed. */
 function recordedDispute(values: readonly Witness[], dropped: Value | undefined): Pick<Reason, 'dispute'> {
-  const [first] = values
-  if (first === undefined) return {}
-  const { key, type, path } = first
+  // The path of a field sorts before those inside it.
+  const [outermost] = values.toSorted((a, b) => (a.path < b.path ? -1 : 1))
+  if (outermost === undefined) return {}
+  const { key, type, path } = outermost
   return {
     dispute: {
       key,

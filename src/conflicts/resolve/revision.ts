@@ -9,26 +9,25 @@
 import { none } from '../../base/collections/short-lists.ts'
 import { fromBinaryString } from '../../base/encoding/bytes.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { asList, isObject, type Value } from '../../base/encoding/value.ts'
-import { SkeinError } from '../../base/errors.ts'
-import { pathOf, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { liveValuesOf, type Field } from '../../crdt/field-notes.ts'
 import { SiblingSummary } from '../../crdt/sibling-summary.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { claim } from '../../crdt/types/claim.ts'
-import { cellsOfFields, record } from '../../crdt/types/record.ts'
+import { record } from '../../crdt/types/record.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import { rivalFactKeys } from '../meaning/facts.ts'
-import type { Choice, EntryOperation } from '../record/choice.ts'
+import type { Choice } from '../record/choice.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
 import { fieldPicks } from './pick.ts'
-import { sideOf, valueCellOf } from './stage-decision.ts'
+import { sideOf, targetsOfOperation, valueCellOf } from './stage-decision.ts'
 
 type Entries = Pick<SpaceView, 'entry'>
 
@@ -126,16 +125,4 @@ function targetsOf(conflict: DerivedConflict, choice: Choice): readonly Target[]
       ...written.map((field) => ({ key, field })),
     ]),
   ]
-}
-
-function targetsOfOperation({ key, type, op, fields = {}, unset, paths }: EntryOperation): Target[] {
-  if (type !== record.name || op === 'replace' || !isObject(fields)) return [{ key }]
-  try {
-    const removed = asList(unset ?? paths).map((names) => pathOf([names].flat()))
-    return [...cellsOfFields(fields).keys(), ...removed].map((path) => ({ key, field: { type: record.id, path } }))
-  } catch (error) {
-    // A proposal of a faulty peer may have invalid fields.
-    if (error instanceof SkeinError) return [{ key }]
-    throw error
-  }
 }

@@ -1,18 +1,19 @@
 /** Validates a choice against its conflict, and stages the changes that it makes to the entries. */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { isObject, type Value } from '../../base/encoding/value.ts'
+import { asList, isObject, type Value } from '../../base/encoding/value.ts'
 import { withEntryContext } from '../../base/error-context.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { check } from '../../base/schema.ts'
+import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
 import { noteExistence, noteInUse } from '../../crdt/entry-notes.ts'
-import { clearFields } from '../../crdt/field-notes.ts'
+import { clearFields, overlaps, type Field } from '../../crdt/field-notes.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
-import { record } from '../../crdt/types/record.ts'
+import { cellsOfFields, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
@@ -91,6 +92,26 @@ function checkOperations({ keys }: DerivedConflict, operations: readonly EntryOp
   encodeValue(operations)
 }
 
+/** Returns the fields that an operation overwrites, or else its whole entry. */
+export function targetsOfOperation({
+  key,
+  type,
+  op,
+  fields = {},
+  unset,
+  paths,
+}: EntryOperation): { readonly key: string; readonly field?: Field }[] {
+  if (type !== record.name || op === 'replace' || !isObject(fields)) return [{ key }]
+  try {
+    const removed = asList(unset ?? paths).map((names) => pathOf([names].flat()))
+    return [...cellsOfFields(fields).keys(), ...removed].map((path) => ({ key, field: { type: record.id, path } }))
+  } catch (error) {
+    // A proposal of a faulty peer may have invalid fields.
+    if (error instanceof SkeinError) return [{ key }]
+    throw error
+  }
+}
+
 function applyOperation(change: ChangeSet, space: NamedView, { key, type, op, ...args }: EntryOperation): void {
   const entry = space.entry(key)
   if (type === undefined) return change.delete(entry, typeOf)
@@ -159,14 +180,19 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice): read
   const { reasons, rule } = conflict
   // A task is escalated for as long as its own record says so.
   if (rule.kind === question) return none
-  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there.
-  const kept = reasons.flatMap((reason): Reason[] =>
-    reason.rule.decides === 'person' || reason.dispute !== undefined ? [{ ...reason, isKept: true }] : none,
-  )
   const { kind } = choice
-  if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
   const side = sideOf(conflict, choice)
   const picked = side === undefined ? none : fieldPicks(conflict, side).map(({ dispute }) => dispute)
+  const isDecided = (dispute: Dispute): boolean => {
+    if (kind === 'pick') return side === deletionSide || picked.some(({ path }) => path === dispute.path)
+    const targets = choice.operations?.flatMap(targetsOfOperation)
+    return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
+  }
+  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there.
+  const kept = reasons
+    .filter(({ dispute, rule: { decides } }) => (dispute === undefined ? decides === 'person' : isDecided(dispute)))
+    .map((reason): Reason => ({ ...reason, isKept: true }))
+  if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
   const isSettled = ({ rule: own }: Reason): boolean =>
     reasons.every((other) => other.rule !== own || picked.some(({ path }) => path === other.dispute?.path))
   const accepted = reasons.filter(
