@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { History, clash, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { History, begin, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { runHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { firstSeed, isFullSize, seeds, sized } from '../../test/support/random-runs.ts'
 import { record } from '../crdt/types/record.ts'
@@ -10,6 +10,8 @@ const rareEvents = [
   'an open conflict of kind claim',
   'an open conflict of kind exclusive',
 ]
+
+const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 
 test('[M1] [M16] [M17] the six properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
@@ -59,36 +61,54 @@ test.each([
   expect(third.only().rule).toBe('reserved')
 })
 
-test.each([1, 2])('opposite picks of 1 and %i undo a concurrent removal of the field, but never silently', (amount) => {
-  const history = new History(3)
-  const [first, second, third] = history.sites as [Site, Site, Site]
-  set('k', { amount: 0, name: 'x' })(first)
+test('a write of the value that a rival had repeated leaves their conflict open', () => {
+  const [history, left, right] = begin({ before: set('k', { state: 'open' }) })
+  left.writeBasedOn(['k'], 'k', { state: 'open' })
+  set('k', { state: 'solved' })(right)
   history.heal()
-  first.writeBasedOn(['k'], 'k', { amount: 1 })
-  second.writeBasedOn(['k'], 'k', { amount })
+  set('k', { state: 'open' })(right)
   history.heal()
-  first.pick('agent-a')
-  second.pick('agent-b')
-  third.write('k', record, 'unset', { paths: ['amount'] })
-  history.heal()
-  expect(third.read('k', record)).toEqual({ amount, name: 'x' })
-  expect(third.only()).toMatchObject({ kind: 'field', contradictory: true })
+  expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [] }])
 })
 
-test('one pick ends a conflict whose values several nodes have written back', () => {
-  const [history, left, right, third] = clash()
-  left.pick('agent-a')
-  right.pick('agent-b')
-  third.pullAll(left)
-  left.pullAll(right)
-  third.pullAll(right)
-  for (const site of history.sites) site.isDown = true
-  for (let second = 0; second < 30; second++) {
-    history.nowMs += 1_000
-    for (const site of history.sites) site.due()
-  }
-  for (const site of history.sites) site.isDown = false
+test.each([{}, { city: 'Oslo' }, { city: {} }])(
+  'a write of %j over a value that hides fields is no decision',
+  (place) => {
+    const [history, left, right] = begin()
+    set('k', { place: { city: place.city ?? 'Oslo' } })(left)
+    set('k', { place: 'home' })(right)
+    history.heal()
+    set('k', { place })(right)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [] }])
+    expect(left.read('k', record)).toMatchObject({ place })
+  },
+)
+
+test.each([
+  ['the end of another', unset('k', 'a'), 'closed'],
+  [
+    'a decision on another',
+    (site: Site) => site.resolve(site.only().id, { kind: 'write', operations: [setA] }),
+    'closed',
+  ],
+])('the end of a dispute is recorded after %s field', (_, settle, state) => {
+  const [history, left, right] = begin({ before: set('k', { name: 'x' }) })
+  set('k', { a: 1, b: 1 })(left)
+  set('k', { a: 2, b: 2 })(right)
   history.heal()
-  expect(third.only().sides[0]?.values.length).toBeGreaterThan(1)
-  expect(third.pick('agent-a')).toBe('closed')
+  settle(left)
+  unset('k', 'b')(left)
+  expect(left.all()).toMatchObject([{ state, decisions: [{}, { agent: 'agent-a' }] }])
+})
+
+test('the end of a dispute is recorded while an index is being built', () => {
+  const [history, left, right] = begin()
+  set('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  left.writeBasedOn(['premise'], 'other', { a: 1 })
+  expect(left.layer.index.isComplete).toBe(false)
+  left.remove('k')
+  expect(left.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
 })

@@ -227,10 +227,12 @@ export class ConflictIndex implements IndexObserver {
     const { id, subject } = row
     const evaluation = this.#evaluator.evaluate(subject, ConflictRecord.read(this.#space, id))
     const isNew = maxValueBytes !== undefined || this.rows.dirty.has(row)
-    // Without its index, an invariant would seem to be repaired.
-    if (!isNew || (row.listed !== undefined && !this.#hasIndexes)) return evaluation
+    if (!isNew || (row.listed !== undefined && this.#space.snapshotMerge !== undefined)) return evaluation
     this.rows.unchecked.delete(row)
-    const ended = replaceListed(row, evaluation, maxValueBytes ?? maxListedValueBytes)
+    // Without its index, an invariant would seem to be repaired.
+    const ended = replaceListed(row, evaluation, maxValueBytes ?? maxListedValueBytes).filter(
+      ({ rule }) => rule.kind.invariant === undefined || this.#hasIndexes,
+    )
     if (ended.length > 0) this.#host.ended(subject, ended, delta)
     if (evaluation.all.length - evaluation.unrecorded.length < limits.conflictWrites)
       for (const reason of evaluation.unrecorded) this.#host.found(subject, reason)
