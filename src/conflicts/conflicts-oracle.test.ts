@@ -67,8 +67,10 @@ test('a write of the value that a rival had repeated leaves their conflict open'
   set('k', { state: 'solved' })(right)
   history.heal()
   set('k', { state: 'open' })(right)
+  right.writeBasedOn(['k'], 'k', { state: 'open' })
   history.heal()
-  expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [] }])
+  const sides = [{ values: [{ repeated: true }] }, { values: [{ original: { value: 'solved' } }] }]
+  expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [], sides }])
 })
 
 test.each([{}, { city: 'Oslo' }, { city: {} }])(

@@ -242,7 +242,8 @@ export function noteRepetitions(change: ChangeSet, entry: Entry): void {
     if (present === undefined || change.isOwn(present)) continue
     const path = pathOfNote('repeated', field)
     const earlier = change.cells(entry, { id: notesTypeId }).get(path)
-    const replaced = earlier.filter(({ value }) => equalBytes(value, present.value))
+    // One that is older than the present value has repeated another write, and may be in dispute.
+    const replaced = earlier.filter(({ value, time }) => equalBytes(value, present.value) && time > present.time)
     if (replaced.length > 0) change.repair(entry, cellKey(notesTypeId, path), replaced, undefined, 0)
     addNote(change, entry, path, present.value.slice(), present.expires)
   }

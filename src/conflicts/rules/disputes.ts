@@ -113,7 +113,7 @@ function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], n
     if (copy.absence !== 'repeated') return arePicksVoid
     // A later write may have restored the repeated value, which does not settle the change that it had met.
     const isChange = (value: Witness): boolean => {
-      const original = laterWriteOf(value)?.original
+      const original = value.time > copy.time ? laterWriteOf(value)?.original : undefined
       return !isEqual(value, copy) || (original !== undefined && !isEqual({ ...original, key }, copy))
     }
     return shown.some((value) => collides(value, copy) && isChange(value))

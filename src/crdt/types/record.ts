@@ -171,7 +171,7 @@ class RecordEdit {
 
   /**
    * Writes the fields of an object. `body` is the encoded names of the enclosing fields, concatenated, and `depth` is
-   * the number of those names. `isCovered` if one of them had a scalar, which may have hidden the present values.
+   * the number of those names. `isCovered` if a read showed a scalar for one of them, and so none of its fields.
    */
   #setFields(fields: Readonly<Record<string, unknown>>, depth: number, body: string, isCovered = false): void {
     for (const name of Object.keys(fields)) {
@@ -194,8 +194,9 @@ class RecordEdit {
       })
     } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path, isCovered)
     else {
-      const hadScalars = this.#removeScalars(path)
-      this.#setFields(value, depth, path.slice(headLength(path)), isCovered || hadScalars)
+      const showsScalar = this.#showsScalar(path)
+      this.#removeScalars(path)
+      this.#setFields(value, depth, path.slice(headLength(path)), isCovered || showsScalar)
     }
   }
 
@@ -216,12 +217,17 @@ class RecordEdit {
     if (isCovered || !isObject) this.#change.putBytes(path, emptyObject)
   }
 
-  #removeScalars(path: Path): boolean {
+  #showsScalar(path: Path): boolean {
+    const last = newest(this.#cells.get(path))
+    if (last === undefined || isMarker(last)) return false
+    return this.#below(path).every((below) => this.#cells.get(below).every((each) => compareSiblings(each, last) < 0))
+  }
+
+  #removeScalars(path: Path): void {
     const siblings = this.#cells.get(path)
-    if (siblings.length === 0) return false
+    if (siblings.length === 0) return
     const scalars = siblings.filter((sibling) => !isMarker(sibling))
     if (scalars.length > 0) this.#change.remove(path, scalars)
-    return scalars.length > 0
   }
 
   unset(paths: readonly Path[]): void {

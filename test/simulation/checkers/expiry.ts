@@ -1,6 +1,5 @@
 /** An expiry removes nothing else: it only supersedes siblings that have a time to live. */
 import { notesTypeId } from '../../../src/crdt/crdt-type-interface.ts'
-import { keptNotePath } from '../../../src/crdt/entry-notes.ts'
 import { chronicleOf } from '../chronicle.ts'
 import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
@@ -9,14 +8,9 @@ export function expiry(context: CheckerContext): Checker {
     applied: (host, _life, { space, delta, own }) => {
       if (!own || delta.reason !== 'expired') return
       const chronicle = chronicleOf(context, space)
-      const emptied = new Set(
-        delta.writes.flatMap(({ key, type, path }) =>
-          space.entry(key).cells(type).get(path).length === 0 ? key + keptNotePath(type, path) : [],
-        ),
-      )
       for (const { key, type, path, supersedes } of delta.writes) {
-        // The note of a pick is no value. It must go once its cell is empty, or the expired value could be restored.
-        if (type === notesTypeId && emptied.has(key + path)) continue
+        // Notes are no values, and go with the last value of their entry.
+        if (type === notesTypeId && space.entry(key).types().length === 0) continue
         for (const dot of supersedes) {
           const log = space.logs.get(dot.origin)
           const writes = (log && chronicle.inHistory(log, dot.seq))?.delta.writes ?? []

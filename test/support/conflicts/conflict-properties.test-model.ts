@@ -34,7 +34,7 @@ import { record } from '../../../src/crdt/types/record.ts'
 import { register } from '../../../src/crdt/types/register.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
 import type { Committed } from '../../../src/replica/replica.ts'
-import { bulkReason, InUseOracle, type Operation, type Showing } from './conflicts-in-use.test-model.ts'
+import { InUseOracle, type Operation, type Showing } from './conflicts-in-use.test-model.ts'
 import {
   areConcurrent,
   collide,
@@ -248,8 +248,8 @@ export class ConflictOracle {
     }
     if (choice.kind === 'pick' && added.some(isOverwritten)) {
       this.#report.count('a pick writes a value that was repeated, or removed by another pick')
-      if (isAutomatic || resolution.reason === bulkReason)
-        this.#report.violate('discarded writes', `${label} writes a value over another`)
+      if (policy?.resolution === 'keep-first' || policy?.resolution === 'keep-last')
+        this.#report.violate('discarded writes', `${label} writes a value that it chose by time`)
     }
     const { result = [] } = conflict.sides.find(({ name }) => choice.kind === 'pick' && name === choice.side) ?? {}
     for (const { key, value } of result) {
