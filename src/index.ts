@@ -84,7 +84,8 @@ export type { ConflictVerdict } from './conflicts/record/verdicts.ts'
 export type { ConflictEvent } from './conflicts/record/conflict-events.ts'
 export type { RuleImpact } from './conflicts/detect/rule-preview.ts'
 export type { BulkChoice, BulkResult } from './conflicts/resolve/bulk-choice.ts'
-export type { RuleDeclaration, RuleSet, RuleSetOptions } from './conflicts/rule-set.ts'
+export type { LastWriteWinsChange, RuleDeclaration, RuleSet, RuleSetOptions } from './conflicts/rule-set.ts'
+export type { LastWriteWins } from './conflicts/rules/last-write-wins.ts'
 export type { Decider, SafeOutcome, Severity } from './conflicts/rules/rule-interface.ts'
 
 // Types

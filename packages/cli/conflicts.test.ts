@@ -75,6 +75,19 @@ test('show has the sides with their results and a stale premise, and resolve say
   expect(text).toMatch(/^decided: keep the side of bob\nThe conflict is still open: .*policy/)
 })
 
+test('spaces last-write-wins adds and removes items, and the rules can still be declared from their JSON', async () => {
+  await using folder = await temporaryDir()
+  const skein = await cliFor(await open('ada'))
+  const added = await skein('spaces', 'last-write-wins', 's', 'seenAt', '--key', 'leader', '--prefix', 'cache/')
+  for (const item of ['field seenAt', 'key leader', 'prefix cache/']) expect(added.text).toContain(item)
+  await skein('spaces', 'last-write-wins', 's', 'seenAt', '--key', 'leader', '--remove')
+  const { data, note } = await skein('spaces', 'rules', 's')
+  expect(note).toBe('the last write wins in: prefix cache/')
+  await writeFile(folder.path('rules.json'), JSON.stringify(data))
+  await skein('spaces', 'rules', 's', folder.path('rules.json'), '--version', '1')
+  expect((await skein('spaces', 'rules', 's')).note).toBe(note)
+})
+
 test('spaces rules reports what the rules flag, and needs --yes if they hold entries', async () => {
   await using folder = await temporaryDir()
   const node = await open('ada')

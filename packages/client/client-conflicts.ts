@@ -16,6 +16,8 @@ import type {
   ConflictHistoryItem,
   ConflictOptions,
   ConflictStats,
+  LastWriteWins,
+  LastWriteWinsChange,
   ProposeOptions,
   RaiseOptions,
   ResolveAllOptions,
@@ -148,6 +150,19 @@ export class ClientConflicts {
     return (await call(this.#session, 'declare', { ...declaration, space, dryRun: true }, signal)).impact
   }
 
+  /**
+   * Adds or removes fields, keys and key prefixes in which the last write wins, without changing the rules of the space
+   * or their version. Resolves to all items in force. A change requires the `admin` permission on the space.
+   */
+  async lastWriteWins(
+    space: string,
+    options: LastWriteWinsChange & CallOptions & { readonly agent?: string },
+  ): Promise<readonly LastWriteWins[]> {
+    const { signal, ...change } = checkOptions(options, ['add', 'remove', 'agent', 'signal'])
+    const attribution = this.#agent === undefined ? {} : { agent: this.#agent }
+    return (await call(this.#session, 'lastWriteWins', { ...attribution, ...change, space }, signal)).lastWriteWins
+  }
+
   /** Acknowledges a conflict, which prevents policies from resolving it. */
   ack(id: string, options: ConflictCallOptions = {}): ClientReceipt {
     return this.#act('ack', id, options, [])
@@ -212,13 +227,19 @@ export class ClientConflicts {
 }
 
 /** Converts a rule set to the arguments of the `declare` operation. */
-export function declarationOf({ bytes }: RuleSet): Readonly<Record<string, Value>> {
-  const { rules, escalation, ...options } = decodeValue(bytes) as {
+export function declarationOf({ bytes, lastWriteWins }: RuleSet): Readonly<Record<string, Value>> {
+  const { rules, escalation, lastWriteWinsEntries, ...options } = decodeValue(bytes) as {
+    readonly lastWriteWinsEntries?: Value
     readonly rules: readonly Readonly<Record<string, Value>>[]
     readonly escalation?: Readonly<Record<string, Value>>
   }
   // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
-  return { ...options, ...escalation, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
+  return {
+    ...options,
+    ...(lastWriteWinsEntries !== undefined && { lastWriteWins }),
+    ...escalation,
+    rules: rules.map(({ judged: _judged, ...rule }) => rule),
+  }
 }
 
 function checkId(id: unknown): string {

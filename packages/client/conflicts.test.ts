@@ -73,7 +73,7 @@ test('conflicts are decided in bulk, and rules are previewed and declared with t
   const [node] = await clash(fleet, ['t-1', 't-2', 't-3'])
   await using it = await serveNode(node)
   await using client = await connect({ node: it.server.url, agent: 'ada' })
-  const options = { disable: ['text'], lastWriteWins: ['updatedAt'] } as const
+  const options = { disable: ['text'], lastWriteWins: ['updatedAt', { prefix: 'cache/' }] } as const
   const definition = defineSpace({ version: 9, rules: [{ rule: 'field', name: 'status', prefix: 't-1' }], ...options })
   const impact = await client.conflicts.preview('s', definition)
   expect(impact[0]).toEqual({ rule: 'status', flagged: 1, held: 0 })
@@ -84,6 +84,30 @@ test('conflicts are decided in bulk, and rules are previewed and declared with t
   expect(closed?.decisions).toMatchObject([{ agent: 'ada', reason: 'outage' }])
   await client.space('s', definition).register('k').set(1)
   expect(node.conflicts.rules('s')).toMatchObject({ version: 9, ...options })
+})
+
+test('[M18] only an admin adds to lastWriteWins, which ends conflicts and leaves the rules alone', async () => {
+  await using folder = await temporaryDir()
+  const [node] = await clash(fleet, ['t-1', 't-2'])
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  await using it = await serveNode(node, { tokens })
+  const clientWith = (permission: 'admin' | 'write') => {
+    const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', prefix: '', permissions: [permission] }] })
+    return connect({ node: it.server.url, token })
+  }
+  await using admin = await clientWith('admin')
+  await using writer = await clientWith('write')
+  const rules = node.conflicts.rules('s')
+  const add = [{ key: 't-1' }]
+  expect(await errorCode(writer.conflicts.lastWriteWins('s', { add }))).toBe('forbidden')
+  expect(await admin.conflicts.lastWriteWins('s', { add })).toEqual(add)
+  expect(await writer.conflicts.lastWriteWins('s', { add })).toEqual(add)
+  expect(await errorCode(writer.conflicts.lastWriteWins('s', { remove: add }))).toBe('forbidden')
+  expect(await Array.fromAsync(node.conflicts.list())).toMatchObject([{ keys: ['t-2'] }])
+  expect(node.conflicts.rules('s')).toEqual({ ...rules, addedLastWriteWins: add })
+  const impact = await node.conflicts.preview('s', defineSpace({ rules: [] }))
+  expect(impact).toContainEqual({ rule: 'field', flagged: 1, held: 0 })
+  expect(await node.conflicts.lastWriteWins('new', { add: ['seenAt'] })).toEqual(['seenAt'])
 })
 
 test('[M9] a watch on the conflicts of a space continues at a node that does not have the space yet', async () => {

@@ -19,7 +19,9 @@ const reads: ReadonlySet<string> = new Set(
 
 /** The changes that do no harm if two nodes both execute them. */
 const idempotentChanges: ReadonlySet<string> = new Set(
-  'declare declareSchemas createIndex dropIndex setPresence sync addTask nextTask heartbeatTask finishTask'.split(' '),
+  'declare declareSchemas lastWriteWins createIndex dropIndex setPresence sync addTask nextTask heartbeatTask finishTask'.split(
+    ' ',
+  ),
 )
 
 /** The writes that a node recognizes by their number in the session. */

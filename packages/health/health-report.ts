@@ -142,9 +142,9 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const findings = await Promise.all(checks.map((check) => check.inspect(service, caller, scope)))
   const isExplained: IsExplained = (symptom) => findings.some((finding) => finding.explains?.(symptom) === true)
   const waiting = await new ConflictService(service).awaitingPerson(caller, spaces)
-  const conflictsBySeverity = node.conflicts.counts.bySeverity(
-    (name) => isReadable(name) && hasPermission(caller, 'read', name),
-  )
+  const isCounted = (name: string): boolean => isReadable(name) && hasPermission(caller, 'read', name)
+  const conflictsBySeverity = node.conflicts.counts.bySeverity(isCounted)
+  const [advice] = spaces.filter(isCounted).flatMap((name) => node.conflicts.adviseOnPrefix(name) ?? [])
   const conflicts = Object.values(conflictsBySeverity).reduce((sum, count) => sum + count, 0)
   const problems = [
     ...fleet,
@@ -160,7 +160,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
       .flatMap(({ effects = [] }) => effects)
       .flatMap(({ symptom, problem }) => (isExplained(symptom) ? [] : [problem])),
   ].toSorted(bySeverity(withAddedKinds(checks)))
-  const [headline = defaultHeadline(problems, conflicts)] = findings.flatMap(
+  const [headline = defaultHeadline(problems, conflicts, advice)] = findings.flatMap(
     (finding) => finding.headline?.(problems) ?? [],
   )
   return {
@@ -223,12 +223,13 @@ function bySeverity(kinds: readonly string[]): (a: HealthProblem, b: HealthProbl
 function defaultHeadline(
   [first, second]: readonly HealthProblem[],
   conflicts: number,
+  adviceOnConflicts: string = '',
 ): Pick<Health, 'summary' | 'detail'> {
   // What else an isolated node knows may be stale.
   const detail = second === undefined || first?.kind === 'isolated' ? '' : `Also: ${second.summary}.`
   return {
     summary: first?.summary ?? (conflicts === 0 ? 'No problems' : countText(conflicts, 'open conflict')),
-    detail,
+    detail: first === undefined ? adviceOnConflicts : detail,
   }
 }
 

@@ -1,5 +1,6 @@
 /** The rule set and the schemas in force for one space. */
 import { equalBytes } from '../base/encoding/bytes.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Space } from '../replica/space.ts'
 import { noSchemas, schemasType, type DeclaredSchemas } from './declared-schemas.ts'
@@ -46,7 +47,10 @@ export class ActiveRules {
       : noSchemas
     const signatureOf = ({ all }: DeclaredSchemas): string =>
       JSON.stringify(all.map(({ prefix, digest }) => [prefix, digest]))
-    const isSame = equalBytes(rules.bytes, this.set.bytes) && signatureOf(schemas) === signatureOf(this.schemas)
+    const isSame =
+      equalBytes(rules.bytes, this.set.bytes) &&
+      digestOf(rules.addedLastWriteWins) === digestOf(this.set.addedLastWriteWins) &&
+      signatureOf(schemas) === signatureOf(this.schemas)
     // Their versions may have changed, which does not affect the rules.
     this.schemas = schemas
     if (isSame) return false

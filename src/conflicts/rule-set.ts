@@ -2,6 +2,9 @@
  * The rules of a space. The owner declares them as a set, which is stored in a single cell of a system entry so that it
  * always replicates atomically. The highest version wins. Between two different sets with the same version, the one
  * with the greater bytes wins on every node.
+ *
+ * Items of `lastWriteWins` can also be added one by one. Each is another cell of that entry, and outlasts the versions
+ * of the set, so that an operator's addition and an application's next version do not replace each other.
  */
 import { isReservedKey, reservedPrefix, taskPrefix, systemTypes } from '../base/reserved-keys.ts'
 import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
@@ -9,8 +12,8 @@ import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
-import { asFields, asList, isObject, type Value } from '../base/encoding/value.ts'
-import { rootPath, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import { asFields, asList, isObject, type Fields, type Value } from '../base/encoding/value.ts'
+import { pathOf, rootPath, type Path, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import type { Cells, CrdtType } from '../crdt/crdt-type-interface.ts'
 import {
   checkEscalationPolicy,
@@ -37,6 +40,14 @@ import {
   type SafeOutcome,
   type Severity,
 } from './rules/rule-interface.ts'
+import {
+  checkLastWriteWins,
+  lastWriteWinsList,
+  lastWriteWinsText,
+  parseLastWriteWins,
+  type LastWriteWins,
+} from './rules/last-write-wins.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
 import { meaning } from './rules/meaning.ts'
 import { question } from './rules/task-escalation.ts'
 import { schema as schemaKind } from './rules/schema.ts'
@@ -81,7 +92,10 @@ export interface RuleSet {
   /** The rules in force: the declared ones, then the default rules that are not disabled. */
   readonly rules: readonly ConflictRule[]
   readonly declared: readonly ConflictRule[]
-  readonly lastWriteWins: readonly string[]
+  /** What was declared with the set, then `addedLastWriteWins`. */
+  readonly lastWriteWins: readonly LastWriteWins[]
+  /** The items that were added to the space apart from any set. They are not in `bytes`. */
+  readonly addedLastWriteWins: readonly LastWriteWins[]
   /** The names of the rules that this node skips, because they are invalid or need a newer version of Skein. */
   readonly notEvaluated: readonly string[]
   readonly escalation: EscalationPolicy
@@ -118,10 +132,7 @@ const defaultRules: readonly ConflictRule[] = defaultKinds.map((name) => ({
 /** The schema of what a space declares together with its rules. */
 export const ruleSetFields = {
   'disable?': { ...listOf(oneOf(defaultKinds)), description: 'The default rules that do not apply.' },
-  'lastWriteWins?': {
-    ...listOf(nonEmptyString),
-    description: 'Fields, such as `updatedAt` or `value.updatedAt`, in which concurrent writes are no conflict.',
-  },
+  'lastWriteWins?': lastWriteWinsList,
   ...escalationFields,
 }
 const ruleSetOptions = object(ruleSetFields)
@@ -133,6 +144,7 @@ export const defaultRuleSet: RuleSet = {
   rules: defaultRules,
   declared: none,
   lastWriteWins: none,
+  addedLastWriteWins: none,
   notEvaluated: none,
   escalation: defaultEscalationPolicy,
   bytes: new Uint8Array(0),
@@ -175,13 +187,18 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
   })
   check(ruleSetOptions, options)
   const { disable = none, lastWriteWins = none } = options
+  checkLastWriteWins(lastWriteWins, 'lastWriteWins')
+  // Skein 0.5 would leave all of `lastWriteWins` out of the rules that it reports if that had anything but fields.
+  const fields = lastWriteWins.filter((value) => typeof value === 'string')
+  const entries = lastWriteWins.filter((value) => typeof value !== 'string')
   const implied = [...defaultKinds, question.name, schemaKind.name, ...builtInKinds.map(({ name }) => name)]
   const policy = checkEscalationPolicy(options, new Set([...names, ...implied]))
   const bytes = encodeValue({
     version: version as number,
     rules,
     ...(disable.length > 0 && { disable }),
-    ...(lastWriteWins.length > 0 && { lastWriteWins }),
+    ...(fields.length > 0 && { lastWriteWins: fields }),
+    ...(entries.length > 0 && { lastWriteWinsEntries: entries }),
     ...(policy !== undefined && { escalation: policy }),
   })
   if (bytes.length > limits.rulesBytes) {
@@ -253,11 +270,16 @@ function readRules(bytes: Uint8Array): RuleSet {
     version: value['version'],
     rules: [...rules, ...defaults.filter(({ name }) => !disabled.includes(name))],
     declared: rules,
-    lastWriteWins: asList(value['lastWriteWins']).filter((name) => typeof name === 'string'),
+    lastWriteWins: declaredLastWriteWins(value),
+    addedLastWriteWins: none,
     notEvaluated,
     escalation: parseEscalationPolicy(asFields(value['escalation'])),
     bytes,
   }
+}
+
+function declaredLastWriteWins({ lastWriteWins, lastWriteWinsEntries }: Fields): LastWriteWins[] {
+  return parseLastWriteWins([...asList(lastWriteWins), ...asList(lastWriteWinsEntries)])
 }
 
 function parseRule(name: string, declaration: RuleSettings): ConflictRule | undefined {
@@ -288,8 +310,14 @@ function parseRule(name: string, declaration: RuleSettings): ConflictRule | unde
 
 /** Returns the options with which a rule set was declared. */
 export function ruleSetOptionsOf({ bytes }: RuleSet): RuleSetOptions {
-  const { disable, lastWriteWins, escalation } = asFields(tryDecodeValue(bytes))
-  const options = { ...(disable && { disable }), ...(lastWriteWins && { lastWriteWins }), ...asFields(escalation) }
+  const stored = asFields(tryDecodeValue(bytes))
+  const { disable, escalation } = stored
+  const lastWriteWins = declaredLastWriteWins(stored)
+  const options = {
+    ...(disable && { disable }),
+    ...(lastWriteWins.length > 0 && { lastWriteWins }),
+    ...asFields(escalation),
+  }
   return parseLenient(ruleSetOptions, options) ?? {}
 }
 
@@ -302,7 +330,61 @@ function winner(sets: readonly RuleSet[]): RuleSet {
 }
 
 export function readRuleSet(cells: Cells): RuleSet {
-  return winner(cells.get(rootPath).map(({ value }) => readRules(value)))
+  const set = winner(cells.get(rootPath).map(({ value }) => readRules(value)))
+  const added = Array.from(cells.all()).flatMap(([path, siblings]) => {
+    const values = path === rootPath ? none : parseLastWriteWins(siblings.map(({ value }) => tryDecodeValue(value)))
+    return values.find((value) => pathOfAdded(value) === path) ?? none
+  })
+  // Concurrent additions can exceed the limit. Far beyond it, every node ignores the same ones.
+  return withAddedLastWriteWins(set, added.slice(0, 4 * limits.lastWriteWins))
+}
+
+/** Returns a declared set as it applies in a space to which these items were added. */
+export function withAddedLastWriteWins(set: RuleSet, added: readonly LastWriteWins[]): RuleSet {
+  return added.length === 0
+    ? set
+    : { ...set, lastWriteWins: [...set.lastWriteWins, ...added], addedLastWriteWins: added }
+}
+
+function pathOfAdded(value: LastWriteWins): Path {
+  return pathOf(['lastWriteWins', digestOf(value)])
+}
+
+export const lastWriteWinsChangeFields = {
+  'add?': lastWriteWinsList,
+  'remove?': { ...lastWriteWinsList, description: 'Items that were added earlier.' },
+}
+
+export interface LastWriteWinsChange {
+  readonly add?: readonly LastWriteWins[]
+  readonly remove?: readonly LastWriteWins[]
+}
+
+/** Validates an untrusted change, and returns the part of it that has an effect on a space with these rules. */
+export function planLastWriteWins(
+  set: RuleSet,
+  { add = none, remove = none }: LastWriteWinsChange,
+): Required<LastWriteWinsChange> {
+  checkLastWriteWins(add, 'add')
+  checkLastWriteWins(remove, 'remove')
+  const namesOf = (values: readonly LastWriteWins[]): Set<string> => new Set(values.map(lastWriteWinsText))
+  const removed = namesOf(remove)
+  const declared = ruleSetOptionsOf(set)
+    .lastWriteWins?.map(lastWriteWinsText)
+    .find((name) => removed.has(name))
+  if (declared !== undefined)
+    throw invalid('remove', `must not have ${declared}, which was declared with the rules: declare them without it`)
+  const both = add.map(lastWriteWinsText).find((name) => removed.has(name))
+  if (both !== undefined) throw invalid('remove', `must not have ${both}, which is also in add`)
+  const before = namesOf(set.addedLastWriteWins)
+  const after = new Set([...before, ...namesOf(add)].filter((name) => !removed.has(name)))
+  const limit = limits.lastWriteWins
+  if (after.size > Math.max(limit, before.size))
+    throw new SkeinError('too_large', `at most ${limit} items may be added to lastWriteWins: use a prefix`, { limit })
+  return {
+    add: add.filter((value) => !before.has(lastWriteWinsText(value))),
+    remove: remove.filter((value) => before.has(lastWriteWinsText(value))),
+  }
 }
 
 /**
@@ -329,6 +411,13 @@ export const rulesType: CrdtType<RuleSet> = {
       parameters: ['set'],
       run(_, change, args) {
         change.putBytes(rootPath, (args['set'] as RuleSet).bytes)
+      },
+    },
+    lastWriteWins: {
+      parameters: ['add', 'remove'],
+      run(_, change, { add, remove }) {
+        for (const value of remove as readonly LastWriteWins[]) change.remove(pathOfAdded(value))
+        for (const value of add as readonly LastWriteWins[]) change.put(pathOfAdded(value), value)
       },
     },
   },

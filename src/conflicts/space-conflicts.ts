@@ -48,7 +48,14 @@ import { actionTasks } from './resolve/external-tasks.ts'
 import { undoCrossedPicks } from './resolve/pick.ts'
 import { crossedPicks, lastCrossedPick } from './detect/crossed-picks.ts'
 import { ConflictRetention } from './resolve/retention.ts'
-import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
+import {
+  isSameRuleSet,
+  planLastWriteWins,
+  rulesType,
+  withAddedLastWriteWins,
+  type LastWriteWinsChange,
+  type RuleSet,
+} from './rule-set.ts'
 import { nestable } from './rules/delta-edits.ts'
 import { watches, type ConflictRule } from './rules/rule-interface.ts'
 import { ruleView, sawUpTo } from './rules/space-view.ts'
@@ -147,6 +154,13 @@ export class SpaceConflicts {
     })
   }
 
+  changeLastWriteWins(requested: LastWriteWinsChange, nowMs: number, agent: string): Committed<unknown> {
+    const plan = planLastWriteWins(this.rules.set, requested)
+    return this.#config.replica.transact(this.space, { nowMs, agent, reason: 'rules' }, (change) =>
+      change.run(this.space.entry(rulesKey), rulesType, requireOperation(rulesType, 'lastWriteWins'), plan),
+    )
+  }
+
   declareSchemas(changes: readonly PrefixSchema[], nowMs: number, agent: string): Committed<unknown> {
     return this.#config.replica.transact(this.space, { nowMs, agent, reason: 'schemas' }, (change) =>
       change.run(this.space.entry(schemasKey), schemasType, requireOperation(schemasType, 'declare'), { changes }),
@@ -154,7 +168,11 @@ export class SpaceConflicts {
   }
 
   preview(rules: RuleSet): RulePreview {
-    return new RulePreview(this.space, this.index.rows, rules)
+    return new RulePreview(
+      this.space,
+      this.index.rows,
+      withAddedLastWriteWins(rules, this.rules.set.addedLastWriteWins),
+    )
   }
 
   /**

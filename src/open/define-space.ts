@@ -140,7 +140,7 @@ function checkRuleFields({ declared, lastWriteWins }: RuleSet, schemas: Declared
       : undefined
   }
   const coversAllKeys = schemas.all.some(({ prefix }) => prefix === '')
-  for (const field of coversAllKeys ? lastWriteWins : []) {
+  for (const field of coversAllKeys ? lastWriteWins.filter((value) => typeof value === 'string') : []) {
     const hint = hintIfUnknown('', field.split('.'))
     if (hint !== undefined) throw invalid('lastWriteWins', `must name fields of a schema, not ${field}.${hint}`)
   }

@@ -270,6 +270,7 @@ class AsyncConflicts:
     get = awaited(Conflicts.get)
     report = awaited(Conflicts.report)
     resolve = awaited(Conflicts.resolve)
+    last_write_wins = awaited(Conflicts.last_write_wins)
     resolve_all = awaited(Conflicts.resolve_all)
 
 

@@ -545,6 +545,21 @@ class Conflicts:
         state: str = self._nodes.write(conflict["space"], path("conflicts", conflict["id"], "resolve"), body)["result"]
         return state
 
+    def last_write_wins(
+        self,
+        space: str,
+        *,
+        add: Sequence[str | Mapping[str, str]] | None = None,
+        remove: Sequence[str | Mapping[str, str]] | None = None,
+    ) -> Sequence[Any]:
+        """
+        Adds or removes values in which concurrent writes are no conflict: the name of a field, `{"key": KEY}` or
+        `{"prefix": PREFIX}`. The rules of the space stay as they are. Returns all items in force.
+        """
+        target = path("spaces", space, "last-write-wins")
+        in_force: Sequence[Any] = self._nodes.write(space, target, omit_none(add=add, remove=remove))["lastWriteWins"]
+        return in_force
+
     def resolve_all(
         self,
         space: str,

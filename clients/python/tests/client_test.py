@@ -327,6 +327,10 @@ class Work(unittest.TestCase):
         self.assertEqual(client.conflicts.report("fleet", keys, "again")["id"], conflict["id"])
         self.assertEqual(client.conflicts.resolve(conflict, {"kind": "keep-both"}), "closed")
 
+    def test_values_are_declared_last_write_wins(self) -> None:
+        client.conflicts.last_write_wins("beats", add=["seenAt", {"prefix": "cache/"}])
+        self.assertEqual(client.conflicts.last_write_wins("beats", remove=["seenAt"]), [{"prefix": "cache/"}])
+
     def test_conflicts_are_resolved_in_bulk(self) -> None:
         for key in ("bulk/1", "bulk/2"):
             space.set(key, {"text": "Deploy on Friday."})

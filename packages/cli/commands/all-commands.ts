@@ -20,7 +20,7 @@ import { joinTokenCommands } from './join-tokens.ts'
 import { exportImportCommands } from './export-import.ts'
 import { mcpCommand } from '../daemon/mcp-command.ts'
 import { memoryCommands } from './memory.ts'
-import { rulesCommand } from './rules.ts'
+import { lastWriteWinsCommand, rulesCommand } from './rules.ts'
 import { purgeCommand } from './purge.ts'
 import { queryCommands } from './queries.ts'
 import { signedTokenCommands } from './signed-tokens.ts'
@@ -55,6 +55,7 @@ export const commands: readonly Command[] = [
   benchCommand,
   ...arbiterCommands,
   rulesCommand,
+  lastWriteWinsCommand,
   ...backupCommands,
   ...exportImportCommands,
   ...joinTokenCommands,

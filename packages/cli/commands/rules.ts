@@ -1,6 +1,6 @@
 /** Shows and declares the rules of a space, which define what raises a conflict. */
 import { countText, oneLine } from '@skein/core/base'
-import type { RuleImpact } from '@skein/core'
+import type { LastWriteWins, RuleImpact } from '@skein/core'
 import type { ArgumentsOf } from '@skein/core/plugin'
 import { ifFound, longRequestTimeoutMs } from '../http-client.ts'
 import { UsageError, integerOption, rejectWithout, type Call, type Command, type CommandResult } from '../command.ts'
@@ -37,10 +37,10 @@ export const rulesCommand: Command = {
       JSON.stringify(settings),
     ])
     const columns = ['name', 'rule', 'prefix', 'severity', 'safe', 'decides', 'settings']
-    const { notEvaluated, disable = [], lastWriteWins = [] } = rules
+    const { notEvaluated, disable = [], lastWriteWins = [], addedLastWriteWins = [] } = rules
     const notes = [
       ['disabled default rules', disable],
-      ['the last write wins in', lastWriteWins],
+      ['the last write wins in', [...lastWriteWins, ...addedLastWriteWins].map(describeLastWriteWins)],
       ['this version of Skein cannot evaluate these rules', notEvaluated],
     ] as const
     const note = notes.flatMap(([label, names]) => (names.length === 0 ? [] : oneLine(`${label}: ${names.join(', ')}`)))
@@ -50,6 +50,41 @@ export const rulesCommand: Command = {
       ...(note.length > 0 && { note: note.join('\n') }),
     }
   },
+}
+
+export const lastWriteWinsCommand: Command = {
+  name: 'spaces last-write-wins',
+  summary: 'declare values in which concurrent writes are no conflict',
+  description:
+    'For heartbeats, timestamps and caches. FIELD is a field of any record; name a register with --key. The open conflicts of these values end, and the newest value stays. The rules of the space and their version are not changed.',
+  args: [{ name: 'SPACE' }, { name: 'FIELD', optional: true, repeatable: true }],
+  options: {
+    key: { placeholder: 'KEY', repeatable: true, help: 'A whole entry.' },
+    prefix: { placeholder: 'PREFIX', repeatable: true, help: 'All entries whose keys start with PREFIX.' },
+    remove: { help: 'Withdraw these declarations.' },
+  },
+  examples: [
+    'skein spaces last-write-wins orders updatedAt',
+    'skein spaces last-write-wins orders --key leader --prefix cache/',
+  ],
+  async run(call) {
+    const [space = '', ...fields] = call.args
+    const values = [
+      ...fields,
+      ...call.texts('key').map((key) => ({ key })),
+      ...call.texts('prefix').map((prefix) => ({ prefix })),
+    ]
+    if (values.length === 0) throw new UsageError('name a FIELD, --key or --prefix')
+    const change = call.has('remove') ? { remove: values } : { add: values }
+    const data = await call.client().call('lastWriteWins', { space, ...change })
+    const names = data.lastWriteWins.map(describeLastWriteWins).join(', ')
+    return { data, text: oneLine(`in ${space}, the last write wins in ${names || 'no value'}`) }
+  },
+}
+
+function describeLastWriteWins(value: LastWriteWins): string {
+  if (typeof value === 'string') return `field ${value}`
+  return value.key !== undefined ? `key ${value.key}` : `prefix ${value.prefix || '""'}`
 }
 
 async function declare(call: Call, space: string, file: string): Promise<CommandResult> {
@@ -88,9 +123,13 @@ function parseDeclaration(text: string, file: string): RuleDeclaration {
   }
   if (Array.isArray(value)) return { rules: value }
   if (typeof value === 'object' && value !== null && 'rules' in value) {
-    // The file may be the output of `skein spaces rules --json`. Drop that output's `notEvaluated` field (the rules
-    // that this version cannot run), because the field is not part of a declaration.
-    const { notEvaluated: _others, ...rest } = value as RuleDeclaration & { readonly notEvaluated?: unknown }
+    // The file may be the output of `skein spaces rules --json`. Drop the fields of that output that are not part of a
+    // declaration.
+    const {
+      notEvaluated: _others,
+      addedLastWriteWins: _added,
+      ...rest
+    } = value as RuleDeclaration & { readonly notEvaluated?: unknown; readonly addedLastWriteWins?: unknown }
     return rest
   }
   throw new UsageError(`${file} must contain an array of rules or {"version", "rules", ...}`)

@@ -88,6 +88,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     ...node.core,
     scans: node.scans,
     firstCatchUp: node.firstCatchUp,
+    openSpace: (name) => node.replica.open(node.space(name).name),
     history: (space, key) => node.history(space, key),
     whenReached: (space, dots, options) => node.whenReached(space, dots, options),
   })

@@ -12,16 +12,20 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
+import { adviseOnPrefix } from '../resolve/recurrence.ts'
 import { checkChoice } from '../resolve/stage-decision.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import {
   defaultRuleSet,
   isSameRuleSet,
+  planLastWriteWins,
+  type LastWriteWinsChange,
   ruleSetOptionsOf,
   type RuleDeclaration,
   type RuleSet,
   type RuleSetOptions,
 } from '../rule-set.ts'
+import type { LastWriteWins } from '../rules/last-write-wins.ts'
 import {
   AuditVerifier,
   auditHead,
@@ -182,6 +186,8 @@ export interface SpaceRules extends RuleSetOptions {
   readonly version: number
   /** The declared rules. The default rules apply too, except those in `disable`. */
   readonly rules: readonly RuleDeclaration[]
+  /** What `conflicts.lastWriteWins` has added. It applies whatever rules are declared. */
+  readonly addedLastWriteWins?: readonly LastWriteWins[]
   /** The names of the rules that this node does not evaluate, because they need a newer version of Skein. */
   readonly notEvaluated: readonly string[]
 }
@@ -254,6 +260,8 @@ interface ConflictsHost
       | 'yieldToScheduler'
     > {
   readonly scans: Pick<EntryScans, 'entries'>
+  /** Returns a space, which it creates if necessary. */
+  openSpace(name: string): Space
   readonly firstCatchUp: Pick<FirstCatchUp, 'checkWritable'>
   history(space: Space, key: string): Promise<HistoryPage>
 }
@@ -694,9 +702,10 @@ export class NodeConflicts {
   rules(space: string): SpaceRules {
     const [target] = this.#spaces(space) as [Space]
     const { set } = this.#conflicts.of(target).rules
-    const { version, declared, notEvaluated } = set
+    const { version, declared, notEvaluated, addedLastWriteWins } = set
     return {
       ...ruleSetOptionsOf(set),
+      ...(addedLastWriteWins.length > 0 && { addedLastWriteWins: structuredClone(addedLastWriteWins) }),
       version,
       rules: declared.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
         rule: kind.name,
@@ -710,6 +719,47 @@ export class NodeConflicts {
       })) as readonly RuleDeclaration[],
       notEvaluated,
     }
+  }
+
+  /**
+   * Adds or removes fields, keys and key prefixes in which the last write wins, without changing the rules of the space
+   * or their version. An addition ends the open conflicts of those values. Resolves to all items in force, once the
+   * change is on disk.
+   */
+  async lastWriteWins(
+    name: string,
+    options: LastWriteWinsChange & { readonly agent?: string },
+  ): Promise<readonly LastWriteWins[]> {
+    const node = this.#node
+    const { agent = node.settings.agent, ...change } = checkOptions(options, ['add', 'remove', 'agent'])
+    if (this.changesLastWriteWins(name, change)) {
+      checkName(agent, 'agent name', limits.agentBytes)
+      node.checkWritable()
+      node.firstCatchUp.checkWritable(name)
+      this.#conflicts.of(node.openSpace(name)).changeLastWriteWins(change, node.now(), agent)
+      node.requestCommit('disk')
+    }
+    const inForce = structuredClone(this.#ruleSetOf(name).lastWriteWins)
+    await node.whenStored(node.batchToAwait('disk'))
+    return inForce
+  }
+
+  /** @internal Suggests a prefix for `lastWriteWins` if many open conflicts of a space have one in common. */
+  adviseOnPrefix(name: string): string | undefined {
+    const space = this.#node.replica.find(name)
+    return space && adviseOnPrefix(name, this.#conflicts.of(space).index.rows.all())
+  }
+
+  /** @internal Validates a change, and reports whether it has an effect. */
+  changesLastWriteWins(name: string, change: LastWriteWinsChange): boolean {
+    const { add, remove } = planLastWriteWins(this.#ruleSetOf(name), change)
+    return add.length + remove.length > 0
+  }
+
+  #ruleSetOf(name: string): RuleSet {
+    this.#node.checkReadable()
+    const space = this.#node.replica.find(name)
+    return space === undefined ? defaultRuleSet : this.#conflicts.of(space).rules.set
   }
 
   /**

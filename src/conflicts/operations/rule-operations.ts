@@ -1,7 +1,8 @@
 /** Operations on the rules and the schemas of a space. */
 import { declareSchemas, parseDeclarations } from '../declared-schemas.ts'
 import { ruleImpact, type RuleImpact } from '../detect/rule-preview.ts'
-import { ruleSetFields, declareRules } from '../rule-set.ts'
+import { ruleSetFields, declareRules, lastWriteWinsChangeFields } from '../rule-set.ts'
+import { lastWriteWinsList } from '../rules/last-write-wins.ts'
 import { ruleKinds } from '../rules/all-rules.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { agentOf, hasPermission, requirePermission, type Caller } from '../../service/auth/authorize.ts'
@@ -28,6 +29,7 @@ const ruledSpace = {
     ...ruleSetFields,
     version: { ...integer, description: '0 if the space declares no rules.' },
     rules: listOf(rule),
+    'addedLastWriteWins?': { ...lastWriteWinsList, description: 'What was added apart from the rules.' },
     notEvaluated: { ...listOf(string), description: 'Rules of a newer version that this node cannot evaluate.' },
   }),
 }
@@ -89,6 +91,27 @@ export const ruleOperations = [
     response: object(ruledSpace),
     codes: ['invalid_argument', 'not_found'],
     run: (service, _caller, { space: name }) => describeSpace(service, name),
+  }),
+  operation({
+    name: 'lastWriteWins',
+    http: 'POST /v1/spaces/{space}/last-write-wins',
+    body: ['add', 'remove'],
+    summary:
+      'Adds or removes fields, keys and key prefixes in which the last write wins. The rules and their version stay as they are.',
+    permission: 'any',
+    parameters: object({ space: string, ...lastWriteWinsChangeFields, 'agent?': authorship['agent?'] }),
+    response: object({ lastWriteWins: { ...lastWriteWinsList, description: 'All items in force.' } }),
+    codes: ['invalid_argument', 'too_large', ...storeCodes],
+    async run({ node }, caller, { space: name, agent, ...change }) {
+      // The items may be in force, and not have arrived yet.
+      node.firstCatchUp.check(name)
+      // As with rules, every application of a space may repeat what is in force.
+      if (node.conflicts.changesLastWriteWins(name, change)) requirePermission(caller, 'admin', name)
+      const by = agentOf(caller, agent)
+      return {
+        lastWriteWins: await node.conflicts.lastWriteWins(name, { ...change, ...(by !== undefined && { agent: by }) }),
+      }
+    },
   }),
   operation({
     name: 'declareSchemas',

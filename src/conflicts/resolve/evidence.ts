@@ -42,6 +42,7 @@ import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
 import { canPick, cellsAfterPick } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
+import { adviseOnRecurrence } from './recurrence.ts'
 import { passagesOfConflict } from './text-versions.ts'
 import { dot } from '../../crdt/entry-version.ts'
 
@@ -200,7 +201,10 @@ export function buildEvidence(
     kind: rule.kind.name,
     description: rule.kind.description,
     reasons: describeReasons(derived),
-    summary: task === undefined ? summaryOf(derived) : `${task.id}: ${task.summary}`,
+    summary:
+      task === undefined
+        ? [summaryOf(derived), adviseOnRecurrence(derived) ?? none].flat().join(' ')
+        : `${task.id}: ${task.summary}`,
     severity,
     safe,
     decides,

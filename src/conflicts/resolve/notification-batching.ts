@@ -27,13 +27,17 @@ export interface NotificationLimits {
 /** An operator can read about five separate notifications a minute. Untuned. */
 export const defaultNotificationLimits: NotificationLimits = { periodMs: 60_000, maxIndividual: 5 }
 
+/** Returns the key under which similar conflicts are grouped: the rule and the prefix of the first entry key. */
+export function conflictGroupKey(rule: string, [key = '']: readonly string[]): string {
+  return `${rule} ${keyPrefixOf(key)}`
+}
+
 /**
- * Returns the key under which similar conflicts are grouped: the rule and a prefix of the first entry key. The prefix
- * ends at the last separator before the first digit, because digits usually belong to an id. For example,
+ * The prefix ends at the last separator before the first digit, because digits usually belong to an id. For example,
  * `order/refund-17` has the prefix `order/refund-`.
  */
-export function conflictGroupKey(rule: string, [key = '']: readonly string[]): string {
-  return `${rule} ${/^\D*[-/:._]/.exec(key)?.[0] ?? ''}`
+export function keyPrefixOf(key: string): string {
+  return /^\D*[-/:._]/.exec(key)?.[0] ?? ''
 }
 
 /**

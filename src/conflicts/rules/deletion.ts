@@ -9,6 +9,7 @@ import { isDeletedAndUpdated, notesExistence } from '../../crdt/entry-notes.ts'
 import { record } from '../../crdt/types/record.ts'
 import { byTime, type Witness } from './finding.ts'
 import { liveValues } from './entry-state.ts'
+import { isLastWriteWins } from './last-write-wins.ts'
 import { defineRule } from './rule-interface.ts'
 
 export const deletion = defineRule({
@@ -20,7 +21,8 @@ export const deletion = defineRule({
   hasOneSide: true,
   // A pick may remove the only value that a concurrent deletion has left.
   readsCell: notesExistence,
-  inspect: ({ entry }) => {
+  inspect: ({ entry, lastWriteWins }) => {
+    if (isLastWriteWins(lastWriteWins, { key: entry.key })) return none
     const witnesses = isDeletedAndUpdated(entry) ? entry.types().flatMap((type) => updatesOf(entry, type)) : none
     return witnesses.length === 0 ? none : [{ witnesses }]
   },

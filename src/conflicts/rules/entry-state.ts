@@ -16,6 +16,7 @@ import { EditJournal, journalKey, journalType } from '../../crdt/types/text-jour
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
+import type { LastWriteWins } from './last-write-wins.ts'
 import { isReservedField } from './delta-edits.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 
@@ -29,15 +30,14 @@ export interface StalePremise {
 
 export class EntryState {
   readonly entry: Entry
-  /** The fields in which rival values are no conflict. */
-  readonly lastWriteWins: readonly string[]
+  readonly lastWriteWins: readonly LastWriteWins[]
   readonly conditionalWrites: readonly ConditionalWrite[]
   readonly disputes: readonly Dispute[]
   readonly stalePremises: readonly StalePremise[]
   /** The edit journal, if the entry is a text in which edits collide. */
   readonly disputedJournal: Cells | undefined
 
-  constructor(entry: Entry, entryOf: (key: string) => Entry, lastWriteWins: readonly string[]) {
+  constructor(entry: Entry, entryOf: (key: string) => Entry, lastWriteWins: readonly LastWriteWins[]) {
     this.entry = entry
     this.lastWriteWins = lastWriteWins
     this.conditionalWrites = conditionalWrites(entry)

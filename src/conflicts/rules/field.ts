@@ -9,6 +9,7 @@ import { byTime, type Dispute, type Finding } from './finding.ts'
 import { defineRule, fieldNameList, type ConflictRule } from './rule-interface.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { isSameValue, liveValues } from './entry-state.ts'
+import { isInField, isLastWriteWins } from './last-write-wins.ts'
 
 export const field = defineRule({
   name: 'field',
@@ -21,21 +22,21 @@ export const field = defineRule({
   readsCell: isCompared,
   inspect: ({ entry, disputes, lastWriteWins }, rule) => [
     ...disputes
-      .filter(({ type, path }) => isCompared(type, path, rule) && !isListed(lastWriteWins, type, path))
+      .filter((dispute) => isCompared(dispute.type, dispute.path, rule) && !isLastWriteWins(lastWriteWins, dispute))
       .map((dispute) => ({ witnesses: dispute.values, dispute, ...describeEqualValues(dispute) })),
-    ...(entry.types().length > 1 && rule.settings['fields'] === undefined ? [rivalTypes(entry)] : none),
+    ...(entry.types().length > 1 &&
+    rule.settings['fields'] === undefined &&
+    !isLastWriteWins(lastWriteWins, { key: entry.key })
+      ? [rivalTypes(entry)]
+      : none),
   ],
 })
 
 function isCompared(type: TypeId, path: Path, { settings }: ConflictRule): boolean {
   const fields = settings['fields'] as readonly string[] | undefined
-  return fields === undefined ? type === record.id || type === register.id : isListed(fields, type, path)
-}
-
-/** Reports whether a cell is one of these fields of a record, or lies inside one. Dots separate nested names. */
-function isListed(fields: readonly string[], type: TypeId, path: Path): boolean {
-  const names = type === record.id ? fieldNamesOf(path) : none
-  return names.some((_, at) => fields.includes(names.slice(0, at + 1).join('.')))
+  return fields === undefined
+    ? type === record.id || type === register.id
+    : fields.some((name) => isInField(name, type, path))
 }
 
 /** Equal values are in dispute only if both writes were conditional. No pick can then restore what was lost. */

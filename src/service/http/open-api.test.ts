@@ -47,6 +47,10 @@ const examples: Record<string, { readonly path: string; readonly init?: TestRequ
   'GET /v1/spaces/{space}/entries': { path: '/v1/spaces/s/entries?limit=2&prefix=r' },
   'POST /v1/spaces/{space}/query': { path: '/v1/spaces/s/query', init: { body: { orderBy: ['n'], limit: 1 } } },
   'POST /v1/spaces/{space}/count': { path: '/v1/spaces/s/count', init: { body: { where: { n: { gte: 1 } } } } },
+  'POST /v1/spaces/{space}/last-write-wins': {
+    path: '/v1/spaces/s/last-write-wins',
+    init: { body: { add: ['seenAt', { prefix: 'cache/' }] } },
+  },
   'PUT /v1/spaces/{space}/schemas': {
     path: '/v1/spaces/s/schemas',
     init: { body: { schemas: { 'card/': { record: { required: ['n'] } } } } },
