@@ -89,7 +89,7 @@ test('a fact is deduplicated, corrected, removed, and added again', async () => 
   expect(await texts(request, 'ada')).toEqual(['Lima'])
   await write(request, { remove: [entryOf('ada', 'city')] })
   expect((await request('GET', `/v1/spaces/memory/entries/${encodeURIComponent(lima)}`)).body).toMatchObject({
-    value: { removed: 'moved' },
+    value: { removed: '', '.skein/reason': 'moved' },
   })
   await add(request, 'ada', 'lives in Oslo')
   expect(await texts(request, 'ada')).toEqual(['lives in Oslo'])
@@ -103,6 +103,8 @@ test('concurrent writes keep all facts, a removal wins over a repeated add, and 
   const moved = await add(here.request, 'ada', 'lives in Oslo')
   await write(here.request, { remove: [moved], reason: 'moved' })
   await write(there.request, { memories: [{ about: 'ada', text: 'lives in Oslo' }], reason: 'an old letter' })
+  const wrong = await add(here.request, 'ada', 'is a cat')
+  for (const [at, { request }] of it.nodes.entries()) await write(request, { remove: [wrong], reason: `reason ${at}` })
   const replaces = await add(here.request, 'eve', 'lives in Rome')
   await add(here.request, 'eve', 'lives in Lima', { replaces })
   await add(there.request, 'eve', 'lives in Cairo', { replaces })

@@ -181,7 +181,7 @@ function removeMemory(
   if (record?.['removed'] !== undefined) return { wasThere: false }
   const before = parseMemory(id, record)
   const wasThere = before !== undefined
-  if (isFactEntry(id, before)) entry.replace({ removed: reason ?? '' })
+  if (isFactEntry(id, before)) entry.replace({ removed: '', ...(reason !== undefined && { [reasonField]: reason }) })
   else if (basis === undefined) entry.delete()
   else return { wasThere, version: mergeRecord(tx, id, { ...basis, after: undefined }) }
   return { wasThere }

@@ -4,8 +4,8 @@
  *   memory/<labels of its subject>//<key>   { .skein/path, value, .skein/reason?, replaces? }
  *
  * The bookkeeping fields have reserved names, so they are never in conflict. A removed fact leaves the tombstone
- * { removed }, which wins over concurrent adds, until a later add restores the fact. A value under a key is deleted like
- * any other record, so a concurrent update is a conflict.
+ * { removed: '', .skein/reason? }, which wins over concurrent adds, until a later add restores the fact. A value under a
+ * key is deleted like any other record, so a concurrent update is a conflict.
  */
 import { createHash } from 'node:crypto'
 import { isObject, type Fields } from '@skein/core/base'
