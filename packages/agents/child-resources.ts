@@ -4,6 +4,7 @@
  * reconciler for that kind acts on it.
  */
 import { valueText, type Fields } from '@skein/core/base'
+import { desiredStatePrefix } from '@skein/core/tasks'
 import { channelNames, fillPlaceholders, spanMs, withPlan } from './manifest.ts'
 import type { AgentRecord, ResolvedAgent, Holds, AgentPlan } from './manifest.ts'
 import type { Conditions, ChildObservation } from './conditions.ts'
@@ -142,6 +143,12 @@ export function isChildResourceKind(kind: string): boolean {
     kind === 'access' || kind === 'key' || isInfrastructureKind(kind) || isRuntime(kind) || channelNames.includes(kind)
   )
 }
+
+/** The key prefixes of the desired states of all kinds for which `isChildResourceKind` is true. */
+export const childResourcePrefixes: readonly string[] = [
+  ...['access', 'key', ...channelNames].map((kind) => `${desiredStatePrefix}${kind}/`),
+  ...[runtimeKind(''), infrastructureKind('')].map((start) => desiredStatePrefix + start),
+]
 
 function deletionStepOf(kind: string): number {
   return kind === 'access' || isInfrastructureKind(kind) ? 2 : kind === 'key' || isRuntime(kind) ? 1 : 0

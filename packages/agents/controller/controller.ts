@@ -17,6 +17,7 @@ import { controllerMarkerKey, type Grant } from '@skein/core/permissions'
 import { beginObserveOnly, observeOnlyUntil, repairsKey, defaultRepairSetting } from '../observe-only.ts'
 import {
   channelsOf,
+  childResourcePrefixes,
   childResourcesOf,
   infrastructureKind,
   isInfrastructureKind,
@@ -28,7 +29,7 @@ import {
 } from '../child-resources.ts'
 import { moneyText, parsePayment, isSubscriptionPaying, paymentsPrefix } from '../customer-payments.ts'
 import { parseRollout, advanceRollout } from '../plan-rollout.ts'
-import { asFields, durationText, type Fields, type Value } from '@skein/core/base'
+import { asFields, durationText, SkeinError, type Fields, type Value } from '@skein/core/base'
 import { reservedPrefix, sleep, systemTaskPrefix } from '@skein/core/primitives'
 import {
   decodeRecordedState,
@@ -243,6 +244,7 @@ export class AgentController {
     await Promise.all(prefixes.map((prefix) => this.#entries.open(prefix, signal, onChange)))
     if (!(await this.#space.record(controllerMarkerKey).get()).exists)
       await this.#write([[controllerMarkerKey, 'set', controllerMarker]])
+    await this.#declareDerivedRecords()
     const following = this.#hosts.follow(signal)
     await Promise.race([this.#hosts.discovered, following])
     const sockets = this.#options.sockets?.folder
@@ -288,6 +290,22 @@ export class AgentController {
     const { concurrency = 8 } = settings.limits ?? {}
     const working = [...workers].map((worker) => worker.work({ concurrency, signal }))
     await Promise.all([following, this.#controlLoop(), ...working, ...provisioning])
+  }
+
+  /**
+   * In a partition, a controller on each side writes the child resources of one agent. They are derived from the agent's
+   * record, and are written again if they differ from it, so their conflicts would leave nothing to decide.
+   */
+  async #declareDerivedRecords(): Promise<void> {
+    const { client, log } = this.#options
+    try {
+      await client.conflicts.lastWriteWins(this.#space.name, {
+        add: childResourcePrefixes.map((prefix) => ({ prefix })),
+      })
+    } catch (error) {
+      if (!(error instanceof SkeinError) || error.retryable) throw error
+      log(`a partition may leave conflicts in the records of child resources: ${error.message}`)
+    }
   }
 
   /**

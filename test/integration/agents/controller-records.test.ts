@@ -3,6 +3,7 @@ import { afterAll, beforeAll, expect, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
 import { agentsPlugin } from '../../../packages/agents/plugin.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { isLastWriteWins } from '../../../src/conflicts/rules/last-write-wins.ts'
 import { createHttp } from '../../../src/entry-points/server.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import type { Permission } from '../../../src/service/auth/permissions.ts'
@@ -179,10 +180,13 @@ test('a node that is still fetching a space does not take it for an unrestricted
   await expect(request).rejects.toMatchObject({ code: 'catching_up' })
 })
 
-test('a controller marks a space to which no manifest has been applied', async () => {
+test('a controller marks a space to which no manifest has been applied, and declares the records that it derives', async () => {
   await using fleet = await openFleet()
   await fleet.start('a', { runtime: { list: async function* () {} } })
   // The first sweep shows that the controller has started.
   await expect.poll(() => fleet.space.has('.skein/seen/runtime-a'), soon).toBe(true)
   expect(fleet.space.has('.skein/controller')).toBe(true)
+  const { addedLastWriteWins: declared = [] } = fleet.node.conflicts.rules('cloud')
+  const keys = ['runtime-b', 'telegram', 'agent', 'plan', 'machine'].map((kind) => `want/${kind}/ada`)
+  expect(keys.filter((key) => isLastWriteWins(declared, { key }))).toEqual(keys.slice(0, 2))
 })
