@@ -15,6 +15,7 @@ import { EditJournal, journalKey, journalType } from '../../crdt/types/text-jour
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
+import type { LastWriteWins } from './last-write-wins.ts'
 import { isReservedField } from './delta-edits.ts'
 import { disputesOf } from './disputes.ts'
 
@@ -28,8 +29,7 @@ export interface StalePremise {
 
 export class EntryState {
   readonly entry: Entry
-  /** The fields in which rival values are no conflict. */
-  readonly lastWriteWins: readonly string[]
+  readonly lastWriteWins: readonly LastWriteWins[]
   readonly conditionalWrites: readonly ConditionalWrite[]
   readonly disputes: readonly Dispute[]
   readonly stalePremises: readonly StalePremise[]
@@ -39,7 +39,7 @@ export class EntryState {
   constructor(
     entry: Entry,
     entryOf: (key: string) => Entry,
-    lastWriteWins: readonly string[],
+    lastWriteWins: readonly LastWriteWins[],
     recorded?: readonly Witness[],
   ) {
     this.entry = entry
