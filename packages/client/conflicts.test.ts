@@ -116,3 +116,17 @@ test('[M9] an operation beyond the rights of a token is rejected', async () => {
   expect(await errorCode(client.conflicts.watch().ready)).toBe('forbidden')
   await client.conflicts.watch({ space: 's' }).ready
 })
+
+test('[M9] a correction is proposed and decided by key', async () => {
+  const [node, , { id, revision }] = await clash(fleet)
+  await using it = await serveNode(node)
+  await using client = await connect({ node: it.server.url, agent: 'ada' })
+  const removal = { kind: 'write', entries: { 't-1': { status: 'doing', note: undefined } } } as never
+  expect(() => client.conflicts.resolve(id, { revision, choice: removal })).toThrow('with the operation unset')
+  const fields = { status: 'doing', proof: Uint8Array.of(1) }
+  const choice = { kind: 'write', entries: { 't-1': fields } } as const
+  await client.conflicts.propose(id, { revision, choice })
+  expect(node.conflicts.get(id)?.proposals).toMatchObject([{ choice: { operations: [{ op: 'set', fields }] } }])
+  expect(await client.conflicts.resolve(id, { revision, choice })).toBe('closed')
+  expect(node.space('s').record('t-1').get().value).toEqual(fields)
+})

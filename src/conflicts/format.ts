@@ -1,6 +1,7 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
-import { valueText } from '../base/text/format.ts'
-import type { Conflict, EntryPreview } from './resolve/evidence.ts'
+import { asFields, isStringArray } from '../base/encoding/value.ts'
+import { countText, valueText } from '../base/text/format.ts'
+import type { Conflict, DisputedValue, EntryPreview } from './resolve/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -18,16 +19,16 @@ export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
 }
 
 /** Describes a decision or proposal. */
-export function choiceText({ kind, side, value, operations, action = '' }: Choice): string {
+export function choiceText({ kind, side, value, entries, operations, action = '' }: Choice): string {
   switch (kind) {
     case 'pick':
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
     case 'write':
       return operations === undefined
-        ? `write “${valueText(value)}”`
+        ? `write “${valueText(entries ?? value)}”`
         : `apply ${operations.map(operationText).join(', ')}`
     case 'keep-both':
-      return 'keep all sides'
+      return 'keep it as it is'
     case 'compensate':
       return `compensate ${side === undefined ? 'the effect' : `the effect of ${side}`} with ${action}`
     case 'dismiss':
@@ -41,6 +42,35 @@ export function choiceText({ kind, side, value, operations, action = '' }: Choic
 function operationText({ key, type: _type, op, ...args }: EntryOperation): string {
   const argumentTexts = Object.entries(args).map(([name, value]) => `${name} ${valueText(value)}`)
   return [key, op, ...argumentTexts].join(' ')
+}
+
+/** Names a field of an entry. Only the path of a record names something that a user wrote. */
+export function fieldText(key: string, path: unknown): string {
+  return isStringArray(path) && path.length > 0 ? `${key} ${path.join('.')}` : key
+}
+
+/** Returns the name of the field in a document. Its path begins with the id of the enclosing object. */
+export function locationName({ type, path }: DisputedValue): string | undefined {
+  return (type === 'doc' || type === 'text') && isStringArray(path) && path.length > 1 ? path.at(-1) : undefined
+}
+
+/** Describes the totals of one node in a counter. */
+export function totalsText(totals: DisputedValue['value']): string {
+  const { added, subtracted } = asFields(totals)
+  const parts = [added !== 0 && `added ${valueText(added)}`, subtracted !== 0 && `subtracted ${valueText(subtracted)}`]
+  return parts.filter(Boolean).join(', ')
+}
+
+/** Describes a disputed value, with its entry and field. */
+export function writeText(written: DisputedValue): string {
+  const { key, type, path, value, omittedBytes } = written
+  const location = locationName(written)
+  if (location === undefined && (type === 'text' || type === 'doc')) return `edited ${key}`
+  if (type === 'claim') return `held ${key}`
+  if (type === 'counter') return `${key}: ${totalsText(value)}`
+  const field = type === 'record' ? fieldText(key, path) : location === undefined ? key : `${key} ${location}`
+  if (omittedBytes > 0) return `${field} = (${countText(omittedBytes, 'byte')})`
+  return value === undefined ? `removed ${field}` : `${field} = ${JSON.stringify(jsonOf(value))}`
 }
 
 /** Describes an entry as a choice would leave it. */

@@ -540,6 +540,8 @@ class Conflicts:
         Resolves a conflict that you have read. Fails with `version_mismatch` if it has changed since, and with
         `conflict_closed` if it was already resolved differently. Returns `closed`, or `open` if the entries still show
         a reason for the conflict.
+
+        `{"kind": "write", "entries": {key: fields}}` corrects the entries involved. `None` in place of fields deletes one.
         """
         body = omit_none(revision=conflict["revision"], choice=choice, reason=reason)
         state: str = self._nodes.write(conflict["space"], path("conflicts", conflict["id"], "resolve"), body)["result"]

@@ -327,6 +327,15 @@ class Work(unittest.TestCase):
         self.assertEqual(client.conflicts.report("fleet", keys, "again")["id"], conflict["id"])
         self.assertEqual(client.conflicts.resolve(conflict, {"kind": "keep-both"}), "closed")
 
+    def test_a_conflict_is_decided_with_corrections(self) -> None:
+        space.set("clash/deploy", {"day": "Friday", "owner": "ada"})
+        space.set("clash/freeze", {"from": "Thursday"})
+        conflict = client.conflicts.report("fleet", ["clash/deploy", "clash/freeze"], "Friday is within the freeze")
+        entries = {"clash/deploy": {"day": "Monday"}, "clash/freeze": None}
+        self.assertEqual(client.conflicts.resolve(conflict, {"kind": "write", "entries": entries}), "closed")
+        self.assertEqual(space.get("clash/deploy")["value"], {"day": "Monday", "owner": "ada"})
+        self.assertFalse(space.record("clash/freeze").get()["exists"])
+
     def test_conflicts_are_resolved_in_bulk(self) -> None:
         for key in ("bulk/1", "bulk/2"):
             space.set(key, {"text": "Deploy on Friday."})

@@ -10,7 +10,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { asFields, type Value } from '../../base/encoding/value.ts'
 import { actionKey, externalTaskName, type ExternalTask } from '../resolve/external-tasks.ts'
 import { resolverAgent } from '../resolve/escalation-policy.ts'
-import { checkChoice } from '../resolve/stage-decision.ts'
+import { admitChoice } from '../resolve/stage-decision.ts'
 import { ruleView } from '../rules/space-view.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Space } from '../../replica/space.ts'
@@ -193,8 +193,8 @@ export class ConflictTaskWorker {
     const { choice, confidence, reason } = parseResolverResponse(await this.#call(endpoint, `${id} ${signature}`, body))
     const current = index.open(id)
     if (current?.signature !== signature) return null
-    checkChoice(current, choice)
-    const proposal = { choice, revision: conflict.revision, signature, confidence }
+    const admitted = admitChoice(ruleView(space), current, choice)
+    const proposal = { choice: admitted, revision: conflict.revision, signature, confidence }
     this.#recordOutcome(
       space,
       id,

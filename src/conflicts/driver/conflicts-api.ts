@@ -12,7 +12,6 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import { checkChoice } from '../resolve/stage-decision.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import {
   defaultRuleSet,
@@ -515,8 +514,8 @@ export class NodeConflicts {
     }
     return this.#updateTriage(id, rest, (conflict, decisions) => {
       decisions.checkRevision(conflict, revision)
-      checkChoice(conflict, choice)
-      return { kind: 'proposed', choice, revision, signature: conflict.signature, confidence }
+      const admitted = decisions.admit(conflict, choice)
+      return { kind: 'proposed', choice: admitted, revision, signature: conflict.signature, confidence }
     })
   }
 

@@ -1,6 +1,6 @@
 /** Tools for agents that resolve conflicts. The node checks their permissions. */
 import { SkeinError } from '../../base/errors.ts'
-import { anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
+import { anyFields, anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
 import type { Conflict } from '../resolve/evidence.ts'
@@ -20,9 +20,15 @@ const decisionFields: SchemaFields = {
       kind: oneOf(decisionKinds),
       'side?': { ...string, description: 'For pick: the `name` of the side to keep' },
       'value?': anything,
+      'entries?': {
+        ...anyFields,
+        description:
+          'For write, by key: fields to set, a number for a counter, {old: new} for a text, or null to delete',
+      },
+      'operations?': { ...listOf(anyFields), description: 'Or such as {key, type: "record", op: "unset", paths}' },
       'action?': string,
     }),
-    description: 'Such as {kind: "pick", side}, {kind: "write", value} or {kind: "dismiss"}',
+    description: 'Such as {kind: "pick", side}, {kind: "write", entries} or {kind: "dismiss"}',
   },
   reason: string,
 }

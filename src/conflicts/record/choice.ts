@@ -2,7 +2,17 @@
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
-import { jsonValue, object, oneOf, string, type Schema, type Serializable, type ValueOf } from '../../base/schema.ts'
+import {
+  anyFields,
+  invalid,
+  jsonValue,
+  object,
+  oneOf,
+  string,
+  type Schema,
+  type Serializable,
+  type ValueOf,
+} from '../../base/schema.ts'
 
 export const decisionKinds = ['pick', 'write', 'keep-both', 'compensate', 'dismiss'] as const
 export type DecisionKind = (typeof decisionKinds)[number]
@@ -21,7 +31,15 @@ export const conflictChoice = object(
   {
     kind: oneOf(decisionKinds),
     'side?': { ...string, description: 'The name of a side.' },
-    'value?': jsonValue,
+    'value?': {
+      ...jsonValue,
+      description: 'The right value of the one disputed field, or the correction of the only entry, as in `entries`.',
+    },
+    'entries?': {
+      ...anyFields,
+      description:
+        'Corrections by key: the fields to set in a record or doc, the value of a register, counter, flag or set, or passages of a text with their replacements. `null` deletes an entry other than a register.',
+    },
     'operations?': {
       type: 'array',
       minItems: 1,
@@ -30,7 +48,7 @@ export const conflictChoice = object(
     } as Schema<readonly OperationInput[]>,
     'action?': string,
   },
-  '`pick` keeps one side in the disputed fields. `write` sets a value or applies operations to the entries. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a reason.',
+  '`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and `operations`. `compensate` names an external action and, optionally, the side that it undoes. `dismiss` requires a reason.',
 )
 export interface Choice extends Serializable<ValueOf<typeof conflictChoice>> {}
 
@@ -61,8 +79,21 @@ export function areOperations(value: Value | undefined): value is readonly Entry
   return Array.isArray(value) && value.length > 0 && (value as readonly Value[]).every(isOperation)
 }
 
+/**
+ * Throws if a corrected value has a field that is undefined. `set` would remove that field, but the encoding of a choice
+ * would drop it.
+ */
+export function rejectUndefinedFields(choice: Choice | undefined): void {
+  const hasUndefined = (value: Value | undefined, depth: number): boolean =>
+    depth <= limits.valueDepth &&
+    isObject(value) &&
+    Object.values(value).some((field) => field === undefined || hasUndefined(field, depth + 1))
+  if (hasUndefined(choice?.entries ?? choice?.value, 0))
+    throw invalid('choice', 'must not have a field that is undefined; remove a field with the operation unset')
+}
+
 /** Returns a digest that is equal for equivalent choices. */
 export function choiceDigest(choice: Choice): string {
-  const { kind, side, value, operations, action } = choice
-  return digestOf([kind, side ?? null, value ?? null, operations ?? action ?? null])
+  const { kind, side, value, entries, operations, action } = choice
+  return digestOf([kind, side ?? null, value ?? null, operations ?? entries ?? action ?? null])
 }

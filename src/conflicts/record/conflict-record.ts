@@ -67,6 +67,8 @@ const maxHeadKeys = 16
 
 export interface RecordedDecision extends Timed {
   readonly choice: Choice
+  /** The digest of the choice as the caller stated it, by which a retry is recognized. */
+  readonly request: string
   readonly agent: string
   readonly reason: string | undefined
   readonly revision: string
@@ -79,6 +81,8 @@ export interface RecordedDecision extends Timed {
   /** For a bound: the excess up to which it is accepted. */
   readonly excess: bigint
 }
+
+type NewDecision = Pick<RecordedDecision, 'choice' | 'reason' | 'revision'> & { readonly request?: string }
 
 export function recordPath(cell: RecordCell, ...names: readonly (string | number)[]): Path {
   return pathOf([cell, ...names])
@@ -194,6 +198,7 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
       time,
       agent,
       choice,
+      request: asString(fields['request']) ?? choiceDigest(choice),
       reasons,
       reason: asString(fields['reason']),
       revision: asString(fields['revision']) ?? '',
@@ -259,7 +264,7 @@ export class ConflictRecordWriter {
   /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */
   addDecision(
     conflict: DerivedConflict,
-    { choice, reason, revision }: Pick<RecordedDecision, 'choice' | 'reason' | 'revision'>,
+    { choice, reason, revision, request }: NewDecision,
     accepted: readonly Reason[],
   ): void {
     const { record } = this
@@ -278,6 +283,7 @@ export class ConflictRecordWriter {
     }
     this.put(recordPath('decision', this.change.time), {
       ...choiceValue(choice),
+      ...(request !== undefined && request !== choiceDigest(choice) && { request }),
       ...(reason !== undefined && { reason }),
       ...(excess > 0n && { excess: String(excess) }),
       revision,

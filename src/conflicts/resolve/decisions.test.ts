@@ -76,7 +76,7 @@ test('[M5] the operations of a decision change held entries in the same delta', 
     const choice = { kind: 'write', operations } as Choice
     expect(() => third.resolve(id, choice), JSON.stringify(operations)).toThrow(failure('invalid_argument'))
   }
-  expect(() => third.resolve(id, { kind: 'write', value: 1, operations: [restock] })).toThrow(/must not be combined/)
+  expect(() => third.resolve(id, { kind: 'write', value: 1, operations: [restock] })).toThrow(/exactly one of/)
   expect(third.read('stock', counter)).toBe(-1)
   third.resolve(id, { kind: 'write', operations: [restock] })
   history.heal()

@@ -32,7 +32,7 @@ import { includesAgent, nextPolicyStep, type PolicyStep } from './escalation-pol
 import type { EscalationPolicy } from '../policy-declarations.ts'
 import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.ts'
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
-import { acceptedReasons, checkChoice, revisionOf, sideOf, stageDecision } from './stage-decision.ts'
+import { acceptedReasons, admitChoice, revisionOf, sideOf, stageDecision } from './stage-decision.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -143,6 +143,11 @@ export class Decisions {
     throw new SkeinError('version_mismatch', message, { id, revision })
   }
 
+  /** Validates an untrusted choice, and returns it as it is stored. */
+  admit(conflict: DerivedConflict, choice: Choice): Choice {
+    return admitChoice(this.#view, conflict, choice)
+  }
+
   /** Changes the triage of an open conflict. `make` may throw to reject the change. */
   changeTriage(id: string, make: (conflict: DerivedConflict) => TriageChange, author: Author): Committed<void> {
     const conflict = this.#requireOpen(id)
@@ -163,16 +168,15 @@ export class Decisions {
    * decision is rejected if it would violate an invariant.
    */
   resolve(id: string, resolution: Resolution, nowMs: number): Committed<void> {
-    const { choice, revision, agent, reason, automatic } = resolution
+    const { revision, agent, reason, automatic } = resolution
+    const request = choiceDigest(resolution.choice)
     const isSame = (decision: RecordedDecision): boolean =>
-      decision.revision === revision &&
-      decision.agent === agent &&
-      choiceDigest(decision.choice) === choiceDigest(choice)
+      decision.revision === revision && decision.agent === agent && decision.request === request
     if (ConflictRecord.read(this.#space, id).decisions.some(isSame))
       return { result: undefined, dot: undefined, batch: 0 }
     const conflict = this.#requireOpen(id)
     this.checkRevision(conflict, revision)
-    checkChoice(conflict, choice)
+    const choice = this.admit(conflict, resolution.choice)
     if (automatic !== true) this.#checkApprover(conflict, choice, agent)
     if (choice.kind === 'dismiss' && (reason ?? '').trim() === '') {
       throw new SkeinError('invalid_argument', 'resolve: dismiss requires a reason')
@@ -182,7 +186,7 @@ export class Decisions {
     return this.#replica.transact(this.#space, author, (change) => {
       this.writerOf(change, conflict).addDecision(
         conflict,
-        { choice, reason, revision },
+        { choice, reason, revision, request },
         acceptedReasons(conflict, choice),
       )
       if (conflict.rule.kind === question) {

@@ -20,6 +20,7 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { fitsInto, valueOfPath, fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { claim, claimAfterSettling } from '../../crdt/types/claim.ts'
+import { counter, decodeTotals } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
@@ -49,7 +50,7 @@ const disputedValue = object({
   key: string,
   type: string,
   path: { ...jsonValue, description: 'For a record: the names that lead to the field.' },
-  'value?': jsonValue,
+  'value?': { ...jsonValue, description: 'For a counter: `{ added, subtracted }`, the totals of the writing node.' },
   omittedBytes: { ...integer, description: 'The size of a value that is too long to show, otherwise 0.' },
   dot,
   at: integer,
@@ -292,7 +293,7 @@ function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: 
   const isFull = isLong && sizeBytes <= budget.leftBytes && typeOf(witness.type)?.isDocument !== true
   if (isFull) budget.leftBytes -= sizeBytes
   const bytes = isFull ? (witness.value ?? writtenValue(space, witness)) : isLong ? undefined : witness.value
-  const value = bytes && tryDecodeValue(bytes)
+  const value = bytes && readableValue(witness.type, bytes)
   return {
     key: witness.key,
     type: typeOf(witness.type)?.name ?? `unknown ${witness.type}`,
@@ -302,6 +303,12 @@ function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: 
     dot: plainDot(witness),
     at: timeToMs(witness.time),
   }
+}
+
+/** The cell of a counter holds the running totals of one node. */
+function readableValue(type: Witness['type'], bytes: Uint8Array): Value | undefined {
+  const totals = type === counter.id ? decodeTotals(bytes) : undefined
+  return totals === undefined ? tryDecodeValue(bytes) : { added: totals.plus, subtracted: totals.minus }
 }
 
 /** Returns the entries as a pick of `side` would leave them, or without a side as they are. */
@@ -334,7 +341,10 @@ function describePremises(space: SpaceView, derived: DerivedConflict): PremiseCh
       shown.add(name)
       const { key, path, value: actual, at } = describeValue(space, witness, { leftBytes: 0 })
       const bytes = valueThatWasRead(space, witness, premise)
-      const read = bytes !== undefined && bytes.length <= limits.conflictValueBytes ? tryDecodeValue(bytes) : undefined
+      const read =
+        bytes !== undefined && bytes.length <= limits.conflictValueBytes
+          ? readableValue(witness.type, bytes)
+          : undefined
       const values = { ...(read !== undefined && { read }), ...(actual !== undefined && { actual }) }
       return [{ key, path, ...values, agent: witness.agent, at }]
     }),

@@ -2,13 +2,15 @@
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { isObject, type Value } from '../../base/encoding/value.ts'
+import { isObject, type Fields, type Value } from '../../base/encoding/value.ts'
 import { withEntryContext } from '../../base/error-context.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
 import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { check } from '../../base/schema.ts'
+import { listText } from '../../base/text/format.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
-import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
+import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
 import { noteExistence } from '../../crdt/entry-notes.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
@@ -20,7 +22,13 @@ import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import { stageFactPick } from '../meaning/facts.ts'
-import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
+import {
+  areOperations,
+  conflictChoice,
+  rejectUndefinedFields,
+  type Choice,
+  type EntryOperation,
+} from '../record/choice.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -29,6 +37,7 @@ import { doubleClaim } from '../rules/double-claim.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
+import { correctionOf } from './corrections.ts'
 import { canPick, stagePick } from './pick.ts'
 import { keepVersion, settleText } from './text-versions.ts'
 
@@ -58,9 +67,53 @@ export function revisionOf(space: Pick<SpaceView, 'entry'>, conflict: DerivedCon
   return digestOf([signature, entries]).slice(0, 16)
 }
 
-/** Validates an untrusted choice against its conflict. */
-export function checkChoice(conflict: DerivedConflict, choice: Choice): void {
+/** Validates an untrusted choice against its conflict. Returns it as it is stored, with operations for corrections. */
+export function admitChoice(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict, choice: Choice): Choice {
   check(conflictChoice, choice, 'choice')
+  rejectUndefinedFields(choice)
+  const { value, entries, operations, ...rest } = choice
+  const forms = [value, entries, operations].filter((form) => form !== undefined)
+  if (forms.length !== (choice.kind === 'write' ? 1 : 0))
+    throw invalidChoice('write requires exactly one of value, entries and operations, and no other kind takes them')
+  const isAboutEntries = conflict.rule.kind !== question && conflict.rule.kind !== deletedSpace
+  const corrected = isAboutEntries ? (entries ?? entriesOfValue(conflict, value)) : undefined
+  const admitted = corrected === undefined ? choice : { ...rest, operations: operationsOf(space, conflict, corrected) }
+  checkChoice(conflict, admitted)
+  return admitted
+}
+
+/** Returns the correction that `value` stands for, unless it is the value of the one disputed field or register. */
+function entriesOfValue(conflict: DerivedConflict, value: Value | undefined): Choice['entries'] {
+  if (value === undefined) return undefined
+  const cell = valueCellOf(conflict)
+  if (cell !== undefined && (cell.type !== record.id || !isObject(value))) return undefined
+  const [key = '', ...others] = conflict.keys
+  // A bare null must not delete an entry.
+  if (others.length > 0 || value === null)
+    throw invalidChoice(`the conflict is not about a single value; write entries, by key: ${listText(conflict.keys)}`)
+  // An object could also be meant as the value of the disputed field.
+  const [field] = cell === undefined ? none : fieldNamesOf(cell.path)
+  if (field !== undefined && !Object.hasOwn(value as object, field))
+    throw invalidChoice(`an object is taken as fields of ${key}, and must include the disputed field ${field}`)
+  return { [key]: value }
+}
+
+function operationsOf(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict, entries: Fields): EntryOperation[] {
+  encodeValue(entries)
+  const operations = Object.entries(entries).flatMap(([key, value]) => {
+    checkInvolved(conflict, key)
+    return correctionOf(space, conflict, key, value)
+  })
+  if (operations.length > 0 && operations.length <= limits.transactOperations) return operations
+  throw invalidChoice(`entries must make 1 to ${limits.transactOperations} changes, not ${operations.length}`)
+}
+
+function checkInvolved({ keys }: DerivedConflict, key: string): void {
+  rejectReservedKey(key)
+  if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict, only ${listText(keys)}`)
+}
+
+function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   const { kind, side, value, operations, action } = choice
   if (conflict.rule.kind === deletedSpace) checkRescueChoice(choice)
   if (conflict.rule.kind === question) {
@@ -71,9 +124,6 @@ export function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   if (kind !== 'compensate' && (kind === 'pick') !== (side !== undefined)) {
     throw invalidChoice('side is required for pick, optional for compensate, and not allowed otherwise')
   }
-  if ((kind === 'write') !== (value !== undefined || operations !== undefined)) {
-    throw invalidChoice('value or operations is required for write, and not allowed otherwise')
-  }
   if ((kind === 'compensate') !== (action !== undefined)) {
     throw invalidChoice('action is required for compensate, and not allowed otherwise')
   }
@@ -83,30 +133,21 @@ export function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   }
   if (kind === 'pick' && named !== undefined && !canPick(conflict, named)) {
     throw invalidChoice(
-      `picking ${named.name} would settle nothing, because that side has no rival value; decide with operations (\`--write\`), or dismiss the conflict`,
+      `picking ${named.name} would settle nothing, because that side has no rival value; write a correction, or dismiss the conflict`,
     )
   }
-  if (kind !== 'write') return
-  if (operations !== undefined) {
-    if (value !== undefined) throw invalidChoice('value and operations must not be combined')
-    return checkOperations(conflict, operations)
-  }
-  const cell = valueCellOf(conflict)
-  if (cell === undefined) throw invalidChoice('the conflict is not about a single value; write operations instead')
-  if (cell.type === record.id && isObject(value))
-    throw invalidChoice('the value of a record field must not be an object; write its fields with operations')
-  encodeValue(value)
+  if (operations !== undefined) checkOperations(conflict, operations)
+  else if (value !== undefined) encodeValue(value)
 }
 
 export function sideOf({ sides }: DerivedConflict, { side }: Choice): Side | undefined {
   return sides.find(({ name }) => name === side)
 }
 
-function checkOperations({ keys }: DerivedConflict, operations: readonly EntryOperation[]): void {
+function checkOperations(conflict: DerivedConflict, operations: readonly EntryOperation[]): void {
   if (!areOperations(operations)) throw invalidChoice('operations must be a list of objects with key and op')
   for (const { key, type, op, ...args } of operations) {
-    rejectReservedKey(key)
-    if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)
+    checkInvolved(conflict, key)
     rejectUnknownArguments(type, op, args)
   }
   encodeValue(operations)
@@ -121,6 +162,19 @@ function applyOperation(change: ChangeSet, space: NamedView, { key, type, op, ..
     change.run(entry, crdtType, operation, args, 0, typeOf)
   } catch (error) {
     throw withEntryContext(error, type, key, space.name)
+  }
+}
+
+/** A key that was created with two types keeps those that the operations write, and any that need a proper deletion. */
+function removeRivalTypes(change: ChangeSet, entry: Entry, operations: readonly EntryOperation[]): void {
+  const written = operations.filter(({ key }) => key === entry.key).map(({ type }) => type)
+  if (entry.types().length < 2 || written.length === 0 || written.includes(undefined)) return
+  for (const id of entry.types()) {
+    const type = typeOf(id)
+    if (type === undefined || written.includes(type.name) || type.delete !== undefined || type.isDocument === true)
+      continue
+    for (const [path, siblings] of Array.from(entry.cells(id).all()))
+      change.repair(entry, cellKey(id, path), siblings, undefined, 0)
   }
 }
 
@@ -153,6 +207,7 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
   if (picked !== deletionSide) settleText(change, conflict, choice)
   if (picked !== undefined) stageFactPick(change, space, conflict, picked)
   for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
+  if (subject === 'entry') removeRivalTypes(change, space.entry(key), choice.operations ?? none)
   const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined
   if (cell !== undefined) applyOperation(change, space, writeOf(cell, choice.value ?? null))
 }

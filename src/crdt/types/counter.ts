@@ -68,7 +68,7 @@ function encode(plus: number, minus: number): Uint8Array {
 }
 
 /** Decodes a counter cell. Returns undefined for invalid content from a faulty peer. */
-function decode(bytes: Uint8Array): Totals | undefined {
+export function decodeTotals(bytes: Uint8Array): Totals | undefined {
   try {
     const reader = new Reader(bytes)
     if (reader.array() !== 2) return undefined
@@ -90,7 +90,7 @@ function totalsOf(origin: OriginId, siblings: Siblings): Totals | undefined {
   let latestSeq = 0
   for (const sibling of siblings) {
     const seq = sibling.origin === origin ? sibling.seq : 0
-    const totals = seq >= latestSeq ? decode(sibling.value) : undefined
+    const totals = seq >= latestSeq ? decodeTotals(sibling.value) : undefined
     if (totals === undefined) continue
     latest = totals
     latestSeq = seq

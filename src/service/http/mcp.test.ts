@@ -399,6 +399,21 @@ test('an agent picks a side by the name and the result that the list shows', asy
   expect(await call(client, 'list_conflicts', {})).toEqual({ conflicts: [] })
 })
 
+test.each([
+  { value: { status: 'doing', checked: true } },
+  { entries: { 't-1': { status: 'doing', checked: true } } },
+  { operations: [{ key: 't-1', type: 'record', op: 'replace', fields: { status: 'doing', checked: true } }] },
+])('an agent decides a conflict with corrected fields: %j', async (correction) => {
+  const [left, , { id, revision }] = await clash((name, join) =>
+    openNodeWithPlugins({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
+  )
+  const it = await serveNode(left)
+  open.push(it)
+  const decision = { conflict: id, revision, choice: { kind: 'write', ...correction }, reason: 'asked' }
+  expect(await call(await agent(it), 'resolve_conflict', decision)).toMatchObject({ result: 'closed' })
+  expect(left.space('s').record('t-1').get().value).toEqual({ status: 'doing', checked: true })
+})
+
 /** Calls a tool that must fail, and returns the text of its error. */
 async function errorTextOf(client: Client, name: string, args: Record<string, unknown>): Promise<string> {
   const { isError, content } = await client.callTool({ name, arguments: args })
