@@ -352,6 +352,25 @@ test('[M9] a token needs permission on all entries of a conflict to read or reso
   expect(node.conflicts.get(conflict.id)?.decisions).toMatchObject([{ agent: 'agent-7' }])
 })
 
+test('[M9] a correction requires the permission to write its entries', async () => {
+  await using folder = await temporaryDir()
+  const [node, , conflict] = await clash(fleet)
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  const [judge, editor] = ([['resolve'], ['resolve', 'write']] as const).map((permissions) => {
+    return { authorization: `Bearer ${tokens.create({ agent: 'eve', grants: [{ space: 's', permissions }] }).token}` }
+  })
+  await using it = await serveNode(node, { tokens })
+  const send = async (action: string, correction: object, headers = {}): Promise<number> => {
+    const body = { revision: conflict.revision, choice: { kind: 'write', ...correction } }
+    return (await it.request('POST', `${pathOf(conflict)}/${action}`, { body, headers })).status
+  }
+  const entries = { 't-1': { status: 'paid' } }
+  for (const correction of [{ value: 'paid' }, { entries }, { operations: [{ key: 't-1', op: 'delete' }] }])
+    for (const action of ['resolve', 'propose']) expect(await send(action, correction, judge)).toBe(403)
+  expect(await send('resolve', { entries: { ...entries, other: { a: 1 } } }, editor)).toBe(400)
+  expect(await send('resolve', { entries }, editor)).toBe(200)
+})
+
 test('conflicts are resolved in bulk, as far as the caller may read and decide them', async () => {
   await using folder = await temporaryDir()
   const [node] = await clash(fleet, ['t-1', 't-2', 't-3', 't-4'])

@@ -27,6 +27,7 @@ import type {
   StatsOptions,
 } from '../driver/conflicts-api.ts'
 import { isDeletedSpace } from '../record/deleted-space-writes.ts'
+import { question } from '../rules/task-escalation.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { rejectSelfApproval } from '../../tasks/operations/self-approval.ts'
 import {
@@ -208,7 +209,7 @@ export class ConflictService {
 
   /**
    * Applies an action to a conflict. A proposal requires the `write` or `resolve` permission on all entries involved.
-   * All other actions require `resolve`.
+   * All other actions require `resolve`. A correction also requires `write` on the entries that it changes.
    */
   async act(
     caller: Caller,
@@ -222,8 +223,11 @@ export class ConflictService {
     const permission = action === 'propose' && !hasPermissionOnAll(caller, 'resolve', conflict) ? 'write' : 'resolve'
     requirePermissionOnAll(caller, permission, conflict)
     const { choice } = options as { readonly choice?: Choice }
-    // Check proposals for self-approval too, because a policy may accept a proposal automatically.
-    if (action === 'resolve' || action === 'propose') rejectSelfApproval(caller, conflict, choice?.value)
+    // Check proposals too, because a policy may accept a proposal automatically.
+    if (choice !== undefined) {
+      rejectSelfApproval(caller, conflict, choice.value)
+      requireCorrectionPermission(caller, conflict, choice)
+    }
     const agent = agentOf(caller, requestedAgent)
     const writeConcern = parseWriteConcern(wait, timeoutMs)
     const replay = once?.session.replay(once.number)
@@ -423,6 +427,15 @@ function withBytes(options: object): object {
     (operation) => decodeBinaryArguments(operation.type, operation.op, operation) as EntryOperation,
   )
   return { ...options, choice: { ...choice, operations: decoded } }
+}
+
+/** `resolve` lets a caller choose among the values that agents wrote. Values of its own need `write`. */
+function requireCorrectionPermission(caller: Caller, conflict: Conflict, choice: Choice): void {
+  if (choice.kind !== 'write' || conflict.kind === question.name) return
+  const { entries = {}, operations = [] } = choice
+  const writes = [...Object.keys(entries).map((key) => ({ key })), ...operations]
+  if (choice.value !== undefined) requirePermissionOnAll(caller, 'write', conflict)
+  for (const write of writes) requireWritePermission(caller, 'write', conflict.space, write)
 }
 
 function spaceNotFound(space: string): SkeinError {
