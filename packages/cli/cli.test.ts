@@ -499,9 +499,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
     '--pick bob leaves: refund-9 {"amount":40,"receipt":"re_2"}',
     'now: refund-9 {"amount":40,"receipt":"re_2"}',
     expect.stringMatching(/^Check with the provider what happened/),
-    expect.stringMatching(
-      ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick SIDE --reason '…'$`,
-    ),
+    expect.stringMatching(` conflicts resolve ${id.slice(0, 8)} --revision ${revision} --pick SIDE --reason '…'$`),
   ])
   const shown = (await json(['conflicts', 'show', id], at)) as { history: unknown[] }
   expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, sides: [{}, {}] })
@@ -512,7 +510,7 @@ test('[M9] rules are declared, and their conflicts are listed, shown, triaged an
   expect(await succeed(['conflicts', 'assign', id, 'eve'], at)).toMatch(/ is assigned, owned by eve, due in/)
   expect(await succeed(['conflicts', 'snooze', id, '4h'], at)).toMatch(/ is snoozed for 4 h, due in 4 h\n$/)
   expect(await succeed(['conflicts', 'snooze', id, '0'], at)).toMatch(/ is assigned, /)
-  const choice = ['--revision', revision.slice(0, 6), '--compensate', 'take re_2 back']
+  const choice = ['--revision', revision, '--compensate', 'take re_2 back']
   await succeed(['conflicts', 'propose', id, ...choice, '--confidence', '0.75', '--agent', 'model'], at)
   const proposed = /^proposed by model: compensate the effect with take re_2 back$/m
   expect(await succeed(['conflicts', 'show', id], at)).toMatch(proposed)

@@ -1,7 +1,7 @@
 /** A conflict as text, for `skein conflicts` and the demo. */
-import { countText, durationText, oneLine, sentence, valueText } from '@skein/core/base'
+import { durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
 import type { Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
-import { choiceText, deciderLabels, previewText, verdictText } from '@skein/core/conflicts'
+import { choiceText, deciderLabels, fieldText, previewText, verdictText, writeText } from '@skein/core/conflicts'
 import type { ConflictView } from '@skein/core/conflicts/node'
 import { programName } from './program-name.ts'
 import { short } from './terminal.ts'
@@ -15,13 +15,6 @@ export function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, n
     overdue ? `overdue for ${durationText(nowMs - dueAt)}` : `due in ${durationText(dueAt - nowMs)}`,
   ]
   return oneLine(phrases.join(', '))
-}
-
-/** Formats a field of an entry. Only the path of a record names something that a user wrote. */
-function fieldText(key: string, path: unknown): string {
-  return Array.isArray(path) && path.length > 0 && path.every((name) => typeof name === 'string')
-    ? `${key} ${path.join('.')}`
-    : key
 }
 
 function jsonText(value: unknown): string {
@@ -48,13 +41,7 @@ function sideLines(
   const isOwn = (dot: Dot): boolean => values.some((value) => isSameDot(value.dot, dot))
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
   const versions = (conflict.passages ?? []).flatMap(({ sides }) => sides.filter(({ dots }) => dots.some(isOwn)))
-  const written = values.flatMap(({ key, type, path, value, omittedBytes }) => {
-    if (type === 'text' || type === 'doc') return versions.length > 0 ? [] : `edited ${key}`
-    if (type === 'claim') return `held ${key}`
-    const field = type === 'record' ? fieldText(key, path) : key
-    if (omittedBytes > 0) return `${field} = (${countText(omittedBytes, 'byte')})`
-    return value === undefined ? `removed ${field}` : `${field} = ${jsonText(value)}`
-  })
+  const written = values.filter(({ type }) => type !== 'text' || versions.length === 0).map(writeText)
   const did =
     agent === undefined ? ['deleted the entry'] : [...new Set(written), ...versions.map(({ text }) => jsonText(text))]
   const shown = result?.filter(({ exists, value }) => versions.length === 0 || !exists || value !== undefined) ?? []
@@ -74,6 +61,13 @@ function premiseText({ key, path, read, actual, agent, at }: PremiseChange): str
   return `premise: ${fieldText(key, path)} ${before}, but ${agent} had ${change} at ${new Date(at).toISOString()}`
 }
 
+/** If no side can be picked, the advice is to correct an entry. */
+function exampleChoice({ kind, sides, current: [first] }: Conflict): string {
+  if (sides.some(({ canPick }) => canPick)) return '--pick SIDE'
+  if (first === undefined || kind === 'deleted-space') return '--keep-both'
+  return `--entries ${shellQuote(`{${jsonText(first.key)}: …}`)}`
+}
+
 /** Formats a conflict: its reasons, sides, verdicts, proposals and decisions, and the command that resolves it. */
 export function conflictLines(conflict: ShownConflict, nowMs: number): string[] {
   const { id, revision, space, severity, summary, reasons, sides, proposals, decisions, task } = conflict
@@ -81,7 +75,7 @@ export function conflictLines(conflict: ShownConflict, nowMs: number): string[] 
   const current = conflict.current.filter(({ key }) => !passages.some((passage) => passage.key === key))
   const decide =
     task?.escalation === undefined
-      ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${sides.some((side) => side.canPick) ? '--pick SIDE' : '--keep-both'}`
+      ? `conflicts resolve ${short(id)} --revision ${shellQuote(revision)} ${exampleChoice(conflict)}`
       : `tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`
   return [
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}`,

@@ -73,6 +73,25 @@ test('show has the sides with their results and a stale premise, and resolve say
   )
   const { text } = await skein('conflicts', 'resolve', id, '--revision', revision, '--pick', 'bob')
   expect(text).toMatch(/^decided: keep the side of bob\nThe conflict is still open: .*policy/)
+  // The command that `show` ends with has the whole revision, and corrects the entry.
+  const command = ((await skein('conflicts', 'show', id)).text as string).split('\n').at(-1) ?? ''
+  const [, next = ''] = / --revision (\S+) --entries '\{"refund": …\}'/.exec(command) ?? []
+  const correct = (seen: string) =>
+    skein(
+      'conflicts',
+      'resolve',
+      id,
+      '--revision',
+      seen,
+      '--entries',
+      '{"refund": {"amount": 10}, "policy": {"hit": 1}}',
+    )
+  await expect(correct(next.slice(0, 8))).rejects.toThrow()
+  expect((await correct(next)).data).toMatchObject({ result: 'closed' })
+  expect(['refund', 'policy'].map((key) => ada.space('s').record(key).get().value)).toEqual([
+    { amount: 10 },
+    { limit: 10, hit: 1 },
+  ])
 })
 
 test('spaces rules reports what the rules flag, and needs --yes if they hold entries', async () => {

@@ -33,15 +33,19 @@ const actionOptions: Options = {
 const choiceOptions: Options = {
   revision: {
     placeholder: 'REVISION',
-    help: 'The revision that you reviewed, from `conflicts show`. A prefix is enough.',
+    help: 'The revision that you reviewed, from `conflicts show`.',
   },
   pick: { placeholder: 'SIDE', help: 'Keep this side: its name or number in `conflicts show`.' },
-  value: { placeholder: 'VALUE', help: 'Write this value instead.' },
+  value: { placeholder: 'VALUE', help: 'Write this value instead, or these fields (JSON) of the only entry.' },
+  entries: {
+    placeholder: 'JSON',
+    help: 'Write corrections by key: the fields of a record, the value of a counter, or null to delete the entry.',
+  },
   write: {
     placeholder: 'OPERATIONS',
     help: 'Apply one operation or a list of operations (JSON) to the entries involved.',
   },
-  'keep-both': { help: 'Keep both sides.' },
+  'keep-both': { help: 'Keep the entries as they are.' },
   compensate: { placeholder: 'ACTION', help: 'Run ACTION to compensate for an external effect.' },
   undo: { placeholder: 'SIDE', help: 'With --compensate: the side whose effect to undo.' },
   dismiss: { help: 'Dismiss it as not a conflict. Requires --reason.' },
@@ -154,12 +158,12 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts resolve',
     summary: 'decide a conflict, or all that match',
     description:
-      'Specify exactly one of --pick, --value, --write, --keep-both, --compensate and --dismiss. The command fails if the conflict has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
+      'Specify exactly one of --pick, --value, --entries, --write, --keep-both, --compensate and --dismiss. The command fails if the conflict has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
     args: [{ ...id, optional: true }],
     options: { ...choiceOptions, ...actionOptions, ...bulkOptions },
     examples: [
-      "skein conflicts resolve 7d2f03aa --revision 9c1e22ab --pick ada --reason 'asked the bank'",
-      `skein conflicts resolve 7d2f03aa --revision 9c1e22ab --write '{"key": "stock", "type": "counter", "op": "incr", "by": 2}'`,
+      "skein conflicts resolve 7d2f03aa --revision REVISION --pick ada --reason 'asked the bank'",
+      `skein conflicts resolve 7d2f03aa --revision REVISION --entries '{"refund/9": {"state": "denied"}, "stock": 0}'`,
       "skein conflicts resolve --all --space orders --severity low --keep-last --reason 'after the outage' --yes",
     ],
     run: (call) => (call.has('all') ? resolveAll(call) : resolveOne(call)),
@@ -205,14 +209,14 @@ export const conflictCommands: readonly Command[] = [
       ...actionOptions,
     },
     examples: [
-      "skein conflicts propose 7d2f03aa --revision 9c1e22ab --keep-both --confidence 0.8 --reason 'two orders'",
+      "skein conflicts propose 7d2f03aa --revision REVISION --keep-both --confidence 0.8 --reason 'two orders'",
     ],
     async run(call) {
       const conflict = await fetchConflict(call, await resolveId(call))
       const confidence = call.text('confidence')
       const proposal = {
         ...(await actionArgs(call, conflict.id)),
-        revision: resolveRevision(call, conflict),
+        revision: requireRevision(call),
         choice: parseChoice(call, conflict),
         ...(confidence !== undefined && { confidence: parseFraction(confidence) }),
       }
@@ -240,7 +244,7 @@ async function resolveOne(call: Call): Promise<CommandResult> {
   if (call.args[0] === undefined) throw new UsageError('specify the ID of a conflict, or --all')
   const conflict = await fetchConflict(call, await resolveId(call))
   const choice = parseChoice(call, conflict)
-  const revision = resolveRevision(call, conflict)
+  const revision = requireRevision(call)
   const response = await call.client().call('resolve', { ...(await actionArgs(call, conflict.id)), revision, choice })
   return actionResult(response, ({ state, reasons, contradictory }) => {
     const decided = `decided: ${choiceText(choice)}`
@@ -255,7 +259,8 @@ const bulkChoices = ['pick', 'keep-last', 'keep-first', 'keep-both', 'dismiss'] 
 
 async function resolveAll(call: Call): Promise<CommandResult> {
   if (call.args[0] !== undefined) throw new UsageError('ID and --all must not be combined')
-  for (const option of ['revision', 'value', 'write', 'compensate', 'undo', 'wait']) rejectWithout(call, option, 'ID')
+  for (const option of ['revision', 'value', 'entries', 'write', 'compensate', 'undo', 'wait'])
+    rejectWithout(call, option, 'ID')
   const kind = selectOne(call, bulkChoices)
   const [side, reason] = [call.text('pick'), call.text('reason')]
   if (kind === 'dismiss' && reason === undefined) throw new UsageError('--dismiss requires --reason')
@@ -395,7 +400,7 @@ function stageSummary(conflict: Conflict): string {
   return `${short(conflict.id)} is ${stageText(conflict, Date.now())}`
 }
 
-const choices = ['pick', 'value', 'write', 'keep-both', 'compensate', 'dismiss']
+const choices = ['pick', 'value', 'entries', 'write', 'keep-both', 'compensate', 'dismiss']
 
 function selectOne<Name extends string>(call: Call, names: readonly Name[]): Name {
   const [selected, another] = names.filter((name) => call.has(name))
@@ -413,6 +418,8 @@ function parseChoice(call: Call, { sides }: Conflict): Choice {
       return { kind, side: parseSide('pick', text, sides) }
     case 'value':
       return { kind: 'write', value: parseValue(text) as NonNullable<Choice['value']> }
+    case 'entries':
+      return { kind: 'write', entries: parseValue(text) as NonNullable<Choice['entries']> }
     case 'write':
       return { kind, operations: parseOperations(text) }
     case 'compensate':
@@ -439,21 +446,11 @@ function parseSide(option: string, text: string, sides: readonly ConflictSide[])
   throw new UsageError(`--${option} must be one of ${names}, or a number from 1 to ${sides.length}, not ${text}`)
 }
 
-/**
- * Expands the abbreviated `--revision` to the full revision. The option is required, because the conflict may have
- * changed since the user reviewed it.
- */
-function resolveRevision(call: Call, { revision, decisions }: Conflict): string {
-  const prefix = call.text('revision')
-  if (prefix === undefined || prefix.length < 4) {
-    throw new UsageError(
-      '--revision is required: pass at least the first four digits of the revision that `conflicts show` prints',
-    )
-  }
-  // Also match the revisions of earlier decisions. A user who retries a decision passes the revision from the first
-  // try, which may no longer be current.
-  const revisions = [revision, ...decisions.map((decision) => decision.revision)]
-  return revisions.find((candidate) => candidate.startsWith(prefix)) ?? prefix
+/** A revision cannot be abbreviated: it says which values the user has reviewed. */
+function requireRevision(call: Call): string {
+  const revision = call.text('revision')
+  if (revision === undefined) throw new UsageError('--revision is required: pass the one that `conflicts show` prints')
+  return revision
 }
 
 function parseFraction(text: string): number {
