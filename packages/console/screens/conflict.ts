@@ -22,7 +22,7 @@ const after = [{ do: 'watchConflicts' }]
 export function ConflictScreen(): VNode {
   const { path, query } = route.value
   const { space } = query
-  const id = path[0] ?? ''
+  const id = useFullId(path[0] ?? '', space)
   const loaded = useConflict(id, space)
   const [decided] = useState(takeDecided)
   return html`
@@ -48,15 +48,25 @@ export function ConflictScreen(): VNode {
   `
 }
 
+/** Expands the short id that the command line prints, if only one conflict has it. Undefined while that is loading. */
+function useFullId(id: string, space: string | undefined): string | undefined {
+  const isShort = /^[0-9a-f]{4,31}$/.test(id)
+  const filter = { conflict: id, state: 'all', limit: 2, ...(space !== undefined && { space }) } as const
+  const { value, problem } = useQuery(isShort ? 'conflicts' : undefined, filter)
+  if (!isShort || problem !== undefined) return id
+  return value && (value.conflicts.length === 1 ? value.conflicts[0]?.id : id)
+}
+
 /**
  * Loads a conflict, and from then on also watches its entries. A write to an undisputed field causes no conflict event,
  * but it changes the revision and the result of each choice.
  */
-function useConflict(id: string, space: string | undefined): Loaded<Conflict> {
-  const args = { conflict: id, ...(space !== undefined && { space }) }
-  const first = useQuery('conflict', args, { after })
+function useConflict(id: string | undefined, space: string | undefined): Loaded<Conflict> {
+  const args = { conflict: id ?? '', ...(space !== undefined && { space }) }
+  const operation = id === undefined ? undefined : 'conflict'
+  const first = useQuery(operation, args, { after })
   const entries = first.value?.current.map(({ key }) => ({ do: 'watch', space: first.value?.space, key })) ?? []
-  const watched = useQuery('conflict', args, { after: [...after, ...entries] })
+  const watched = useQuery(operation, args, { after: [...after, ...entries] })
   return watched.value === undefined ? first : watched
 }
 

@@ -38,18 +38,47 @@ const differs: Readonly<Record<string, Differ>> = {
       ...(removed.length === 0 ? [] : [{ op: 'remove', values: removed }]),
     ]
   },
+  text: (find, text) => [{ op: 'replace', find, text }],
+  doc(before, after) {
+    if (!isObject(after)) throw new TypeError('A doc must be an object: {"field": value}.')
+    return changedLocations(before, after, [])
+  },
 }
 
 export const isEditable = (type: string): boolean => Object.hasOwn(differs, type)
 
-/**
- * Returns the operations that turn `before` into the JSON in `text`. Throws a user-facing error if the text is not a
- * valid value of this type.
- */
-export function operationsFor(type: string, before: unknown, text: string): readonly TypedOperation[] {
-  const after: unknown = JSON.parse(text)
+/** A text is edited as it is, and any other value as JSON. */
+export const editorText = (type: string, value: unknown): string =>
+  type === 'text' ? String(value) : JSON.stringify(value, undefined, 2)
+
+export interface Edited {
+  readonly operations: readonly TypedOperation[]
+  /** Why the text is not a valid value of the type. */
+  readonly error?: string
+}
+
+/** Returns the operations that turn `before` into the value in an editor's text. */
+export function tryOperationsFor(type: string, before: unknown, text: string): Edited {
+  try {
+    const after: unknown = type === 'text' ? text : JSON.parse(text)
+    const operations = isEqual(before, after) ? [] : (differs[type]?.(before, after) ?? [])
+    return { operations: operations.map((operation) => ({ type, ...operation }) as TypedOperation) }
+  } catch (error) {
+    return { operations: [], error: (error as Error).message }
+  }
+}
+
+/** Compares the objects of a doc by field, and its lists by item unless their length has changed. */
+function changedLocations(before: unknown, after: unknown, path: readonly (string | number)[]): ReturnType<Differ> {
   if (isEqual(before, after)) return []
-  return (differs[type]?.(before, after) ?? []).map((operation) => ({ type, ...operation }) as TypedOperation)
+  if (Array.isArray(before) && Array.isArray(after) && before.length === after.length)
+    return after.flatMap((item, index) => changedLocations(before[index], item, [...path, index]))
+  if (!isObject(before) || !isObject(after)) return [{ op: 'set', path, value: after }]
+  return Object.keys({ ...before, ...after }).flatMap((name) =>
+    Object.hasOwn(after, name)
+      ? changedLocations(before[name], after[name], [...path, name])
+      : [{ op: 'unset', path: [...path, name] }],
+  )
 }
 
 /**

@@ -6,7 +6,7 @@ import { Confirm } from '../confirm-footer.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
 import { StatusIcon, ValueBlock, count } from '../components.ts'
-import { operationsFor } from './data-edit-operations.ts'
+import { editorText, tryOperationsFor, type Edited } from './data-edit-operations.ts'
 
 export function Edit({
   space,
@@ -22,23 +22,20 @@ export function Edit({
   // user has acknowledged the new version.
   const [version, setVersion] = useState(latest.version)
   const hasChanged = latest.version !== version
-  const [text, setText] = useState(() => JSON.stringify(value, undefined, 2))
-  const { operations, error } = tryOperationsFor(type, value, text)
+  const [text, setText] = useState(() => editorText(type, value))
+  const edited = tryOperationsFor(type, value, text)
+  const { operations } = edited
   const keyedOperations = operations.map((operation) => ({ key, ...operation }))
   return html`<${Dialog} title=${`Edit ${key}`} close=${close}>
-    <label class="field-label" for="value">Value (JSON)</label>
-    <textarea
+    <${ValueEditor}
       id="value"
-      class="field code"
+      label=${type === 'text' ? 'Value' : 'Value (JSON)'}
       rows="10"
-      spellcheck=${false}
       autofocus
-      value=${text}
-      onInput=${(event: Event) => setText((event.target as HTMLTextAreaElement).value)}
+      text=${text}
+      edited=${edited}
+      set=${setText}
     />
-    <div class="note" aria-live="polite">
-      ${error ?? (operations.length === 0 ? 'No changes yet.' : operations.map(operationText))}
-    </div>
     ${
       hasChanged &&
       html`<div class="banner" role="status">
@@ -62,20 +59,42 @@ export function Edit({
   <//>`
 }
 
-function tryOperationsFor(
-  type: string,
-  before: unknown,
-  text: string,
-): { operations: readonly TypedOperation[]; error?: string } {
-  try {
-    return { operations: operationsFor(type, before, text) }
-  } catch (error) {
-    return { operations: [], error: (error as Error).message }
-  }
+/** A value as text, with the operations that the edit amounts to. Other properties are passed to the `<textarea>`. */
+export function ValueEditor({
+  id,
+  label,
+  text,
+  edited: { operations, error },
+  set,
+  ...others
+}: {
+  readonly id: string
+  readonly label: string
+  readonly text: string
+  readonly edited: Edited
+  readonly set: (text: string) => void
+}): VNode {
+  return html`<label class="field-label" for=${id}>${label}</label>
+    <textarea
+      id=${id}
+      class="field code"
+      spellcheck=${false}
+      value=${text}
+      onInput=${(event: Event) => set((event.target as HTMLTextAreaElement).value)}
+      ...${others}
+    />
+    <div class="note" aria-live="polite">
+      ${error ?? (operations.length === 0 ? 'No changes yet.' : operations.map(operationText))}
+    </div>`
 }
 
 function operationText({ type, op, ...args }: TypedOperation): VNode {
   return html`<div>
-    <b>${type} ${op}</b> <code>${Object.values(args).map((argument) => JSON.stringify(argument))}</code>
+    <b>${type} ${op}</b>
+    <code
+      >${Object.values(args)
+        .map((argument) => JSON.stringify(argument))
+        .join(' ')}</code
+    >
   </div>`
 }

@@ -16,7 +16,11 @@ import { HistoryList, useHistory } from './data-history.ts'
 
 const previewItems = 100
 const mayEdit = (entry: EntryResponse | undefined): boolean =>
-  entry !== undefined && isEditable(entry.type) && !isReservedKey(entry.key) && isUserPermitted('write')
+  entry !== undefined &&
+  isEditable(entry.type) &&
+  entry.roots === undefined &&
+  !isReservedKey(entry.key) &&
+  isUserPermitted('write')
 
 export function EntryScreen({ space, name }: { readonly space: string; readonly name: string }): VNode {
   const heading = useRef<HTMLHeadingElement>(null)

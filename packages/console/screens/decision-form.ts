@@ -1,11 +1,11 @@
 /**
  * The decision form: options, their consequences, a reason, and one button that names the action. Nothing is
- * preselected, and a selection is cleared when the conflict changes to a new revision.
+ * preselected. A decision names the revision at which the user selected it, and the node judges whether that is stale.
+ * If so, the form shows what has changed, and keeps the selection and all that was typed.
  */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
-import { tryParseJson, type Value } from '@skein/core/base'
 import type { Choice, Conflict, EntryPreview } from '@skein/core'
 import { choiceText } from '@skein/core/conflicts'
 import { isUserPermitted, withUserName } from '../user-name.ts'
@@ -13,10 +13,12 @@ import { useWrite } from '../use-write.ts'
 import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
-import { connection } from '../connection.ts'
+import { connection, queryNode } from '../connection.ts'
 import { useQuery } from '../use-query.ts'
 import { Failure, StatusIcon, Time, valueText, type Shape } from '../components.ts'
 import { go, to } from '../route.ts'
+import { ConflictChanges } from './conflict-changes.ts'
+import { useCorrection } from './correction.ts'
 import { EntryPreviews } from './entry-previews.ts'
 
 export interface DecisionOption extends RadioOption {
@@ -25,6 +27,8 @@ export interface DecisionOption extends RadioOption {
   readonly choice: Choice
   /** If set, the option requires typed input, such as a value or a receipt, and this is the label of its text field. */
   readonly field?: string
+  /** The option takes its operations from the editors of the entries. */
+  readonly isCorrection?: true
   readonly effects: readonly (readonly [Shape, string])[]
   /** The entries as the choice would leave them, if that is known beforehand. */
   readonly result?: readonly EntryPreview[] | undefined
@@ -55,14 +59,15 @@ export function takeDecided(): Conflict | undefined {
 }
 
 export function Decide({ conflict, next, hasNext }: Props): VNode {
-  const { id, space, revision, state } = conflict
+  const { id, space, state } = conflict
   const options = useOptions(conflict)
-  /**
-   * A fingerprint of the conflict's revision and the options on display. It is saved with the user's selection. If the
-   * fingerprint changes afterwards, the selection is ignored, because the user made it on outdated information.
-   */
-  const shown = JSON.stringify([revision, options.map(({ label }) => label)])
-  const chosen = useSignal({ key: '', shown })
+  /** The identity of the selected option. Its key would not do, because a later write may reorder the sides. */
+  const chosen = useSignal('')
+  /** The conflict as the user has reviewed it and, after a stale decision, as it was before. */
+  const reviewed = useSignal<{ readonly seen: Conflict; readonly before?: Conflict }>({ seen: conflict })
+  const { seen, before } = reviewed.value
+  const option = options.find((candidate) => identityOf(candidate) === chosen.value)
+  const correction = useCorrection(seen, option?.isCorrection === true)
   const text = useSignal('')
   const reason = useSignal('')
   const isProposal = useSignal(false)
@@ -70,6 +75,12 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const { run, isBusy, problem } = useWrite()
   useEffect(() => {
     if (problem?.code === 'not_permitted') isProposal.value = true
+    if (problem?.code !== 'version_mismatch') return
+    // If the read fails, the next attempt is rejected again, and repeats it.
+    queryNode('conflict', { conflict: id, space }).then(
+      (latest) => (reviewed.value = { seen: latest, before: seen }),
+      () => undefined,
+    )
   }, [problem])
 
   /** The newest decision that was on record while the conflict was open. If it is still the newest, none closed it. */
@@ -77,12 +88,11 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const lastDecision = JSON.stringify(conflict.decisions.at(-1)?.dot ?? null)
   if (state === 'open') lastWhileOpen.current = lastDecision
   const isStillOpen = outcome.value?.result === 'open'
-  const hasChanged = chosen.value.key !== '' && chosen.value.shown !== shown
-  const option = hasChanged ? undefined : options.find(({ key }) => key === chosen.value.key)
-  const isComplete =
-    option !== undefined &&
-    (option.field === undefined || text.value.trim() !== '') &&
-    (option.choice.kind !== 'dismiss' || reason.value.trim() !== '')
+  const isGone = chosen.value !== '' && option === undefined
+  const lacksText = option?.field !== undefined && text.value.trim() === ''
+  const lacksEdits = option?.isCorrection === true && correction.operations.length === 0
+  const lacksReason = option?.choice.kind === 'dismiss' && reason.value.trim() === ''
+  const isComplete = option !== undefined && !lacksText && !lacksEdits && !lacksReason
   const canSend = isComplete && !isBusy && connection.value.kind === 'live'
   const decide = async (): Promise<void> => {
     if (option === undefined) return
@@ -90,15 +100,21 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     const args = {
       conflict: id,
       space,
-      revision,
-      choice: withUserText(option, text.value.trim()),
+      revision: seen.revision,
+      choice: option.isCorrection
+        ? ({ kind: 'write', operations: correction.operations } as Choice)
+        : withUserText(option, text.value.trim()),
       ...(trimmedReason !== '' && { reason: trimmedReason }),
     }
     const response = await run(isProposal.value ? 'propose' : 'resolve', args)
     if (response === undefined) return
     outcome.value = response
+    reviewed.value = { seen }
     if (isProposal.value) return
-    if (response.result === 'open') return select('')
+    if (response.result === 'open') {
+      chosen.value = ''
+      return correction.discard()
+    }
     if (!hasNext) return
     lastDecided = conflict
     next()
@@ -106,26 +122,33 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   /** Selector of the field to focus after the next render. */
   const focus = useRef('')
   useLayoutEffect(() => {
-    if (focus.current !== '') document.querySelector<HTMLElement>(focus.current)?.focus()
-    focus.current = ''
+    const field = focus.current === '' ? null : document.querySelector<HTMLElement>(focus.current)
+    field?.focus()
+    // The editors appear only when their entries have loaded.
+    if (field !== null || option?.isCorrection !== true) focus.current = ''
   })
   const missing = useSignal(false)
-  const fieldOf = (selected: DecisionOption | undefined): string =>
-    selected === undefined
-      ? '.option input'
-      : selected.field !== undefined
-        ? '#text'
-        : selected.choice.kind === 'dismiss'
-          ? '#reason'
-          : ''
+  const fieldOf = (selected: DecisionOption | undefined): string => {
+    if (selected === undefined) return '.option input'
+    if (selected.isCorrection) return '.correction :is(textarea, input)'
+    if (selected.field !== undefined) return '#text'
+    return selected.choice.kind === 'dismiss' ? '#reason' : ''
+  }
   const send = (): void => {
     if (canSend) return withUserName(() => void decide())
     if (isComplete) return
     missing.value = true
-    focus.current = option?.field !== undefined && text.value.trim() !== '' ? '#reason' : fieldOf(option)
+    focus.current = fieldOf(option)
   }
   const select = (key: string): void => {
-    chosen.value = { key, shown }
+    const selected = options.find((candidate) => candidate.key === key)
+    if (selected === undefined) return
+    chosen.value = identityOf(selected)
+    // A correction that has been typed stays based on the revision from which it started.
+    if (!correction.hasEdits) {
+      reviewed.value = { seen: conflict }
+      if (conflict !== seen || selected !== option) correction.discard()
+    }
     missing.value = false
   }
   const press = (option: DecisionOption) => (): void => {
@@ -155,9 +178,9 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   return html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
     <h2>${conflict.task === undefined ? 'How should this be resolved?' : 'What is the decision?'}</h2>
     ${
-      hasChanged &&
+      isGone &&
       html`<p class="banner" role="status">
-        <${StatusIcon} is="warn" /><span><b>The conflict has changed.</b> Nothing was sent. Review it again.</span>
+        <${StatusIcon} is="warn" /><span><b>The conflict has changed.</b> Your choice no longer applies.</span>
       </p>`
     }
     ${
@@ -169,12 +192,11 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
         >
       </p>`
     }
-    ${problem && html`<${Failure} problem=${problem} />`}
     <${RadioOptions} legend="Decision" data=${options} chosen=${option?.key} choose=${select} />
     <${Proposals} conflict=${conflict} />
     ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
     ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
-    ${option && html`<${Consequences} data=${option.effects} />`}
+    ${option?.isCorrection && correction.editors} ${option && html`<${Consequences} data=${option.effects} />`}
     ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"
@@ -183,28 +205,26 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
       set=${(typed: string) => (reason.value = typed)}
     />
     <div class="actions">
+      ${before && html`<${ConflictChanges} before=${before} after=${seen} />`}
+      ${problem && !(before && problem.code === 'version_mismatch') && html`<${Failure} problem=${problem} />`}
       <button class="btn main" type="button" disabled=${!canSend} onClick=${send}>
         <span
-          >${option === undefined ? 'Select an option' : `${isProposal.value ? 'Propose: ' : ''}${option.submitLabel}`}</span
+          >${option === undefined ? 'Select an option' : `${isProposal.value ? 'Propose: ' : before ? 'Confirm: ' : ''}${option.submitLabel}`}</span
         >
         <kbd>ctrl ↵</kbd>
       </button>
     </div>
-    ${missing.value && !isComplete && html`<p class="small warn" role="status">Missing: ${option === undefined ? 'one of the options' : (option.field ?? 'a reason')}.</p>`}
+    ${missing.value && !isComplete && html`<p class="small warn" role="status">Missing: ${option === undefined ? 'one of the options' : (option.field ?? (lacksEdits ? 'a valid change' : 'a reason'))}.</p>`}
     ${outcome.value && isProposal.value && html`<p class="soft small" role="status">Proposed. An authorized approver will decide.</p>`}
   </form>`
 }
 
-/** Returns the option's choice with the user's text filled in. */
-function withUserText({ choice, field, key }: DecisionOption, text: string): Choice {
-  if (field === undefined) return choice
-  if (choice.value === undefined) return { ...choice, value: key === 'v' ? parseJsonOrString(text) : text }
-  return { ...choice, value: `${valueText(choice.value)} ${text}` }
-}
+const identityOf = ({ choice }: DecisionOption): string => JSON.stringify(choice)
 
-function parseJsonOrString(text: string): Value {
-  const value = tryParseJson(text)
-  return value === undefined ? text : (value as Value)
+/** Returns the option's choice with the user's text filled in. */
+function withUserText({ choice, field }: DecisionOption, text: string): Choice {
+  if (field === undefined) return choice
+  return { ...choice, value: choice.value === undefined ? text : `${valueText(choice.value)} ${text}` }
 }
 
 export function useOptions(conflict: Conflict): readonly DecisionOption[] {
@@ -244,7 +264,7 @@ function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
 const maxPicks = 9
 
 function sideOptions(
-  { sides, current, canWriteValue, safe, duplicateRisk }: Conflict,
+  { kind, sides, current, safe, duplicateRisk }: Conflict,
   actions: readonly string[],
 ): readonly DecisionOption[] {
   const unblockEffects = safe === 'hold' ? ([['ok', 'The entry accepts writes again.']] as const) : []
@@ -283,28 +303,27 @@ function sideOptions(
       result: current,
     }
   })
-  const both =
-    picks.length === 0 ? 'Keep it as it is' : sides.length === 2 ? 'Keep both sides' : `Keep all ${sides.length} sides`
+  const canCorrect = kind !== 'deleted-space' && isUserPermitted('write')
   return [
     ...picks,
     ...undos,
     {
       key: 'b',
-      label: both,
-      submitLabel: both,
+      label: 'Keep it as it is',
+      submitLabel: 'Keep it as it is',
       choice: { kind: 'keep-both' },
       effects: [['ok', 'Nothing is changed or undone.'], ...unblockEffects],
       result: current,
     },
-    ...(canWriteValue
+    ...(canCorrect
       ? [
           {
             key: 'v',
-            label: 'Another value',
-            submitLabel: 'Write this value',
-            field: 'The value, as JSON or plain text',
+            label: 'Correct it',
+            submitLabel: 'Write the correction',
+            isCorrection: true,
             choice: { kind: 'write' },
-            effects: [['ok', 'The value replaces all sides.'], ...unblockEffects],
+            effects: [['ok', 'Only the changes listed above are written, all at once.'], ...unblockEffects],
           } as const,
         ]
       : []),

@@ -28,7 +28,7 @@ export function EntryPreviews({
   })}`
 }
 
-function linesOf({ exists, value }: EntryPreview): readonly string[] {
+export function linesOf({ exists, value }: EntryPreview): readonly string[] {
   if (!exists) return ['(does not exist)']
   if (value === undefined) return ['(exists; a document or a large entry has no preview)']
   const fields = typeof value === 'object' && value !== null && !Array.isArray(value) ? Object.entries(value) : []

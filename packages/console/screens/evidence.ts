@@ -4,6 +4,7 @@
  */
 import type { VNode } from 'preact'
 import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
+import { locationName, totalsText } from '@skein/core/conflicts'
 import { attemptRow } from '@skein/core/tasks'
 import { historyTexts } from '@skein/core/views'
 import { distinctReasons } from '../conflict-summary.ts'
@@ -66,15 +67,17 @@ function Premises({ conflict: { premises = [] } }: { readonly conflict: Conflict
 
 const fieldName = (path: DisputedValue['path']): string => (Array.isArray(path) ? path.map(valueText).join('.') : '')
 
-/** Names the row of a value. Only a record has fields: the paths of other types mean nothing to a reader. */
-function rowName({ key, type, path }: DisputedValue, { keys }: Conflict): string {
-  const name = type === 'record' ? fieldName(path) || 'value' : type === 'register' ? 'value' : type
+/** Names the row of a value. Only records and documents have fields: the paths of other types mean nothing to a reader. */
+function rowName(value: DisputedValue, { keys }: Conflict): string {
+  const { key, type, path } = value
+  const name = type === 'record' ? fieldName(path) : type === 'register' ? 'value' : (locationName(value) ?? type)
   return keys.length > 1 ? `${key} ${name}` : name
 }
 
 function writtenText({ type, value, omittedBytes }: DisputedValue): string {
   if (omittedBytes > 0) return `${count(omittedBytes, 'byte')}, too long to show`
   if (type === 'claim') return 'held'
+  if (type === 'counter') return totalsText(value)
   return value === undefined ? 'changed' : valueText(value)
 }
 

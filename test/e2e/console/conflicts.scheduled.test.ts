@@ -89,7 +89,7 @@ describeInBrowser('conflicts', (stage) => {
     expect(await cells(tab, /^status/)).toEqual(['sent', 'void'])
     const result = async (key: string): Promise<string[]> => {
       await page.keyboard.press(key)
-      await page.getByRole('button', { name: key === 'b' ? /^Keep both/ : /^Keep the side/ }).waitFor()
+      await page.getByRole('button', { name: key === 'b' ? /^Keep it as it is/ : /^Keep the side/ }).waitFor()
       return (await page.getByRole('group', { name: 'Result' }).getByRole('listitem').allInnerTexts()).sort()
     }
     expect(await result('b')).toEqual(['owner: bob', 'parcel: 7', 'status: void'])

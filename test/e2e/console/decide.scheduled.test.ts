@@ -73,7 +73,7 @@ describeWithFleet('decisions', (stage) => {
     await stage.fleet.two.conflicts.resolve(conflict.id, { revision, choice: { kind: 'keep-both' }, agent: 'ben' })
       .durable
     await page.getByText('Already decided').waitFor()
-    await page.getByText('ben: keep all sides').waitFor()
+    await page.getByText('ben: keep it as it is').waitFor()
     expect(tab.errors).toEqual([])
   })
 
