@@ -59,6 +59,7 @@ export async function bundle(/** @type {Set<string>} */ included = new Set()) {
   try {
     const { output } = await bundler.generate({
       minify: true,
+      comments: { annotation: false },
       // The first page is a single file, which loads sooner and is smaller than its parts together.
       codeSplitting: { groups: [{ name: 'main', test: /console.main\.ts$/ }] },
       entryFileNames: '[name]-[hash].js',
