@@ -1,7 +1,16 @@
 /** A conflict as text, for `skein conflicts` and the demo. */
 import { durationText, oneLine, sentence, shellQuote, valueText } from '@skein/core/base'
 import type { Conflict, ConflictSide, Dot, EntryPreview, PremiseChange } from '@skein/core'
-import { choiceText, deciderLabels, fieldText, previewText, verdictText, writeText } from '@skein/core/conflicts'
+import {
+  choiceText,
+  deciderLabels,
+  discardsText,
+  fieldText,
+  previewText,
+  provenanceText,
+  verdictText,
+  writeText,
+} from '@skein/core/conflicts'
 import type { ConflictView } from '@skein/core/conflicts/node'
 import { programName } from './program-name.ts'
 import { short } from './terminal.ts'
@@ -33,21 +42,22 @@ function because(reason: string | undefined): string {
 }
 
 /** Formats a side: its disputed values or its versions of a text, and what picking it would leave. */
-function sideLines(
-  { name, agent, at, values, result }: ConflictSide,
-  index: number,
-  conflict: ShownConflict,
-): string[] {
+function sideLines(side: ConflictSide, index: number, conflict: ShownConflict): string[] {
+  const { name, agent, at, values, result } = side
+  const discards = discardsText(side)
   const isOwn = (dot: Dot): boolean => values.some((value) => isSameDot(value.dot, dot))
   const { reason } = conflict.history?.findLast(({ dot }) => isOwn(dot)) ?? {}
   const versions = (conflict.passages ?? []).flatMap(({ sides }) => sides.filter(({ dots }) => dots.some(isOwn)))
-  const written = values.filter(({ type }) => type !== 'text' || versions.length === 0).map(writeText)
+  const written = values
+    .filter(({ type }) => type !== 'text' || versions.length === 0)
+    .map((value) => writeText(value) + because(provenanceText(value)))
   const did =
     agent === undefined ? ['deleted the entry'] : [...new Set(written), ...versions.map(({ text }) => jsonText(text))]
   const shown = result?.filter(({ exists, value }) => versions.length === 0 || !exists || value !== undefined) ?? []
   return [
     `side ${index + 1}, ${name}${at === undefined ? '' : ` at ${new Date(at).toISOString()}`}: ${did.join(', ')}${because(reason)}`,
     ...(shown.length === 0 ? [] : [`--pick ${name} leaves: ${previewsText(shown)}`]),
+    ...(discards === undefined ? [] : [`--pick ${name} ${discards}`]),
   ]
 }
 

@@ -1,7 +1,7 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
 import { asFields, isStringArray } from '../base/encoding/value.ts'
 import { countText, valueText } from '../base/text/format.ts'
-import type { Conflict, DisputedValue, EntryPreview } from './resolve/evidence.ts'
+import type { Conflict, ConflictSide, DisputedValue, EntryPreview } from './resolve/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -19,11 +19,13 @@ export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
 }
 
 /** Describes a decision or proposal. */
-export function choiceText({ kind, side, value, entries, operations, action = '' }: Choice): string {
+export function choiceText(choice: Choice): string {
+  const { kind, side, value, entries, operations, action = '' } = choice
   switch (kind) {
     case 'pick':
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
     case 'write':
+      if (isOrdinaryWrite(choice)) return 'ended it by an ordinary write'
       return operations === undefined
         ? `write “${valueText(entries ?? value)}”`
         : `apply ${operations.map(operationText).join(', ')}`
@@ -37,6 +39,11 @@ export function choiceText({ kind, side, value, entries, operations, action = ''
       // A kind introduced by a later version.
       return kind
   }
+}
+
+/** Reports whether a decision only records that a write ended the conflict. */
+export function isOrdinaryWrite({ kind, value, entries, operations }: Choice): boolean {
+  return kind === 'write' && value === undefined && entries === undefined && operations === undefined
 }
 
 function operationText({ key, type: _type, op, ...args }: EntryOperation): string {
@@ -71,6 +78,21 @@ export function writeText(written: DisputedValue): string {
   const field = type === 'record' ? fieldText(key, path) : location === undefined ? key : `${key} ${location}`
   if (omittedBytes > 0) return `${field} = (${countText(omittedBytes, 'byte')})`
   return value === undefined ? `removed ${field}` : `${field} = ${JSON.stringify(jsonOf(value))}`
+}
+
+/** Says how a value came to be on its side, unless it simply is the one that collided. */
+export function provenanceText({ agent, original, repeated }: DisputedValue): string | undefined {
+  if (repeated === true) return 'repeats the value that was read'
+  if (original === undefined) return undefined
+  const collided = original.value === undefined ? '' : `, after ${JSON.stringify(jsonOf(original.value))} had collided`
+  return `written later by ${agent}${collided}`
+}
+
+/** Names the later writes that picking a side would discard, if there are any. */
+export function discardsText({ discards = [] }: ConflictSide): string | undefined {
+  if (discards.length === 0) return undefined
+  const writes = discards.map((value) => `${writeText(value)} by ${value.agent}`)
+  return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
 }
 
 /** Describes an entry as a choice would leave it. */

@@ -2,9 +2,12 @@
 export {
   choiceText,
   deciderLabels,
+  discardsText,
   fieldText,
+  isOrdinaryWrite,
   locationName,
   previewText,
+  provenanceText,
   safeOutcomeLabels,
   totalsText,
   verdictText,

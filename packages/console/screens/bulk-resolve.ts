@@ -1,6 +1,6 @@
 /**
  * Decides a group of similar conflicts at once, with one reason. Each decision is sent with the conflict revision that
- * was displayed, so the node rejects it if the conflict has changed since.
+ * was displayed, so the node rejects it if that is stale.
  */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
@@ -34,7 +34,7 @@ export function BulkResolveScreen(): VNode {
 
 /**
  * Shows a group of conflicts. The node's first response determines which conflicts are shown, and at which revisions.
- * Later responses are used only to detect which of those conflicts have changed.
+ * Later responses are used only to detect which of those conflicts have ended.
  */
 function ConflictGroup({ conflicts }: { readonly conflicts: readonly OpenConflict[] }): VNode {
   const [shown] = useState(() => {
@@ -45,7 +45,7 @@ function ConflictGroup({ conflicts }: { readonly conflicts: readonly OpenConflic
   const [first] = shown
   if (first === undefined)
     return html`<${Heading} title="No longer open" />
-      <${Empty} title="The conflict was decided, or has ended by itself"
+      <${Empty} title="The conflict was decided, or has ended"
         ><a class="link" href=${to(['conflicts'])}>Back to the list</a><//
       >`
   return html`<${Decide} shown=${shown} first=${mostCommonOf(shown)} conflicts=${conflicts} />`
@@ -64,6 +64,10 @@ function mostCommonOf(conflicts: readonly Conflict[]): Conflict {
 }
 
 type Outcome = 'sending' | 'decided' | 'open' | Problem
+
+/** A pick that discards a later write, or writes a value again, is made only on the conflict's own page. */
+const obstacleLabels = { ended: 'no longer open', discards: 'has later writes', writes: 'review it' } as const
+type Obstacle = keyof typeof obstacleLabels
 
 interface DecideProps {
   readonly shown: readonly Conflict[]
@@ -86,12 +90,16 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
   const options = useOptions(first).filter(isShared)
   const option = options.find((candidate) => candidate.key === key)
   const isBusy = Object.values(outcomes.value).includes('sending')
-  const hasChanged = ({ id, revision }: Conflict): boolean =>
-    outcomes.value[id] === undefined &&
-    conflicts.find((conflict) => conflict.id === id && conflict.space === first.space)?.revision !== revision
-  const targets = rows.filter(
-    (conflict) => chosen.includes(conflict.id) && outcomes.value[conflict.id] === undefined && !hasChanged(conflict),
-  )
+  /** Returns why a conflict is left out, if it is. */
+  const obstacleOf = ({ id, sides, contradictory }: Conflict): Obstacle | undefined => {
+    if (!conflicts.some((conflict) => conflict.id === id && conflict.space === first.space)) return 'ended'
+    const side = sides.find(({ name }) => name === option?.choice.side)
+    if (side?.discards !== undefined) return 'discards'
+    return side && (contradictory || side.values.some(({ repeated }) => repeated)) ? 'writes' : undefined
+  }
+  const statusOf = (conflict: Conflict): Outcome | Obstacle | undefined =>
+    outcomes.value[conflict.id] ?? obstacleOf(conflict)
+  const targets = rows.filter((conflict) => chosen.includes(conflict.id) && statusOf(conflict) === undefined)
   const trimmedReason = reason.trim()
   const canSend =
     option !== undefined && trimmedReason !== '' && targets.length > 0 && !isBusy && connection.value.kind === 'live'
@@ -132,13 +140,11 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
                 type="checkbox"
                 aria-label=${titleOf(conflict)}
                 checked=${chosen.includes(conflict.id)}
-                disabled=${outcomes.value[conflict.id] !== undefined || hasChanged(conflict)}
+                disabled=${statusOf(conflict) !== undefined}
                 onChange=${toggle(conflict.id)}
               />
               <a class="title" href=${to(['conflict', conflict.id], { space: conflict.space })}>${titleOf(conflict)}</a>
-              <span class="due"
-                ><${OutcomeLabel} data=${outcomes.value[conflict.id] ?? (hasChanged(conflict) ? 'changed' : undefined)}
-              /></span>
+              <span class="due"><${OutcomeLabel} data=${statusOf(conflict)} /></span>
               <p>${errorOf(conflict) || detailOf(conflict)}</p>
             </li>`,
         )}
@@ -160,10 +166,12 @@ function Decide({ shown, first, conflicts }: DecideProps): VNode {
     </div>`
 }
 
-function OutcomeLabel({ data }: { readonly data: Outcome | 'changed' | undefined }): VNode | null {
+function OutcomeLabel({ data }: { readonly data: Outcome | Obstacle | undefined }): VNode | null {
   if (data === undefined) return null
   if (data === 'sending') return html`<${StateLabel} is="run">sending<//>`
   if (data === 'decided') return html`<${StateLabel} is="ok">decided<//>`
   if (data === 'open') return html`<${StateLabel} is="warn">still open<//>`
-  return html`<${StateLabel} is="warn">${data === 'changed' ? 'has changed: review it' : data.detail}<//>`
+  return html`<${StateLabel} is="warn"
+    >${typeof data === 'string' ? obstacleLabels[data] : data.code === 'version_mismatch' ? 'has changed: review it' : data.detail}<//
+  >`
 }

@@ -78,13 +78,12 @@ function Ended({ last }: { readonly last: Conflict | undefined }): VNode {
   const [key] = last?.task === undefined ? (last?.keys ?? []) : []
   return html`<nav class="crumb" aria-label="Path"><a href=${to(['conflicts'])}>Conflicts</a></nav>
     <${Heading}
-      title=${last ? 'This conflict has ended by itself' : 'This conflict is not open'}
+      title=${last ? 'This conflict has ended' : 'This conflict is not open'}
       subtitle=${last && titleOf(last)}
     />
     <${Empty} title="There is nothing to decide">
       <p>
-        ${last ? 'Its entries no longer show it.' : 'It has ended without a decision, its record has expired, or it has not reached this node.'}${' '}
-        A conflict ends when its cause does, for example when a later write replaces the disputed values.
+        ${last ? 'Its rule has changed, or its entries were purged.' : 'Its record has expired, its rule has changed, or it has not reached this node.'}
       </p>
       ${last && key && html`<a class="link" href=${to(['data', last.space, key])}>See ${key} and its history</a>`}
     <//>`

@@ -7,7 +7,7 @@ import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { Choice, Conflict, EntryPreview } from '@skein/core'
-import { choiceText } from '@skein/core/conflicts'
+import { choiceText, discardsText, isOrdinaryWrite } from '@skein/core/conflicts'
 import { isUserPermitted, withUserName } from '../user-name.ts'
 import { useWrite } from '../use-write.ts'
 import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
@@ -88,6 +88,9 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   const lastDecision = JSON.stringify(conflict.decisions.at(-1)?.dot ?? null)
   if (state === 'open') lastWhileOpen.current = lastDecision
   const isStillOpen = outcome.value?.result === 'open'
+  const picked =
+    option?.choice.kind === 'pick' ? conflict.sides.find(({ name }) => name === option.choice.side) : undefined
+  const discards = picked && discardsText(picked)
   const isGone = chosen.value !== '' && option === undefined
   const lacksText = option?.field !== undefined && text.value.trim() === ''
   const lacksEdits = option?.isCorrection === true && correction.operations.length === 0
@@ -167,7 +170,9 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
   )
   if (state === 'closed') {
     const isMine = outcome.value?.result === 'closed'
-    const title = lastWhileOpen.current === lastDecision ? 'Ended by itself' : isMine ? 'Decided' : 'Already decided'
+    const last = conflict.decisions.at(-1)
+    const isUndecided = lastWhileOpen.current === lastDecision || (last !== undefined && isOrdinaryWrite(last.choice))
+    const title = isUndecided ? 'Ended without a decision' : isMine ? 'Decided' : 'Already decided'
     return html`<${ClosedPanel} conflict=${conflict} title=${title} />`
   }
   if (!isUserPermitted('resolve'))
@@ -196,7 +201,8 @@ export function Decide({ conflict, next, hasNext }: Props): VNode {
     <${Proposals} conflict=${conflict} />
     ${conflict.task === undefined && html`<${Decisions} conflict=${conflict} label="Earlier, " />`}
     ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
-    ${option?.isCorrection && correction.editors} ${option && html`<${Consequences} data=${option.effects} />`}
+    ${option?.isCorrection && correction.editors}
+    ${option && html`<${Consequences} data=${[...(discards ? [['warn', html`<b>This ${discards}</b>`]] : []), ...option.effects]} />`}
     ${option?.result && conflict.passages === undefined && html`<div class="outcome" role="group" aria-label="Result"><${EntryPreviews} data=${option.result} current=${conflict.current} /></div>`}
     <${TextField}
       id="reason"

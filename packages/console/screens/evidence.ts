@@ -4,7 +4,7 @@
  */
 import type { VNode } from 'preact'
 import type { Conflict, ConflictHistoryItem, ConflictSide, DisputedValue } from '@skein/core'
-import { locationName, totalsText } from '@skein/core/conflicts'
+import { discardsText, locationName, provenanceText, totalsText } from '@skein/core/conflicts'
 import { attemptRow } from '@skein/core/tasks'
 import { historyTexts } from '@skein/core/views'
 import { distinctReasons } from '../conflict-summary.ts'
@@ -21,13 +21,14 @@ const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | u
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
   if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
-  const { isTruncated, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
+  const { isTruncated, droppedValues, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
   const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
     <${Reasons} conflict=${conflict} />
     <${Premises} conflict=${conflict} />
     <${Sides} conflict=${conflict} items=${items ?? []} />
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
+    ${droppedValues > 0 && html`<p class="warn small">At least ${count(droppedValues, 'more value')} collided, and had to be dropped.</p>`}
     ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`
 }
@@ -106,10 +107,14 @@ function Sides({
   const names = new Set(sides.flatMap(valuesOf).map((value) => rowName(value, conflict)))
   const written = (side: ConflictSide, name: string): unknown => {
     if (side.agent === undefined) return 'deleted'
-    const texts = new Set(
-      valuesOf(side).flatMap((value) => (rowName(value, conflict) === name ? writtenText(value) : [])),
+    const values = valuesOf(side).filter((value) => rowName(value, conflict) === name)
+    const texts = new Set(values.map(writtenText))
+    const notes = new Set(values.flatMap((value) => provenanceText(value) ?? []))
+    return (
+      texts.size > 0 &&
+      html`<code>${[...texts].join(', ')}</code
+        >${Array.from(notes, (note) => html`<span class="author">${note}</span>`)}`
     )
-    return texts.size > 0 && html`<code>${[...texts].join(', ')}</code>`
   }
   const reasonOf = (side: ConflictSide): string | undefined =>
     items.findLast(({ dot, reason }) => reason !== undefined && hasWritten(side, dot))?.reason
@@ -137,6 +142,7 @@ function Sides({
           sides.some(({ result }) => result !== undefined) &&
           row('if kept', ({ result }) => result && html`<${EntryPreviews} data=${result} current=${current} />`)
         }
+        ${sides.some(discardsText) && row('keeping it', (side) => side.discards && html`<span class="warn">${discardsText(side)}</span>`)}
         ${
           conflict.current.length > 0 &&
           html`<tr>

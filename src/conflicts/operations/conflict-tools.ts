@@ -1,6 +1,7 @@
 /** Tools for agents that resolve conflicts. The node checks their permissions. */
 import { SkeinError } from '../../base/errors.ts'
 import { anyFields, anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
+import { discardsText } from '../format.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
 import type { Conflict } from '../resolve/evidence.ts'
@@ -53,7 +54,11 @@ function conflictOutline(conflict: Conflict): object {
     keys,
     advice,
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
-    sides: sides.map(({ name, canPick, result }) => ({ name, canPick, result: entries(result) })),
+    sides: sides.map((side) => {
+      const { name, canPick, result } = side
+      const warning = discardsText(side)?.slice(0, maxPreviewLength).toWellFormed()
+      return { name, canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
+    }),
     current: entries(current),
   }
 }
