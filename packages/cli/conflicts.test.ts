@@ -94,6 +94,18 @@ test('show has the sides with their results and a stale premise, and resolve say
   ])
 })
 
+test('show names a later write, the pick that discards it, and a write that ended the conflict', async () => {
+  const [node, , { id }] = await clash(open)
+  const skein = await cliFor(node)
+  const show = async (): Promise<string> => (await skein('conflicts', 'show', id)).text as string
+  const ticket = node.space('s').as({ agent: 'cyd' }).record('t-1')
+  await ticket.set({ status: 'urgent' })
+  expect(await show()).toContain('t-1 status = "urgent" (written later by cyd, after "done" had collided)')
+  expect(await show()).toContain('--pick agent-a discards 1 later write: t-1 status = "urgent" by cyd')
+  await ticket.delete()
+  await expect.poll(show).toContain('decided by cyd: an ordinary write')
+})
+
 test('spaces rules reports what the rules flag, and needs --yes if they hold entries', async () => {
   await using folder = await temporaryDir()
   const node = await open('ada')

@@ -25,7 +25,7 @@ export function choiceText(choice: Choice): string {
     case 'pick':
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
     case 'write':
-      if (isOrdinaryWrite(choice)) return 'ended it by an ordinary write'
+      if (isOrdinaryWrite(choice)) return 'an ordinary write'
       return operations === undefined
         ? `write “${valueText(entries ?? value)}”`
         : `apply ${operations.map(operationText).join(', ')}`

@@ -158,7 +158,7 @@ export const conflictCommands: readonly Command[] = [
     name: 'conflicts resolve',
     summary: 'decide a conflict, or all that match',
     description:
-      'Specify exactly one of --pick, --value, --entries, --write, --keep-both, --compensate and --dismiss. The command fails if the conflict has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
+      'Specify exactly one of --pick, --value, --entries, --write, --keep-both, --compensate and --dismiss. The command fails if the dispute, or a value that the choice would overwrite, has changed since the given revision. With --all instead of ID, specify one of --pick AGENT, --keep-last, --keep-first, --keep-both and --dismiss; conflicts to which the choice does not apply stay open. You can also decide in the web console: run `skein ui`.',
     args: [{ ...id, optional: true }],
     options: { ...choiceOptions, ...actionOptions, ...bulkOptions },
     examples: [

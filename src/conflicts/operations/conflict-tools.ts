@@ -104,7 +104,7 @@ export const resolveTool: OperationTool = {
   name: 'resolve_conflict',
   operation: 'resolve',
   access: 'add',
-  description: 'Decide a conflict, if permitted. Fails if the conflict has changed since the given revision.',
+  description: 'Decide a conflict, if permitted. Fails if the choice has become stale since the given revision.',
   fields: decisionFields,
   defaults,
   complete: withOutline,

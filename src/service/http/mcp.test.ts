@@ -392,7 +392,12 @@ test('an agent picks a side by the name and the result that the list shows', asy
       current: { 't-1': { status: 'done' } },
     },
   ])
-  const revision = conflicts[0]?.revision
+  left.space('s').as({ agent: 'cyd' }).record('t-1').set({ status: 'urgent' })
+  const [later] = ((await call(client, 'list_conflicts', {})) as { conflicts: typeof conflicts }).conflicts
+  expect(later).toMatchObject({
+    sides: [{ warning: 'Picking it discards 1 later write: t-1 status = "urgent" by cyd' }, { name: 'agent-b' }],
+  })
+  const revision = later?.revision
   const choice = { kind: 'pick', side: 'agent-a' }
   const picked = { conflict: id, revision, choice, reason: 'asked the bank' }
   expect(await call(client, 'resolve_conflict', picked)).toMatchObject({ changed: true, result: 'closed' })

@@ -79,6 +79,20 @@ describeInBrowser('corrections', (stage) => {
     expect(valueOf('printer')).toMatchObject({ holder: null })
   })
 
+  test('a selected pick survives other writes, and says which later writes it discards', async () => {
+    const { page } = tab
+    const conflict = await open('ticket', 'Keep the side of ada')
+    desk.ada.as({ agent: 'cyd' }).record('ticket').set({ status: 'urgent' })
+    await page.getByText('written later by cyd, after "void" had collided').waitFor()
+    await page.getByText('This discards 1 later write: ticket status = "urgent" by cyd').waitFor()
+    await page.getByRole('button', { name: /^Keep the side of ada/ }).click()
+    await page.getByRole('list', { name: 'Now' }).getByText('ticket status: urgent').waitFor()
+    desk.ada.record('ticket').set({ seen: 1 })
+    await page.getByText('seen: 1').first().waitFor()
+    await submit(conflict, /^Confirm: Keep the side of ada/)
+    expect(valueOf('ticket')).toEqual({ status: 'sent', seen: 1 })
+  })
+
   test('a correction survives other writes, and one that is stale is confirmed after a look at the change', async () => {
     const { page } = tab
     const conflict = await open('customer', 'Correct it')

@@ -52,21 +52,23 @@ describeWithFleet('decisions', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
-  test('a concurrent decision by another operator is shown, and nothing is sent', async () => {
+  test('a concurrent decision by another operator is shown, and a stale one is rejected', async () => {
     const [conflict] = await Array.fromAsync(stage.fleet.one.conflicts.list({ space: 'shop', rule: 'fields' }))
     if (conflict === undefined) throw new Error('there is no conflict')
     await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/conflict/${conflict.id}`)
     const { page } = tab
     await page.keyboard.press('1')
     await page.getByText('Only its rival values are removed').waitFor()
-    // A second disputed field clears the selection.
+    // A second disputed field makes the selection stale.
     await stage.fleet.network.partition([1], { mode: 'reset' })
     while (stage.fleet.one.peers.list().some(({ linked }) => linked)) await new Promise((next) => setTimeout(next, 20))
     await stage.fleet.one.space('shop').record('order-311').set({ delivery: '1 May' }).durable
     await stage.fleet.two.space('shop').record('order-311').set({ delivery: '2 May' }).durable
     await stage.fleet.network.heal()
-    await page.getByText('The conflict has changed.').waitFor()
-    expect(await page.getByRole('radio', { checked: true }).count()).toBe(0)
+    await page.getByRole('row', { name: /^delivery/ }).waitFor()
+    await page.getByRole('button', { name: /^Keep the side/ }).click()
+    await enterName(page)
+    await page.getByText('The conflict has changed, so nothing was decided.').waitFor()
     const conflictOnPeer = (): string => JSON.stringify(stage.fleet.two.conflicts.get(conflict.id))
     await expect.poll(conflictOnPeer).toMatch(/1 May.*2 May|2 May.*1 May/)
     const { revision } = stage.fleet.two.conflicts.get(conflict.id) ?? { revision: '' }
