@@ -522,8 +522,8 @@ export class NodeConflicts {
       throw new SkeinError('invalid_argument', 'confidence must be a number from 0 to 1')
     }
     return this.#updateTriage(id, rest, (conflict, decisions) => {
-      decisions.checkChoice(conflict, choice, revision)
-      return { kind: 'proposed', choice, revision, signature: conflict.signature, confidence }
+      const admitted = decisions.admitChoice(conflict, choice, revision)
+      return { kind: 'proposed', choice: admitted, revision, signature: conflict.signature, confidence }
     })
   }
 
