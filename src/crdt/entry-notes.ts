@@ -10,11 +10,15 @@
  * | `[2, digest]`, `[3, cell]`, `[4, cell]` | a pick, a later write and a repetition; see `field-notes.ts` |
  * | `[5, 0]` | the entry was written after its deletion had met an update |
  */
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { asList, isNonNegativeInteger } from '../base/encoding/value.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
-import { pathOf, rootPath, type Path, type Siblings, type TypeId } from './cell-model-and-merge.ts'
+import { pathOf, rootPath, type Path, type Sibling, type Siblings, type TypeId } from './cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type CrdtType } from './crdt-type-interface.ts'
 import { bytesToWrite, type CellWrite } from './delta.ts'
+import { dotOf } from './dot-codec.ts'
 import { typeOf } from './types/all-types.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
 import { fromBinaryString } from '../base/encoding/bytes.ts'
@@ -71,15 +75,32 @@ export function noteExistence(change: ChangeSet, entry: Entry): void {
 
 const inUsePath = notePath('inUse', 0)
 
-/** Notes that the entry is written although this node knows that it was deleted and updated, or removes that note. */
-export function noteInUse(change: ChangeSet, entry: Entry, isInUse: boolean): void {
-  const isNoted = inUseSince(entry) < Infinity
-  if (isInUse !== isNoted) writeNote(change, entry, inUsePath, isInUse ? encodedTrue : undefined)
+/** An update that has met the deletion of its entry. */
+type Update = Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'>
+
+/** Updates that a note names. Untuned. */
+const maxNotedUpdates = 16
+
+/** Notes the first write to an entry that this node knows to be deleted and updated, with the updates that it follows. */
+export function noteInUse(change: ChangeSet, entry: Entry, updates: readonly Update[]): void {
+  const noted = updates.slice(-maxNotedUpdates).map(({ origin, seq, time, agent }) => [origin, seq, time, agent])
+  if (readInUse(entry) === undefined) writeNote(change, entry, inUsePath, encodeValue(noted))
 }
 
-/** Returns the hybrid time of the first write that `noteInUse` has noted, or Infinity. */
-export function inUseSince(entry: Entry): number {
-  return entry.cells(notesTypeId).get(inUsePath)[0]?.time ?? Infinity
+export function removeInUse(change: ChangeSet, entry: Entry): void {
+  if (readInUse(entry) !== undefined) writeNote(change, entry, inUsePath, undefined)
+}
+
+/** Returns what `noteInUse` has noted, with the hybrid time of that write. */
+export function readInUse(entry: Entry): { readonly time: number; readonly updates: readonly Update[] } | undefined {
+  const [note] = entry.cells(notesTypeId).get(inUsePath)
+  if (note === undefined) return undefined
+  const updates = asList(tryDecodeValue(note.value)).flatMap((item) => {
+    const [origin, seq, time, agent] = asList(item)
+    const dot = dotOf(origin, seq)
+    return dot !== undefined && isNonNegativeInteger(time) && typeof agent === 'string' ? [{ ...dot, time, agent }] : []
+  })
+  return { time: note.time, updates }
 }
 
 export function hasExistenceNote(entry: Entry): boolean {

@@ -14,7 +14,7 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker } from '../rules/disputes.ts'
-import { collided, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
+import { byTime, collided, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 
 /**
@@ -33,7 +33,11 @@ export function spareDisputes(
     : change.types(entry).length === 0
   const removed = conflict.disputes.filter((dispute) => isDeleted || isRemoved(change, entry, dispute, writes))
   for (const dispute of conflict.disputes) if (!removed.includes(dispute)) spare(change, entry, dispute, writes)
-  if (!isDeleted && conflict.reasonsOf(deletion).length > 0 && writes.some(hasEffect)) noteInUse(change, entry, true)
+  const [updated] = conflict.reasonsOf(deletion)
+  if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
+    const newestOfEach = new Map(updated.witnesses.toSorted(byTime).map((update) => [update.agent, update]))
+    noteInUse(change, entry, [...newestOfEach.values()].sort(byTime))
+  }
   const isEnded = (reason: Reason): boolean =>
     isDeleted ? keysOf([reason]).includes(entry.key) : removed.some(({ path }) => path === reason.dispute?.path)
   // A report is an opinion, which must not block a write.

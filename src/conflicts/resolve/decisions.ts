@@ -109,7 +109,7 @@ export class Decisions {
   /** Reports whether a choice is a pick that would undo a write which was made after the collision had merged. */
   #discardsLaterWrite(conflict: DerivedConflict, choice: Choice): boolean {
     const side = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
-    return side !== undefined && discardedBy(this.#space, conflict, side).length > 0
+    return side !== undefined && discardedBy(conflict, side).length > 0
   }
 
   /** Returns the rule of another open conflict that requires a person, and that this choice could end. */

@@ -319,7 +319,7 @@ function describeSide(
   const isPickable = canPick(derived, side)
   const describe = (values: readonly Witness[]): DisputedValue[] =>
     values.slice(-limits.conflictWrites).map((witness) => describeValue(space, witness, budget))
-  const discarded = isPickable ? discardedBy(space, derived, side) : none
+  const discarded = isPickable ? discardedBy(derived, side) : none
   return {
     name,
     ...(agent !== undefined && last !== undefined && { agent, at: timeToMs(last.time) }),

@@ -18,7 +18,6 @@ import {
 } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
-import { inUseSince } from '../../crdt/entry-notes.ts'
 import {
   clearFields,
   hiddenRejections,
@@ -34,7 +33,6 @@ import { deletion } from '../rules/deletion.ts'
 import { collides } from '../rules/disputes.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import { isBetweenFacts } from '../rules/meaning.ts'
-import type { SpaceView } from '../rules/space-view.ts'
 import { textOverlap } from '../rules/text.ts'
 
 /** What picking a side does to one dispute. */
@@ -80,15 +78,12 @@ export function canPick(conflict: DerivedConflict, side: Side): boolean {
 }
 
 /** Returns the values that picking a side would remove although they were written after the collision had merged. */
-export function discardedBy(
-  space: Pick<SpaceView, 'entry'>,
-  conflict: DerivedConflict,
-  side: Side,
-): readonly Witness[] {
-  if (side !== deletionSide)
-    return fieldPicks(conflict, side).flatMap(({ removed }) => removed.filter(({ isLater }) => isLater))
-  const sinceTime = inUseSince(space.entry(conflict.subject[1]))
-  return conflict.reasonsOf(deletion)[0]?.witnesses.filter(({ time }) => time >= sinceTime) ?? none
+export function discardedBy(conflict: DerivedConflict, side: Side): readonly Witness[] {
+  const removed =
+    side === deletionSide
+      ? (conflict.reasonsOf(deletion)[0]?.witnesses ?? none)
+      : fieldPicks(conflict, side).flatMap((pick) => pick.removed)
+  return removed.filter(({ isLater }) => isLater)
 }
 
 /** Stages what a pick does to the values of the conflict's entry. */

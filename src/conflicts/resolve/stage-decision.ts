@@ -11,7 +11,7 @@ import { listText } from '../../base/text/format.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
-import { noteExistence, noteInUse } from '../../crdt/entry-notes.ts'
+import { noteExistence, removeInUse } from '../../crdt/entry-notes.ts'
 import { clearFields, overlaps, type Field } from '../../crdt/field-notes.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
@@ -204,7 +204,7 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
   }
   if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) {
     noteExistence(change, space.entry(key))
-    noteInUse(change, space.entry(key), false)
+    removeInUse(change, space.entry(key))
   }
   if (picked !== undefined && subject === 'entry') {
     stagePick(change, space.entry(key), conflict, picked)

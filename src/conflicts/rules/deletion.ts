@@ -5,9 +5,10 @@
 import { none } from '../../base/collections/short-lists.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
-import { isDeletedAndUpdated, notesExistence } from '../../crdt/entry-notes.ts'
+import { isDeletedAndUpdated, notesExistence, readInUse } from '../../crdt/entry-notes.ts'
+import { overlaps } from '../../crdt/field-notes.ts'
 import { record } from '../../crdt/types/record.ts'
-import { byTime, type Witness } from './finding.ts'
+import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
 import { liveValues } from './entry-state.ts'
 import { isLastWriteWins } from './last-write-wins.ts'
 import { defineRule } from './rule-interface.ts'
@@ -22,12 +23,24 @@ export const deletion = defineRule({
   isAboutWholeEntry: true,
   // A pick may remove the only value that a concurrent deletion has left.
   readsCell: notesExistence,
-  inspect: ({ entry, lastWriteWins }) => {
+  inspect: ({ entry, disputes, lastWriteWins }) => {
     if (isLastWriteWins(lastWriteWins, { key: entry.key })) return none
     const witnesses = isDeletedAndUpdated(entry) ? entry.types().flatMap((type) => updatesOf(entry, type)) : none
-    return witnesses.length === 0 ? none : [{ witnesses }]
+    return witnesses.length === 0 ? none : [{ witnesses: markLaterWrites(entry, witnesses, disputes) }]
   },
 })
+
+/** A write that came after the collision stays on the side of an update, unless its field has sides of its own. */
+function markLaterWrites(entry: Entry, values: readonly Witness[], disputes: readonly Dispute[]): readonly Witness[] {
+  const inUse = readInUse(entry)
+  if (inUse === undefined) return values
+  return values.map((value) => {
+    if (value.time < inUse.time) return value
+    const update = inUse.updates.find(({ agent }) => agent === value.agent) ?? inUse.updates.at(-1)
+    const hasSide = update === undefined || disputes.some((dispute) => overlaps(dispute, value))
+    return { ...value, isLater: true, ...(!hasSide && { original: witnessOf(value, { ...update, value: undefined }) }) }
+  })
+}
 
 /** Of a text or document, whose cells hold edits, returns only the newest edit of each agent. */
 function updatesOf(entry: Entry, type: TypeId): readonly Witness[] {
