@@ -1,0 +1,41 @@
+/**
+ * A write removes the repetitions of its field that it has seen. A node of Skein 0.5 does not know them, so its later
+ * change of the field would look concurrent. The nodes that receive that change remove them instead.
+ */
+import { none } from '../../base/collections/short-lists.ts'
+import { systemAgent } from '../../base/reserved-keys.ts'
+import { sameDot } from '../../crdt/cell-model-and-merge.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import { overlaps, readFieldNotes, type NoteDot } from '../../crdt/field-notes.ts'
+import type { Replica } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import { ruleView, sawUpTo } from '../rules/space-view.ts'
+
+export interface ReplacedRepetition {
+  readonly key: string
+  readonly note: NoteDot
+}
+
+/** Returns the repetitions that an applied delta has replaced, but neither removed nor spared. */
+export function findReplacedRepetitions(space: Space, delta: Delta): ReplacedRepetition[] {
+  return Array.from(Map.groupBy(delta.writes, ({ key }) => key)).flatMap(([key, writes]) => {
+    const { repetitions, laterWrites } = readFieldNotes(space.entry(key))
+    if (laterWrites.some(({ note }) => sameDot(note, delta))) return none
+    return repetitions.flatMap(({ note, ...field }) => {
+      const isWritten = writes.some((write) => write.value !== undefined && overlaps(write, field))
+      return isWritten && sawUpTo(ruleView(space), delta, note.origin) >= note.seq ? [{ key, note }] : none
+    })
+  })
+}
+
+export function removeRepetitions(
+  replica: Replica,
+  space: Space,
+  replaced: readonly ReplacedRepetition[],
+  nowMs: number,
+): void {
+  replica.transact(space, { nowMs, agent: systemAgent, reason: 'conflict' }, (change) => {
+    for (const { key, note } of replaced) change.removeSibling(space.entry(key), notesTypeId, note.path, note)
+  })
+}
