@@ -237,7 +237,8 @@ export class SpaceConflicts {
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
     if (this.index.rows.touched.length > 0) this.index.checkTouched(delta)
-    if (!own && this.index.rows.dirty.size > 0) this.#replacedRepetitions.push(...findReplacedRepetitions(this.space, delta))
+    if (!own && this.index.rows.dirty.size > 0)
+      this.#replacedRepetitions.push(...findReplacedRepetitions(this.space, delta))
     this.groups.applied(delta)
     const collisions = own ? undefined : this.#edits.ofRemote(delta, (key) => this.#hasMaxCollisions(key))
     if (collisions === undefined) return
@@ -434,7 +435,10 @@ export class SpaceConflicts {
     if (this.#retention.size > 0) isWritable &&= tryWrite(() => this.#retention.step(wallMs)) === undefined
     const editsLeftMs = Math.min(keepEditsMs, this.#editsUsedMs + keepEditsMs - wallMs)
     if (editsLeftMs <= 0) this.#edits.clear()
-    if (rows.dirty.size + dependents.size + this.#replacedRepetitions.length > 0 || (isWritable && this.#recorder.size + this.#retention.size > 0))
+    if (
+      rows.dirty.size + dependents.size + this.#replacedRepetitions.length > 0 ||
+      (isWritable && this.#recorder.size + this.#retention.size > 0)
+    )
       return 0
     if (!isWritable) return retryMs
     return this.#edits.isEmpty ? Infinity : editsLeftMs

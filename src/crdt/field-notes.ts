@@ -10,7 +10,7 @@
  * A faulty peer may write anything, so the parsers skip what is malformed.
  */
 import { none } from '../base/collections/short-lists.ts'
-import { binaryString, equalBytes, fromBinaryString } from '../base/encoding/bytes.ts'
+import { binaryString, equalBytes, fromBinaryString, utf8Length } from '../base/encoding/bytes.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asFields, asList, isNonNegativeInteger, type Value } from '../base/encoding/value.ts'
@@ -189,7 +189,8 @@ function parseField(type: Value | undefined, encodedPath: Value | undefined): Fi
 function parseValue(type: TypeId, item: Value | undefined, note: Dot): NotedValue[] {
   const [encodedPath, agent, time, , stored, origin, seq] = asList(item)
   const field = parseField(type, encodedPath)
-  if (field === undefined || typeof agent !== 'string' || !isNonNegativeInteger(time)) return []
+  const isAgent = typeof agent === 'string' && agent !== '' && utf8Length(agent) <= limits.agentBytes
+  if (field === undefined || !isAgent || !isNonNegativeInteger(time)) return []
   const value = stored instanceof Uint8Array && tryDecodeValue(stored) !== undefined ? stored : undefined
   const omittedBytes = isNonNegativeInteger(stored) ? stored : 0
   const dot = dotOf(origin, seq) ?? note

@@ -251,6 +251,7 @@ export class ConflictIndex implements IndexObserver {
     if (this.#host.hasEnding(row.id)) return undefined
     const { id, label, sinceMs, signature } = row
     const named = namedKeys(row)
+    row.wasShown &&= conflict !== undefined
     row.label = conflict && this.#labelOf(conflict)
     row.signature = conflict === undefined ? 0 : Number.parseInt(conflict.signature.slice(0, 7), 16)
     row.keys =

@@ -44,6 +44,8 @@ export interface ConflictRow {
   signature: number
   /** The reasons of the last evaluation, encoded; see `listed-reasons.ts`. */
   listed: string | undefined
+  /** Whether a caller, a target or a resolver has been given the conflict since it opened. */
+  wasShown: boolean
 }
 
 export class ConflictRows {
@@ -160,7 +162,17 @@ export class ConflictRows {
   }
 
   #add(id: string, subject: Subject, otherKeys: readonly string[], sinceMs: number): ConflictRow {
-    const row = { id, subject, otherKeys, sinceMs, label: undefined, keys: undefined, signature: 0, listed: undefined }
+    const row = {
+      id,
+      subject,
+      otherKeys,
+      sinceMs,
+      label: undefined,
+      keys: undefined,
+      signature: 0,
+      listed: undefined,
+      wasShown: false,
+    }
     this.#byId.set(id, row)
     this.#sortedIds = undefined
     for (const key of keysOfRow(row)) this.#link(key, row)

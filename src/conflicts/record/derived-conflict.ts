@@ -163,7 +163,7 @@ export class DerivedConflict {
 
   /** Changes with the rules and values in dispute and with each decision, but not with later writes. */
   get signature(): string {
-    const rules = this.reasons.map(({ rule }) => rule.name)
+    const rules = [...new Set(this.reasons.map(({ rule }) => rule.name))]
     const disputed = this.reasons.flatMap((reason) =>
       reason.rule.kind.isAboutWholeEntry === true ? (reason.detail ?? '') : marksOf(reason),
     )

@@ -22,7 +22,7 @@ import { ruleView } from '../rules/space-view.ts'
 import { tryWrite } from './conflict-jobs.ts'
 
 /** The write that ended a reason. It is unknown if a snapshot brought the change. */
-export type EndingWrite = Pick<Delta, 'agent' | 'time' | 'reason'>
+type EndingWrite = Pick<Delta, 'origin' | 'agent' | 'time' | 'reason'>
 
 interface Unrecorded {
   readonly subject: Subject
@@ -32,6 +32,8 @@ interface Unrecorded {
 
 /** Bytes of evidence after which a delta takes no further conflict. Untuned. */
 const maxBatchBytes = 131_072
+/** For how long a conflict may be open, and still be no more than a state through which a catch-up passes. Untuned. */
+const maxTransientMs = 2_000
 
 export class EvidenceRecorder {
   readonly #space: Space
@@ -119,6 +121,7 @@ export class EvidenceRecorder {
     }
     add([...findings.values()])
     for (const { reasons, write } of endings) {
+      if (write?.origin !== change.dot.origin && this.#isTransient(id, change.nowMs)) continue
       const kept = reasons.map((reason): Reason => ({ ...reason, isKept: true }))
       const reserved = kept.filter((reason) => this.#needsPerson(reason))
       if (reserved.length > 0) add(reserved)
@@ -138,6 +141,15 @@ export class EvidenceRecorder {
         writerOf(reasons).addEnding(ended, ending, this.#index.open(id) === undefined)
       }
     }
+  }
+
+  /**
+   * The deltas of a healing partition arrive one by one, and may show a collision that its writer had long withdrawn. That
+   * was no conflict, unless a caller has seen it.
+   */
+  #isTransient(id: string, nowMs: number): boolean {
+    const row = this.#index.rows.get(id)
+    return row?.wasShown === false && (row.sinceMs === 0 || Math.abs(nowMs - row.sinceMs) < maxTransientMs)
   }
 
   /** The default `meaning` rule requires a person only to keep policies out, unless the space names its approvers. */
