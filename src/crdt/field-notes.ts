@@ -71,7 +71,7 @@ export interface LaterWriteNote extends Field {
   readonly note: NoteDot
   /** The value that had collided, and that this write or an earlier one has replaced. */
   readonly original: NotedValue | undefined
-  /** A digest of the hidden values that the write left in place. */
+  /** A digest of the hidden values that the write left in place. Empty if a pick has written `original` again. */
   readonly hidden: string
   /** How many hidden values this write and those before it had no room for. */
   readonly dropped: number

@@ -44,7 +44,7 @@ export interface ConflictRow {
   signature: number
   /** The reasons of the last evaluation, encoded; see `listed-reasons.ts`. */
   listed: string | undefined
-  /** Whether a caller, a target or a resolver has been given the conflict since it opened. */
+  /** Whether a caller, a target or a resolver may have been given the conflict since it opened. */
   wasShown: boolean
 }
 
@@ -171,7 +171,7 @@ export class ConflictRows {
       keys: undefined,
       signature: 0,
       listed: undefined,
-      wasShown: false,
+      wasShown: sinceMs > 0,
     }
     this.#byId.set(id, row)
     this.#sortedIds = undefined

@@ -2,7 +2,7 @@
  * Writes to the records of conflicts what this node has seen and the entries cannot show, or soon may not: collisions of
  * edits, stale premises, and reasons that have ended without a decision. Every node that sees the same writes the same cells.
  */
-import { firstItems } from '../../base/collections/short-lists.ts'
+import { firstItems, none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
 import { listText } from '../../base/text/format.ts'
@@ -59,7 +59,8 @@ export class EvidenceRecorder {
 
   /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
   hasEnding(id: string): boolean {
-    return (this.#queue.get(id)?.endings.length ?? 0) > 0
+    const reasons = this.#queue.get(id)?.endings.flatMap((ending) => ending.reasons) ?? none
+    return reasons.some((reason) => !ConflictRecord.read(this.#space, id).accepts({ ...reason, isKept: true }))
   }
 
   found(subject: Subject, reason: Reason): void {
@@ -87,7 +88,7 @@ export class EvidenceRecorder {
 
   /** The evaluation of a row waits for its endings. */
   #done(id: string): void {
-    const row = this.hasEnding(id) ? this.#index.rows.get(id) : undefined
+    const row = this.#queue.get(id)?.endings.length === 0 ? undefined : this.#index.rows.get(id)
     this.#queue.delete(id)
     if (row !== undefined) this.#index.rows.mark(row.subject)
   }

@@ -22,7 +22,7 @@ import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { isReservedField } from './delta-edits.ts'
-import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
+import { byTime, collided, witnessOf, type Dispute, type Witness } from './finding.ts'
 
 /** `recorded` are disputed values that the record of the conflict keeps, in case that the entry no longer has them. */
 export function disputesOf(
@@ -129,7 +129,7 @@ function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], n
     const later = laterWriteOf(value)
     if (later === undefined) return value
     // Against a value that it had not seen, a later write has collided itself.
-    const original = later.hidden === digest ? later.original : undefined
+    const original = later.hidden === digest || later.hidden === '' ? later.original : undefined
     return { ...value, isLater: true, ...(original && { original: { ...original, key } }) }
   }
   const annotated = { shown: shown.map(annotate), hidden: hidden.map(annotate) }
@@ -153,7 +153,9 @@ export function digestOfHidden(hidden: readonly Witness[]): string {
 function areRivals(values: readonly Witness[], conditional: readonly ConditionalWrite[]): boolean {
   const [first, second] = values
   if (first === undefined || second === undefined) return false
-  if (values.some((value) => value.absence !== undefined || value.original !== undefined)) return true
+  const continuesRival = (value: Witness): boolean =>
+    value.original !== undefined && values.some((other) => !sameDot(collided(other), collided(value)))
+  if (values.some((value) => value.absence !== undefined || continuesRival(value))) return true
   if (values.some((value) => !isEqual(value, first)))
     return values.some((value) => values.some((other) => other !== value && collides(value, other)))
   const notes = conditional.flatMap(({ note, cells }) => (cells.length > 0 ? [note] : none))
