@@ -415,7 +415,7 @@ test('[M16] deleting the text ends the conflict', () => {
   onlyConflict(history)
   a.remove(key)
   history.heal()
-  expect(history.agreed()).toEqual([])
+  expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
 })
 
 test('[M62] an edit that two nodes store is no conflict, and neither is what follows it', () => {

@@ -147,7 +147,7 @@ describe.each(scenarios.map((scenario) => [nameOf(scenario), scenario] as const)
     scenario.repair(third)
     expect(third.rejection).toBeUndefined()
     history.heal()
-    expect(history.agreed()).toEqual([])
+    expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-c' }] }])
   })
 
   test('[M31] a dismissed violation is not raised again by a restart, a rebuild or a new node', () => {
@@ -322,7 +322,9 @@ test('[M31] random histories have a conflict for exactly the violations that the
       random.pick(works)(site)
     }
     history.healBySnapshots()
-    const found = history.agreed().map(({ rule, keys }) => `${rule} ${keys.join()}`)
+    const found = history
+      .agreed()
+      .flatMap(({ state, rule, keys }) => (state === 'open' ? `${rule} ${keys.join()}` : []))
     expect(found.sort(), `seed ${seed}`).toEqual(violationsAt(history.sites[0] as Site, receipts))
     for (const violation of found) violatedRules.add(violation.split(' ')[0])
   }

@@ -8,15 +8,8 @@ import { listPrefixes } from '../service/operations/prefixes.ts'
 import { pathOf } from './cell-model-and-merge.ts'
 import type { ChangeSet } from './change-set.ts'
 import { notesTypeId } from './crdt-type-interface.ts'
-import {
-  hasExistenceNote,
-  isDeletedAndUpdated,
-  listNotes,
-  maxNoteUpdates,
-  noteExistence,
-  keptNotePath,
-  writeNote,
-} from './entry-notes.ts'
+import { hasExistenceNote, isDeletedAndUpdated, listNotes, maxNoteUpdates, noteExistence } from './entry-notes.ts'
+import { notePick } from './field-notes.ts'
 import { requireOperation, requireType, typeOf } from './types/all-types.ts'
 import type { Arguments } from './types/argument-validators.ts'
 
@@ -32,8 +25,11 @@ function operation(typeName: string, name: string, args: Arguments, ttlMs?: numb
 const set = (fields: object, ttlMs?: number): Edit => operation('record', 'set', { fields }, ttlMs)
 const unset = (field: string): Edit => operation('record', 'unset', { paths: [field] })
 const remove: Edit = (change, entry) => change.delete(entry, typeOf)
-const keep: Edit = (change, entry) =>
-  writeNote(change, entry, keptNotePath(requireType('record').id, pathOf(['x'])), new Uint8Array([0xc0]))
+const keep: Edit = (change, entry) => {
+  const field = { type: requireType('record').id, path: pathOf(['x']) }
+  const value = { ...field, ...change.dot, time: 1, agent: 'ada', value: undefined, omittedBytes: 1 }
+  notePick(change, entry, field, { kept: [value], rejected: [] }, 0)
+}
 
 /** A replica with one entry, whose deltas reach another replica only through `sendTo`. */
 class Side {
@@ -115,12 +111,15 @@ test('the note does not outlive the last lasting value', () => {
   expect(hasExistenceNote(new Side().write(set({ x: 1 })).write(set({ x: 2 }, 1_000)).entry)).toBe(false)
 })
 
-test('the removal of a field removes the notes of kept values', () => {
+test.each([
+  ['write', set({ x: 2 })],
+  ['removal', unset('x')],
+])('the %s of a field removes the note of its pick', (_, edit) => {
   const side = new Side().write(set({ x: 1, y: 1 }), keep)
   const kept = (): number => listNotes(side.entry.cells(notesTypeId), 'kept').length
-  side.write(set({ x: 2 }))
+  side.write(set({ y: 2 }))
   expect(kept()).toBe(1)
-  side.write(unset('x'))
+  side.write(edit)
   expect([kept(), hasExistenceNote(side.entry)]).toEqual([0, true])
 })
 
@@ -135,10 +134,10 @@ test.each<[string, readonly Edit[], readonly Edit[], boolean]>([
   expect(merged(left, right).map(({ entry }) => isDeletedAndUpdated(entry))).toEqual([expected, expected])
 })
 
-test('an entry stays deleted and updated until its surviving values are replaced', () => {
+test('an entry stays deleted and updated even if its surviving values are replaced', () => {
   const [side] = merged([remove], [set({ x: 1 })])
   expect(isDeletedAndUpdated(side.write(set({ z: 1 })).entry)).toBe(true)
-  expect(isDeletedAndUpdated(side.write(set({ x: 2, z: 2 })).entry)).toBe(false)
+  expect(isDeletedAndUpdated(side.write(set({ x: 2, z: 2 })).entry)).toBe(true)
 })
 
 test('concurrent removals can leave only notes, which a deletion removes', () => {

@@ -19,10 +19,10 @@ function storedRows(site: Site): number {
   return conflictRowRanges.flatMap((range) => site.rows.list(range)).length
 }
 
-test('[M8] opening and ending a conflict replicates nothing, and leaves no row', () => {
+test('[M8] opening a conflict replicates nothing, and its decision leaves no row', () => {
   const [history, left] = clash()
   expect(history.sites.map(storedRows)).toEqual([1, 1, 1])
-  set('k', { a: 3 })(left)
+  left.pick('agent-b')
   history.heal()
   expect(history.written.map(({ delta }) => delta.agent)).toEqual(['owner', 'agent-a', 'agent-b', 'agent-a'])
   expect(history.sites.map(storedRows)).toEqual([0, 0, 0])
@@ -58,7 +58,7 @@ test('[M4] pruning and a restart change nothing about a conflict, and do not rep
 test('[M4] a conflict that ended just before a crash leaves no row', () => {
   const [, left] = clash()
   left.isPaused = true
-  set('k', { a: 3 })(left)
+  left.remove('k')
   left.restart()
   left.isPaused = false
   expect([left.ids(), storedRows(left)]).toEqual([[], 0])

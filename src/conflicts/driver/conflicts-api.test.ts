@@ -93,7 +93,7 @@ test('a watch reports an open conflict without evaluating it again', async () =>
   expect(evaluate).not.toHaveBeenCalled()
 })
 
-test('[M9] a conflict that is overwritten is gone, and a later one on the entry has the same id', async () => {
+test('[M9] a conflict whose entry is deleted is closed, and a later one on the entry has the same id', async () => {
   const { nodes, collide } = await partitionedPair()
   const [node] = nodes
   const events = node.conflicts.watch()
@@ -103,10 +103,11 @@ test('[M9] a conflict that is overwritten is gone, and a later one on the entry 
   const { revision = '' } = node.conflicts.get(id) ?? {}
   await node.conflicts.ack(id).durable
   expect(await next()).toMatchObject({ change: 'acknowledged', local: true })
-  node.space('s').record('t').set({ status: 'agreed' })
-  expect(node.conflicts.get(id)).toBeUndefined()
-  expect(() => node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })).toThrow('has ended')
-  expect(await next()).toMatchObject({ id, change: 'closed', local: false })
+  await node.space('s').as({ agent: 'cyd' }).delete('t')
+  expect(node.conflicts.get(id)).toMatchObject({ state: 'closed', decisions: [{ agent: 'cyd' }] })
+  expect(() => node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })).toThrow('is closed')
+  expect(await next()).toMatchObject({ id, change: 'closed', local: true })
+  await node.synced({ peers: 1 })
   await collide((space) => space.record('t').set({ status: space.agent }))
   expect(await next()).toMatchObject({ id, change: 'opened' })
   expect(node.conflicts.get(id)).toMatchObject({ stage: 'open', acknowledged: undefined })

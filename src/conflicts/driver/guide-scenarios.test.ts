@@ -88,10 +88,10 @@ test('a pick restores the last value of that side in each disputed field, and ke
   expect(read('t')).toEqual({ owner: 'ada', progress: 2, note: 'n' })
 })
 
-test('overwriting the disputed fields ends the conflict, even with the value that a read shows', async () => {
+test('overwriting the disputed fields leaves the conflict open', async () => {
   const { bob, open, read } = await twoOwners()
   await bob.record('t').set({ owner: 'bob', progress: 10 })
-  expect(await open()).toEqual([])
+  expect(await open()).toEqual([conflict('field', ['t'])])
   expect(read('t')).toEqual({ owner: 'bob', progress: 10, note: 'n' })
 })
 

@@ -147,15 +147,18 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
   const seen = await conflictsOn(nodes[0])
   ada.record('corrected').set({ iban: 'right' })
   ada.delete('deleted')
-  for (const { id, revision } of seen) {
-    const choice = { kind: 'pick', side: 'ada' } as const
+  await synced(pair)
+  for (const { id, revision, keys, sides } of seen) {
+    const choice = { kind: 'pick', side: sides[0]?.name ?? '' } as const
     expect(() => nodes[0].conflicts.resolve(id, { revision, choice })).toThrow(
-      expect.objectContaining({ code: 'not_found' }),
+      expect.objectContaining({ code: keys.includes('deleted') ? 'conflict_closed' : 'version_mismatch' }),
     )
   }
   corrected.resolve()
-  await until(() => responses >= 2 || undefined)
-  for (const node of nodes) await expect.poll(() => conflictsOn(node)).toEqual([])
+  // The resolver is asked again, and the policy does not accept its pick, which would discard the correction.
+  await until(() => responses >= 3 || undefined, 60_000)
+  for (const node of nodes)
+    await expect.poll(() => conflictsOn(node)).toMatchObject([{ keys: ['corrected'], stage: 'proposed' }])
   await synced(pair)
   expect(seen).toHaveLength(2)
   expect(bob.record('corrected').get().value).toEqual({ iban: 'right' })
@@ -228,7 +231,7 @@ test.each([
   await expect.poll(async () => (await conflictsOn(pair.nodes[0])).map(({ rule }) => rule).sort()).toEqual(rules)
 })
 
-test('[M18] a hot key has at most one open conflict, which ends when the writers are done', async () => {
+test('[M18] a hot key has at most one open conflict, which ends when its fields are removed', async () => {
   const pair = await linked()
   const { ada, bob, nodes } = pair
   let maxOpen = 0

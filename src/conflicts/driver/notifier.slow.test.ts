@@ -135,7 +135,8 @@ test('[M24] each incident on an entry is notified once, and no job is left when 
     conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
   })
   for (const round of [1, 2, 3]) {
-    // The second incident replaces the first without a moment of agreement, and the third follows a decision.
+    // The second incident follows a deletion, and the third a decision.
+    if (round === 2) nodes[0].space('s').delete('t')
     if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
     await nodes[0].synced({ peers: 1 })
     collide(nodes, round)
@@ -144,7 +145,7 @@ test('[M24] each incident on an entry is notified once, and no job is left when 
     expect(received).toHaveLength(round)
   }
   expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
-  nodes[0].space('s').record('t').set({ status: 'agreed' })
+  nodes[0].space('s').delete('t')
   await expect.poll(() => nodes.map(({ machine }) => conflictsOf(machine).jobs.size), eventually).toEqual([0, 0])
 })
 
@@ -153,6 +154,8 @@ test('[M24] the end of a slow notification does not disturb that of the next inc
   const notify = (): Promise<void> => new Promise((resolve) => calls.push(resolve))
   const { nodes } = await nodePair({ rules: [], conflicts: { targets: [{ notify }] } })
   for (const round of [1, 2]) {
+    nodes[0].space('s').delete('t')
+    await nodes[0].synced({ peers: 1 })
     collide(nodes, round)
     await expect.poll(() => calls, eventually).toHaveLength(round)
   }

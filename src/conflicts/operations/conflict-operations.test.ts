@@ -73,12 +73,11 @@ test('[M9] reads, lists and watches name the open conflicts of an entry', async 
   const watch = space.watch()
   space.record('t-1').set({ note: 'looking' })
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: true })
-  // This write replaces the concurrent values, which ends the conflict.
-  space.record('t-1').set({ status: 'doing' })
+  await left.conflicts.resolveAll({ choice: { kind: 'keep-last' } })
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: false })
   expect((await it.request('GET', `${path}/t-1`)).body['conflicts']).toBeUndefined()
   expect(space.record('t-1').get().conflicts).toBeUndefined()
-  expect(await it.request('GET', `/v1/conflicts/${id}`)).toMatchObject({ status: 404 })
+  expect(await it.request('GET', `/v1/conflicts/${id}`)).toMatchObject({ body: { state: 'closed' } })
   await until(() => (right.space('s').record('t-1').get().conflicts === undefined ? true : undefined))
 })
 

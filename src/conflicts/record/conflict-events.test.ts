@@ -22,15 +22,21 @@ test('[M9] each node reports when its state shows a conflict, when the disputed 
   for (const site of [left, right]) set('k', { b: site.number })(site)
   history.heal()
   history.nowMs += 5_000
-  set('k', { a: 9, b: 9 })(third)
+  third.remove('k')
   history.heal()
   for (const site of history.sites) {
     expect(site.events).toEqual([
       { ...about, change: 'opened', repeats: 0 },
       { ...about, change: 'changed' },
-      { ...about, change: 'closed', waitedMs: expect.closeTo(5_000, -2) as number },
+      {
+        ...about,
+        change: 'closed',
+        by: 'agent',
+        local: expect.any(Boolean) as boolean,
+        waitedMs: expect.closeTo(5_000, -2) as number,
+      },
     ])
-    expect(audited(site)).toEqual(['opened field by skein', 'ended field by skein'])
+    expect(audited(site)).toEqual(['opened field by skein', 'closed field by agent-c'])
   }
 })
 

@@ -34,19 +34,19 @@ describe('reasons', () => {
     ])
   })
 
-  test('[M16] a conflict loses each reason with its cause, and is gone with the last', () => {
+  test('[M16] a conflict loses each reason with its cause, and is closed with the last', () => {
     const [history, left, right] = begin({ rule: { ...exclusive, safe: 'keep-last' } })
     set('order', { status: 'shipped', note: 'left' })(left)
     set('order', { status: 'cancelled', note: 'right' })(right)
     history.heal()
     const { id } = left.only()
-    set('order', { status: 'returned' })(left)
+    left.write('order', record, 'unset', { paths: ['status'] })
     expect(left.only()).toMatchObject({ id, rule: 'field', severity: 'low' })
-    set('order', { note: 'both' })(left)
+    left.remove('order')
     history.heal()
-    expect(history.agreed()).toEqual([])
-    expect(right.events.map(({ change }) => change)).toEqual(['opened', 'changed', 'closed'])
-    expect(() => left.resolve(id, { kind: 'keep-both' })).toThrow(expect.objectContaining({ code: 'not_found' }))
+    expect(history.agreed()).toMatchObject([{ id, state: 'closed', decisions: { length: 2 } }])
+    expect(left.events.map(({ change }) => change)).toEqual(['opened', 'changed', 'closed'])
+    expect(() => left.resolve(id, { kind: 'keep-both' })).toThrow(expect.objectContaining({ code: 'conflict_closed' }))
   })
 
   test.each([

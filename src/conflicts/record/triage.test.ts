@@ -71,7 +71,7 @@ test('[M20] triage holds while a value of its incident is in dispute, and not fo
   for (const site of [a, b]) site.write('order-1', record, 'set', { fields: { note: site.node } })
   history.heal()
   expect(agreed(history)).toMatchObject({ stage: 'snoozed', owner: 'ada' })
-  a.write('order-1', record, 'set', { fields: { status: 'settled', note: '' } })
+  a.remove('order-1')
   history.heal()
   history.nowMs += 3_600_000
   for (const site of [a, b]) site.write('order-1', record, 'set', { fields: { status: site.node } })

@@ -268,12 +268,12 @@ test('[M24] an unreachable target does not prevent notifying the next one', () =
   expect(kinds(history.pass(6 * 60))).toEqual(['notify 0'])
 })
 
-test('[M24] a conflict that is overwritten at once sends no notification, and a later incident sends its own', () => {
+test('[M24] a conflict whose entry is deleted at once sends no notification, and a later incident sends its own', () => {
   const [history, a, b] = clash({})
   history.exchange()
   for (const site of history.sites) site.due()
   for (let incident = 0; incident < 2; incident++) {
-    a.write('order-1', record, 'set', { fields: { status: 'settled' } })
+    a.remove('order-1')
     expect(history.pass(20)).toEqual([])
     for (const site of [a, b]) site.write('order-1', record, 'set', { fields: { status: site.node } })
     expect(kinds(history.pass(20))).toEqual(['notify 0'])

@@ -24,8 +24,8 @@ test('[M5] a decision applies to one revision, and repeating it has no effect', 
   const decide = (choice: Choice, revision: string): boolean =>
     left.layer.decisions.resolve(id, { choice, revision, agent: 'p', reason: 'why' }, ++history.nowMs).dot !== undefined
   const outdated = left.only().revision
-  set('k', { other: 1 })(left)
-  expect(() => decide({ kind: 'dismiss' }, outdated)).toThrow(failure('version_mismatch'))
+  set('k', { a: 3, other: 1 })(left)
+  expect(() => decide({ kind: 'write', value: 9 }, outdated)).toThrow(failure('version_mismatch'))
   const { revision } = left.only()
   expect([1, 2].map(() => decide({ kind: 'write', value: 9 }, revision))).toEqual([true, false])
   expect(() => decide({ kind: 'dismiss' }, revision)).toThrow(failure('conflict_closed'))

@@ -12,6 +12,8 @@ import {
   type Site,
   type Work,
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { limits } from '../../base/limits.ts'
+import { readEntry } from '../../node/api/untyped-entry-read.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -119,15 +121,15 @@ test('[M17] a pick leaves a dispute in which its side has no part, and the confl
 })
 
 test.each([
-  ['write', set('k', { a: 3 }), { a: 3 }],
-  ['removal', unset('k', 'a'), {}],
-  ['deletion', remove('k'), {}],
-])('[M16] a pick does not undo a concurrent %s', (_, later, expected) => {
+  ['write', set('k', { a: 3 }), { a: 3 }, 1],
+  ['removal', unset('k', 'a'), {}, 0],
+  ['deletion', remove('k'), {}, 0],
+])('[M16] a pick does not undo a concurrent %s', (_, later, expected, open) => {
   const [history, left, right] = clash()
   later(right)
   left.pick('agent-a')
   history.heal()
-  expect([left.read('k', record), left.open()]).toEqual([expected, []])
+  expect([left.read('k', record), left.open().length]).toEqual([expected, open])
 })
 
 test('[M5] sides that have no concurrent values cannot be picked', () => {
@@ -155,11 +157,15 @@ describe('opposite picks', () => {
     return [history, left, right, third]
   }
 
-  test.each(syncMethods)('[M57] that meet %s are undone once', (_, synchronize) => {
+  test.each(syncMethods)('[M57] that meet %s show the older value, and open the conflict again', (_, synchronize) => {
     const [history, left] = crossed()
+    const written = history.written.length
     synchronize(history)
-    expect([left.read('k', record), left.only().contradictory]).toEqual([{ a: 2, other: 0 }, true])
-    expect(left.siblings('k', record, pathOf(['a']))).toBe(2)
+    expect([left.read('k', record), history.written.length]).toEqual([{ a: 1, other: 0 }, written])
+    expect(left.only()).toMatchObject({
+      contradictory: true,
+      sides: [{ values: [{ value: 1 }] }, { values: [{ value: 2 }] }],
+    })
     unset('k', 'a')(left)
     history.heal()
     for (const site of history.sites) site.restart()
@@ -171,50 +177,65 @@ describe('opposite picks', () => {
     ['wrote the field', set('k', { a: 3 }), { a: 3, other: 0 }],
     ['removed the field', unset('k', 'a'), { other: 0 }],
     ['deleted the entry', remove('k'), {}],
-  ])('[M57] are not undone if one of the deciders then %s', (_, later, expected) => {
+  ])('[M57] open nothing if one of the deciders then %s', (_, later, expected) => {
     const [history, left, right] = crossed()
     later(left)
     history.healBySnapshots()
     expect([right.read('k', record), right.open()]).toEqual([expected, []])
   })
 
-  test('[M57] are not undone again by a node that catches up later', () => {
-    const [history, left, right, third] = crossed()
-    third.isDown = true
+  test.each([
+    ['agent-a', 1],
+    ['agent-b', 2],
+  ])('[M57] are settled by a further pick of %s', (side, a) => {
+    const [history, left, , third] = crossed()
     history.heal()
-    set('k', { a: 3 })(left)
+    expect(third.pick(side)).toBe('closed')
     history.heal()
-    // The node receives the two picks before what followed them.
-    for (const site of [left, right]) third.pullFrom(site, site.replica.origin, 1)
-    third.isDown = false
-    history.heal()
-    expect([left.read('k', record), left.open()]).toEqual([{ a: 3, other: 0 }, []])
+    expect([left.read('k', record), left.open()]).toEqual([{ a, other: 0 }, []])
   })
 
-  test('[M57] are undone by another node if the deciders are gone', () => {
+  test('[M57] stay a conflict if they are repeated, or if the field is written', () => {
     const [history, left, right, third] = crossed()
-    for (const site of [left, right]) third.pullAll(site)
-    expect(third.read('k', record)).toEqual({ other: 0 })
-    left.isDown = right.isDown = true
-    history.pass(2)
-    expect(third.only()).toMatchObject({ contradictory: true, sides: { length: 2 } })
-  })
-
-  test('[M57] restore a value with its expiry', () => {
-    const [history, left, right] = diverged([setExpiring('k', { a: 1 }), set('k', { a: 2 })])
-    const expiries = (): number[] =>
-      [
-        ...left.space
-          .entry('k')
-          .cells(record.id)
-          .get(pathOf(['a'])),
-      ]
-        .map(({ expires }) => expires)
-        .sort((a, b) => a - b)
-    const before = expiries()
+    history.heal()
     left.pick('agent-a')
     right.pick('agent-b')
     history.heal()
-    expect(expiries()).toEqual(before)
+    set('k', { a: 3 })(third)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'open', current: [{ value: { a: 3 } }] }])
   })
+
+  test('[M57] do not bring back an entry that a third node has deleted', () => {
+    const [history, left, right, third] = crossed()
+    remove('k')(third)
+    third.isDown = true
+    history.pass(10)
+    third.isDown = false
+    history.heal()
+    expect([left.space.entry('k').exists, right.open()]).toEqual([false, []])
+  })
+})
+
+test('[M17] a rejected value is in no read, and goes with the next write or the record', () => {
+  for (const end of [(site: Site) => set('k', { a: 3 })(site), (_: Site, history: History) => sweep(history)]) {
+    const [history, left] = clash()
+    left.pick('agent-b')
+    expect(readEntry(left.space.entry('k'))).toMatchObject({ value: { a: 2 }, concurrent: [] })
+    end(left, history)
+    history.heal()
+    expect([left.siblings('k', record, pathOf(['a'])), left.space.entry('k').hasFieldNotes]).toEqual([1, false])
+  }
+})
+
+function sweep(history: History): void {
+  history.pass(1)
+  history.nowMs += 2 * limits.conflictRetentionMs
+  history.pass(3)
+}
+
+test('[M17] a rejected value does not become visible when the kept one expires', () => {
+  const [, left] = diverged([set('k', { a: 1 }), setExpiring('k', { a: 2 })])
+  left.pick('agent-b')
+  expect(left.siblings('k', record, pathOf(['a']))).toBe(1)
 })

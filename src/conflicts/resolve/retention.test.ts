@@ -51,7 +51,7 @@ test('[M55] the triage of a conflict is kept while it is open, and deleted after
   const [history, left] = clash()
   left.triage({ kind: 'assigned', to: 'ada' })
   expect([recordsAfter(history, 2 * weekMs), left.only().owner]).toEqual([1, 'ada'])
-  set('k', { a: 3 })(left)
+  left.remove('k')
   expect(recordsAfter(history, weekMs)).toBe(0)
 })
 

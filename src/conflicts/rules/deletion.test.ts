@@ -88,13 +88,13 @@ test('[M51] picking the update keeps only what it wrote, as the preview shows', 
   expect(left.read('k', record)).toEqual({ a: 2 })
 })
 
-test('[M51] a write that replaces every value of the update creates the entry anew, and ends the conflict', () => {
+test('[M51] a write that replaces every value of the update leaves the conflict open', () => {
   const [history, left, right] = begin({ before: set('k', { a: 1, b: 1 }) })
   remove('k')(left)
   set('k', { a: 2 })(right)
   history.heal()
   set('k', { a: 3 })(left)
-  expect(left.open()).toEqual([])
+  expect(left.only().kind).toBe('delete')
 })
 
 test('[M16] picking the deletion keeps a concurrent update, which is a conflict again', () => {

@@ -122,9 +122,9 @@ describe.each(['lock/card/1', 'card/1/lock'])('the claim %s', (key) => {
     ])
   })
 
-  test('[M52] is a conflict of its own again if the entry is overwritten', () => {
+  test('[M52] is a conflict of its own again if the entry is deleted', () => {
     const [history, left, right] = withDisputedCard()
-    set('card/1', { owner: 'cy' })(left)
+    left.remove('card/1')
     history.heal()
     expect(right.only()).toMatchObject({ rule: 'claim', keys: [key] })
     expect(right.events.map(({ change, keys }) => `${change} ${keys.length}`).sort()).toEqual([

@@ -94,17 +94,32 @@ test.each(syncMethods)(
 )
 
 test.each([
-  ['the write is overwritten', set('mail', { sent: false }), 0],
-  ['the write is deleted', remove('mail'), 0],
-  ['the missed value is overwritten', set('plan', { state: 'go again' }), 0],
-  ['other fields change', (site: Site) => ['mail', 'plan'].forEach((key) => set(key, { note: 1 })(site)), 1],
-])('[M53] the conflict lasts as long as both values: %s', (_, work, count) => {
+  ['the write is overwritten', set('mail', { sent: false })],
+  ['the write is deleted', remove('mail')],
+  ['the missed value is overwritten', set('plan', { state: 'go again' })],
+  ['other fields change', (site: Site) => ['mail', 'plan'].forEach((key) => set(key, { note: 1 })(site))],
+])('[M53] the conflict lasts until it is decided: %s', (_, work) => {
   const [history, , , third] = actedOnStoppedPlan()
   history.heal()
+  const { id, revision } = third.only()
   work(third)
   history.heal()
-  expect(history.agreed()).toHaveLength(count)
-  for (const site of history.sites) expect(site.layer.index.rows.size).toBe(count)
+  const sides = [{ values: [{ value: 'stop' }] }, { values: [{ value: true }] }]
+  expect(history.agreed()).toMatchObject([{ state: 'open', sides }])
+  third.layer.decisions.resolve(
+    id,
+    { choice: { kind: 'keep-both' }, revision, agent: 'pat', reason: undefined },
+    history.nowMs,
+  )
+  history.heal()
+  expect(third.open()).toEqual([])
+})
+
+test('[M53] a write that was overwritten before the merge still has its premises', () => {
+  const [history, left, right] = actedOnStoppedPlan()
+  right.writeBasedOn(['mail'], 'mail', { sent: 'and read' })
+  history.heal()
+  expect(left.only()).toMatchObject({ kind: 'stale', sides: [{}, { values: [{ value: true }] }] })
 })
 
 test('[M12] a rule that holds stale writes does not hold their premises', () => {

@@ -1,0 +1,159 @@
+/** Agents go on writing to an entry that is in conflict. */
+import { describe, expect, test } from 'vitest'
+import { begin, clash, remove, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { limits } from '../../base/limits.ts'
+import { pathOf } from '../../crdt/cell-model-and-merge.ts'
+import { cellKey } from '../../crdt/change-set.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import type { Choice } from '../record/choice.ts'
+import { choiceFor } from '../resolve/bulk-choice.ts'
+
+const stale = expect.objectContaining({ code: 'version_mismatch' }) as Error
+
+function decide(site: Site, revision: string, choice: Choice): void {
+  site.layer.decisions.resolve(site.only().id, { choice, revision, agent: 'pat', reason: 'why' }, 1_800_000_100_000)
+}
+
+describe('a later write', () => {
+  test.each([1, 2, 3])('[M80] of the value %i leaves the conflict open, with the sides that collided', (a) => {
+    const [history, left, , third] = clash()
+    for (const value of [4, a]) set('k', { a: value })(third)
+    history.heal()
+    expect(left.read('k', record)).toEqual({ a })
+    expect(history.agreed()).toMatchObject([
+      {
+        summary: expect.stringMatching(/^agent-a and agent-b changed .* written by agent-c\.$/) as string,
+        sides: [
+          { name: 'agent-a', values: [{ value: 1 }], discards: [{ value: a, agent: 'agent-c' }] },
+          { name: 'agent-b', values: [{ value: a, agent: 'agent-c', original: { value: 2 } }] },
+        ],
+      },
+    ])
+    expect(left.events.map(({ change }) => change)).toEqual(['opened'])
+  })
+
+  test('[M80] to a register leaves its conflict open too', () => {
+    const [history, left, right] = begin()
+    for (const site of [left, right]) site.write('k', register, 'set', { value: site.number })
+    history.heal()
+    left.write('k', register, 'set', { value: 0 })
+    expect(left.only().sides).toMatchObject([{ values: [{ value: 0 }] }, { values: [{ original: { value: 1 } }] }])
+  })
+
+  test('[M80] keeps at most 64 hidden values, the oldest, and counts the others', () => {
+    const [history, left, right] = clash()
+    for (let round = 0; round < 100; round++) {
+      for (const site of [left, right]) set('k', { a: `${site.number} ${round}` })(site)
+      history.exchange()
+    }
+    set('k', { a: 'last' })(left)
+    expect(left.siblings('k', record, pathOf(['a']))).toBe(limits.conflictWrites + 1)
+    expect(left.space.entry('k').siblings(cellKey(notesTypeId, '')).length).toBeLessThan(limits.conflictWrites + 3)
+    const { droppedValues, summary, sides } = left.only()
+    expect([droppedValues, sides[0]?.values[0]?.value]).toEqual([101 - limits.conflictWrites, 1])
+    expect(summary).toContain('At least 37 further values')
+  })
+
+  test.each(['keep-first', 'keep-last'] as const)('[M82] is not undone by %s, as a policy or in bulk', (resolution) => {
+    const [history, left, , third] = clash()
+    set('k', { a: 3 })(third)
+    history.heal()
+    if (resolution === 'keep-first') expect(() => choiceFor(left.only(), { kind: resolution })).toThrow('would discard')
+    left.declare([], 2, { policies: [{ name: 'p', resolution }] })
+    history.pass(20)
+    expect([left.read('k', record), left.open().length]).toEqual([{ a: 3 }, resolution === 'keep-first' ? 1 : 0])
+  })
+
+  test('[M82] to a deleted and updated record stays on the side of the update, and is shown against the deletion', () => {
+    const [history, left, right, third] = begin({ before: set('k', { a: 1, b: 1 }) })
+    remove('k')(left)
+    set('k', { a: 2 })(right)
+    history.heal()
+    const { revision } = left.only()
+    set('k', { a: 3 })(third)
+    history.heal()
+    expect(left.only().sides).toMatchObject([{ name: 'agent-b' }, { name: 'deletion', discards: [{ value: 3 }] }])
+    expect(() => choiceFor(left.only(), { kind: 'pick', side: 'deletion' })).toThrow('would discard')
+    expect(() => decide(left, revision, { kind: 'pick', side: 'deletion' })).toThrow(stale)
+    decide(left, revision, { kind: 'pick', side: 'agent-b' })
+    expect([left.read('k', record), left.open()]).toEqual([{ a: 3 }, []])
+  })
+})
+
+describe('a decision on an older revision', () => {
+  const correction: Choice = { kind: 'write', entries: { k: { a: 7, b: 7 } } }
+  test.each<[string, object, Choice, boolean]>([
+    ['a heartbeat', { beat: 1 }, { kind: 'pick', side: 'agent-a' }, true],
+    ['a heartbeat', { beat: 1 }, correction, true],
+    ['a later write', { a: 3 }, { kind: 'pick', side: 'agent-b' }, true],
+    ['a later write', { a: 3 }, { kind: 'dismiss' }, true],
+    ['a later write', { a: 3 }, { kind: 'pick', side: 'agent-a' }, false],
+    ['a later write', { a: 3 }, { kind: 'write', value: 7 }, false],
+    ['a write of a corrected field', { b: 3 }, correction, false],
+  ])('[M5] after %s, %j, chooses %j: accepted is %s', (_, fields, choice, isAccepted) => {
+    const [history, left, right] = clash()
+    set('k', { beat: 0, b: 0 })(right)
+    history.heal()
+    const { revision } = left.only()
+    set('k', fields)(right)
+    history.heal()
+    if (isAccepted) decide(left, revision, choice)
+    else expect(() => decide(left, revision, choice)).toThrow(stale)
+    expect(left.open()).toHaveLength(isAccepted ? 0 : 1)
+  })
+
+  test('[M5] is stale once a further value is hidden, or a corrected field was removed', () => {
+    const [history, left, right, third] = clash()
+    set('k', { b: 0 })(left)
+    const { revision } = left.only()
+    left.write('k', record, 'unset', { paths: ['b'] })
+    expect(() => decide(left, revision, correction)).toThrow(stale)
+    for (const site of [right, third]) set('k', { a: site.node })(site)
+    history.heal()
+    expect(() => decide(left, revision, { kind: 'keep-both' })).toThrow(stale)
+  })
+})
+
+describe('a conditional write that names the present value', () => {
+  const before = set('k', { status: 'open' })
+
+  test.each(['before', 'after'])('[M83] collides with a change %s it, which a read shows', (order) => {
+    const [history, left, right] = begin({ before })
+    if (order === 'before') set('k', { status: 'solved' })(left)
+    right.writeBasedOn(['k'], 'k', { status: 'open' })
+    if (order === 'after') set('k', { status: 'solved' })(left)
+    history.healBySnapshots()
+    expect(right.read('k', record)).toEqual({ status: 'solved' })
+    const repeated = left.only().sides.find(({ name }) => name === 'agent-b')
+    expect(repeated).toMatchObject({
+      values: [{ value: 'open', repeated: true }],
+      result: [{ value: { status: 'open' } }],
+    })
+    expect([left.pick('agent-b'), left.read('k', record)]).toEqual(['closed', { status: 'open' }])
+  })
+
+  test('[M83] does not collide with another, nor with a change that has seen it', () => {
+    const [history, left, right, third] = begin({ before })
+    for (const site of [left, right]) site.writeBasedOn(['k'], 'k', { status: 'open' })
+    history.heal()
+    set('k', { status: 'solved' })(third)
+    history.heal()
+    expect([history.agreed(), left.events, left.space.entry('k').hasFieldNotes]).toEqual([[], [], false])
+  })
+
+  test('[M83] does not collide with a later change by a node of 0.5, which leaves its note', () => {
+    const [history, left, right] = begin({ before })
+    left.writeBasedOn(['k'], 'k', { status: 'open' })
+    history.heal()
+    const entry = right.space.entry('k')
+    const [[note]] = entry.cells(notesTypeId).all() as [[string, unknown]]
+    right.change('old', (change) => {
+      change.run(entry, record, record.operations['set']!, { fields: { status: 'solved' } })
+      change.removeSibling(entry, notesTypeId, note, undefined)
+    })
+    history.heal()
+    expect([left.open(), left.events]).toEqual([[], []])
+  })
+})

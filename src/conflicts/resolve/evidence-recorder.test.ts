@@ -1,0 +1,136 @@
+/** A conflict that an ordinary write ends is recorded like a decision, or stays if a person must decide it. */
+import { describe, expect, test } from 'vitest'
+import {
+  begin,
+  remove,
+  set,
+  setExpiring,
+  syncMethods,
+  unset,
+  type History,
+  type InitialState,
+  type Site,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { pathOf } from '../../crdt/cell-model-and-merge.ts'
+import { cellKey } from '../../crdt/change-set.ts'
+import { record } from '../../crdt/types/record.ts'
+import { beginPurge } from '../../replica/purge.ts'
+import type { Conflict } from './evidence.ts'
+
+const forPerson: InitialState = { rule: { rule: 'field', decides: 'person' } }
+
+/** The third site lists a conflict between values that the other two have not exchanged. */
+function seenByThird(initial: InitialState = {}, first: unknown = 1): [History, Site, Site, Site] {
+  const [history, left, right, third] = begin({ ...initial, before: set('k', { title: 't' }) })
+  set('k', { a: first })(left)
+  set('k', { a: 2 })(right)
+  for (const site of [left, right]) third.pullAll(site)
+  third.only()
+  return [history, left, right, third]
+}
+
+const valuesOf = ({ sides }: Conflict): unknown[] => sides.flatMap(({ values }) => values.map(({ value }) => value))
+
+describe.each([
+  ['deletes the entry', remove('k')],
+  ['removes the field', unset('k', 'a')],
+])('a write that %s', (_, end) => {
+  test('[M81] is recorded once, with its author and the values that lost', () => {
+    const long = 'x'.repeat(1_000)
+    const [history, left] = seenByThird({}, long)
+    history.heal()
+    for (const site of history.sites) site.prune()
+    end(left)
+    history.heal()
+    const [ended] = history.agreed() as [Conflict]
+    expect(ended).toMatchObject({ state: 'closed', decisions: [{ agent: 'agent-a', choice: { kind: 'write' } }] })
+    expect(valuesOf(ended)).toEqual([long, 2])
+    for (const site of history.sites) expect(site.events.map(({ change }) => change)).toEqual(['opened', 'closed'])
+  })
+
+  test('[M81] is rejected if a person must decide', () => {
+    const [history, left] = seenByThird(forPerson)
+    history.heal()
+    end(left)
+    expect(left.rejection).toMatchObject({ code: 'entry_held', details: { key: 'k', conflict: left.only().id } })
+    left.pick('agent-a')
+    end(left)
+    expect(left.rejection).toBeUndefined()
+  })
+})
+
+describe.each(syncMethods)('a side that is withdrawn on a node without the conflict, and arrives %s', (way, meet) => {
+  test.each([
+    ['agrees', set('k', { a: 1 })],
+    ['removes its value', unset('k', 'a')],
+  ])("[M81] does not end a person's conflict if it %s", (_, withdraw) => {
+    const [history, , right, third] = seenByThird(forPerson)
+    withdraw(right)
+    meet(history)
+    expect(valuesOf(history.agreed()[0] as Conflict), way).toEqual(expect.arrayContaining([1, 2]))
+    set('k', { title: 'still in use' })(right)
+    history.heal()
+    expect(third.resolve(third.only().id, { kind: 'write', value: 2 })).toBe('closed')
+    history.heal()
+    expect([right.read('k', record), right.open()]).toEqual([{ a: 2, title: 'still in use' }, []])
+  })
+})
+
+test('[M81] a value that the record keeps for a person can be picked', () => {
+  const [history, left, right, third] = seenByThird(forPerson)
+  unset('k', 'a')(right)
+  history.heal()
+  expect(third.only().summary).toContain('a person must still decide')
+  expect(third.pick('agent-b')).toBe('closed')
+  history.heal()
+  expect([left.read('k', record), left.open()]).toEqual([{ a: 2, title: 't' }, []])
+})
+
+test.each([
+  ['was shown to a caller', (site: Site) => void site.only(), 1],
+  ['was open for a minute', (_: Site, history: History) => void (history.nowMs += 60_000), 1],
+  ['a catch-up only passed through', () => undefined, 0],
+])('[M81] the withdrawal of a side from a conflict that %s', (_, meanwhile, recorded) => {
+  const [history, left, right] = begin()
+  set('k', { a: 1 })(left)
+  for (const a of [2, 1]) set('k', { a })(right)
+  left.pullFrom(right, right.replica.origin, 1)
+  meanwhile(left, history)
+  history.heal()
+  expect(history.agreed().flatMap(({ decisions }) => decisions.map(({ agent }) => agent))).toEqual(
+    Array(recorded).fill('agent-b'),
+  )
+})
+
+test('[M81] the expiry of a disputed value is recorded as such', () => {
+  const [history, left, right] = begin()
+  setExpiring('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  const name = cellKey(record.id, pathOf(['a']))
+  const [dot] = left.space.entry('k').at(name)
+  history.nowMs += 61_000
+  left.replica.expire(left.space, [{ key: 'k', name, dot: dot! }], history.nowMs)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ decisions: [{ agent: 'skein', reason: 'a disputed value has expired' }] }])
+})
+
+test("[M81] the repair of an invariant leaves a person's conflict open, until its rule is withdrawn", () => {
+  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'mail', decides: 'person' } })
+  for (const site of [left, right]) set(site.node, { mail: 'a@x' })(site)
+  history.heal()
+  remove(left.node)(left)
+  history.heal()
+  expect([left.rejection, valuesOf(right.only())]).toEqual([undefined, ['a@x', 'a@x']])
+  left.declare([], 2)
+  history.heal()
+  expect(history.agreed()).toEqual([])
+})
+
+test('[PU5] a purge records no value of the conflict that it ends', () => {
+  const [history, left] = seenByThird(forPerson)
+  history.heal()
+  beginPurge(left.replica, left.space, 'k', [], { nowMs: ++history.nowMs, agent: 'operator', reason: undefined })
+  history.heal()
+  expect(history.sites.flatMap((site) => site.recordIds())).toEqual([])
+})
