@@ -19,7 +19,7 @@ import {
 } from '../rules/finding.ts'
 import { DerivedConflict } from '../record/derived-conflict.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
-import { ConflictRecord } from '../record/conflict-record.ts'
+import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import { isLiveValue } from '../meaning/facts.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
@@ -44,8 +44,8 @@ export interface Evaluation {
   readonly own: readonly Reason[]
   /** Its reasons, including the accepted ones. */
   readonly all: readonly Reason[]
-  /** Changes with each decision that may concern the subject. */
-  readonly decisions: string
+  /** The decisions on record that may concern the subject. */
+  readonly decisions: readonly RecordedDecision[]
   /** The stale premises that the record does not have yet. Any write of a premise can hide them. */
   readonly unrecorded: readonly Reason[]
 }
@@ -128,7 +128,7 @@ export class Evaluator {
     return {
       own: all.filter(isOpen),
       all,
-      decisions: records.map(({ decisions }) => decisions.at(-1)?.time ?? 0).join() + ` ${record.decisions.length}`,
+      decisions: records.flatMap(({ decisions }) => decisions),
       unrecorded: further.filter((reason) => reason.rule.kind === stale && isOpen(reason)),
       isContested: shown.isContested || all.length + recorded.length > 0,
       keys: [...new Set([...shown.keys, ...keysOf(all)])],

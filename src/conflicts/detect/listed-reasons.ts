@@ -23,10 +23,12 @@ export function replaceListed(row: ConflictRow, evaluation: Evaluation, maxValue
   const [decisionsThen, stored] = row.listed === undefined ? none : asList(tryDecodeValue(fromBinaryString(row.listed)))
   const fragile = own.filter(canEnd)
   // A string takes less memory than a buffer, and keeps no page of the entry alive.
+  const times = decisions.map(({ time }) => time)
   row.listed =
-    fragile.length === 0 ? undefined : binaryString(encodeValue([decisions, reasonsValue(fragile, maxValueBytes)]))
-  if (decisionsThen !== decisions) return none
-  return parseReasons(stored).filter((reason) => !all.some((other) => continues(other, reason)))
+    fragile.length === 0 ? undefined : binaryString(encodeValue([times, reasonsValue(fragile, maxValueBytes)]))
+  // A new decision explains only the end of the reasons that its author had seen.
+  const decided = decisions.flatMap(({ time, reasons }) => (asList(decisionsThen).includes(time) ? none : reasons))
+  return parseReasons(stored).filter((reason) => ![...all, ...decided].some((other) => continues(other, reason)))
 }
 
 /** A task has its own record of how its escalation ended. The other exceptions are in the record of the conflict. */
