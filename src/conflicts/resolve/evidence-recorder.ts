@@ -118,11 +118,15 @@ export class EvidenceRecorder {
       for (const reason of fresh) writerOf(fresh).addFinding(this.#withValues(reason))
     }
     add([...findings.values()])
-    for (const { reasons, write } of endings) {
-      const kept = reasons.map((reason): Reason => ({ ...reason, isKept: true }))
-      const reserved = kept.filter((reason) => this.#needsPerson(reason))
-      if (reserved.length > 0) add(reserved)
-      else if (!kept.every((reason) => stored.accepts(reason))) {
+    for (const { reasons: all, write } of endings) {
+      const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
+      const reserved = all.filter((reason) => this.#needsPerson(reason))
+      add(reserved.map(kept))
+      // What a lenient rule has found too stays open with the person's reason.
+      const isSame = (a: Reason, b: Reason): boolean =>
+        a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
+      const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))
+      if (!reasons.every((reason) => stored.accepts(kept(reason)))) {
         const ended = new DerivedConflict(
           subject,
           'closed',
@@ -135,7 +139,7 @@ export class EvidenceRecorder {
           time: write?.time ?? change.time,
           reason: isExpiry ? 'a disputed value has expired' : this.#describe(ended),
         }
-        writerOf(reasons).addEnding(ended, ending, this.#index.open(id) === undefined)
+        writerOf(reasons).addEnding(ended, ending, reserved.length === 0 && this.#index.open(id) === undefined)
       }
     }
   }
