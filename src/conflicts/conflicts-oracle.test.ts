@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { History, begin, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { History, begin, clash, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { runHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { firstSeed, isFullSize, seeds, sized } from '../../test/support/random-runs.ts'
 import { record } from '../crdt/types/record.ts'
@@ -113,4 +113,51 @@ test('the end of a dispute is recorded while an index is being built', () => {
   expect(left.layer.index.isComplete).toBe(false)
   left.remove('k')
   expect(left.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
+})
+
+test.each([
+  ['a decision that had not seen it', { kind: 'write', operations: [{ key: 'k', op: 'delete' }] }],
+  ['a write that arrives with a decision', { kind: 'dismiss' }],
+] as const)('the end of a dispute by %s is recorded', (_, choice) => {
+  const [history, left, right, third] = begin()
+  set('k', { a: 1 })(left)
+  set('k', { a: 2, b: 2 })(right)
+  left.pullAll(right)
+  set('k', { b: 3 })(third)
+  third.pullAll(left)
+  left.resolve(left.only().id, choice)
+  unset('k', 'b')(left)
+  third.merge(left)
+  history.heal()
+  expect(third.all()[0]?.decisions.map(({ reason }) => reason)).toContain('a write has changed k')
+})
+
+test("the end of a lenient dispute is recorded although a person's stays open", () => {
+  const rule = { rule: 'field', name: 'status', fields: ['status'], decides: 'person' } as const
+  const [history, left, right] = begin({ rule, before: set('k', { name: 'x' }) })
+  set('k', { status: 1, amount: 1 })(left)
+  set('k', { status: 2, amount: 2 })(right)
+  right.pullAll(left)
+  unset('k', 'status', 'amount')(left)
+  history.heal()
+  expect(right.only()).toMatchObject({ rule: 'status', decisions: [{ agent: 'agent-a' }] })
+})
+
+test('a repeated value does not hide a concurrent change after a pick', () => {
+  const [history, left, right] = clash()
+  left.pick('agent-b')
+  history.heal()
+  set('k', { a: 3 })(left)
+  right.writeBasedOn(['k'], 'k', { a: 2 })
+  history.heal()
+  expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 3 }], [{ value: 2, repeated: true }]])
+  expect(left.read('k', record)).toEqual({ a: 3 })
+})
+
+test('a repeated empty object collides with a concurrent value', () => {
+  const [history, left, right] = begin({ before: set('k', { place: {} }) })
+  left.writeBasedOn(['k'], 'k', { place: {} })
+  set('k', { place: 'home' })(right)
+  history.heal()
+  expect(left.only().kind).toBe('field')
 })

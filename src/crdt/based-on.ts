@@ -21,7 +21,7 @@ import type { CellWrite } from './delta.ts'
 import { listNotes, notePath, writeNote } from './entry-notes.ts'
 import { summarizeEntry } from './entry-summary.ts'
 import { dotsOf, versionOf } from './entry-version.ts'
-import { noteRepetitions, type Field } from './field-notes.ts'
+import { noteRepetitions, unstageRepetitions, type Field } from './field-notes.ts'
 import { typeOf } from './types/all-types.ts'
 import { covers, type ReadonlyVector } from './version-vector.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
@@ -87,6 +87,10 @@ export function noteConditionalWrites(
   versions: EntryVersions,
   entryOf: (key: string) => Entry,
 ): void {
+  const read = Object.keys(versions).filter((key) => versions[key] !== anyVersion)
+  change.eachChanged((entry, writes) => {
+    if (read.includes(entry.key) && !isReservedKey(entry.key)) unstageRepetitions(change, entry, writes)
+  })
   const changed = new Set<string>()
   const written: { readonly entry: Entry; readonly puts: readonly CellWrite[] }[] = []
   change.eachChanged((entry, writes) => {
@@ -94,7 +98,6 @@ export function noteConditionalWrites(
     const puts = writes.filter(({ type, value }) => value !== undefined && type !== notesTypeId)
     if (puts.length > 0 && !isReservedKey(entry.key)) written.push({ entry, puts })
   })
-  const read = Object.keys(versions).filter((key) => versions[key] !== anyVersion)
   const premises = read
     .filter((key) => !changed.has(key))
     .map((key) => [key, versionOf(summarizeEntry(entryOf(key)).heads)] as const)

@@ -28,7 +28,7 @@ import {
   type Sibling,
   type TypeId,
 } from './cell-model-and-merge.ts'
-import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
+import { cellKey, holdsOnly, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Written } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
@@ -233,6 +233,19 @@ export function noteLaterWrite(
 ): void {
   const copy = original === undefined ? null : copyOf(original, 0, limits.conflictValueBytes)
   addNote(change, entry, pathOfNote('later', written), encodeValue([copy, hidden, dropped]), written.expires)
+}
+
+/** Turns a write of a field's visible value into a repetition. Beside hidden siblings, its operation has staged it anew. */
+export function unstageRepetitions(change: ChangeSet, entry: Entry, writes: readonly CellWrite[]): void {
+  for (const write of writes) {
+    const { type, path, value, expires } = write
+    if (value === undefined || (type !== record.id && type !== register.id)) continue
+    const siblings = entry.cells(type).get(path)
+    if (siblings.length < 2 || !holdsOnly(siblings.slice(-1), value, expires)) continue
+    const isVisible = liveValuesOf(entry, write).at(-1)?.path === path
+    if (isVisible && !change.wrote(entry, notesTypeId, pathOfNote('later', write)))
+      change.spare(entry, type, path, siblings.slice(0, -1))
+  }
 }
 
 /** Notes the fields of an entry to which a conditional write has given their present values. */

@@ -215,6 +215,7 @@ class RecordEdit {
     const survives = lasts(path) || (!this.#isRemoving && this.#below(path).some(lasts))
     const isObject = survives && this.#cells.get(path).every(isMarker)
     if (isCovered || !isObject) this.#change.putBytes(path, emptyObject)
+    else if (!this.#isWhole) this.#change.repeat(path)
   }
 
   #showsScalar(path: Path): boolean {
