@@ -277,7 +277,11 @@ export class ConflictOracle {
     if (!bases.some(isCoveredBy))
       this.#report.violate('later writes', `${label} changes a cell that was written after its revision`)
     const disputed = shownValues(conflict.sides)
-    const hidden = after.filter((value) => value.isHidden && has(disputed, value))
+    const isRival = (value: LiveValue): boolean =>
+      after.some((other) => collide(other, value) && !isEqual(other, value))
+    const hidden = after.filter(
+      (each) => each.isHidden && has(disputed, each) && isCompared(node, each) && isRival(each),
+    )
     if (!bases.some((basis) => without(hidden, readAt(basis)).length === 0))
       this.#report.violate('later writes', `${label} leaves a value hidden that was written after its revision`)
 

@@ -274,7 +274,11 @@ export class InUseOracle {
   #checkEnd(node: Observed, { name, conflict, reason, field, values }: Ground, last: Listing): void {
     const { space, rules, index, decisions } = node.layer
     const isNew = (dot: Dot): boolean => covers(space.vector, dot) && !covers(last.vector, dot)
-    if (this.#decisions.some((decision) => isNew(decision) && decision.grounds.includes(name))) return
+    const onSubject = this.#decisions.filter((decision) => decision.id === conflict.id && isNew(decision))
+    // An earlier decision takes effect when a new one ends the contradiction that had suspended it.
+    const takesEffect = (decision: Decision): boolean =>
+      isNew(decision) || (conflict.contradictory && onSubject.length > 0 && covers(space.vector, decision))
+    if (this.#decisions.some((decision) => takesEffect(decision) && decision.grounds.includes(name))) return
     const rule = rules.inForce.rules.find((each) => each.name === reason.rule)
     const causes = last.deltas.filter(({ writes, clears }) =>
       [...writes, ...clears].some(({ key }) => conflict.keys.includes(key)),
@@ -287,7 +291,9 @@ export class InUseOracle {
     const live = readEntries(node, conflict.keys)
     // If several changes came together, the earlier ones may have replaced values that were listed.
     const isOnlyChange = causes.length === 1 && !last.hasMergedSnapshot
-    const lost = isOnlyChange ? without(values, live).filter((value) => has(last.live, value)) : []
+    const laterWrites = conflict.sides.flatMap((side) => side.values.filter(({ original }) => original !== undefined))
+    const collided = without(values, laterWrites.map(cellValueOf)).filter((value) => has(last.live, value))
+    const lost = isOnlyChange ? without(collided, live) : []
     const recorded = index.read(conflict.id)?.record.decisions ?? []
     const endings = recorded.flatMap((decision) => {
       const decided = index.asDecided(conflict.id, (other) => sameDot(other, decision))
@@ -329,7 +335,9 @@ export class InUseOracle {
       rules,
       conflict.keys,
       conflict.reasons.map(({ rule }) => rule),
-      certainGroundsOf(conflict).map(({ name }) => name).sort(),
+      certainGroundsOf(conflict)
+        .map(({ name }) => name)
+        .sort(),
       conflict.decisions.map(({ dot }) => dot),
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
@@ -445,7 +453,7 @@ export class InUseOracle {
     const isDecided = this.#decisions.some(
       (decision) => covers(vector, decision) && decision.keys.includes(repeat.key) && covers(decision.seen, repeat),
     )
-    if (isReplaced || isDecided) return
+    if (isReplaced || isDecided || changed.isHidden) return
     this.#report.count('a repeat meets a concurrent change')
     if (!grounds.some(({ field, values }) => field !== undefined && values.some((value) => isEqual(value, repeat))))
       this.#report.violate('repeated values', `${label}, but no conflict shows both`)
@@ -532,7 +540,9 @@ function groundsOfReason(conflict: Conflict, reason: ConflictReason, shown: read
   const name = `${conflict.id} ${reason.rule}`
   const values = shown.filter(isOverwritten)
   if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values, isCertain: true }]
-  const byField = Map.groupBy(values, (value) => `${value.key} ${namesOf(value)[0] ?? ''}`)
+  // The first entry is the subject. The others are premises.
+  const own = values.filter(({ key }) => key === conflict.current[0]?.key)
+  const byField = Map.groupBy(own, (value) => namesOf(value)[0] ?? '')
   return [...byField].flatMap(([place, inField]) => {
     const field = fieldOf(inField[0] as Cell)
     // The other reasons of the conflict may show further values, so only the description tells the disputed fields.
