@@ -1,6 +1,7 @@
 /** Formats conflicts and their decisions for the console, the command line and the audit log. */
-import { valueText } from '../base/text/format.ts'
-import type { Conflict, EntryPreview } from './resolve/evidence.ts'
+import { asFields, isStringArray } from '../base/encoding/value.ts'
+import { countText, valueText } from '../base/text/format.ts'
+import type { Conflict, ConflictSide, DisputedValue, EntryPreview } from './resolve/evidence.ts'
 import type { Choice, EntryOperation } from './record/choice.ts'
 import type { ConflictVerdict } from './record/verdicts.ts'
 import { jsonOf } from '../base/encoding/json.ts'
@@ -18,17 +19,18 @@ export const deciderLabels: Readonly<Record<Conflict['decides'], string>> = {
 }
 
 /** Describes a decision or proposal. */
-export function choiceText({ kind, side, value, operations, action = '' }: Choice): string {
+export function choiceText(choice: Choice): string {
+  const { kind, side, value, entries, operations, action = '' } = choice
   switch (kind) {
     case 'pick':
       return side === 'deletion' ? 'keep the deletion' : `keep the side of ${side}`
     case 'write':
-      if (value === undefined && operations === undefined) return 'an ordinary write'
+      if (isOrdinaryWrite(choice)) return 'an ordinary write'
       return operations === undefined
-        ? `write “${valueText(value)}”`
+        ? `write “${valueText(entries ?? value)}”`
         : `apply ${operations.map(operationText).join(', ')}`
     case 'keep-both':
-      return 'keep all sides'
+      return 'keep it as it is'
     case 'compensate':
       return `compensate ${side === undefined ? 'the effect' : `the effect of ${side}`} with ${action}`
     case 'dismiss':
@@ -39,9 +41,58 @@ export function choiceText({ kind, side, value, operations, action = '' }: Choic
   }
 }
 
+/** Reports whether a decision only records that a write ended the conflict. */
+export function isOrdinaryWrite({ kind, value, entries, operations }: Choice): boolean {
+  return kind === 'write' && value === undefined && entries === undefined && operations === undefined
+}
+
 function operationText({ key, type: _type, op, ...args }: EntryOperation): string {
   const argumentTexts = Object.entries(args).map(([name, value]) => `${name} ${valueText(value)}`)
   return [key, op, ...argumentTexts].join(' ')
+}
+
+/** Names a field of an entry. Only the path of a record names something that a user wrote. */
+export function fieldText(key: string, path: unknown): string {
+  return isStringArray(path) && path.length > 0 ? `${key} ${path.join('.')}` : key
+}
+
+/** Returns the name of the field in a document. Its path begins with the id of the enclosing object. */
+export function locationName({ type, path }: DisputedValue): string | undefined {
+  return (type === 'doc' || type === 'text') && isStringArray(path) && path.length > 1 ? path.at(-1) : undefined
+}
+
+/** Describes the totals of one node in a counter. */
+export function totalsText(totals: DisputedValue['value']): string {
+  const { added, subtracted } = asFields(totals)
+  const parts = [added !== 0 && `added ${valueText(added)}`, subtracted !== 0 && `subtracted ${valueText(subtracted)}`]
+  return parts.filter(Boolean).join(', ')
+}
+
+/** Describes a disputed value, with its entry and field. */
+export function writeText(written: DisputedValue): string {
+  const { key, type, path, value, omittedBytes } = written
+  const location = locationName(written)
+  if (location === undefined && (type === 'text' || type === 'doc')) return `edited ${key}`
+  if (type === 'claim') return `held ${key}`
+  if (type === 'counter') return `${key}: ${totalsText(value)}`
+  const field = type === 'record' ? fieldText(key, path) : location === undefined ? key : `${key} ${location}`
+  if (omittedBytes > 0) return `${field} = (${countText(omittedBytes, 'byte')})`
+  return value === undefined ? `removed ${field}` : `${field} = ${JSON.stringify(jsonOf(value))}`
+}
+
+/** Says how a value came to be on its side, unless it simply is the one that collided. */
+export function provenanceText({ agent, original, repeated }: DisputedValue): string | undefined {
+  if (repeated === true) return 'repeats the value that was read'
+  if (original === undefined) return undefined
+  const collided = original.value === undefined ? '' : `, after ${JSON.stringify(jsonOf(original.value))} had collided`
+  return `written later by ${agent}${collided}`
+}
+
+/** Names the later writes that picking a side would discard, if there are any. */
+export function discardsText({ discards = [] }: ConflictSide): string | undefined {
+  if (discards.length === 0) return undefined
+  const writes = discards.map((value) => `${writeText(value)} by ${value.agent}`)
+  return `discards ${countText(writes.length, 'later write')}: ${writes.join(', ')}`
 }
 
 /** Describes an entry as a choice would leave it. */

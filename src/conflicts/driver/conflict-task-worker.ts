@@ -11,7 +11,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import { asFields, type Value } from '../../base/encoding/value.ts'
 import { actionKey, externalTaskName, type ExternalTask } from '../resolve/external-tasks.ts'
 import { isCallWanted, resolverAgent } from '../resolve/resolver-calls.ts'
-import { checkChoice } from '../resolve/stage-decision.ts'
+import { admitChoice } from '../resolve/stage-decision.ts'
 import { ruleView } from '../rules/space-view.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Space } from '../../replica/space.ts'
@@ -201,8 +201,8 @@ export class ConflictTaskWorker {
     const response = await this.#call(endpoint, `${id} ${digestOf([key, conflict.revision])}`, body)
     const { choice, confidence, reason } = parseResolverResponse(response)
     if (this.#conflictOfCall(space, id, name, key) === undefined) return null
-    checkChoice(asked, choice)
-    const proposal = { choice, revision: conflict.revision, signature, confidence }
+    const admitted = admitChoice(ruleView(space), asked, choice)
+    const proposal = { choice: admitted, revision: conflict.revision, signature, confidence }
     this.#recordOutcome(
       space,
       id,

@@ -66,6 +66,8 @@ const maxHeadKeys = 16
 
 export interface RecordedDecision extends Timed {
   readonly choice: Choice
+  /** The digest of the choice as the caller stated it, by which a retry is recognized. */
+  readonly request: string
   readonly agent: string
   readonly reason: string | undefined
   readonly revision: string
@@ -80,6 +82,8 @@ export interface RecordedDecision extends Timed {
   /** Set if it stands for an ordinary write by `agent`, which has ended the reasons. Its choice is a bare `write`. */
   readonly isEnding: boolean
 }
+
+type NewDecision = Pick<RecordedDecision, 'choice' | 'reason' | 'revision'> & { readonly request?: string }
 
 export function recordPath(cell: RecordCell, ...names: readonly (string | number)[]): Path {
   return pathOf([cell, ...names])
@@ -203,6 +207,7 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
       agent: endedBy ?? agent,
       isEnding: endedBy !== undefined,
       choice,
+      request: asString(fields['request']) ?? choiceDigest(choice),
       reasons,
       reason: asString(fields['reason']),
       revision: asString(fields['revision']) ?? '',
@@ -268,11 +273,12 @@ export class ConflictRecordWriter {
   /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */
   addDecision(
     conflict: DerivedConflict,
-    { choice, reason, revision }: Pick<RecordedDecision, 'choice' | 'reason' | 'revision'>,
+    { choice, reason, revision, request }: NewDecision,
     accepted: readonly Reason[],
   ): void {
     this.#putDecision(this.change.time, conflict, accepted, {
       ...choiceValue(choice),
+      ...(request !== undefined && request !== choiceDigest(choice) && { request }),
       ...(reason !== undefined && { reason }),
       revision,
     })
