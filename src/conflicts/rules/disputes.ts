@@ -48,7 +48,7 @@ export function disputesOf(
     )
     return Array.from(groupByField([...live, ...ofType])).flatMap(([path, values]) => {
       const dispute = disputeOf(entry, { type, path }, values.sort(byTime), notes)
-      return areRivals(dispute.values, conditional) ? [dispute] : none
+      return areRivals(dispute.values, conditional, notes) ? [dispute] : none
     })
   })
 }
@@ -150,10 +150,17 @@ export function digestOfHidden(hidden: readonly Witness[]): string {
  * Equal values are rivals too if they were written conditionally. Both then built on one read, as when each adds 1 to
  * the number that it read. That holds for one agent name on two nodes too, which may be two copies of a worker.
  */
-function areRivals(values: readonly Witness[], conditional: readonly ConditionalWrite[]): boolean {
+function areRivals(
+  values: readonly Witness[],
+  conditional: readonly ConditionalWrite[],
+  { laterWrites }: FieldNotes,
+): boolean {
   const [first, second] = values
   if (first === undefined || second === undefined) return false
-  if (values.some((value) => value.absence !== undefined || value.original !== undefined)) return true
+  // A later write has left a dispute in place, whatever its value. One that a pick has made has left none.
+  const leftDispute = (value: Witness): boolean =>
+    laterWrites.some(({ note, path, hidden }) => sameDot(note, value) && path === value.path && hidden !== '')
+  if (values.some((value) => value.absence !== undefined || leftDispute(value))) return true
   if (values.some((value) => !isEqual(value, first)))
     return values.some((value) => values.some((other) => other !== value && collides(value, other)))
   const notes = conditional.flatMap(({ note, cells }) => (cells.length > 0 ? [note] : none))

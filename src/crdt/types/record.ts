@@ -202,9 +202,11 @@ class RecordEdit {
 
   #setLeaf(path: Path, value: unknown, depth: number, isCovered: boolean): void {
     const bytes = encodeValue(value, depth)
-    if (isCovered || !holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
+    const below = this.#below(path)
+    const isHidden = isCovered || (below.length > 0 && !this.#showsScalar(path))
+    if (isHidden || !holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
     else if (!this.#isWhole) this.#change.repeat(path)
-    for (const below of this.#below(path)) this.#change.remove(below)
+    for (const inner of below) this.#change.remove(inner)
   }
 
   #setEmpty(path: Path, isCovered: boolean): void {
