@@ -234,6 +234,8 @@ export class SpaceConflicts {
     const { delta, own, fault } = event
     if (fault !== undefined) return
     this.index.applied(delta)
+    // This comes before a decision in the delta is reported, which evaluates its row without knowing the author.
+    if (this.index.rows.touched.length > 0) this.index.checkTouched(delta)
     const isSystem = ({ key }: { readonly key: string }): boolean => isSystemKey(key)
     if (delta.writes.some(isSystem) || delta.clears.some(isSystem)) this.#systemChanged(event, nowMs)
     if (this.index.rows.touched.length > 0) this.index.checkTouched(delta)

@@ -28,7 +28,8 @@ export function replaceListed(row: ConflictRow, evaluation: Evaluation, maxValue
     fragile.length === 0 ? undefined : binaryString(encodeValue([times, reasonsValue(fragile, maxValueBytes)]))
   // A new decision explains only the end of the reasons that its author had seen.
   const decided = decisions.flatMap(({ time, reasons }) => (asList(decisionsThen).includes(time) ? none : reasons))
-  return parseReasons(stored).filter((reason) => ![...all, ...decided].some((other) => continues(other, reason)))
+  const remaining = decided.length === 0 ? own : [...all, ...decided]
+  return parseReasons(stored).filter((reason) => !remaining.some((other) => continues(other, reason)))
 }
 
 /** A task has its own record of how its escalation ended. The other exceptions are in the record of the conflict. */
