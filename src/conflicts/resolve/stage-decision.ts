@@ -243,10 +243,13 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice): read
     const targets = choice.operations?.flatMap(targetsOfOperation)
     return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
   }
-  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there.
-  const kept = reasons
-    .filter(({ dispute, rule: { decides } }) => (dispute === undefined ? decides === 'person' : isDecided(dispute)))
-    .map((reason): Reason => ({ ...reason, isKept: true }))
+  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there. A pick
+  // or a write may leave an invariant violated.
+  const isEnded = ({ dispute, rule: own }: Reason): boolean =>
+    dispute === undefined
+      ? own.decides === 'person' && (own.kind.invariant === undefined || (kind !== 'pick' && kind !== 'write'))
+      : isDecided(dispute)
+  const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
   if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
   const isSettled = ({ rule: own }: Reason): boolean =>
     reasons.every((other) => other.rule !== own || picked.some(({ path }) => path === other.dispute?.path))
