@@ -393,17 +393,18 @@ export class ConflictOracle {
       if (conflict.reasons.some(({ kind }) => kind === 'field')) this.#checkRivals(node, conflict, live)
   }
 
-  /** A `field` conflict has rival values. One that awaits a person, or has contradictory decisions, may have lost some. */
-  #checkRivals(node: Observed, { keys, sides, summary, decides, contradictory }: Conflict, live: Reading): void {
+  /** A `field` conflict has rival values. The entry may have lost one that a pick had kept, or that awaits a person. */
+  #checkRivals(node: Observed, { keys, sides, summary, decides }: Conflict, live: Reading): void {
     const shown = shownValues(sides)
     const repeats = without(shown, live).filter((value) => this.#inUse.isRepeat(node, value))
     const stored = live.filter(({ key }) => keys.includes(key))
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
     if (stored.some((a) => [...stored, ...repeats].some((b) => areRivals(a, b)))) return
-    if ((decides === 'person' || contradictory) && shown.some((a) => shown.some((b) => areRivals(a, b))))
-      return this.#report.count(
-        `a conflict outlasts its values, ${contradictory ? 'after opposite decisions' : 'for a person'}`,
-      )
+    const wasKept = (value: CellValue): boolean =>
+      [...this.#decisions.values()].some(({ kept, ...dot }) => has(kept, value) || sameDot(dot, value))
+    const isReopened = without(shown, live).some(wasKept)
+    if ((decides === 'person' || isReopened) && shown.some((a) => shown.some((b) => areRivals(a, b))))
+      return this.#report.count(`a conflict outlasts its values, ${isReopened ? 'after a pick' : 'for a person'}`)
     this.#report.violate('conflicts', `${node.name}, ${node.layer.space.name}: no values are rivals, but ${summary}`)
   }
 
@@ -435,8 +436,7 @@ export class ConflictOracle {
       const isClaim = space.entry(key).types().includes(claim.id)
       return (isClaim ? (['entry', 'claim'] as const) : (['entry'] as const)).map((kind) => [kind, key])
     })
-    for (const subject of subjects) {
-      const id = conflictId(space.id, subject)
+    for (const [id, subject] of new Map(subjects.map((each) => [conflictId(space.id, each), each]))) {
       const isOpen = evaluator.evaluate(subject).conflict !== undefined
       if (isOpen === listed.some((conflict) => conflict.id === id)) continue
       const problem = isOpen ? 'misses the conflict' : 'lists an ended conflict'
@@ -482,18 +482,16 @@ export class ConflictOracle {
   }
 
   /**
-   * Whether a decision has accepted that `hidden` stays beside `rival`. It must have seen both, unless the rival is a later
-   * write that had seen the hidden value, or that continues the value which a pick kept.
+   * Whether a decision has settled that `hidden` stays beside `rival`. A pick must have rejected it. Another choice must
+   * have seen both, unless the rival is a later write that had seen the hidden value.
    */
   #isAccepted({ layer }: Observed, hidden: LiveValue, rival: LiveValue): boolean {
     const { seen: seenByRival = new Map() } = this.#writes.get(nameOf(rival)) ?? {}
     return [...this.#decisions.values()].some(({ choice, keys, seen, kept, ...dot }) => {
       if (!hidden.isHidden || !covers(layer.space.vector, dot) || !keys.includes(hidden.key) || !covers(seen, hidden))
         return false
-      const keptHere = kept.filter((value) => overlap(fieldOf(value), hidden))
-      if (!leavesValues(choice) && keptHere.length === 0) return false
-      const continuesKept = keptHere.some((value) => covers(seenByRival, value) && !sameDot(value, hidden))
-      return covers(seen, rival) || sameDot(dot, rival) || covers(seenByRival, hidden) || continuesKept
+      if (choice.kind === 'pick') return !has(kept, hidden) && kept.some((value) => collide(value, hidden))
+      return leavesValues(choice) && (covers(seen, rival) || covers(seenByRival, hidden))
     })
   }
 

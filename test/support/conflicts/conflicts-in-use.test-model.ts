@@ -284,8 +284,11 @@ export class InUseOracle {
       [...writes, ...clears].some(({ key }) => conflict.keys.includes(key)),
     )
     if (rule === undefined || (field !== undefined && !this.#known.isCompared(node, field))) return
-    // A change of the rules records nothing, not even about the writes that arrive together with it.
-    if (!isDeepStrictEqual(last.rules, rules.set.bytes) && (causes.length > 0 || last.hasMergedSnapshot)) return
+    // A change of the rules records nothing, neither about the writes that arrive together with it, nor about values that
+    // were kept only for a person.
+    const wasKept = conflict.decides === 'person' && without(values, last.live).length > 0
+    const hasOtherCause = causes.length > 0 || last.hasMergedSnapshot || wasKept
+    if (hasOtherCause && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
 
     const label = `${node.name}: the ${reason.rule} conflict "${conflict.summary}" has ended`
     const live = readEntries(node, conflict.keys)
