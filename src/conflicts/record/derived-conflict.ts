@@ -190,16 +190,19 @@ function marksOf({ mark, witnesses }: Reason): readonly string[] {
  * split by origin, and if necessary by write. Each of two facts is one side, whoever wrote it.
  */
 function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
+  const asCollided = (value: Witness): Witness => ({ ...value, ...value.original })
   const splits = new Map<string, (witness: Witness) => string>()
   const hasSeveralAgents = new Set(witnesses.map((each) => collided(each).agent)).size > 1
   for (const { rule, dispute, witnesses: values } of reasons) {
-    for (const [agent, own] of Map.groupBy(values.map(collided), (value) => value.agent)) {
+    for (const [agent, own] of Map.groupBy(values.map(asCollided), (value) => value.agent)) {
       // Copies of one value are no contradiction.
       const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
       if (dispute !== undefined && !differs && hasSeveralAgents) continue
       const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
+      // Of a busy field, one agent may have many later writes and repetitions. Picking it keeps the newest.
+      const first = own.filter(({ isLater, absence }) => isLater !== true && absence !== 'repeated')
       const sharesOrigin =
-        dispute !== undefined && new Set(own.map(({ origin, path }) => origin + path)).size < own.length
+        dispute !== undefined && new Set(first.map(({ origin, path }) => origin + path)).size < first.length
       if (sharesOrigin || (rule.kind.hasSideForEachWrite === true && own.length > 1)) splits.set(agent, dotName)
       else if (splits.has(agent) || rule.kind.hasOneSide === true) continue
       else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents)) splits.set(agent, ({ origin }) => origin)

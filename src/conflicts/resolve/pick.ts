@@ -50,12 +50,11 @@ interface FieldPick {
 function pickIn(dispute: Dispute, side: Side): FieldPick[] {
   const own = dispute.values.filter((value) => isOnSide(side, value))
   const isLive = ({ absence }: Witness): boolean => absence === undefined
-  const isNeeded = (value: Witness): boolean =>
-    isLive(value) || !own.some((other) => collides(other, value) && (isLive(other) || byTime(other, value) > 0))
-  const kept = own.filter(isNeeded)
+  const outranks = (a: Witness, b: Witness): boolean => (isLive(a) === isLive(b) ? byTime(a, b) > 0 : isLive(a))
+  const kept = own.filter((value) => !own.some((other) => outranks(other, value) && collides(other, value)))
   const written = kept.filter((value) => !isLive(value))
   const rejected = dispute.values.filter(
-    (value) => !own.includes(value) && kept.some((other) => collides(other, value)),
+    (value) => !kept.includes(value) && kept.some((other) => collides(other, value)),
   )
   const mustYieldTo = (value: Witness, other: Witness): boolean =>
     collides(value, other) && (!isLive(other) || byTime(other, value) < 0)
