@@ -29,10 +29,10 @@ import {
   type TypeId,
 } from './cell-model-and-merge.ts'
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from './change-set.ts'
-import { notesTypeId, type Written } from './crdt-type-interface.ts'
+import { notesTypeId, type Cells, type MemoValue, type Written } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
-import { isNoteOf, keptNotePath, listNotes, notePath } from './entry-notes.ts'
+import { fieldNotePaths, isNoteOf, keptNotePath, notePath } from './entry-notes.ts'
 import { fieldNamesOf, valueOfPath } from './types/cell-helpers.ts'
 import { hiddenSiblings, namesOfField, record } from './types/record.ts'
 import { register } from './types/register.ts'
@@ -131,15 +131,39 @@ export function liveValuesOf(entry: Pick<Entry, 'cells'>, field: Field): (Field 
     .sort(compareSiblings)
 }
 
+/** Each write to a disputed entry reads its notes several times. */
+class ParsedNotes implements MemoValue, FieldNotes {
+  readonly version: number | undefined
+  readonly picks: PickNote[] = []
+  readonly laterWrites: LaterWriteNote[] = []
+  readonly repetitions: Repetition[] = []
+
+  constructor(notes: Cells) {
+    this.version = notes.version
+    for (const [path, siblings] of notes.all(fieldNotePaths.from)) {
+      if (path >= fieldNotePaths.to) break
+      const field = isNoteOf('kept', path) ? undefined : fieldOfNote(path)
+      for (const note of siblings) {
+        if (isNoteOf('kept', path)) this.picks.push(...parsePick(path, note))
+        else if (field === undefined) continue
+        else if (isNoteOf('later', path)) this.laterWrites.push(...parseLaterWrite(field, path, note))
+        else this.repetitions.push(...parseRepetition(field, path, note))
+      }
+    }
+  }
+
+  /** The values are views into the pages of the entry. */
+  get weight(): number {
+    return 256 * (this.picks.length + this.laterWrites.length + this.repetitions.length)
+  }
+}
+
 export function readFieldNotes(entry: Entry): FieldNotes {
   if (entry.hasFieldNotes === false) return noFieldNotes
-  const read = <Note>(kind: 'kept' | 'later' | 'repeated', parse: (path: Path, note: Sibling) => Note[]): Note[] =>
-    listNotes(entry.cells(notesTypeId), kind).flatMap(([path, notes]) => notes.flatMap((note) => parse(path, note)))
-  return {
-    picks: read('kept', parsePick),
-    laterWrites: read('later', parseLaterWrite),
-    repetitions: read('repeated', parseRepetition),
-  }
+  const notes = entry.cells(notesTypeId)
+  const { memo, version } = notes
+  if (memo.value instanceof ParsedNotes && version !== undefined && memo.value.version === version) return memo.value
+  return (memo.value = new ParsedNotes(notes))
 }
 
 function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
@@ -159,17 +183,15 @@ function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
   ]
 }
 
-function parseLaterWrite(path: Path, { origin, seq, value }: Sibling): LaterWriteNote[] {
-  const field = fieldOfNote(path)
+function parseLaterWrite(field: Field, path: Path, { origin, seq, value }: Sibling): LaterWriteNote[] {
   const [original, hidden, dropped] = asList(tryDecodeValue(value))
-  if (field === undefined || typeof hidden !== 'string' || !isNonNegativeInteger(dropped)) return []
+  if (typeof hidden !== 'string' || !isNonNegativeInteger(dropped)) return []
   const note = { path, origin, seq }
   return [{ ...field, note, original: parseValue(field.type, original, note)[0], hidden, dropped }]
 }
 
-function parseRepetition(path: Path, { origin, seq, time, agent, value }: Sibling): Repetition[] {
-  const field = fieldOfNote(path)
-  if (field === undefined || tryDecodeValue(value) === undefined) return []
+function parseRepetition(field: Field, path: Path, { origin, seq, time, agent, value }: Sibling): Repetition[] {
+  if (tryDecodeValue(value) === undefined) return []
   return [{ ...field, origin, seq, time, agent, value, omittedBytes: 0, note: { path, origin, seq } }]
 }
 

@@ -21,7 +21,7 @@ import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows }
 import { Dependents, premiseIndex } from './dependents.ts'
 import { Evaluator, type Evaluation } from './evaluator.ts'
 import { Invariants, isReferenced, subjectOf } from './invariants.ts'
-import { replaceListed } from './listed-reasons.ts'
+import { ListedReasons } from './listed-reasons.ts'
 import { markDelta } from './mark-changes.ts'
 
 /** What the evaluation of a row has changed. */
@@ -49,9 +49,6 @@ interface IndexHost {
   hasEnding(id: string): boolean
 }
 
-/** Bytes of a value that the row of an open conflict keeps in memory. The log usually has a longer one. Untuned. */
-const maxListedValueBytes = 256
-
 export class ConflictIndex implements IndexObserver {
   readonly #space: Space
   readonly #host: IndexHost
@@ -61,6 +58,7 @@ export class ConflictIndex implements IndexObserver {
   #evaluator!: Evaluator
   /** Whether the space keeps an index of premises. It does from the first write that names one. */
   #hasPremises: boolean
+  readonly #listed = new ListedReasons()
   readonly #labels = new Map<string, ConflictLabel>()
 
   constructor(space: Space, rows: ConflictRows, rules: RuleSet, host: IndexHost) {
@@ -109,20 +107,18 @@ export class ConflictIndex implements IndexObserver {
   checkTouched(delta: Delta | undefined): void {
     const { touched, unchecked } = this.rows
     this.rows.touched = none
-    for (const row of delta === undefined ? none : touched)
-      if (unchecked.has(row)) this.#evaluate(row, maxListedValueBytes, delta)
+    for (const row of delta === undefined ? none : touched) if (unchecked.has(row)) this.#check(row, delta)
   }
 
   /** Forgets the listed values of entries that are purged. */
   purged(keys: readonly string[]): void {
-    for (const key of keys) for (const row of this.rows.on(key)) row.listed = undefined
+    for (const key of keys) for (const row of this.rows.on(key)) this.#listed.forget(row)
   }
 
   /** Returns the open conflict whose subject is this entry. Call it before a local write, which may end it. */
   beforeWrite(key: string): DerivedConflict | undefined {
     for (const row of this.rows.on(key)) {
-      if (row.subject[0] === 'entry' && row.subject[1] === key && this.#mayBeOpen(row))
-        return this.#evaluate(row, limits.conflictValueBytes).conflict
+      if (row.subject[0] === 'entry' && row.subject[1] === key && this.#mayBeOpen(row)) return this.#check(row).conflict
     }
     return undefined
   }
@@ -222,28 +218,40 @@ export class ConflictIndex implements IndexObserver {
     return row.label !== undefined || this.rows.dirty.has(row)
   }
 
-  /** Whatever a caller is shown counts as listed. Without `maxValueBytes`, it is remembered only if it may be new. */
-  #evaluate(row: ConflictRow, maxValueBytes?: number, delta?: Delta): Evaluation {
-    const { id, subject } = row
-    const evaluation = this.#evaluator.evaluate(subject, ConflictRecord.read(this.#space, id))
-    const isNew = maxValueBytes !== undefined || this.rows.dirty.has(row)
-    if (!isNew || (row.listed !== undefined && this.#space.snapshotMerge !== undefined)) return evaluation
+  /** Whatever a caller is shown counts as listed. */
+  #evaluate(row: ConflictRow): Evaluation {
+    const evaluation = this.#evaluator.evaluate(row.subject, ConflictRecord.read(this.#space, row.id))
+    if (this.rows.dirty.has(row)) this.#noteListed(row, evaluation, undefined)
+    return evaluation
+  }
+
+  /** Like `evaluate`, for the checks before and after each write, of which only the first after a change does the work. */
+  #check(row: ConflictRow, delta?: Delta): Evaluation {
+    const recent = this.rows.unchecked.has(row) ? undefined : this.#listed.recent(row)
+    if (recent !== undefined && row.subject[0] === 'entry' && recent.keys.length <= 1) return recent
+    const evaluation = this.#evaluator.evaluate(row.subject, ConflictRecord.read(this.#space, row.id))
+    this.#noteListed(row, evaluation, delta)
+    return evaluation
+  }
+
+  #noteListed(row: ConflictRow, evaluation: Evaluation, delta: Delta | undefined): void {
+    const { subject } = row
+    if (row.listed !== undefined && this.#space.snapshotMerge !== undefined) return
     this.rows.unchecked.delete(row)
     // Without its index, an invariant would seem to be repaired.
-    const ended = replaceListed(row, evaluation, maxValueBytes ?? maxListedValueBytes).filter(
-      ({ rule }) => rule.kind.invariant === undefined || this.#hasIndexes,
-    )
+    const ended = this.#listed
+      .replace(row, evaluation)
+      .filter(({ rule }) => rule.kind.invariant === undefined || this.#hasIndexes)
     if (ended.length > 0) this.#host.ended(subject, ended, delta)
     if (evaluation.all.length - evaluation.unrecorded.length < limits.conflictWrites)
       for (const reason of evaluation.unrecorded) this.#host.found(subject, reason)
     if (ended.length + evaluation.unrecorded.length > 0) this.#host.wake()
-    return evaluation
   }
 
   /** Evaluates a marked row, and removes it unless it is contested. */
   refresh(row: ConflictRow, wallMs: number): Transition | undefined {
     this.rows.dirty.delete(row)
-    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#evaluate(row, maxListedValueBytes)
+    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#check(row)
     if (usesPremises && !this.#hasPremises) {
       this.#hasPremises = true
       this.#host.definitionsChanged()

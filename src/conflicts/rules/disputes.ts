@@ -94,8 +94,12 @@ function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], n
   const live = candidates.filter(({ absence }) => absence === undefined)
   const hiddenLive = new Set(hiddenAmong(live))
   const shown = live.filter((value) => !hiddenLive.has(value))
+  const laterWrites = Map.groupBy(
+    notes.laterWrites.filter((later) => overlaps(later, field)),
+    ({ note }) => note.seq,
+  )
   const laterWriteOf = (value: Witness): FieldNotes['laterWrites'][number] | undefined =>
-    notes.laterWrites.find((later) => sameDot(later.note, value) && later.path === value.path)
+    laterWrites.get(value.seq)?.find((later) => sameDot(later.note, value) && later.path === value.path)
   const lineOf = (value: Witness): FieldDot[] => [value, value.original ?? laterWriteOf(value)?.original ?? value]
 
   const picks = notes.picks.filter(({ kept }) => kept.some((value) => overlaps(value, field)))
