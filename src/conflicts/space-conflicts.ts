@@ -41,7 +41,14 @@ import { actionTasks } from './resolve/external-tasks.ts'
 import { EvidenceRecorder } from './resolve/evidence-recorder.ts'
 import { spareDisputes } from './detect/spare-disputes.ts'
 import { ConflictRetention } from './resolve/retention.ts'
-import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
+import {
+  isSameRuleSet,
+  planLastWriteWins,
+  rulesType,
+  withAddedLastWriteWins,
+  type LastWriteWinsChange,
+  type RuleSet,
+} from './rule-set.ts'
 import { nestable } from './rules/delta-edits.ts'
 import { watches, type ConflictRule } from './rules/rule-interface.ts'
 import { ruleView, sawUpTo } from './rules/space-view.ts'
@@ -141,6 +148,13 @@ export class SpaceConflicts {
     })
   }
 
+  changeLastWriteWins(requested: LastWriteWinsChange, nowMs: number, agent: string): Committed<unknown> {
+    const plan = planLastWriteWins(this.rules.set, requested)
+    return this.#config.replica.transact(this.space, { nowMs, agent, reason: 'rules' }, (change) =>
+      change.run(this.space.entry(rulesKey), rulesType, requireOperation(rulesType, 'lastWriteWins'), plan),
+    )
+  }
+
   declareSchemas(changes: readonly PrefixSchema[], nowMs: number, agent: string): Committed<unknown> {
     return this.#config.replica.transact(this.space, { nowMs, agent, reason: 'schemas' }, (change) =>
       change.run(this.space.entry(schemasKey), schemasType, requireOperation(schemasType, 'declare'), { changes }),
@@ -148,7 +162,11 @@ export class SpaceConflicts {
   }
 
   preview(rules: RuleSet): RulePreview {
-    return new RulePreview(this.space, this.index.rows, rules)
+    return new RulePreview(
+      this.space,
+      this.index.rows,
+      withAddedLastWriteWins(rules, this.rules.set.addedLastWriteWins),
+    )
   }
 
   /**

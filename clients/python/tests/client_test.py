@@ -336,6 +336,10 @@ class Work(unittest.TestCase):
         self.assertEqual(space.get("clash/deploy")["value"], {"day": "Monday", "owner": "ada"})
         self.assertFalse(space.record("clash/freeze").get()["exists"])
 
+    def test_values_are_declared_last_write_wins(self) -> None:
+        client.conflicts.last_write_wins("beats", add=["seenAt", {"prefix": "cache/"}])
+        self.assertEqual(client.conflicts.last_write_wins("beats", remove=["seenAt"]), [{"prefix": "cache/"}])
+
     def test_conflicts_are_resolved_in_bulk(self) -> None:
         for key in ("bulk/1", "bulk/2"):
             space.set(key, {"text": "Deploy on Friday."})
