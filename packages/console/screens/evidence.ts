@@ -21,14 +21,13 @@ const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | u
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
   if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
-  const { isTruncated, droppedValues, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
+  const { isTruncated, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
   const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
     <${Reasons} conflict=${conflict} />
     <${Premises} conflict=${conflict} />
     <${Sides} conflict=${conflict} items=${items ?? []} />
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
-    ${droppedValues > 0 && html`<p class="warn small">At least ${count(droppedValues, 'more value')} collided, and had to be dropped.</p>`}
     ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`
 }

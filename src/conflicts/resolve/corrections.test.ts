@@ -48,6 +48,13 @@ const cases: Readonly<Record<string, Case>> = {
     choice: { value: { a: 3, checked: true } },
     after: { k: { a: 3, checked: true } },
   },
+  'a repeated value': {
+    before: set('k', { status: 'open' }),
+    left: set('k', { status: 'solved' }),
+    right: (site) => void site.writeBasedOn(['k'], 'k', { status: 'open' }),
+    choice: { value: { status: 'solved', checked: true } },
+    after: { k: { status: 'solved', checked: true } },
+  },
   'a register, in which null is a value': {
     left: run('k', 'register', 'set', { value: 1 }),
     right: run('k', 'register', 'set', { value: 2 }),
@@ -167,6 +174,24 @@ test('[M5] a correction is stored as operations, and repeating it has no effect'
   expect(site.get(id)?.decisions.map(({ choice }) => choice)).toEqual([
     { kind: 'write', operations: [{ key: 'stock', type: 'counter', op: 'incr', by: 50 }] },
   ])
+})
+
+test('[M5] a correction decides a conflict that opposite picks have reopened', () => {
+  const { history, site, conflict } = collide(twoFields)
+  for (const [at, { name }] of conflict.sides.entries()) history.sites[at]?.pick(name)
+  history.heal()
+  expect(site.only().contradictory).toBe(true)
+  expect(site.resolve(conflict.id, { kind: 'write', value: { tags: ['a'], note: 'c' } })).toBe('closed')
+  expect(valueOf(site, 'k')).toEqual({ id: 7, tags: ['a'], note: 'c' })
+})
+
+test('[M5] the corrected value of a set is stale if it has a member that the decider had not seen', () => {
+  const { history, site, conflict } = collide(cases['a set as a premise'] as Case)
+  run('tags', 'set', 'add', { values: ['late'] })(site)
+  const resolution = { choice: { kind: 'write', entries: { tags: ['a'] } }, agent: 'p', reason: '' } as const
+  expect(() =>
+    site.layer.decisions.resolve(conflict.id, { ...resolution, revision: conflict.revision }, ++history.nowMs),
+  ).toThrow(expect.objectContaining({ code: 'version_mismatch' }))
 })
 
 test('the sides of a counter show what each node has added and subtracted', () => {
