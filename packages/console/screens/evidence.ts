@@ -15,8 +15,10 @@ import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
 import { EntryPreviews } from './entry-previews.ts'
 
-const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | undefined =>
-  useQuery('conflictHistory', { conflict: id, space }, { after: [{ do: 'watchConflicts' }] }).value?.items
+function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryItem[] | undefined {
+  const after = [{ do: 'watchConflicts' }, ...current.map(({ key }) => ({ do: 'watch', space, key }))]
+  return useQuery('conflictHistory', { conflict: id, space }, { after }).value?.items
+}
 
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
@@ -84,7 +86,7 @@ function writtenText({ type, value, omittedBytes }: DisputedValue): string {
 type Dot = DisputedValue['dot']
 
 const hasWritten = ({ values }: ConflictSide, { origin, seq }: Dot): boolean =>
-  values.some(({ dot }) => dot.origin === origin && dot.seq === seq)
+  values.some(({ dot, original }) => [dot, original?.dot].some((own) => own?.origin === origin && own.seq === seq))
 
 /** The numbered badge of one side of a conflict. The badge of side 1 is filled, and the others are outlined. */
 function Side({ number }: { readonly number: number }): VNode {

@@ -361,7 +361,7 @@ export class NodeConflicts {
 
   async #historyAround({ space: name, keys, sides }: Conflict): Promise<readonly ConflictHistoryItem[]> {
     const [space] = this.#spaces(name) as [Space]
-    const disputed = sides.flatMap(({ values }) => values.map((value) => value.dot))
+    const disputed = sides.flatMap(({ values }) => values.flatMap(({ dot, original }) => [dot, original?.dot ?? dot]))
     const all: (HistoryItem & { readonly key: string })[] = []
     for (const key of keys.slice(0, maxHistoryKeys)) {
       const { items } = await this.#node.history(space, key)
@@ -373,8 +373,10 @@ export class NodeConflicts {
     const items = all.slice(from, from + itemsAround)
     const origins = [...new Set(items.map(({ dot }) => dot.origin))]
     const contexts = sides.slice(-maxHistorySides).flatMap(({ name: side, values }) => {
-      const { dot } = values.at(-1) ?? {}
-      if (dot === undefined) return []
+      const last = values.at(-1)
+      if (last === undefined) return []
+      // A later write has seen both sides, unlike the one that collided.
+      const { dot } = last.original ?? last
       const upTo = new Map(origins.map((origin) => [origin, this.#conflicts.of(space).sawUpTo(dot, origin)]))
       return { side, saw: ({ origin, seq }: Dot): boolean => seq <= (upTo.get(origin) ?? 0) }
     })

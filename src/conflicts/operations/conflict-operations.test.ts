@@ -56,6 +56,16 @@ test('[M9] the history around a conflict shows which sides had seen each change'
   expect(after.at(-1)).toMatchObject({ agent: 'agent-a', isDisputed: false, seenBy: [] })
 })
 
+test('[M9] after a later write, the history still shows what the colliding writes had seen', async () => {
+  const [node, , { id }] = await clash(fleet)
+  node.space('s').as({ agent: 'cyd' }).record('t-1').set({ status: 'later' })
+  expect(await node.conflicts.history(id)).toMatchObject([
+    { agent: 'agent-a', isDisputed: true, seenBy: [] },
+    { agent: 'agent-b', isDisputed: true, seenBy: [] },
+    { agent: 'cyd', isDisputed: true, seenBy: [] },
+  ])
+})
+
 test('[M9] reads, lists and watches name the open conflicts of an entry', async () => {
   const [left, right, { id }] = await clash(fleet)
   await using it = await serveNode(left)

@@ -433,9 +433,9 @@ function withBytes(options: object): object {
 function requireCorrectionPermission(caller: Caller, conflict: Conflict, choice: Choice): void {
   if (choice.kind !== 'write' || conflict.kind === question.name) return
   const { entries = {}, operations = [] } = choice
-  const writes = [...Object.keys(entries).map((key) => ({ key })), ...operations]
   if (choice.value !== undefined) requirePermissionOnAll(caller, 'write', conflict)
-  for (const write of writes) requireWritePermission(caller, 'write', conflict.space, write)
+  for (const key of [...Object.keys(entries), ...operations.map((operation) => operation.key)])
+    requireWritePermission(caller, 'write', conflict.space, { key })
 }
 
 function spaceNotFound(space: string): SkeinError {

@@ -57,7 +57,7 @@ const disputedValue = object({
   at: integer,
   agent: { ...string, description: 'Its author. A later write stays on the side whose value it has replaced.' },
   'original?': object(
-    { 'value?': jsonValue, at: integer },
+    { 'value?': jsonValue, dot, at: integer },
     'For a later write: the value of this side that had collided.',
   ),
   'repeated?': { ...boolean, description: 'A conditional write named the value that the field had. No read shows it.' },
@@ -363,7 +363,7 @@ function describeOriginal(
   budget: { leftBytes: number },
 ): NonNullable<DisputedValue['original']> {
   const { value, at } = describeValue(space, original, budget)
-  return { ...(value !== undefined && { value }), at }
+  return { ...(value !== undefined && { value }), dot: plainDot(original), at }
 }
 
 /** Returns the entries as a pick of `side` would leave them, or without a side as they are. */

@@ -2,6 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { defaultPlugins } from '../../../packages/cli/daemon/plugins.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
+import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
 import { defineSpace } from '../../../src/open/define-space.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 
@@ -17,7 +19,15 @@ const desk = defineSpace({
   ],
 })
 
-export async function openConflictKinds() {
+export interface ConflictKinds extends AsyncDisposable {
+  /** The console of `node`. */
+  readonly url: string
+  readonly node: SkeinNode
+  /** The space on `node`, for the agent ada. */
+  readonly ada: SpaceHandle
+}
+
+export async function openConflictKinds(): Promise<ConflictKinds> {
   const fleet = await cluster(2, { node: () => ({ plugins: defaultPlugins() }) })
   const [node, peer] = fleet.nodes
   const server = await createHttp({ node, auth: 'none', port: 0 })
@@ -68,7 +78,6 @@ export async function openConflictKinds() {
     url: server.url,
     node,
     ada,
-    bob,
     async [Symbol.asyncDispose](): Promise<void> {
       await server.close()
       await fleet.close()

@@ -2,11 +2,11 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
 import { openTab, type Tab } from './browser.ts'
-import { openConflictKinds } from './conflict-kinds.ts'
+import { openConflictKinds, type ConflictKinds } from './conflict-kinds.ts'
 import { describeInBrowser } from './suite.ts'
 
 describeInBrowser('corrections', (stage) => {
-  let desk: Awaited<ReturnType<typeof openConflictKinds>>
+  let desk: ConflictKinds
   let tab: Tab
   beforeAll(async () => {
     desk = await openConflictKinds()
@@ -84,6 +84,7 @@ describeInBrowser('corrections', (stage) => {
     const conflict = await open('ticket', 'Keep the side of ada')
     desk.ada.as({ agent: 'cyd' }).record('ticket').set({ status: 'urgent' })
     await page.getByText('written later by cyd, after "void" had collided').waitFor()
+    await page.getByRole('row', { name: /cyd status = urgent/ }).waitFor()
     await page.getByText('This discards 1 later write: ticket status = "urgent" by cyd').waitFor()
     await page.getByRole('button', { name: /^Keep the side of ada/ }).click()
     await page.getByRole('list', { name: 'Now' }).getByText('ticket status: urgent').waitFor()
