@@ -1,7 +1,6 @@
 /** The conflicts API of a remote node. It mirrors that of an embedded node. */
 import { SkeinError, type Value } from '@skein/core/base'
-import { checkOptions, decodeValue } from '@skein/core/primitives'
-import { rejectUndefinedFields } from '@skein/core/conflicts'
+import { checkOptions, decodeValue, rejectUndefinedFields } from '@skein/core/primitives'
 import type { ActionStatus, StatsOptions } from '@skein/core/conflicts/node'
 import type { CallInput, CallName, ResponseOf } from '@skein/core/plugin'
 import type {
@@ -220,7 +219,8 @@ export class ClientConflicts {
       'durability',
     ] as (keyof ConflictCallOptions)[])
     checkJson(call)
-    rejectUndefinedFields((call as Partial<ResolveOptions>).choice)
+    const { choice } = call as Partial<ResolveOptions>
+    rejectUndefinedFields(choice?.entries ?? choice?.value)
     const attribution = this.#agent === undefined ? {} : { agent: this.#agent }
     const write = new PendingWrite(this.#session, call.space ?? '')
     write.send({ do: operation, conflict: checkId(id), ...attribution, ...call })

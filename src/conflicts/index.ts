@@ -13,5 +13,4 @@ export {
   verdictText,
   writeText,
 } from './format.ts'
-export { rejectUndefinedFields } from './record/choice.ts'
 export { severities } from './rules/rule-interface.ts'

@@ -39,3 +39,4 @@ export {
   keyOfTask,
   systemTaskPrefix,
 } from '../base/reserved-keys.ts'
+export { rejectUndefinedFields } from '../base/reject-undefined-fields.ts'

@@ -4,7 +4,6 @@ import { isObject, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import {
   anyFields,
-  invalid,
   jsonValue,
   object,
   oneOf,
@@ -77,19 +76,6 @@ export function areOperations(value: Value | undefined): value is readonly Entry
   const isOperation = (item: Value): boolean =>
     isObject(item) && typeof item['key'] === 'string' && typeof item['op'] === 'string'
   return Array.isArray(value) && value.length > 0 && (value as readonly Value[]).every(isOperation)
-}
-
-/**
- * Throws if a corrected value has a field that is undefined. `set` would remove that field, but the encoding of a choice
- * would drop it.
- */
-export function rejectUndefinedFields(choice: Choice | undefined): void {
-  const hasUndefined = (value: Value | undefined, depth: number): boolean =>
-    depth <= limits.valueDepth &&
-    isObject(value) &&
-    Object.values(value).some((field) => field === undefined || hasUndefined(field, depth + 1))
-  if (hasUndefined(choice?.entries ?? choice?.value, 0))
-    throw invalid('choice', 'must not have a field that is undefined; remove a field with the operation unset')
 }
 
 /** Returns a digest that is equal for equivalent choices. */

@@ -5,6 +5,7 @@ import { asList, isObject, type Fields, type Value } from '../../base/encoding/v
 import { withEntryContext } from '../../base/error-context.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
+import { rejectUndefinedFields } from '../../base/reject-undefined-fields.ts'
 import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { check } from '../../base/schema.ts'
 import { listText } from '../../base/text/format.ts'
@@ -21,13 +22,7 @@ import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import { stageFactPick } from '../meaning/facts.ts'
-import {
-  areOperations,
-  conflictChoice,
-  rejectUndefinedFields,
-  type Choice,
-  type EntryOperation,
-} from '../record/choice.ts'
+import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
 import { isShownDispute } from '../record/conflict-record.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
@@ -50,8 +45,8 @@ function invalidChoice(message: string): SkeinError {
 /** Validates an untrusted choice against its conflict. Returns it as it is stored, with operations for corrections. */
 export function admitChoice(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict, choice: Choice): Choice {
   check(conflictChoice, choice, 'choice')
-  rejectUndefinedFields(choice)
   const { value, entries, operations, ...rest } = choice
+  rejectUndefinedFields(entries ?? value)
   const forms = [value, entries, operations].filter((form) => form !== undefined)
   if (forms.length !== (choice.kind === 'write' ? 1 : 0))
     throw invalidChoice('write requires exactly one of value, entries and operations, and no other kind takes them')
