@@ -95,10 +95,9 @@ test('[M7] the stored `lastWriteWins` has only fields, as Skein 0.5 expects', ()
 
 test('[M18] the summary suggests a declaration for the values that are decided again and again', () => {
   const [history, left, right] = begin()
-  const suggestions = (): (string | undefined)[] =>
-    left.open().map(({ summary }) => /declare (.*)\.$/.exec(summary)?.[1])
+  const suggestions = (): string[] => left.open().flatMap(({ summary }) => /declare (.*)\.$/.exec(summary)?.[1] ?? [])
   for (let round = 0; round <= limits.repeatedConflicts; round++) {
-    expect(suggestions().filter(Boolean)).toEqual([])
+    expect(suggestions()).toEqual([])
     for (const { id } of left.open()) left.resolve(id, { kind: 'pick', side: 'agent-b' })
     history.heal()
     for (const site of [left, right]) {
