@@ -537,9 +537,11 @@ class Conflicts:
 
     def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> str:
         """
-        Resolves a conflict that you have read. Fails with `version_mismatch` if it has changed since, and with
+        Resolves a conflict that you have read. Fails with `version_mismatch` if the choice is stale, and with
         `conflict_closed` if it was already resolved differently. Returns `closed`, or `open` if the entries still show
         a reason for the conflict.
+
+        `{"kind": "write", "entries": {key: fields}}` corrects the entries involved. `None` in place of fields deletes one.
         """
         body = omit_none(revision=conflict["revision"], choice=choice, reason=reason)
         state: str = self._nodes.write(conflict["space"], path("conflicts", conflict["id"], "resolve"), body)["result"]

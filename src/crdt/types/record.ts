@@ -131,7 +131,7 @@ function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   }
 }
 
-type CellWriter = Pick<Change, 'expires' | 'putBytes' | 'remove'>
+type CellWriter = Pick<Change, 'expires' | 'putBytes' | 'remove' | 'repeat'>
 
 /** Stages the cell writes of one operation. */
 class RecordEdit {
@@ -144,6 +144,8 @@ class RecordEdit {
   #isNested: boolean | undefined
   /** Whether the operation also removes fields, so that an object may not outlive its present ones. */
   #isRemoving = false
+  /** Whether the operation gives the whole record, and so names only the fields that it changes. */
+  #isWhole = false
 
   constructor(cells: Cells, change: CellWriter) {
     this.#cells = cells
@@ -157,7 +159,7 @@ class RecordEdit {
   }
 
   replace(fields: Readonly<Record<string, unknown>>): void {
-    this.#isRemoving = true
+    this.#isRemoving = this.#isWhole = true
     for (const [path] of this.#cells.all()) if (!hasLeafAt(fields, namesOf.get(path))) this.#change.remove(path)
     this.#setFields(fields, 0, '')
   }
@@ -169,20 +171,20 @@ class RecordEdit {
 
   /**
    * Writes the fields of an object. `body` is the encoded names of the enclosing fields, concatenated, and `depth` is
-   * the number of those names.
+   * the number of those names. `isCovered` if a read showed a scalar for one of them, and so none of its fields.
    */
-  #setFields(fields: Readonly<Record<string, unknown>>, depth: number, body: string): void {
+  #setFields(fields: Readonly<Record<string, unknown>>, depth: number, body: string, isCovered = false): void {
     for (const name of Object.keys(fields)) {
       const value = fields[name]
       if (value === undefined) continue
-      if (depth === 0) this.#set(topPaths.get(name), value, 1)
-      else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1)
+      if (depth === 0) this.#set(topPaths.get(name), value, 1, false)
+      else this.#set(pathOfNames(depth + 1, body + encodedNames.get(name)), value, depth + 1, isCovered)
     }
   }
 
-  #set(path: Path, value: unknown, depth: number): void {
+  #set(path: Path, value: unknown, depth: number, isCovered: boolean): void {
     if (typeof value !== 'object' || value === null || Array.isArray(value) || value instanceof Uint8Array) {
-      this.#setLeaf(path, value, depth)
+      this.#setLeaf(path, value, depth, isCovered)
     } else if (!isFields(value)) {
       // The value is not a plain object, so it is invalid. Call `encodeValue` only to throw the appropriate error.
       encodeValue(value)
@@ -190,27 +192,35 @@ class RecordEdit {
       throw new SkeinError('too_large', `fields must be nested at most ${limits.valueDepth} levels deep`, {
         limit: limits.valueDepth,
       })
-    } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path)
+    } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path, isCovered)
     else {
+      const showsScalar = this.#showsScalar(path)
       this.#removeScalars(path)
-      this.#setFields(value, depth, path.slice(headLength(path)))
+      this.#setFields(value, depth, path.slice(headLength(path)), isCovered || showsScalar)
     }
   }
 
-  #setLeaf(path: Path, value: unknown, depth: number): void {
+  #setLeaf(path: Path, value: unknown, depth: number, isCovered: boolean): void {
     const bytes = encodeValue(value, depth)
-    if (!holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
+    if (isCovered || !holdsOnly(this.#cells.get(path), bytes, this.#change.expires)) this.#change.putBytes(path, bytes)
+    else if (!this.#isWhole) this.#change.repeat(path)
     for (const below of this.#below(path)) this.#change.remove(below)
   }
 
-  #setEmpty(path: Path): void {
+  #setEmpty(path: Path, isCovered: boolean): void {
     const { expires } = this.#change
     // Make the field an object by writing `{}`, unless the field is an object already. If the existing object would
     // expire before this write does, write `{}` anyway.
     const lasts = (at: Path): boolean => this.#cells.get(at).some((sibling) => lastsUntil(expires, sibling))
     const survives = lasts(path) || (!this.#isRemoving && this.#below(path).some(lasts))
     const isObject = survives && this.#cells.get(path).every(isMarker)
-    if (!isObject) this.#change.putBytes(path, emptyObject)
+    if (isCovered || !isObject) this.#change.putBytes(path, emptyObject)
+  }
+
+  #showsScalar(path: Path): boolean {
+    const last = newest(this.#cells.get(path))
+    if (last === undefined || isMarker(last)) return false
+    return this.#below(path).every((below) => this.#cells.get(below).every((each) => compareSiblings(each, last) < 0))
   }
 
   #removeScalars(path: Path): void {
@@ -233,7 +243,12 @@ class RecordEdit {
 /** Validates the fields, and returns the cells of a new record that has them. */
 export function cellsOfFields(fields: Fields): ReadonlyMap<Path, Uint8Array> {
   const cells = new Map<Path, Uint8Array>()
-  const writer: CellWriter = { expires: 0, putBytes: (path, value) => void cells.set(path, value), remove() {} }
+  const writer: CellWriter = {
+    expires: 0,
+    putBytes: (path, value) => void cells.set(path, value),
+    remove() {},
+    repeat() {},
+  }
   new RecordEdit(new CellMap('', new Map()), writer).set(fields, noPaths)
   return cells
 }
@@ -341,6 +356,13 @@ function resolveFields(node: Node, losers: Loser[]): Fields {
     if (value !== undefined) fields[name] = value
   }
   return fields
+}
+
+/** Returns the siblings that a read of these cells does not show. */
+export function hiddenSiblings(cells: Cells): Sibling[] {
+  const losers: Loser[] = []
+  resolveFields(treeOf(cells.all()), losers)
+  return losers.map(({ sibling }) => sibling)
 }
 
 /**
