@@ -2,7 +2,7 @@
  * Writes to the records of conflicts what this node has seen and the entries cannot show, or soon may not: collisions of
  * edits, stale premises, and reasons that have ended without a decision. Every node that sees the same writes the same cells.
  */
-import { firstItems } from '../../base/collections/short-lists.ts'
+import { firstItems, none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
 import { listText } from '../../base/text/format.ts'
@@ -59,7 +59,8 @@ export class EvidenceRecorder {
 
   /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
   hasEnding(id: string): boolean {
-    return (this.#queue.get(id)?.endings.length ?? 0) > 0
+    const reasons = this.#queue.get(id)?.endings.flatMap((ending) => ending.reasons) ?? none
+    return reasons.some((reason) => !ConflictRecord.read(this.#space, id).accepts({ ...reason, isKept: true }))
   }
 
   found(subject: Subject, reason: Reason): void {
@@ -87,7 +88,7 @@ export class EvidenceRecorder {
 
   /** The evaluation of a row waits for its endings. */
   #done(id: string): void {
-    const row = this.hasEnding(id) ? this.#index.rows.get(id) : undefined
+    const row = this.#queue.get(id)?.endings.length === 0 ? undefined : this.#index.rows.get(id)
     this.#queue.delete(id)
     if (row !== undefined) this.#index.rows.mark(row.subject)
   }
@@ -120,12 +121,16 @@ export class EvidenceRecorder {
       for (const reason of fresh) writerOf(fresh).addFinding(this.#withValues(reason))
     }
     add([...findings.values()])
-    for (const { reasons, write } of endings) {
+    for (const { reasons: all, write } of endings) {
       if (write?.origin !== change.dot.origin && this.#isTransient(id, change.nowMs)) continue
-      const kept = reasons.map((reason): Reason => ({ ...reason, isKept: true }))
-      const reserved = kept.filter((reason) => this.#needsPerson(reason))
-      if (reserved.length > 0) add(reserved)
-      else if (!kept.every((reason) => stored.accepts(reason))) {
+      const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
+      const reserved = all.filter((reason) => this.#needsPerson(reason))
+      add(reserved.map(kept))
+      // What a lenient rule has found too stays open with the person's reason.
+      const isSame = (a: Reason, b: Reason): boolean =>
+        a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
+      const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))
+      if (!reasons.every((reason) => stored.accepts(kept(reason)))) {
         const ended = new DerivedConflict(
           subject,
           'closed',
@@ -138,7 +143,7 @@ export class EvidenceRecorder {
           time: write?.time ?? change.time,
           reason: isExpiry ? 'a disputed value has expired' : this.#describe(ended),
         }
-        writerOf(reasons).addEnding(ended, ending, this.#index.open(id) === undefined)
+        writerOf(reasons).addEnding(ended, ending, reserved.length === 0 && this.#index.open(id) === undefined)
       }
     }
   }
