@@ -9,6 +9,8 @@ import {
 import { vectorField } from './embedding-codec.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
 import type { MemoryRow } from './read-write-memories.ts'
+import { notesTypeId } from '../../src/crdt/crdt-type-interface.ts'
+import { listNotes } from '../../src/crdt/entry-notes.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -236,6 +238,18 @@ test('the embedding follows a merged value, and is no update that a removal woul
   await expect.poll(hasVector).toBe(true)
   await write(it.request, { remove: [id], reads: { [id]: { version: next.memories[0]?.['version'], value } } })
   expect(await rows(it.request)).toEqual([])
+})
+
+test('a value that is put whole names only the fields that it changes', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const id = entryOf('ada', 'k')
+  let read: object = { version: '' }
+  for (const value of [1, 2].map((a) => ({ a, b: 1 }))) {
+    const change = { memories: [{ about: 'ada', key: 'k', value }], reads: { [id]: read }, reason: 'asked' }
+    read = { version: (await write(it.request, change)).memories[0]?.['version'], value }
+  }
+  const notes = it.node.replica.open('memory').entry(id).cells(notesTypeId)
+  expect([...listNotes(notes, 'repeated')]).toEqual([])
 })
 
 test('a flood of facts from restricted tokens hides no true facts, and is marked unconfirmed once authors are declared', async () => {

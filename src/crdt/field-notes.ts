@@ -15,6 +15,7 @@ import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asFields, asList, isNonNegativeInteger, type Value } from '../base/encoding/value.ts'
 import { limits } from '../base/limits.ts'
+import { isReservedKey } from '../base/reserved-keys.ts'
 import { CellMap } from './cell-map.ts'
 import {
   compareSiblings,
@@ -252,6 +253,8 @@ export function unstageRepetitions(change: ChangeSet, entry: Entry, writes: read
 /** Notes the fields of an entry to which a conditional write has given their present values. */
 export function noteRepetitions(change: ChangeSet, entry: Entry): void {
   for (const field of change.repeated(entry)) {
+    // Skein's own fields, such as the path of a memory, are never in dispute.
+    if (isReservedKey(fieldNamesOf(field.path)[0] ?? '')) continue
     const present = change.cells(entry, { id: field.type }).get(field.path).at(-1)
     if (present === undefined || change.isOwn(present)) continue
     const path = pathOfNote('repeated', field)
