@@ -32,13 +32,20 @@ function begin(options: RuleSetOptions): [History, Site, Site] {
   return [history, a, b]
 }
 
-function collide(history: History, field: string = 'round'): void {
-  for (const site of history.sites) set('plan', { [field]: `${site.number} ${history.nowMs}` })(site)
+function collide(history: History): void {
+  for (const site of history.sites) set('plan', { round: `${site.number} ${history.nowMs}` })(site)
+  history.exchange()
+}
+
+/** Opens a conflict, or replaces all values of the open one. */
+function overdraw(history: History): void {
+  const by = (history.sites[0]?.read('stock', counter) as number) < 0 ? 1 : -1_000
+  for (const site of history.sites) site.write('stock', counter, 'incr', { by })
   history.exchange()
 }
 
 interface Activity {
-  /** The default is a new collision. */
+  /** The default is `overdraw`. */
   readonly change?: () => void
   readonly outcome?: (job: ExternalJob) => ExternalJobOutcome
   /** The sites that do their due work. The default is all. */
@@ -47,7 +54,7 @@ interface Activity {
 
 /** Changes the entry on every tick, also between the claim of a job and its start. Returns the work that was done. */
 function keepChanging(history: History, seconds: number, activity: Activity = {}): string[] {
-  const { change = () => collide(history), outcome = () => ({ kind: 'done' }), sites = history.sites } = activity
+  const { change = () => overdraw(history), outcome = () => ({ kind: 'done' }), sites = history.sites } = activity
   const done: ExternalJob[] = []
   for (const endMs = history.nowMs + seconds * 1_000; history.nowMs < endMs; history.nowMs += tickMs) {
     for (const site of sites) site.due()
@@ -66,22 +73,15 @@ function countResolverTasks(site: Site): number {
 }
 
 test('[M24] each target is notified once of a field that keeps colliding', () => {
-  const [history] = begin({ due: { medium: 10_000 } })
-  collide(history, 'owner')
-  expect(keepChanging(history, 8)).toEqual(['notify 0'])
-  expect(keepChanging(history, 16)).toEqual(['notify 1'])
+  const [history] = begin({ due: { medium: 3_000 } })
+  expect(keepChanging(history, 10, { change: () => collide(history) })).toEqual(['notify 0', 'notify 1'])
 })
 
 test('[M24] a violation whose values are all replaced is notified once, and stays acknowledged', () => {
   const [history, a] = begin({})
-  for (const site of history.sites) site.write('stock', counter, 'incr', { by: -1_000 })
-  history.exchange()
+  overdraw(history)
   a.triage({ kind: 'acknowledged' })
-  const change = (): void => {
-    for (const site of history.sites) site.write('stock', counter, 'incr', { by: 1 })
-    history.exchange()
-  }
-  expect(keepChanging(history, 15, { change })).toEqual(['notify 0'])
+  expect(keepChanging(history, 10)).toEqual(['notify 0'])
   expect(a.only().stage).toBe('acknowledged')
 })
 
@@ -99,20 +99,20 @@ test('[M24] a violation under rules that were withdrawn and declared again is a 
 
 test.each([0, 1])('[M22] a policy decides although only site %i takes its turn', (number) => {
   const [history, a] = begin({ policies: [{ name: 'any', resolution: 'keep-both' }] })
-  collide(history, 'owner')
+  overdraw(history)
   keepChanging(history, 8, { sites: [history.sites[number] as Site] })
   expect(a.all()[0]?.decisions[0]).toMatchObject({ agent: 'policy:any' })
 })
 
 test('[M22] the wait of a policy is not restarted by changes after the clock was set back', () => {
   const [history, a] = begin({ policies: [{ name: 'late', resolution: 'keep-both', afterMs: 5_000 }] })
-  collide(history, 'owner')
+  overdraw(history)
   const backMs = 3_600_000
   const change = (): void => {
-    collide(history)
+    overdraw(history)
     for (const site of history.sites) site.conflicts.due(history.nowMs, history.nowMs - backMs)
   }
-  keepChanging(history, 12, { change, sites: [] })
+  keepChanging(history, 10, { change, sites: [] })
   expect(a.all()[0]?.decisions[0]).toMatchObject({ agent: 'policy:late' })
 })
 
@@ -126,21 +126,21 @@ test('[M24] a target is notified if the decisions of a policy are rejected, or h
   for (const outcome of outcomes) {
     const [history] = begin({ policies: [{ name: 'any', resolution: 'keep-both' }] })
     for (const { layer } of history.sites) vi.spyOn(layer.decisions, 'resolve').mockImplementation(outcome)
-    collide(history)
+    overdraw(history)
     expect(history.pass(70)).toMatchObject([{ kind: 'notify', level: 0 }])
   }
 })
 
 test('[M23] a resolver is called with the present evidence, although it has changed since the request', () => {
   const [history, a] = begin({ policies: [askModel] })
-  collide(history, 'owner')
+  overdraw(history)
   for (; countResolverTasks(a) === 0; history.nowMs += tickMs) {
     for (const site of history.sites) site.due()
     history.exchange()
   }
   // No worker is free for a while.
   const change = (): void => {
-    collide(history)
+    overdraw(history)
     for (const site of history.sites) site.due()
   }
   keepChanging(history, 8, { change, sites: [] })
@@ -151,9 +151,9 @@ test('[M23] a resolver is called with the present evidence, although it has chan
 
 test('[M23] a resolver whose proposals become stale is called with backoff, and a target is notified', () => {
   const [history, a] = begin({ policies: [askModel] })
-  collide(history, 'owner')
+  overdraw(history)
   const outcome = (job: ExternalJob): ExternalJobOutcome => {
-    collide(history)
+    overdraw(history)
     return job.kind === 'ask' ? keepBoth : { kind: 'done' }
   }
   const work = history.pass(120, outcome).map(({ kind }) => kind)
@@ -165,9 +165,9 @@ test('[M23] a resolver whose proposals become stale is called with backoff, and 
 
 test('[M22] a later policy waits for three calls of a resolver whose proposals become stale', () => {
   const [history, a] = begin({ policies: [askModel, { name: 'otherwise', resolution: 'dismiss' }] })
-  collide(history, 'owner')
+  overdraw(history)
   const outcome = (): ExternalJobOutcome => {
-    collide(history)
+    overdraw(history)
     return keepBoth
   }
   expect(history.pass(30, outcome)).toHaveLength(3)
