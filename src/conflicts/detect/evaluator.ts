@@ -25,6 +25,7 @@ import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { doubleClaim, findDoubleClaim, guardedKeys } from '../rules/double-claim.ts'
 import { EntryState } from '../rules/entry-state.ts'
+import { field } from '../rules/field.ts'
 import { isLastWriteWins } from '../rules/last-write-wins.ts'
 import { isBetweenFacts, meaning, meaningSettings } from '../rules/meaning.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
@@ -180,7 +181,11 @@ export class Evaluator {
     const keys = keysOf([reason])
     const rule = this.#ruleInForce(subject, reason)
     if (rule === undefined) return none
-    if (kind.hasDeletionSide === true && isLastWriteWins(this.#rules.lastWriteWins, { key: subject[1] })) return none
+    if (
+      (kind === field || kind.hasDeletionSide === true) &&
+      isLastWriteWins(this.#rules.lastWriteWins, { key: subject[1] })
+    )
+      return none
     if (reason.isKept === true || kind === stale) return [{ ...reason, rule }]
     if (isBetweenFacts(reason)) {
       // Opposite picks have deleted both facts, which neither decision meant.

@@ -70,6 +70,32 @@ test.each(syncMethods)('[M18] additions merge with each other and with newer rul
   expect(openKeys(left).sort()).toEqual(['leader', 'leader/2'])
 })
 
+test('[M18] a declaration also ends the conflicts that only their records keep for a person', () => {
+  const rule = (['field', 'delete'] as const).map((name) => ({ rule: name, decides: 'person' }) as const)
+  const [history, left, right, third] = begin({ rule, before })
+  collide(left, right)
+  third.pullAll(right)
+  left.pullAll(right)
+  expect(left.open()).toHaveLength(6)
+  // This site has not seen the collisions, so it accepts the deletions.
+  for (const key of ['cache/deleted', 'cache/page', 'cache/types']) remove(key)(third)
+  history.heal()
+  expect(left.open()).toHaveLength(6)
+  change(left, { add: lastWriteWins })
+  history.heal()
+  expect(openKeys(left)).toEqual(['leader/2'])
+})
+
+test('[M18] the summary suggests a declaration for a field that collects hidden values', () => {
+  const [history, left, right] = begin()
+  for (let round = 0; round < 8; round++) {
+    for (const site of [left, right]) set('host', { seenAt: `${round} ${site.number}` })(site)
+    history.heal()
+    if (round === 0) expect(left.only().summary).not.toContain('lastWriteWins')
+  }
+  expect(left.only().summary).toContain('lastWriteWins: ["seenAt"]')
+})
+
 test('[M18] an item that the rules declare cannot be removed by itself, and additions are limited', () => {
   const [, left] = begin({ options: { lastWriteWins } })
   expect(() => change(left, { remove: [{ key: 'leader' }] })).toThrow('declared with the rules')
