@@ -2,7 +2,7 @@
 import { limits } from '../../base/limits.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
-import type { ConflictRow } from '../detect/conflict-rows.ts'
+import type { ConflictLabel, ConflictRow } from '../detect/conflict-rows.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { field } from '../rules/field.ts'
 import { cellNameOf, type Dispute } from '../rules/finding.ts'
@@ -39,14 +39,23 @@ export function adviseOnRecurrence({ state, decides, reasons, record: stored }: 
   return `This keeps recurring. If the last write should win, declare ${declarationText(values)}.`
 }
 
+/** Returns a sentence for conflicts of the default `field` rule whose entries share a key prefix. */
+export function adviseOnGroup(prefix: string): string {
+  return `If those are caches or heartbeats, declare ${declarationText([{ prefix }])}.`
+}
+
+export function isDefaultFieldRule({ rule, severity }: Pick<ConflictLabel, 'rule' | 'severity'>): boolean {
+  return rule === field.name && severity === 'low'
+}
+
 /** Returns a sentence if many entries of a space have a conflict under the default `field` rule and share a prefix. */
 export function adviseOnPrefix(space: string, rows: Iterable<ConflictRow>): string | undefined {
   const counts = new Map<string, number>()
   for (const { label, subject } of rows) {
-    const prefix = label?.rule === field.name && label.severity === 'low' ? keyPrefixOf(subject[1]) : ''
+    const prefix = label !== undefined && isDefaultFieldRule(label) ? keyPrefixOf(subject[1]) : ''
     if (prefix !== '') counts.set(prefix, (counts.get(prefix) ?? 0) + 1)
   }
   const [prefix, count] = [...counts].reduce((most, next) => (next[1] > most[1] ? next : most), ['', 0])
   if (count < minConflictsUnderPrefix) return undefined
-  return `${count} are concurrent writes under one prefix of ${space}. If those are caches or heartbeats, declare ${declarationText([{ prefix }])}.`
+  return `${count} are concurrent writes under one prefix of ${space}. ${adviseOnGroup(prefix)}`
 }
