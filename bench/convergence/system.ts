@@ -47,6 +47,8 @@ export interface OpenNode {
    * the write fails. Returns undefined if the write is acknowledged synchronously.
    */
   write(key: string, value: string): void | Promise<void>
+  /** For a system that would flag concurrent writes: lets the last write win under a key prefix, as the others do. */
+  lastWriteWins?(prefix: string): Promise<unknown>
   /** The value that a reader on this node sees now. */
   read(key: string): string | undefined | Promise<string | undefined>
   /** The number of entries that a reader on this node sees now. */

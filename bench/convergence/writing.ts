@@ -122,6 +122,7 @@ export async function pace(node: OpenNode, writer: number, command: Pace): Promi
 
 export async function burst(node: OpenNode, writer: number, command: Burst): Promise<Written> {
   const { phase, count, keys, valueBytes, window, startUs, withinMs } = command
+  if (keys.of === 'shared') await node.lastWriteWins?.(`${keys.name}-`)
   await untilUs(startUs, true)
   const write: Write = (key, value) => node.write(key, value)
   const tally = new Tally()

@@ -114,6 +114,7 @@ async function open({ index, nodes, variant, dir, listen, advertise, members }: 
       const { durable } = space.register(key).set(value)
       return durability === 'memory' ? undefined : durable
     },
+    lastWriteWins: (prefix) => node.conflicts.lastWriteWins('bench', { add: [{ prefix }] }),
     read: (key) => space.register<string>(key).get().value,
     count: () => node.status().spaces.find(({ name }) => name === 'bench')?.entries ?? 0,
     onChange: (listener) => void follow(space, listener),
