@@ -8,6 +8,7 @@ import { systemAgent } from '../../base/reserved-keys.ts'
 import { listText } from '../../base/text/format.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -122,7 +123,7 @@ export class EvidenceRecorder {
     }
     add([...findings.values()])
     for (const { reasons: all, write } of endings) {
-      if (write?.origin !== change.dot.origin && this.#isTransient(id, change.nowMs)) continue
+      if (write?.origin !== change.dot.origin && this.#isTransient(id, write, change.nowMs)) continue
       const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
       const reserved = all.filter((reason) => this.#needsPerson(reason))
       add(reserved.map(kept))
@@ -152,9 +153,10 @@ export class EvidenceRecorder {
    * The deltas of a healing partition arrive one by one, and may show a collision that its writer had long withdrawn. That
    * was no conflict, unless a caller has seen it.
    */
-  #isTransient(id: string, nowMs: number): boolean {
-    const row = this.#index.rows.get(id)
-    return row?.wasShown === false && (row.sinceMs === 0 || Math.abs(nowMs - row.sinceMs) < maxTransientMs)
+  #isTransient(id: string, write: EndingWrite | undefined, nowMs: number): boolean {
+    const { wasShown = true, sinceMs = 0 } = this.#index.rows.get(id) ?? {}
+    const wasUnderWay = timeToMs(write?.time ?? 0) <= sinceMs && Math.abs(nowMs - sinceMs) < maxTransientMs
+    return !wasShown && (sinceMs === 0 || wasUnderWay)
   }
 
   /** The default `meaning` rule requires a person only to keep policies out, unless the space names its approvers. */
