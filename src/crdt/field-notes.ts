@@ -364,6 +364,11 @@ export function withoutRejected(entry: Entry, concurrent: readonly Written<unkno
   return concurrent.filter((written) => !isRejected(written))
 }
 
+/** Reports whether a cell of a delta notes a later write. */
+export function isLaterWrite({ type, path, value }: CellWrite): boolean {
+  return type === notesTypeId && value !== undefined && isNoteOf('later', path)
+}
+
 /** Reports whether a cell of a delta only notes a repetition, which changes nothing that a reader can see. */
 export function isRepetition({ type, path }: Field): boolean {
   return type === notesTypeId && isNoteOf('repeated', path)

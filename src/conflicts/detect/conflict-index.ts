@@ -2,7 +2,7 @@
  * The conflicts of one space. Every lookup evaluates the present state, so its result is never outdated. In the
  * background, the rows that changes have marked are evaluated too, to report which conflicts have opened or closed.
  */
-import { none } from '../../base/collections/short-lists.ts'
+import { appended, none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
@@ -107,7 +107,11 @@ export class ConflictIndex implements IndexObserver {
   checkTouched(delta: Delta | undefined): void {
     const { touched, unchecked } = this.rows
     this.rows.touched = none
-    for (const row of delta === undefined ? none : touched) if (unchecked.has(row)) this.#check(row, delta)
+    if (delta === undefined) return
+    for (const row of touched.filter((each) => unchecked.has(each))) {
+      if (this.#listed.survives(row, delta)) this.rows.touched = appended(this.rows.touched, row)
+      else this.#check(row, delta)
+    }
   }
 
   /** Forgets the listed values of entries that are purged. */
@@ -117,10 +121,8 @@ export class ConflictIndex implements IndexObserver {
 
   /** Returns the open conflict whose subject is this entry. Call it before a local write, which may end it. */
   beforeWrite(key: string): DerivedConflict | undefined {
-    for (const row of this.rows.on(key)) {
-      if (row.subject[0] === 'entry' && row.subject[1] === key && this.#mayBeOpen(row)) return this.#check(row).conflict
-    }
-    return undefined
+    const row = this.rows.ofEntry(key)
+    return row !== undefined && this.#mayBeOpen(row) ? this.#check(row).conflict : undefined
   }
 
   /** Notes that an entry has a new value, which makes it a stale premise of later writes that had not read it. */

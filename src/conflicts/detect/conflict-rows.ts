@@ -60,7 +60,7 @@ export class ConflictRows {
   readonly dirty: Set<ConflictRow> = new Set()
   /** The rows whose listed reasons may have ended since they were last evaluated. */
   readonly unchecked: Set<ConflictRow> = new Set()
-  /** Those of them that only the latest delta has changed. */
+  /** Those of them in which only the latest delta can have ended a reason. */
   touched: ConflictRow[] = none
 
   constructor(space: Space, replica: Replica, onDirty: () => void) {
@@ -88,6 +88,12 @@ export class ConflictRows {
   on(key: string): Iterable<ConflictRow> {
     const rows = this.#byId.size === 0 ? undefined : this.#byKey.get(key)
     return rows === undefined ? none : rows instanceof Set ? rows : [rows]
+  }
+
+  /** Returns the row whose subject is this entry. */
+  ofEntry(key: string): ConflictRow | undefined {
+    for (const row of this.on(key)) if (row.subject[0] === 'entry' && row.subject[1] === key) return row
+    return undefined
   }
 
   /** Notes that a subject may be contested. Reads no entry, so it may be called in the middle of a change. */

@@ -8,9 +8,12 @@ import { binaryString, fromBinaryString } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
-import { overlaps } from '../../crdt/field-notes.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import { isLaterWrite, overlaps } from '../../crdt/field-notes.ts'
 import { parseReasons, reasonsValue } from '../record/reason-codec.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
+import { field } from '../rules/field.ts'
 import type { Reason } from '../rules/finding.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
@@ -32,6 +35,20 @@ export class ListedReasons {
   /** Returns the last evaluation of a row, if it is still kept. */
   recent(row: ConflictRow): Evaluation | undefined {
     return row.listed === isRecent ? this.#recent.get(row) : undefined
+  }
+
+  /**
+   * Reports whether a delta is sure to end no reason of a row, because it only adds later writes to its disputes. A hot
+   * key is then evaluated once for many deltas.
+   */
+  survives(row: ConflictRow, { writes, clears }: Delta): boolean {
+    const own = writes.filter(({ key }) => key === row.subject[1])
+    const puts = own.filter(({ type }) => type !== notesTypeId)
+    const isLater = puts.every(({ value }) => value !== undefined) && own.filter(isLaterWrite).length === puts.length
+    const hasOnlyFields = this.recent(row)?.own.every(
+      ({ rule, dispute }) => rule.kind === field && dispute !== undefined,
+    )
+    return puts.length > 0 && clears.length === 0 && isLater && hasOnlyFields === true
   }
 
   /** Remembers the reasons of an evaluation, and returns those that have ended since the last. */
@@ -87,6 +104,5 @@ function canEnd({ rule: { kind }, isKept }: Reason): boolean {
 
 function continues(present: Reason, { rule, dispute }: Reason): boolean {
   if (present.rule.name !== rule.name || present.rule.kind !== rule.kind) return false
-  const field = present.dispute
-  return dispute === undefined || (field !== undefined && overlaps(dispute, field))
+  return dispute === undefined || (present.dispute !== undefined && overlaps(dispute, present.dispute))
 }

@@ -61,8 +61,8 @@ function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | u
   rows.changed(key)
   if (written !== undefined) markValue(rows, entry, written)
   if (isReservedKey(key)) return
-  if (mayBeContested(entry, written) || (isLast && entry.hasFieldNotes && hasNotedDispute(entry)))
-    rows.mark(['entry', key])
+  const hasNotes = isLast && entry.hasFieldNotes && rows.ofEntry(key) === undefined
+  if (mayBeContested(entry, written) || (hasNotes && hasNotedDispute(entry))) rows.mark(['entry', key])
 }
 
 function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written): void {

@@ -4,10 +4,9 @@
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
-import { sameDot } from '../../crdt/cell-model-and-merge.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { overlaps, readFieldNotes, type NoteDot } from '../../crdt/field-notes.ts'
+import { isLaterWrite, overlaps, readFieldNotes, type NoteDot } from '../../crdt/field-notes.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { ruleView, sawUpTo } from '../rules/space-view.ts'
@@ -20,9 +19,8 @@ export interface ReplacedRepetition {
 /** Returns the repetitions that an applied delta has replaced, but neither removed nor spared. */
 export function findReplacedRepetitions(space: Space, delta: Delta): ReplacedRepetition[] {
   return Array.from(Map.groupBy(delta.writes, ({ key }) => key)).flatMap(([key, writes]) => {
-    const { repetitions, laterWrites } = readFieldNotes(space.entry(key))
-    if (laterWrites.some(({ note }) => sameDot(note, delta))) return none
-    return repetitions.flatMap(({ note, ...field }) => {
+    if (writes.some(isLaterWrite)) return none
+    return readFieldNotes(space.entry(key)).repetitions.flatMap(({ note, ...field }) => {
       const isWritten = writes.some((write) => write.value !== undefined && overlaps(write, field))
       return isWritten && sawUpTo(ruleView(space), delta, note.origin) >= note.seq ? [{ key, note }] : none
     })
