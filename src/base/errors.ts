@@ -99,7 +99,7 @@ const rejectedWrites = {
     action: 'Correct the fields that the message names. The details contain `key` and `issues`.',
   },
   entry_held: {
-    meaning: 'An open conflict blocks writes to the entry on this node.',
+    meaning: 'An open conflict blocks writes to the entry on this node, or a person must decide it before a removal.',
     action: 'Resolve the conflict whose id is in the details, or wait until it is closed. Then retry the write.',
   },
   type_mismatch: {

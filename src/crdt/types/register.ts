@@ -1,6 +1,6 @@
 /**
  * The register: one cell with one value of any kind. A plain read shows the newest write by (time, dot). Concurrent
- * writes remain readable as siblings until the next write (multi-value register; Shapiro et al., 2011, read as
+ * writes remain readable as siblings until a write replaces them (multi-value register; Shapiro et al., 2011, read as
  * last-writer-wins).
  *
  * It does not merge inside a value. For writers of different fields of one object, use a record.
@@ -15,7 +15,7 @@ import { readableSiblings } from './cell-helpers.ts'
 export const register: CrdtType<Value | undefined> = {
   id: 1,
   name: 'register',
-  merge: 'the last write wins; concurrent writes stay readable until the next write',
+  merge: 'the last write wins; concurrent writes stay readable until their conflict is decided',
   expiring: true,
   repeatable: true,
   overwrites: true,
