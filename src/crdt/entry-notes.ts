@@ -55,7 +55,13 @@ export const fieldNotePaths: { readonly from: Path; readonly to: Path } = {
 }
 
 export function listNotes(notes: Cells, kind: NoteKind): (readonly [Path, Siblings])[] {
-  return [...notes.all()].filter(([path]) => isNoteOf(kind, path))
+  const listed: (readonly [Path, Siblings])[] = []
+  // The notes of one kind are adjacent.
+  for (const cell of notes.all(String.fromCharCode(0x92, noteKinds[kind]))) {
+    if (!isNoteOf(kind, cell[0])) break
+    listed.push(cell)
+  }
+  return listed
 }
 
 /** Stages a note, or its removal if `value` is undefined. Either supersedes what the cell holds. */

@@ -133,13 +133,22 @@ export function liveValuesOf(entry: Pick<Entry, 'cells'>, field: Field): (Field 
 
 export function readFieldNotes(entry: Entry): FieldNotes {
   if (entry.hasFieldNotes === false) return noFieldNotes
-  const read = <Note>(kind: 'kept' | 'later' | 'repeated', parse: (path: Path, note: Sibling) => Note[]): Note[] =>
-    listNotes(entry.cells(notesTypeId), kind).flatMap(([path, notes]) => notes.flatMap((note) => parse(path, note)))
   return {
-    picks: read('kept', parsePick),
-    laterWrites: read('later', parseLaterWrite),
-    repetitions: read('repeated', parseRepetition),
+    picks: readNotes(entry, 'kept', parsePick),
+    laterWrites: readNotes(entry, 'later', parseLaterWrite),
+    repetitions: readNotes(entry, 'repeated', parseRepetition),
   }
+}
+
+function readNotes<Note>(
+  entry: Entry,
+  kind: 'kept' | 'later' | 'repeated',
+  parse: (path: Path, note: Sibling) => Note[],
+): Note[] {
+  if (entry.hasFieldNotes === false) return []
+  return listNotes(entry.cells(notesTypeId), kind).flatMap(([path, notes]) =>
+    notes.flatMap((note) => parse(path, note)),
+  )
 }
 
 function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
@@ -318,7 +327,10 @@ export function clearFields(
 }
 
 /** Returns the values that picks have rejected, and that are still live but hidden. */
-export function hiddenRejections(entry: Entry, picks: readonly PickNote[] = readFieldNotes(entry).picks): FieldDot[] {
+export function hiddenRejections(
+  entry: Entry,
+  picks: readonly PickNote[] = readNotes(entry, 'kept', parsePick),
+): FieldDot[] {
   const rejected = picks.flatMap((pick) => pick.rejected)
   const fields = new Map(rejected.map((value) => [cellKey(value.type, value.path), value]))
   return Array.from(fields.values()).flatMap((field) =>
