@@ -239,8 +239,9 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: expiry also removes the value that replaced the expired one',
     file: 'src/crdt/change-set.ts',
-    find: '.filter((sibling) => sibling.seq === dot.seq && sibling.origin === dot.origin)\n    if (siblings.length > 0) this.put',
-    replace: '.filter((sibling) => sibling.seq >= dot.seq)\n    if (siblings.length > 0) this.put',
+    find: 'if (hasDot(this.#stage(entry).get(type, path), dot)) this.removeSibling(entry, type, path, dot)',
+    replace:
+      'for (const each of this.#stage(entry).get(type, path)) if (each.seq >= dot.seq) this.removeSibling(entry, type, path, each)',
     tests: replica,
   },
   {
@@ -375,8 +376,9 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: expiry also removes the value that replaced the expired one',
     file: 'src/crdt/change-set.ts',
-    find: '.filter((sibling) => sibling.seq === dot.seq && sibling.origin === dot.origin)\n    if (siblings.length > 0) this.put',
-    replace: '.filter((sibling) => sibling.seq >= dot.seq)\n    if (siblings.length > 0) this.put',
+    find: 'if (hasDot(this.#stage(entry).get(type, path), dot)) this.removeSibling(entry, type, path, dot)',
+    replace:
+      'for (const each of this.#stage(entry).get(type, path)) if (each.seq >= dot.seq) this.removeSibling(entry, type, path, each)',
     sim: { seeds: 300 },
   },
   {

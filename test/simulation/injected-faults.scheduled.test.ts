@@ -4,12 +4,15 @@
  */
 import { ReplicaSets } from '../../src/node/machine/replica-sets.ts'
 import { afterEach, expect, test, vi } from 'vitest'
+import { SkeinError } from '../../src/base/errors.ts'
 import { ChangeSet } from '../../src/crdt/change-set.ts'
 import { budget } from '../../src/crdt/types/budget.ts'
 import { claim } from '../../src/crdt/types/claim.ts'
 import { ConflictRows, type ConflictRow } from '../../src/conflicts/detect/conflict-rows.ts'
 import { ConflictRecord } from '../../src/conflicts/record/conflict-record.ts'
+import { ConflictJobs } from '../../src/conflicts/resolve/conflict-jobs.ts'
 import { Decisions } from '../../src/conflicts/resolve/decisions.ts'
+import { EvidenceRecorder } from '../../src/conflicts/resolve/evidence-recorder.ts'
 import { SpaceConflicts } from '../../src/conflicts/space-conflicts.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
@@ -22,6 +25,7 @@ import type { Frame } from '../../src/wire/frame-types.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
 import { runSeed, settingsFor } from './campaign.test-kit.ts'
 import { SpaceChronicle } from './chronicle.ts'
+import { hotScenario, hotSettings } from './disputes.ts'
 import { SimDisk } from '../../packages/testing/sim/disk.ts'
 import type { DrivenMachine } from '../../packages/testing/sim/node-driver.ts'
 import { generateScenario, type SimOptions } from '../../packages/testing/sim/random-options.ts'
@@ -352,6 +356,58 @@ test('equal conflicts: a restart forgets the rows of conflicts', () => {
 test('later writes: a decision ignores its revision', () => {
   vi.spyOn(Decisions.prototype, 'checkRevision').mockReturnValue()
   expect(broken('later writes', 20, scenario, settingsFor.conflicts)).toContain('later writes')
+})
+
+test('lasting conflicts: a write replaces the hidden values too', () => {
+  vi.spyOn(ChangeSet.prototype, 'spare').mockReturnValue()
+  expect(broken('lasting conflicts', 12, scenario, settingsFor.conflicts)).toContain('lasting conflicts')
+})
+
+test('lasting conflicts: a write that ends a conflict is not recorded', () => {
+  vi.spyOn(EvidenceRecorder.prototype, 'ended').mockReturnValue()
+  expect(broken('lasting conflicts', 12, scenario, settingsFor.conflicts)).toContain('lasting conflicts')
+})
+
+/** The rules that are broken while all nodes write one field. The seed selects the policies. */
+const brokenWhileHot = (wanted: Rule, seed: number): Set<string> =>
+  broken(wanted, 1, () => hotScenario(seed), hotSettings(seed))
+
+test.each([1, 2, 3])('timely conflicts: each change restarts the wait before a conflict is acted on (%i)', (seed) => {
+  const { changed } = Object.getOwnPropertyDescriptors(ConflictJobs.prototype)
+  vi.spyOn(ConflictJobs.prototype, 'changed').mockImplementation(function (this: ConflictJobs, space, id) {
+    this.spaceDeleted(space)
+    changed.value?.call(this, space, id, true)
+  })
+  expect(brokenWhileHot('timely conflicts', seed)).toContain('timely conflicts')
+})
+
+test('decidable conflicts: any write to the entry makes a decision stale', () => {
+  vi.spyOn(Decisions.prototype, 'checkRevision').mockImplementation(function (this: Decisions, conflict, seen) {
+    if (seen !== this.revision(conflict)) throw new SkeinError('version_mismatch', 'planted')
+  })
+  expect(broken('decidable conflicts', 20, scenario, settingsFor.conflicts)).toContain('decidable conflicts')
+})
+
+test('bounded conflicts: a write keeps all hidden values', () => {
+  const { spare } = Object.getOwnPropertyDescriptors(ChangeSet.prototype)
+  vi.spyOn(ChangeSet.prototype, 'spare').mockImplementation(function (this: ChangeSet, entry, type, path) {
+    spare.value?.call(this, entry, type, path, entry.cells(type).get(path).slice(0, -1))
+  })
+  expect(brokenWhileHot('bounded conflicts', 1)).toContain('bounded conflicts')
+})
+
+test('repeated values: a repeated value leaves no note', () => {
+  vi.spyOn(ChangeSet.prototype, 'repeated').mockReturnValue([])
+  expect(broken('repeated values', 12, scenario, settingsFor.conflicts)).toContain('repeated values')
+})
+
+test('discarded writes: a policy keeps the first side, whatever was written since', () => {
+  vi.spyOn(Decisions.prototype, 'step').mockImplementation(({ state, sides: [first] }, { raisedAt }) =>
+    state === 'open' && first !== undefined
+      ? { kind: 'resolve', policy: 'first', choice: { kind: 'pick', side: first.name }, atMs: raisedAt }
+      : { kind: 'nothing' },
+  )
+  expect(brokenWhileHot('discarded writes', 4)).toContain('discarded writes')
 })
 
 test('held: writes to held entries are not rejected', () => {

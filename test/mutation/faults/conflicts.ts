@@ -1,4 +1,4 @@
-/** Faults in the detection and the decision of conflicts. The first ones break the six properties that the oracle checks. */
+/** Faults in the detection and the decision of conflicts. The first ones break the twelve properties that the oracle checks. */
 import type { Fault } from '../fault.ts'
 
 const tests = ['src/conflicts/']
@@ -22,23 +22,23 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 2: a pick removes all fields that the other sides wrote',
     file: 'src/conflicts/resolve/pick.ts',
-    find: '    const values = kept.map((value) => {',
+    find: '    const expiryOf = ',
     replace:
-      '    for (const [path, siblings] of entry.cells(type).all())\n      if (siblings.every((each) => hasDot(lost, each))) change.repair(entry, cellKey(type, path), siblings, undefined, 0)\n    const values = kept.map((value) => {',
+      '    for (const [path, siblings] of entry.cells(type).all())\n      if (siblings.every((each) => removed.some((value) => sameDot(value, each)))) change.repair(entry, cellKey(type, path), siblings, undefined, 0)\n    const expiryOf = ',
     tests: oracle,
   },
   {
-    name: 'property 3: a decision ignores the writes since its revision',
-    file: 'src/conflicts/resolve/decisions.ts',
-    find: 'if (revision === seen) return',
-    replace: "if (seen !== '') return",
+    name: 'property 3: a pick removes values that were written after its revision',
+    file: 'src/conflicts/resolve/revision.ts',
+    find: 'if (removed !== undefined) return removed.every(wasSeen)',
+    replace: 'if (removed !== undefined) return true',
     tests: oracle,
   },
   {
     name: 'property 3: opposite picks leave the cell empty',
-    file: 'src/conflicts/detect/crossed-picks.ts',
-    find: 'if (distinct.length < 2) return none',
-    replace: 'if (distinct.length < 9) return none',
+    file: 'src/conflicts/resolve/pick.ts',
+    find: '(!isLive(other) || byTime(other, value) < 0)',
+    replace: '(!isLive(other) || byTime(other, value) !== 0)',
     tests: oracle,
   },
   {
@@ -57,7 +57,7 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'property 5: two conditional writes of one value are no conflict',
-    file: 'src/conflicts/rules/entry-state.ts',
+    file: 'src/conflicts/rules/disputes.ts',
     find: 'hasDot(notes, value)).length > 1',
     replace: 'hasDot(notes, value)).length > 9',
     tests: oracle,
@@ -78,16 +78,72 @@ export const conflictFaults: readonly Fault[] = [
     tests: oracle,
   },
   {
+    name: 'property 7: a write replaces the hidden values too',
+    file: 'src/conflicts/detect/spare-disputes.ts',
+    find: 'change.spare(entry, type, path, values)',
+    replace: 'void [path, values]',
+    tests: oracle,
+  },
+  {
+    name: 'property 7: a deletion ends a conflict without a record',
+    file: 'src/conflicts/detect/conflict-index.ts',
+    find: 'if (ended.length > 0) this.#host.ended(',
+    replace: 'if (ended.length > 0 && !delta?.clears.length) this.#host.ended(',
+    tests: oracle,
+  },
+  {
+    name: 'property 8: each change of a conflict restarts the wait before it is acted on',
+    file: 'src/conflicts/resolve/conflict-jobs.ts',
+    find: 'subject.postponedSinceMs + maxPostponeMs',
+    replace: 'Infinity',
+    tests: oracle,
+  },
+  {
+    name: 'property 9: any write to the entry makes a decision stale',
+    file: 'src/conflicts/resolve/revision.ts',
+    find: 'if (shape === undefined || seen.slice',
+    replace: "if (shape !== '' || seen.slice",
+    tests: oracle,
+  },
+  {
+    name: 'property 10: a write keeps all hidden values',
+    file: 'src/conflicts/detect/spare-disputes.ts',
+    find: 'dispute.hidden.slice(0, limits.conflictWrites)',
+    replace: 'dispute.hidden.slice()',
+    tests: oracle,
+  },
+  {
+    name: 'property 10: dropped values are not counted',
+    file: 'src/conflicts/detect/spare-disputes.ts',
+    find: 'dispute.dropped + dispute.hidden.length - hidden.length',
+    replace: 'dispute.dropped',
+    tests: oracle,
+  },
+  {
+    name: 'property 11: a repeated value leaves no note',
+    file: 'src/crdt/based-on.ts',
+    find: 'if (!isReservedKey(key)) noteRepetitions(',
+    replace: 'if (isReservedKey(key)) noteRepetitions(',
+    tests: oracle,
+  },
+  {
+    name: 'property 12: a policy discards a later write',
+    file: 'src/conflicts/resolve/decisions.ts',
+    find: '      this.#discardsLaterWrite(conflict, choice) ||\n',
+    replace: '',
+    tests: oracle,
+  },
+  {
     name: 'conflicts: new rules do not evaluate the contested entries again',
     file: 'src/conflicts/detect/conflict-index.ts',
-    find: '    this.rows.changedAll()\n',
+    find: '    this.rows.rulesChanged()\n',
     replace: '',
     tests: oracle,
   },
   {
     name: 'conflicts: a deletion does not mark its entry',
     file: 'src/conflicts/detect/mark-changes.ts',
-    find: '  for (const { key } of clears) markCell(rows, space.entry(key), undefined)\n',
+    find: '  for (const { key } of clears) markCell(rows, space.entry(key), undefined, true)\n',
     replace: '',
     tests: oracle,
   },
@@ -108,15 +164,15 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'sim conflicts: half of the contested entries get no row',
     file: 'src/conflicts/detect/mark-changes.ts',
-    find: 'if (!isReservedKey(key) && mayBeContested(entry, written))',
-    replace: "if (key.endsWith('0') && mayBeContested(entry, written))",
+    find: '  if (isReservedKey(key)) return\n',
+    replace: "  if (!key.endsWith('0')) return\n",
     sim: { seeds: 20, work: 'conflicts' },
   },
   {
     name: 'conflicts: equal values are a conflict',
-    file: 'src/conflicts/rules/entry-state.ts',
-    find: 'values.length > 1 && areRivals(values)',
-    replace: 'values.length > 1',
+    file: 'src/conflicts/rules/disputes.ts',
+    find: 'if (values.some((value) => !isEqual(value, first)))',
+    replace: 'if (values.length > 1)',
     tests,
   },
   {
@@ -135,7 +191,7 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: concurrent values that agree are rivals',
-    file: 'src/conflicts/rules/entry-state.ts',
+    file: 'src/conflicts/rules/disputes.ts',
     find: 'return values.filter((value) => hasDot(notes, value)).length > 1',
     replace: 'return values.length > 1',
     tests: oracle,
@@ -150,7 +206,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: an update undoes the evidence of a concurrent deletion',
     file: 'src/crdt/entry-notes.ts',
-    find: 'if (isCreated) noteExistence(change, entry)',
+    find: 'if (isCleared || !hasLastingValue(entry.types(), (type) => entry.cells(type))) noteExistence(change, entry)',
     replace: 'noteExistence(change, entry)',
     tests,
   },
@@ -163,15 +219,15 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: the revision ignores the entries',
-    file: 'src/conflicts/resolve/stage-decision.ts',
-    find: 'digestOf([signature, entries])',
-    replace: 'digestOf([signature, entries.length])',
+    file: 'src/conflicts/resolve/revision.ts',
+    find: 'dispute + shortDigest(values.digest),\n    shortDigest(entries.map(shapeOf)),\n    ...heads.sort().slice(0, maxOrigins),',
+    replace: 'dispute,',
     tests,
   },
   {
     name: 'conflicts: a policy picks where a rule for persons watches the cell',
     file: 'src/conflicts/resolve/decisions.ts',
-    find: ' || this.#isWatchedForPerson(conflict, choice, except)',
+    find: ' ||\n      this.#isWatchedForPerson(conflict, choice, except)',
     replace: '',
     tests,
   },
