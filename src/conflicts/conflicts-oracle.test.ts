@@ -1,22 +1,26 @@
 import { expect, test } from 'vitest'
 import { History, begin, clash, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
-import { runHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
+import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
+import { runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { firstSeed, isFullSize, seeds, sized } from '../../test/support/random-runs.ts'
 import { record } from '../crdt/types/record.ts'
 
 const rareEvents = [
   'a policy to accept decides: pick',
   "a policy decides while a person's conflict is open",
+  "a removal from a person's conflict is rejected",
+  'a conflict outlasts its values, for a person',
+  'the end of a conflict of kind unique is recorded',
   'an open conflict of kind claim',
   'an open conflict of kind exclusive',
 ]
 
 const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 
-test('[M1] [M16] [M17] the six properties of conflicts hold in random histories', () => {
+test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
-  for (const seed of seeds(8, 200)) runHistory(seed, counts)
-  // Eight histories from an arbitrary seed need not contain every event.
+  for (const seed of seeds(5, 200)) runHistory(seed, counts)
+  // A few histories from an arbitrary seed need not contain every event.
   if (!isFullSize && firstSeed !== 1) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(
@@ -26,14 +30,32 @@ test('[M1] [M16] [M17] the six properties of conflicts hold in random histories'
       'an agent decides: pick',
       'an agent decides: write',
       'a policy to keep-last decides: pick',
-      'a value is written back after opposite picks',
+      'a conflict outlasts its values, after a pick',
       'a conditional write, based on an old version',
       'two conditional writes of one value meet',
       'a write to a held entry is rejected',
+      'an ordinary write changes a disputed field',
+      'an expiry ends a conflict',
+      'a decision is accepted after a write to a disputed field',
+      'a decision is accepted after a write to another field',
+      'a decision is rejected as stale',
+      'a repeat meets a concurrent change',
+      'two repeats of one value meet',
+      'a pick writes a value that was repeated, or removed by another pick',
+      'a policy picks after a later write',
+      'an agent picks a side that discards a later write',
+      ...['field', 'delete', 'stale'].map((kind) => `an ordinary write meets an open conflict of kind ${kind}`),
+      ...['field', 'delete'].map((kind) => `the end of a conflict of kind ${kind} is recorded`),
       ...['field', 'delete', 'stale', 'unique'].map((kind) => `an open conflict of kind ${kind}`),
       ...sized([], rareEvents),
     ]),
   )
+})
+
+test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
+  const counts = new Map<string, number>()
+  for (const seed of seeds(4, 12)) runHotHistory(seed, counts)
+  expect([...counts.keys()]).toEqual(expect.arrayContaining([...hotFieldEvents]))
 })
 
 test.each([

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { runScenario } from '../../packages/testing/sim/simulation.ts'
+import { hotFieldEvents } from '../support/conflicts/disputing-agents.test-kit.ts'
 import { seeds } from '../support/random-runs.ts'
 import { runSeed, Totals } from './campaign.test-kit.ts'
 import { hotScenario, hotSettings } from './disputes.ts'
@@ -13,11 +14,18 @@ test('[M1] the properties of conflicts hold in simulated fleets, with policies a
       'conflict: two replicas with equal roots list conflicts',
       'conflict: an agent decides: pick',
       'conflict: a policy to keep-last decides: pick',
+      'conflict: an ordinary write changes a disputed field',
+      'conflict: the end of a conflict of kind field is recorded',
+      'conflict: a decision is accepted after a write to a disputed field',
+      'conflict: a repeat meets a concurrent change',
+      'conflict: a policy picks after a later write',
     ]),
   )
 })
 
 test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
-  const outcomes = seeds(3, 8).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
+  const outcomes = seeds(4, 12).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
   expect(outcomes.flatMap(({ violations }) => violations)).toEqual([])
+  const events = outcomes.flatMap(({ counts }) => [...counts.keys()])
+  expect(events).toEqual(expect.arrayContaining(hotFieldEvents.map((event) => `conflict: ${event}`)))
 })

@@ -135,6 +135,10 @@ export class ConflictOracle {
     if (this.#canList(node)) this.#inUse.checkProgress(node, monotonicMs, withinMs)
   }
 
+  get hasProgressed(): boolean {
+    return this.#inUse.hasProgressed
+  }
+
   resolverAsked(id: string): void {
     this.#inUse.resolverAsked(id)
   }

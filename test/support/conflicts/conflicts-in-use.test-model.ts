@@ -133,6 +133,8 @@ export class InUseOracle {
   readonly #dropped = new Map<string, { readonly key: string; readonly by: Dot }>()
   /** For each open conflict, since when it has waited and how often it has changed since. Undefined once it was reached. */
   readonly #waits = new Map<string, { readonly sinceMs: number; readonly revisions: Set<string> } | undefined>()
+  /** Whether a conflict that kept changing has reached a target, a policy or a resolver. */
+  hasProgressed: boolean = false
   /** The operations of the write that is being made. */
   #operations: readonly Operation[] = []
 
@@ -499,8 +501,10 @@ export class InUseOracle {
   #reach(id: string, what: string): void {
     const wait = this.#waits.get(id)
     if (wait === undefined) return
-    if (wait.revisions.size > 1) this.#report.count(`a conflict that keeps changing reaches ${what}`)
     this.#waits.set(id, undefined)
+    if (wait.revisions.size < 2) return
+    this.#report.count(`a conflict that keeps changing reaches ${what}`)
+    this.hasProgressed = true
   }
 }
 

@@ -101,7 +101,13 @@ export function hotRuleSetOf(seed: number): RuleSet {
  * bound on hidden values and the deadline. That exceeds the wait before a conflict is acted on, a policy's delay, and
  * the turns of the nodes.
  */
-export const hotField = { intervalMs: 200, rounds: 36, deadlineMs: 6_000 } as const
+export const hotField = { intervalMs: 200, rounds: 34, deadlineMs: 6_000 } as const
+
+/** What the oracle must have counted in any four consecutive seeds with a hot field. */
+export const hotFieldEvents: readonly string[] = [
+  'a write drops hidden values',
+  ...['a target', 'a policy', 'a resolver'].map((what) => `a conflict that keeps changing reaches ${what}`),
+]
 
 const expectedRejections = new Set([
   'version_mismatch',
@@ -162,8 +168,12 @@ export class DisputingAgents {
     }
   }
 
-  /** Writes the one field that the agents of all nodes keep changing, with `set` or `update`. */
+  /**
+   * Writes the one field that the agents of all nodes keep changing, with `set` or `update`. A large conflict is slow to
+   * list, so only a space without policies goes on to the bound. In the others the agents stop once it was acted on.
+   */
   writeHotField(node: Observed, random: Random): Committed<void> {
+    if (this.#oracle.hasProgressed && node.layer.rules.set.escalation.policies.length > 0) return nothing
     const agent = `agent of ${node.name}`
     const read = this.#read(node, 'plan')
     const args = { fields: { round: random.below(1_000_000) } }

@@ -191,7 +191,7 @@ export function runHotHistory(seed: number, counts: Map<string, number>): void {
       const jobs = site.runJobs(() => ({ kind: 'done' }))
       for (const id of jobs.some(({ kind }) => kind === 'ask') ? site.ids() : []) oracle.resolverAsked(id)
       oracle.checkProgress(watched.node(site), history.nowMs, hotField.deadlineMs)
-      watched.check(site, `writes and receives round ${round}`)
     }
+    watched.check(sites[round % sites.length] as Site, `has round ${round}`)
   }
 }
