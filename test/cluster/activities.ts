@@ -3,55 +3,21 @@
  * entries that belong to one agent are used briefly and then left, so that no later write covers up a wrong one.
  */
 import type { SkeinClient } from '../../packages/client/index.ts'
-import { SkeinError } from '../../src/base/errors.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import type { Conflict } from '../../src/index.ts'
+import { noResult, type Activity, type Caller, type Space } from './caller.ts'
+import { cardOf, listedConflictOf } from './cards.ts'
 import type { Call } from './checks/entry-model.ts'
-import type { Fields, ListedEntry, Listing, Result, Work } from './history.ts'
+import type { Fields, ListedConflict, ListedEntry, Listing, Result } from './history.ts'
 import { budgets, claimMs, claims, counters, sets, space as spaceName } from './workload.ts'
-
-export type Space = ReturnType<SkeinClient['space']>
-
-export interface Caller {
-  readonly client: SkeinClient
-  readonly random: Prng
-  readonly nowMs: number
-  /** Returns a name that no agent has used before. */
-  unique(): string
-  /** Pauses briefly. Returns false if the run is over. */
-  think(): Promise<boolean>
-  /** Makes the call at once, and records it with its answer. Resolves with its result if it succeeded. */
-  do(work: Work, call: (space: Space) => PromiseLike<Result | undefined>): Promise<Result | undefined>
-}
-
-export type Activity = (caller: Caller) => Promise<unknown>
 
 const maxBurstCalls = 4
 /** The probability that an agent sends a further burst to the same entry. */
 const continueShare = 0.55
 const accountPrefix = 'account/'
 const accounts = [0, 1, 2, 3].map((number) => `${accountPrefix}${number}`)
-const cardPrefix = 'card/'
-/** All agents work on the same two cards, which are replaced by new ones at this interval. */
-const cardLifeMs = 2_000
-const cardFields = ['owner', 'status', 'note']
 
 function burst<T>(random: Prng, call: () => T): T[] {
   return Array.from({ length: 1 + random.below(maxBurstCalls) }, call)
-}
-
-async function noResult(write: PromiseLike<unknown>): Promise<undefined> {
-  await write
-}
-
-/** Resolves with undefined if a read that no check judges fails. */
-async function ifAnswered<T>(read: Promise<T>): Promise<T | undefined> {
-  try {
-    return await read
-  } catch (error) {
-    if (error instanceof SkeinError) return undefined
-    throw error
-  }
 }
 
 /** Calls of every type on a new entry. Many are rejected or change nothing, depending on the calls before them. */
@@ -214,39 +180,6 @@ export async function holdClaim(caller: Caller): Promise<void> {
   )
 }
 
-/** Reads a card, sometimes thinks, and writes fields on the basis of that read. */
-export async function updateCard(caller: Caller): Promise<void> {
-  const { random, client, nowMs } = caller
-  const key = `${cardPrefix}${Math.floor(nowMs / cardLifeMs)}-${random.below(2)}`
-  const card = await ifAnswered(client.space(spaceName).record(key).get())
-  if (card === undefined || (random.chance(0.3) && !(await caller.think()))) return
-  const fields = { [random.pick(cardFields)]: caller.unique(), [random.pick(cardFields)]: caller.unique() }
-  await caller.do({ f: 'update', key, read: card.value ?? {}, fields }, (space) =>
-    noResult(space.as({ basedOn: card.version }).record(key).set(fields)),
-  )
-}
-
-/** Picks a side in the conflict of a recent card. Only one agent may do this: opposite picks are a stated exception. */
-export async function decideConflict(caller: Caller): Promise<void> {
-  const { random, client, nowMs } = caller
-  const prefix = `${cardPrefix}${Math.floor(nowMs / cardLifeMs) - random.below(4)}-`
-  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: spaceName, prefix })))
-  if (open === undefined || open.length === 0) return
-  const { id, revision, keys, sides } = random.pick(open)
-  const side = random.pick(sides)
-  if (random.chance(0.3) && !(await caller.think())) return
-  const discarded = valuesOf(sides.filter((other) => other !== side))
-  await caller.do({ f: 'pick', key: keys[0] ?? '', discarded }, () =>
-    noResult(client.conflicts.resolve(id, { space: spaceName, revision, choice: { kind: 'pick', side: side.name } })),
-  )
-}
-
-function valuesOf(sides: Conflict['sides']): Fields[] {
-  return sides.flatMap(({ values }) =>
-    values.map(({ path, value }) => ({ [Array.isArray(path) ? path.join('.') : '']: value })),
-  )
-}
-
 function listedEntryOf(entry: NonNullable<Awaited<ReturnType<Space['read']>>>): ListedEntry {
   const { type, value, concurrent, conflicts = [] } = entry
   // A record's concurrent value is wrapped, with its path.
@@ -258,12 +191,14 @@ function listedEntryOf(entry: NonNullable<Awaited<ReturnType<Space['read']>>>): 
 export async function listAll(client: SkeinClient): Promise<Listing> {
   const isCompared = (key: string): boolean => !claims.includes(key) && !budgets.includes(key)
   const entries: Record<string, ListedEntry> = {}
-  const conflicts: Record<string, readonly Fields[]> = {}
+  const conflicts: Record<string, ListedConflict> = {}
   for await (const entry of client.space(spaceName).entries()) {
     if (isCompared(entry.key)) entries[entry.key] = listedEntryOf(entry)
   }
-  for await (const { keys, sides } of client.conflicts.list({ space: spaceName })) {
-    if (keys.every(isCompared)) conflicts[keys.join()] = valuesOf(sides)
+  for (const state of ['open', 'closed'] as const) {
+    for await (const conflict of client.conflicts.list({ space: spaceName, state })) {
+      if (conflict.keys.every(isCompared)) conflicts[cardOf(conflict)] = listedConflictOf(conflict)
+    }
   }
   return { entries, conflicts }
 }

@@ -1,6 +1,6 @@
 /**
  * An agent that never rests. It uses `skein/client` for the whole run, on several lanes at once. Each lane does one
- * of the activities in `activities.ts` after another, so calls are in flight whenever a fault begins or ends.
+ * of the activities in `activities.ts` and `cards.ts` after another, so calls are in flight whenever a fault begins or ends.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect } from 'node:util'
@@ -8,7 +8,7 @@ import { connect, type SkeinClient } from '../../packages/client/index.ts'
 import { errorTable, SkeinError } from '../../src/base/errors.ts'
 import type { Prng } from '../../src/base/prng.ts'
 import type { WatchEvent } from '../../src/index.ts'
-import type { Activity, Caller, Space } from './activities.ts'
+import type { Activity, Caller, Space } from './caller.ts'
 import type { TestCluster } from './cluster.ts'
 import type { History, Outcome, Result, Work } from './history.ts'
 import { space } from './workload.ts'
@@ -30,6 +30,8 @@ export interface AgentSettings {
   /** How long a call waits for a node. */
   readonly timeoutMs: number
   readonly activities: readonly Activity[]
+  /** Runs again and again on a further lane, and makes its own pauses. */
+  readonly routine?: Activity
 }
 
 export class Agent implements Caller {
@@ -67,7 +69,7 @@ export class Agent implements Caller {
   }
 
   async start(): Promise<void> {
-    const { number, nodes, timeoutMs, activities } = this.#settings
+    const { number, nodes, timeoutMs, activities, routine } = this.#settings
     const members = nodes.map((node) => this.#cluster.member(node))
     const ids = members.map(({ id }) => id)
     this.#client = await connect({
@@ -87,7 +89,10 @@ export class Agent implements Caller {
     const runLane = async (): Promise<void> => {
       while (await this.think()) await this.random.pick(activities)(this)
     }
-    this.#lanes = Promise.all(Array.from({ length: lanes }, runLane)).then(
+    const runRoutine = async (): Promise<void> => {
+      if (routine !== undefined) while (!this.#isStopped) await routine(this)
+    }
+    this.#lanes = Promise.all([...Array.from({ length: lanes }, runLane), runRoutine()]).then(
       () => undefined,
       (error: unknown) => `${this.name} failed: ${inspect(error)}`,
     )

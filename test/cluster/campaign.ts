@@ -6,19 +6,13 @@ import { join } from 'node:path'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { prng } from '../../src/base/prng.ts'
-import {
-  advanceJob,
-  decideConflict,
-  holdClaim,
-  listAll,
-  updateCard,
-  usePrivateEntry,
-  useSharedEntries,
-} from './activities.ts'
+import { advanceJob, holdClaim, listAll, usePrivateEntry, useSharedEntries } from './activities.ts'
 import { Agent, type AgentSettings } from './agent.ts'
+import { cardRules, HotCards, reviewCard, writeCard } from './cards.ts'
 import { check } from './checker.ts'
 import type { Anomaly } from './checks/operations.ts'
 import { TestCluster, type TransportKind, type NetworkKind } from './cluster.ts'
+import { awaitEscalations, Endpoints } from './escalations.ts'
 import { Nemesis, maxSkewMs, plan } from './faults.ts'
 import { History, type Work } from './history.ts'
 import { fillArchive, Newcomer } from './newcomer.ts'
@@ -56,6 +50,8 @@ const requiredWork: readonly Work['f'][] = [
   'call',
   'read-archive',
   'ready',
+  'review',
+  'set',
   'transfer',
   'update',
 ]
@@ -72,7 +68,9 @@ export async function campaign({
   mkdirSync(home, { recursive: true })
   const random = prng(seed)
   const withClocks = random.fork(3).chance(0.5)
-  const team = agentsOf(nodes)
+  const hotCards = new HotCards()
+  const endpoints = new Endpoints(join(home, 'endpoints'))
+  const team = agentsOf(nodes, hotCards)
   const planned = plan(random.fork(1), { nodes, agents: team.length, lengthMs, withClocks })
   writeFileSync(join(home, 'faults.json'), `${JSON.stringify(planned, undefined, 1)}\n`)
   const history = new History(join(home, 'history.jsonl'))
@@ -85,6 +83,7 @@ export async function campaign({
     network,
     transport,
     hasAdjustableClocks: withClocks,
+    args: () => endpoints.args,
   })
   const problems: string[] = []
   const shared: SharedKeys = { registers: [] }
@@ -102,6 +101,7 @@ export async function campaign({
   try {
     await cluster.startAll()
     await cluster.awaitFullMesh()
+    cluster.member(0).handle.space(space, cardRules({ hasPolicies: true }))
     await fillArchive(cluster.member(0).handle, random.fork(5))
     for (let node = 0; node < nodes; node++) {
       for (const key of budgets) await reader.do({ f: 'grant', key, amount: 20 }, { node })
@@ -112,8 +112,15 @@ export async function campaign({
     await nemesis.run(planned)
     history.fault('everything is healed')
     const healedMs = performance.now()
+    const { handle } = cluster.member(0)
+    const escalated = awaitEscalations(handle, history, endpoints, hotCards)
     problems.push(...(await readWhileBusy(cluster, history, reader)))
     stats['ms to sync under load'] = Math.round(performance.now() - healedMs)
+    await escalated
+    stats['ms to escalate under load'] = Math.round(performance.now() - healedMs)
+    // A policy that decided between the final listings would make them differ.
+    handle.space(space, cardRules({ hasPolicies: false }))
+    await handle.flush()
     isStopped = true
     problems.push(...(await Promise.all(agents.map((agent) => agent.stop()))).flat())
     await Promise.all(work)
@@ -154,15 +161,16 @@ export async function campaign({
   return { anomalies: verdict.anomalies, problems, stats: { ...verdict.stats, ...stats }, faults }
 }
 
-/** One agent stays with each host, and the first of them decides conflicts. Two more may use any host. */
-function agentsOf(nodes: number): AgentSettings[] {
+/** One agent stays with each host, where it also decides conflicts and writes the hot cards. Two more may use any host. */
+function agentsOf(nodes: number, hotCards: HotCards): AgentSettings[] {
   const hosts = Array.from({ length: nodes }, (_, node) => node)
-  const common = [useSharedEntries, useSharedEntries, updateCard, updateCard, holdClaim]
+  const common = [useSharedEntries, useSharedEntries, writeCard, writeCard, writeCard, holdClaim]
   const staying = hosts.map((node) => ({
     nodes: [node],
     // Some calls wait out every fault and are resent, and others are given up.
     timeoutMs: node % 2 === 0 ? Infinity : impatientTimeoutMs,
-    activities: [...common, usePrivateEntry, usePrivateEntry, usePrivateEntry, ...(node === 0 ? [decideConflict] : [])],
+    activities: [...common, usePrivateEntry, usePrivateEntry, usePrivateEntry, reviewCard, reviewCard],
+    routine: hotCards.write,
   }))
   const roaming = [hosts, hosts.toReversed()].map((order) => ({
     nodes: order,

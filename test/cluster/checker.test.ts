@@ -8,7 +8,19 @@ import { alterations } from './alterations.ts'
 import { check, type Verdict } from './checker.ts'
 import type { Call } from './checks/entry-model.ts'
 import { guarantees } from './guarantees.ts'
-import type { Event, Fields, ListedEntry, Listing, Outcome, ReadBound, Result, Work } from './history.ts'
+import type {
+  CardChoice,
+  Event,
+  Fields,
+  ListedConflict,
+  ListedDecision,
+  ListedEntry,
+  Listing,
+  Outcome,
+  ReadBound,
+  Result,
+  Work,
+} from './history.ts'
 
 const propagationMs = 1_000
 
@@ -67,6 +79,43 @@ const readAll = (node: number, listing: Partial<Listing>): Line => [
 /** The final listings of both nodes. */
 const endsWith = (entries: Listing['entries'], conflicts: Listing['conflicts'] = {}): Line[] =>
   [0, 1].map((node) => readAll(node, { entries, conflicts }))
+
+const update = (ms: number, before: Fields, fields: Fields, result?: Result): Line => [
+  ms,
+  5,
+  0,
+  'ok',
+  { f: 'update', key: 'c', read: before, fields },
+  result ?? {},
+]
+const set = (ms: number, fields: Fields): Line => [ms, 5, 0, 'ok', { f: 'set', key: 'c', fields }]
+const removal = (ms: number): Line => [ms, 5, 0, 'ok', { f: 'remove', key: 'c' }]
+const review = (ms: number, conflict: ListedConflict): Line => [ms, 5, 0, 'ok', { f: 'review', key: 'c' }, { conflict }]
+const decide = (ms: number, shown: ListedConflict, choice: CardChoice): Line => [
+  ms,
+  5,
+  0,
+  'ok',
+  { f: 'decide', key: 'c', shown, choice },
+]
+/** An open conflict about the field `owner`. Each value is a side, and the last one is visible. */
+const disputed = (...owners: readonly string[]): ListedConflict => ({
+  isOpen: true,
+  kinds: ['field'],
+  values: owners.map((value) => ({ field: 'owner', value, side: value, dot: value })),
+  current: { owner: owners.at(-1) },
+  discards: {},
+  droppedValues: 0,
+  decisions: [],
+})
+const closed = (conflict: ListedConflict, decision: Partial<ListedDecision>): ListedConflict => ({
+  ...conflict,
+  isOpen: false,
+  decisions: [{ dot: 'd', agent: 'c0', kind: 'pick', ...decision }],
+})
+const cardEnds = (value: Fields, conflict?: ListedConflict): Line[] =>
+  endsWith({ c: entry('record', value) }, conflict && { c: conflict })
+const race = [update(10, {}, { owner: 'a' }), update(10, {}, { owner: 'b' })]
 
 test('a correct history has no findings', () => {
   const lines: readonly Line[] = [
@@ -248,7 +297,7 @@ test('finds nodes whose entries or conflicts differ at the end', () => {
   const entries = { k: entry('register', 1) }
   expect(found(endsWith(entries))).toEqual([])
   expect(found([readAll(0, {}), readAll(1, { entries })])).toEqual(['equal entries'])
-  expect(found([readAll(0, { conflicts: { k: [{ a: 1 }, { a: 2 }] } }), readAll(1, {})])).toEqual(['equal conflicts'])
+  expect(found([readAll(0, { conflicts: { k: disputed('a', 'b') } }), readAll(1, {})])).toEqual(['equal conflicts'])
 })
 
 test('a node that has synced must show what was acknowledged before, while writes go on', () => {
@@ -336,21 +385,120 @@ test('finds a new node that is ready, answers or creates without the data', () =
   expect(found([[10, 5, 2, 'ok', { f: 'create', key: 'k' }]])).toEqual(['new node'])
 })
 
-test('finds an update that is lost without a conflict, or to a pick that was not shown it', () => {
-  const update = (node: number, fields: Fields): Line => [
-    10,
-    5,
-    node,
-    'ok',
-    { f: 'update', key: 'c', read: {}, fields },
+test('finds a value that is lost without a conflict, although no write or removal can have replaced it', () => {
+  expect(found([...race, ...cardEnds({ owner: 'b' }, disputed('a', 'b'))])).toEqual([])
+  expect(found([...race, ...cardEnds({ owner: 'b' })])).toEqual(['lost update'])
+  expect(found([...race, removal(20), ...cardEnds({})])).toEqual([])
+  expect(found([removal(1), ...race, ...cardEnds({ owner: 'b' })])).toEqual(['lost update'])
+  // A `set` replaces one value, and none that came after it.
+  expect(found([...race, set(20, { owner: 'c' }), ...cardEnds({ owner: 'c' }, disputed('a', 'c'))])).toEqual([])
+  expect(found([...race, set(20, { owner: 'c' }), ...cardEnds({ owner: 'c' })])).toEqual(['lost update'])
+  expect(found([set(1, { owner: 'c' }), set(10, { owner: 'd' }), ...cardEnds({ owner: 'c' })])).toEqual(['lost update'])
+})
+
+test('finds a decision that discards more than it was shown as losing', () => {
+  const shown = disputed('a', 'b')
+  const lines = [...race, update(10, {}, { note: 'n' })]
+  const judge = (choice: CardChoice, value: Fields): string[] =>
+    found([...lines, decide(20, shown, choice), ...cardEnds(value, closed(shown, {}))])
+  expect(judge({ kind: 'pick', side: 'a' }, { owner: 'a', note: 'n' })).toEqual([])
+  expect(judge({ kind: 'pick', side: 'a' }, { owner: 'a' })).toEqual(['pick'])
+  expect(judge({ kind: 'pick', side: 'a' }, { note: 'n' })).toEqual(['pick'])
+  expect(judge({ kind: 'keep-both' }, { owner: 'b', note: 'n' })).toEqual([])
+  expect(judge({ kind: 'keep-both' }, { owner: 'a', note: 'n' })).toEqual(['pick'])
+  expect(judge({ kind: 'correct', fields: { owner: 'c' } }, { owner: 'c', note: 'n' })).toEqual([])
+})
+
+test('finds a listed conflict that ends without a decision, or without a record of the removal that ended it', () => {
+  const shown = disputed('a', 'b')
+  // By their times, each of these could have replaced the one before.
+  const sets = [set(1, { owner: 'a' }), set(10, { owner: 'b' }), review(20, shown), set(30, { owner: 'c' })]
+  const judge = (conflict?: ListedConflict, ...more: readonly Line[]): string[] =>
+    found([...sets, ...more, ...cardEnds({ owner: 'c' }, conflict)])
+  expect(judge(disputed('a', 'c'))).toEqual([])
+  expect(judge(closed(shown, { kind: 'keep-both' }))).toEqual([])
+  expect(judge()).toEqual(['ended conflict'])
+  expect(judge(closed(shown, { kind: 'end' }))).toEqual(['ended conflict'])
+  expect(judge(disputed('c'))).toEqual(['ended conflict'])
+  expect(judge({ ...disputed('a', 'c'), kinds: ['stale'] })).toEqual(['ended conflict'])
+  expect(judge(closed(shown, { kind: 'end' }), removal(25))).toEqual([])
+  expect(judge(closed(disputed(), { kind: 'end' }), removal(25))).toEqual(['ended conflict'])
+  expect(judge(undefined, removal(25))).toEqual(['ended conflict'])
+  // The node may have lost `b` in a crash.
+  expect(judge(undefined, [10, 5, 0, 'info', { f: 'set', key: 'c', fields: { owner: 'b' } }])).toEqual([])
+})
+
+test('finds a conflict that required a person, and that a removal has ended', () => {
+  const [key, shown] = ['order/c', disputed('a', 'b')]
+  const lines: Line[] = [
+    [20, 5, 0, 'ok', { f: 'review', key }, { conflict: shown }],
+    [30, 5, 1, 'ok', { f: 'remove', key }],
   ]
-  const race = [update(0, { owner: 'a' }), update(1, { owner: 'b', note: 'n' })]
-  const pick: Line = [20, 5, 0, 'ok', { f: 'pick', key: 'c', discarded: [{ owner: 'b' }] }]
-  const c = entry('record', { owner: 'a', note: 'n' })
-  expect(found([...race, ...endsWith({ c }, { c: [{ owner: 'a' }, { owner: 'b' }] })])).toEqual([])
-  expect(found([...race, ...endsWith({ c })])).toEqual(['lost update'])
-  expect(found([...race, pick, ...endsWith({ c })])).toEqual([])
-  expect(found([...race, pick, ...endsWith({ c: entry('record', { owner: 'a' }) })])).toEqual(['pick'])
+  expect(found([...lines, ...endsWith({}, { [key]: shown })])).toEqual([])
+  expect(found([...lines, ...endsWith({}, { [key]: closed(shown, { kind: 'end' }) })])).toEqual(['person decides'])
+})
+
+test('finds a conflict that does not reach its recipient', () => {
+  const escalate = (outcome: Outcome): Line => [20, 5, 0, outcome, { f: 'escalate', key: 'c', to: 'target' }]
+  const end = cardEnds({ owner: 'b' }, disputed('a', 'b'))
+  expect(found([escalate('ok'), ...end])).toEqual([])
+  expect(found([escalate('fail'), ...end])).toEqual(['escalation'])
+})
+
+test('finds a decision that is stale although nothing that it rests on has changed', () => {
+  const shown = disputed('a', 'b')
+  const judge = (choice: CardChoice, after: ListedConflict): string[] => {
+    const work: Work = { f: 'decide', key: 'c', shown, choice }
+    const stale: Line = [30, 5, 0, 'fail', work, {}, { reason: 'version_mismatch' }]
+    return found([review(20, shown), stale, review(40, after), ...cardEnds({}, after)])
+  }
+  const pick: CardChoice = { kind: 'pick', side: 'a' }
+  expect(judge(pick, { ...shown, current: { owner: 'b', seenAt: 2 } })).toEqual(['stale decision'])
+  expect(judge(pick, disputed('a', 'c'))).toEqual([])
+  expect(judge({ kind: 'keep-both' }, disputed('a', 'c'))).toEqual(['stale decision'])
+  expect(judge({ kind: 'keep-both' }, disputed('a', 'b', 'c'))).toEqual([])
+  expect(judge({ kind: 'keep-both' }, closed(shown, {}))).toEqual([])
+})
+
+test('finds a field that keeps too many hidden values, or drops some without counting them', () => {
+  const owners = Array.from({ length: 70 }, (_, at) => `v${at}`)
+  const judge = (kept: number, droppedValues: number): string[] =>
+    found([
+      ...owners.map((owner) => update(10, {}, { owner })),
+      ...cardEnds({ owner: 'v69' }, { ...disputed(...owners.slice(-kept)), droppedValues }),
+    ])
+  expect(judge(65, 5)).toEqual([])
+  expect([judge(70, 0), judge(65, 0), judge(65, 50)].flat()).toEqual(Array(3).fill('hidden values'))
+  expect(judge(30, 5)).toEqual(['lost update'])
+})
+
+test('finds a repeated value that does not collide with a change, hides it, or collides with a repeat', () => {
+  const read = { owner: 'a' }
+  const changed = [set(1, read), update(10, read, { owner: 'b' })]
+  const raced = [...changed, update(20, read, read)]
+  expect(found([...raced, ...cardEnds({ owner: 'b' }, disputed('a', 'b'))])).toEqual([])
+  expect(found([...raced, ...cardEnds({ owner: 'b' })])).toEqual(['repeated value'])
+  expect(found([...raced, ...cardEnds(read, disputed('b', 'a'))])).toEqual(['repeated value'])
+  // The change may have followed this repeat.
+  expect(found([...changed, update(12, read, read), ...cardEnds({ owner: 'b' })])).toEqual([])
+  const twice = disputed('a', 'a')
+  const repeats = [set(1, read), update(10, read, read), update(10, read, read)]
+  expect(found([...repeats, review(20, twice), ...cardEnds(read, twice)])).toEqual(['repeated value'])
+})
+
+test('finds a later write that a policy discards, or a pick that was not shown that', () => {
+  const later = update(20, { owner: 'b' }, { owner: 'c' }, { hidden: [{ field: 'owner', value: 'a' }] })
+  const concurrent = update(20, { owner: 'b' }, { owner: 'c' })
+  const shown = disputed('a', 'c')
+  const picked = (written: Line, conflict: ListedConflict): string[] =>
+    found([...race, written, decide(30, conflict, { kind: 'pick', side: 'a' }), ...cardEnds({ owner: 'a' })])
+  expect(picked(concurrent, shown)).toEqual([])
+  expect(picked(later, shown)).toEqual(['later write'])
+  expect(picked(later, { ...shown, discards: { a: ['c'] } })).toEqual([])
+  const unattended = (written: Line, agent: string, side: string): string[] =>
+    found([...race, written, ...cardEnds({ owner: side }, closed(shown, { agent, side }))])
+  expect([unattended(concurrent, 'policy:first', 'a'), unattended(later, 'policy:last', 'c')].flat()).toEqual([])
+  for (const agent of ['policy:first', 'bulk']) expect(unattended(later, agent, 'a')).toEqual(['later write'])
 })
 
 test("every row of the README's table of guarantees has its checks, and an injected bug for one of them", () => {

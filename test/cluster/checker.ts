@@ -7,8 +7,9 @@ import { appends, newNodes, ownWrites, privateEntries, registers } from './check
 import { budgets } from './checks/budgets.ts'
 import { causalOrder, transfers } from './checks/causality.ts'
 import { fences, holders } from './checks/claims.ts'
-import { updates } from './checks/conflicts.ts'
+import { endedConflicts, escalations, lostWrites, repeatedValues, sizes } from './checks/conflicts.ts'
 import { equalListings, finalReads } from './checks/convergence.ts'
+import { discardedLaterWrites, staleDecisions } from './checks/decisions.ts'
 import { counters, setReads, sets } from './checks/durability.ts'
 import { operationsOf, type Anomaly, type CheckerSettings, type Count } from './checks/operations.ts'
 import type { Event } from './history.ts'
@@ -41,7 +42,13 @@ export function check(events: readonly Event[], settings: CheckerSettings): Verd
     ...fences(operations),
     ...holders(operations, events, settings, count),
     ...newNodes(operations),
-    ...updates(operations, count),
+    ...lostWrites(operations, count),
+    ...endedConflicts(operations, count),
+    ...repeatedValues(operations, count),
+    ...sizes(operations, count),
+    ...escalations(operations),
+    ...staleDecisions(operations, count),
+    ...discardedLaterWrites(operations, count),
     ...budgets(operations),
   ]
   return { anomalies, stats }

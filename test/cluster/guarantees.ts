@@ -30,12 +30,19 @@ export const guarantees = {
   'A new node is not ready': {
     'new node': "A new node has the fleet's data before it is ready, answers that an entry is absent, or creates one.",
   },
-  "Concurrent writes of different values to a record's field are a conflict": {
-    'lost update': 'An acknowledged update is in the final value or in a conflict, unless a later writer had read it.',
+  'Concurrent writes of different values to a field stay a conflict until it is decided': {
+    'lost update': 'An acknowledged value is visible or in a conflict, unless a write or a decision has replaced it.',
+    'ended conflict': 'A listed conflict stays open until it is decided, or its end by a removal is recorded.',
+    'person decides': 'No write of an agent ends a conflict that requires a person.',
+    escalation: 'A conflict reaches its target, policy or resolver, however often its entry changes.',
+    'stale decision': 'A decision is stale only if what it was shown as disputed, or would overwrite, has changed.',
+    'hidden values': 'A field keeps 64 hidden values, and its conflict counts those that were dropped.',
+    'repeated value': 'An update that repeats a value collides with a change, never hides one, and not with a repeat.',
     'equal conflicts': 'At the end, all nodes list the same conflicts, with the same values.',
   },
   'Picking a side changes only what is disputed': {
-    pick: 'A pick discards only the values that the decider was shown on the other sides.',
+    pick: 'A decision discards only values that the decider was shown as disputed, and as losing.',
+    'later write': 'A pick discards a later write only if it was shown that, and a policy or bulk decision never does.',
   },
   'A [budget]': {
     budget: 'A budget is never overspent.',

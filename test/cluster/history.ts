@@ -8,7 +8,7 @@ import type { Call, Entry } from './checks/entry-model.ts'
 
 export type Fields = Readonly<Record<string, unknown>>
 
-export type Work = SharedWork | AgentWork | NewcomerWork
+export type Work = SharedWork | AgentWork | CardWork | NewcomerWork
 
 /** Work on the sets, counters, registers, claims and budgets that all callers share. */
 export type SharedWork =
@@ -48,11 +48,61 @@ export type AgentWork =
       readonly isInvalid: boolean
     }
   | { readonly f: 'read-accounts'; readonly key: string }
-  /** A write to a card, based on a read that showed `read`. Each value is written once. */
-  | { readonly f: 'update'; readonly key: string; readonly read: Fields; readonly fields: Fields }
-  /** A decision of a card's conflict. `discarded` has the values that it showed on the other sides. */
-  | { readonly f: 'pick'; readonly key: string; readonly discarded: readonly Fields[] }
   | { readonly f: 'read-all'; readonly key: string }
+
+/** Work on cards, the records on which agents collide. Each value is written once, unless an update repeats it. */
+export type CardWork =
+  /** A write that is based on a read, which showed `read`. */
+  | { readonly f: 'update'; readonly key: string; readonly read: Fields; readonly fields: Fields }
+  | { readonly f: 'set'; readonly key: string; readonly fields: Fields }
+  /** Removes a field, or else the card. */
+  | { readonly f: 'remove'; readonly key: string; readonly field?: string }
+  /** Reads the card's conflict. */
+  | { readonly f: 'review'; readonly key: string }
+  | { readonly f: 'decide'; readonly key: string; readonly shown: ListedConflict; readonly choice: CardChoice }
+  | { readonly f: 'decide-all'; readonly key: string }
+  /** Waits until the card's conflict has reached the recipient, while agents keep writing. */
+  | { readonly f: 'escalate'; readonly key: string; readonly to: Recipient }
+
+export type Recipient = 'target' | 'policy' | 'resolver'
+
+export type CardChoice =
+  | { readonly kind: 'keep-both' }
+  | { readonly kind: 'pick'; readonly side: string }
+  | { readonly kind: 'correct'; readonly fields: Fields }
+
+export interface FieldValue {
+  readonly field: string
+  readonly value: unknown
+}
+
+export interface DisputedValue extends FieldValue {
+  readonly side: string
+  /** Identifies the write, which the value does not if it is repeated. */
+  readonly dot: string
+}
+
+export interface ListedDecision {
+  readonly dot: string
+  readonly agent: string
+  /** `end` stands for the record of a write that ended a conflict. */
+  readonly kind: string
+  readonly side?: string
+}
+
+export interface ListedConflict {
+  readonly isOpen: boolean
+  /** The kinds of its reasons. */
+  readonly kinds: readonly string[]
+  readonly values: readonly DisputedValue[]
+  /** The card as a read shows it, if the conflict is open. */
+  readonly current: Fields
+  /** For each side, the later writes that picking it is said to discard. */
+  readonly discards: Readonly<Record<string, readonly unknown[]>>
+  readonly droppedValues: number
+  /** Oldest first. */
+  readonly decisions: readonly ListedDecision[]
+}
 
 /** Work on the archive, a space that the fleet filled before any new node started. */
 export type NewcomerWork =
@@ -68,16 +118,19 @@ export interface ListedEntry {
   readonly hasConflict: boolean
 }
 
-/** Everything in the agents' space, by key. Of an open conflict it has the values of all sides. */
+/** Everything in the agents' space, by key, with the open and the closed conflicts. */
 export interface Listing {
   readonly entries: Readonly<Record<string, ListedEntry>>
-  readonly conflicts: Readonly<Record<string, readonly Fields[]>>
+  readonly conflicts: Readonly<Record<string, ListedConflict>>
 }
 
 export interface Result {
   readonly entry?: Entry
   readonly job?: ListedEntry
   readonly listing?: Listing
+  readonly conflict?: ListedConflict
+  /** The values of a card that were hidden both just before a write and just after it. */
+  readonly hidden?: readonly FieldValue[]
   readonly balances?: Readonly<Record<string, number>>
   readonly changed?: boolean
   readonly exists?: boolean

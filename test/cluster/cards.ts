@@ -1,0 +1,198 @@
+/**
+ * What agents do with cards, the records on which they collide. A card is in use for longer than most faults last, and
+ * whoever reviews its conflict often writes to it before deciding. So writes go on through every heal and decision.
+ *
+ * | Cards | Are decided | Are removed |
+ * | --- | --- | --- |
+ * | `card/` | by agents on all hosts, with every choice | sometimes |
+ * | `draft/` | by a policy, and in bulk | never |
+ * | `ticket/` | never | never |
+ * | `order/` | never, and require a person | often |
+ * | `refund/`, which are based on a ticket | never, and require a person | never |
+ * | `hot/`, which all hosts write at the same moments | see `HotCards` | never |
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { defineSpace, type Conflict } from '../../src/index.ts'
+import { ifAnswered, noResult, type Activity, type Caller, type Space } from './caller.ts'
+import type { CardChoice, Fields, FieldValue, ListedConflict, Recipient, Result } from './history.ts'
+import { space as spaceName } from './workload.ts'
+
+/** Each kind gets a new card at this interval. Agents write the last few, and any that is in conflict. */
+const cardIntervalMs = 3_000
+const writtenCards = 3
+const writtenKinds = ['card', 'card', 'draft', 'ticket', 'ticket', 'order', 'refund']
+const reviewedKinds = ['card', 'card', 'card', 'draft', 'draft', 'ticket', 'order', 'refund']
+const removedShares: Readonly<Record<string, number>> = { card: 0.03, order: 0.15 }
+const cardFields = ['owner', 'status', 'note']
+const hotIntervalMs = 100
+
+export const resolverName = 'reviewer'
+
+export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): ReturnType<typeof defineSpace> {
+  const policies = [
+    { name: 'first draft', resolution: 'keep-first', prefix: 'draft/', afterMs: 1_000 },
+    { name: 'hot', resolution: 'keep-both', prefix: 'hot/policy' },
+    { name: 'ask', resolution: 'accept', resolver: resolverName, prefix: 'hot/resolver' },
+  ] as const
+  return defineSpace({
+    version: hasPolicies ? 1 : 2,
+    rules: [
+      { rule: 'field', name: 'order fields', prefix: 'order/', decides: 'person' },
+      { rule: 'delete', name: 'deleted orders', prefix: 'order/', decides: 'person' },
+      { rule: 'stale', name: 'stale refunds', prefix: 'refund/', decides: 'person' },
+    ],
+    lastWriteWins: ['seenAt'],
+    approvers: ['person'],
+    ...(hasPolicies && { policies }),
+  })
+}
+
+/** Spells the card's number in letters. Notifications about keys that differ only in digits are batched for a minute. */
+function recentCard({ nowMs, random }: Caller, kind: string): string {
+  const number = Math.max(0, Math.floor(nowMs / cardIntervalMs) - random.below(writtenCards))
+  return `${kind}/${String(number).replaceAll(/\d/g, (digit) => 'abcdefghij'.charAt(Number(digit)))}.`
+}
+
+export function writeCard(caller: Caller): Promise<unknown> {
+  return write(caller, recentCard(caller, caller.random.pick(writtenKinds)))
+}
+
+/** Writes a card in one of the ways that agents do. */
+async function write(caller: Caller, key: string): Promise<unknown> {
+  const { random, client } = caller
+  const [kind = ''] = key.split('/')
+  if (random.chance(removedShares[kind] ?? 0)) return remove(caller, key)
+  const changed = { [random.pick(cardFields)]: caller.unique(), [random.pick(cardFields)]: caller.unique() }
+  const inTransaction = random.chance(0.3)
+  const send = (space: Space, fields: Fields, basedOn?: Readonly<Record<string, string>>): Promise<Result> =>
+    betweenReads(space, key, () => {
+      const beating = { ...fields, seenAt: caller.nowMs }
+      if (inTransaction) return space.transact((tx) => void tx.record(key).set(beating), basedOn && { basedOn })
+      return (basedOn === undefined ? space : space.as({ basedOn })).record(key).set(beating)
+    })
+  if (random.chance(0.35)) return caller.do({ f: 'set', key, fields: changed }, (space) => send(space, changed))
+
+  const keys = kind === 'refund' ? [key, recentCard(caller, 'ticket')] : [key]
+  const reads = await ifAnswered(Promise.all(keys.map((each) => client.space(spaceName).record(each).get())))
+  if (reads === undefined || (random.chance(0.3) && !(await caller.think()))) return undefined
+  const read: Fields = reads[0]?.value ?? {}
+  const repeated = random.pick(cardFields)
+  const fields = repeated in read && random.chance(0.5) ? { ...changed, [repeated]: read[repeated] } : changed
+  const basedOn = Object.fromEntries(reads.map((each) => [each.key, each.version]))
+  return caller.do({ f: 'update', key, read, fields }, (space) => send(space, fields, basedOn))
+}
+
+function remove(caller: Caller, key: string): Promise<unknown> {
+  if (caller.random.chance(0.6)) return caller.do({ f: 'remove', key }, (space) => noResult(space.delete(key)))
+  const field = caller.random.pick(cardFields)
+  return caller.do({ f: 'remove', key, field }, (space) => noResult(space.record(key).unset(field)))
+}
+
+/** Pipelines a write between two reads, which tell whether its node had already merged a collision. */
+async function betweenReads(space: Space, key: string, send: () => PromiseLike<unknown>): Promise<Result> {
+  const readHidden = async (): Promise<FieldValue[]> => {
+    const { concurrent = [] } = (await ifAnswered(space.read(key))) ?? {}
+    return concurrent.map(({ value }) => fieldValueOf(value as Fields)).filter(({ field }) => field !== 'seenAt')
+  }
+  const [before, , after] = await Promise.all([readHidden(), send(), readHidden()])
+  return { hidden: before.filter(({ value }) => after.some((other) => other.value === value)) }
+}
+
+/** Reads an open conflict, often writes to its card, and decides if the card is of a kind for that. */
+export async function reviewCard(caller: Caller): Promise<void> {
+  const { random, client } = caller
+  const kind = random.pick(reviewedKinds)
+  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: spaceName, prefix: `${kind}/` })))
+  if (open === undefined || open.length === 0) return
+  const key = cardOf(random.pick(open))
+  const conflict = await review(caller, key, 'open')
+  if (conflict === undefined) return
+  if (random.chance(0.6)) await write(caller, key)
+  else await ifAnswered(noResult(client.space(spaceName).record(key).set({ seenAt: caller.nowMs })))
+  if (random.chance(0.3) && !(await caller.think())) return
+  if (kind === 'draft') {
+    const choice = { kind: random.pick(['keep-first', 'keep-last'] as const) }
+    const options = { space: spaceName, prefix: key, choice, agent: 'bulk' }
+    await caller.do({ f: 'decide-all', key }, () => noResult(client.conflicts.resolveAll(options)))
+    // Shows what this decision, or the policy, has discarded.
+    await review(caller, key, 'closed')
+  } else if (kind === 'card' && !(await decide(caller, key, conflict))) await review(caller, key, 'open')
+}
+
+async function review(caller: Caller, key: string, state: Conflict['state']): Promise<Conflict | undefined> {
+  let conflict: Conflict | undefined
+  await caller.do({ f: 'review', key }, async () => {
+    const listed = await Array.fromAsync(caller.client.conflicts.list({ space: spaceName, prefix: key, state }))
+    conflict = listed.find((each) => cardOf(each) === key)
+    return conflict && { conflict: listedConflictOf(conflict) }
+  })
+  return conflict
+}
+
+/** Returns whether the decision was acknowledged. */
+async function decide(caller: Caller, key: string, conflict: Conflict): Promise<boolean> {
+  const { random, client } = caller
+  const { id, revision, sides } = conflict
+  const shown = listedConflictOf(conflict)
+  const picks = sides.filter(({ canPick }) => canPick).map(({ name }): CardChoice => ({ kind: 'pick', side: name }))
+  const fields = { [random.pick(shown.values).field]: caller.unique() }
+  const choice = random.pick<CardChoice>([...picks, ...picks, { kind: 'keep-both' }, { kind: 'correct', fields }])
+  const correction = { kind: 'write', operations: [{ key, type: 'record', op: 'set', fields }] } as const
+  const options = { space: spaceName, revision, choice: choice.kind === 'correct' ? correction : choice }
+  const send = (): Promise<undefined> => noResult(client.conflicts.resolve(id, options))
+  return (await caller.do({ f: 'decide', key, shown, choice }, send)) !== undefined
+}
+
+/** Cards that never stop changing, as a plan that all agents share. Their writes collide without any fault. */
+export class HotCards {
+  readonly #keys = ['hot/plan.']
+
+  /** Adds a new card for each recipient, and returns their keys. */
+  addRecipients(): Readonly<Record<Recipient, string>> {
+    const keys = { target: 'hot/target.', policy: 'hot/policy.', resolver: 'hot/resolver.' }
+    this.#keys.push(...Object.values(keys))
+    return keys
+  }
+
+  /** Updates each card once, at the same moment as the other agents. */
+  readonly write: Activity = async (caller) => {
+    const untilTick = (offsetMs: number): Promise<void> =>
+      sleep(hotIntervalMs - ((caller.nowMs + offsetMs) % hotIntervalMs))
+    const update = async (key: string): Promise<void> => {
+      const card = await ifAnswered(caller.client.space(spaceName).record(key).get())
+      await untilTick(0)
+      if (card === undefined) return
+      const fields = { status: caller.unique() }
+      await caller.do({ f: 'update', key, read: card.value ?? {}, fields }, () => noResult(card.update(fields)))
+    }
+    await untilTick(hotIntervalMs / 4)
+    await Promise.all(this.#keys.map(update))
+  }
+}
+
+/** Returns the key of the card that a conflict is about. That of a refund may also involve tickets. */
+export function cardOf({ keys }: Pick<Conflict, 'keys'>): string {
+  return keys.find((key) => key.startsWith('refund/')) ?? keys.join()
+}
+
+function fieldValueOf({ path, value }: { readonly path?: unknown; readonly value?: unknown }): FieldValue {
+  return { field: Array.isArray(path) ? path.join('.') : '', value }
+}
+
+export function listedConflictOf(conflict: Conflict): ListedConflict {
+  const { state, reasons, sides, current, droppedValues = 0, decisions } = conflict
+  return {
+    isOpen: state === 'open',
+    kinds: [...new Set(reasons.map(({ kind }) => kind))],
+    values: sides.flatMap(({ name, values }) =>
+      values.map((each) => ({ ...fieldValueOf(each), side: name, dot: JSON.stringify(each.dot) })),
+    ),
+    current: (current.find(({ key }) => key === cardOf(conflict))?.value ?? {}) as Fields,
+    discards: Object.fromEntries(sides.map(({ name, discards = [] }) => [name, discards.map(({ value }) => value)])),
+    droppedValues,
+    decisions: decisions.map(({ dot, agent, choice: { kind, side, value, operations } }) => {
+      const isEnd = kind === 'write' && value === undefined && operations === undefined
+      return { dot: JSON.stringify(dot), agent, kind: isEnd ? 'end' : kind, ...(side !== undefined && { side }) }
+    }),
+  }
+}
