@@ -5,6 +5,7 @@ import { abuse } from '../service/abuse.ts'
 import { accuracy } from '../convergence/accuracy.ts'
 import { baseline } from './baseline.ts'
 import { checkpoints } from '../integrations/checkpoints/suite.ts'
+import { benchBusyFleet } from '../engine/busy-fleet/run.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
 import { churn } from '../replication/churn/run.ts'
 import { compare } from '../convergence/compare.ts'
@@ -86,6 +87,11 @@ const commands: Readonly<Record<string, Command>> = {
     description: 'recall and precision of conflict detection, for five ways in which two writes meet',
     supports: 'the recall in docs/reference/conflicts.md',
     run: benchConflicts,
+  },
+  busy: {
+    description: 'which collisions reach a target, a resolver and a person while agents keep working',
+    supports: 'decisions/conflicts.md',
+    run: benchBusyFleet,
   },
   meaning: {
     description: 'precision, recall and cost of a model as the detector of contradictions',
