@@ -30,7 +30,7 @@ export const resolverName = 'reviewer'
 
 export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): ReturnType<typeof defineSpace> {
   const policies = [
-    { name: 'first draft', resolution: 'keep-first', prefix: 'draft/', afterMs: 1_000 },
+    { name: 'first draft', resolution: 'keep-first', prefix: 'draft/', afterMs: 2_500 },
     { name: 'hot', resolution: 'keep-both', prefix: 'hot/policy' },
     { name: 'ask', resolution: 'accept', resolver: resolverName, prefix: 'hot/resolver' },
   ] as const
@@ -108,7 +108,8 @@ export async function reviewCard(caller: Caller): Promise<void> {
   const conflict = await review(caller, key, 'open')
   if (conflict === undefined) return
   if (random.chance(0.6)) await write(caller, key)
-  else await ifAnswered(noResult(client.space(spaceName).record(key).set({ seenAt: caller.nowMs })))
+  else if (random.chance(0.7))
+    await ifAnswered(noResult(client.space(spaceName).record(key).set({ seenAt: caller.nowMs })))
   if (random.chance(0.3) && !(await caller.think())) return
   if (kind === 'draft') {
     const choice = { kind: random.pick(['keep-first', 'keep-last'] as const) }
