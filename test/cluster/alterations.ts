@@ -192,6 +192,17 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       },
     ],
   },
+  'endless-wait': {
+    description: 'acts on a conflict only once its values have stopped changing',
+    check: 'escalation',
+    edits: [
+      {
+        file: 'src/conflicts/resolve/conflict-jobs.ts',
+        from: 'const quietMs = 250\nconst maxPostponeMs = 2_000',
+        to: 'const quietMs = 3_000\nconst maxPostponeMs = Infinity',
+      },
+    ],
+  },
   'early-saved': {
     description: 'tells an editor that a key is saved as soon as it is relayed',
     suite: 'editors',
