@@ -73,6 +73,50 @@ test('show has the sides with their results and a stale premise, and resolve say
   )
   const { text } = await skein('conflicts', 'resolve', id, '--revision', revision, '--pick', 'bob')
   expect(text).toMatch(/^decided: keep the side of bob\nThe conflict is still open: .*policy/)
+  // The command that `show` ends with has the whole revision, and corrects the entry.
+  const command = ((await skein('conflicts', 'show', id)).text as string).split('\n').at(-1) ?? ''
+  const [, next = ''] = / --revision (\S+) --entries '\{"refund": …\}'/.exec(command) ?? []
+  const correct = (seen: string) =>
+    skein(
+      'conflicts',
+      'resolve',
+      id,
+      '--revision',
+      seen,
+      '--entries',
+      '{"refund": {"amount": 10}, "policy": {"hit": 1}}',
+    )
+  await expect(correct(next.slice(0, 8))).rejects.toThrow()
+  expect((await correct(next)).data).toMatchObject({ result: 'closed' })
+  expect(['refund', 'policy'].map((key) => ada.space('s').record(key).get().value)).toEqual([
+    { amount: 10 },
+    { limit: 10, hit: 1 },
+  ])
+})
+
+test('show names a later write, the pick that discards it, and a write that ended the conflict', async () => {
+  const [node, , { id }] = await clash(open)
+  const skein = await cliFor(node)
+  const show = async (): Promise<string> => (await skein('conflicts', 'show', id)).text as string
+  const ticket = node.space('s').as({ agent: 'cyd' }).record('t-1')
+  await ticket.set({ status: 'urgent' })
+  expect(await show()).toContain('t-1 status = "urgent" (written later by cyd, after "done" had collided)')
+  expect(await show()).toContain('--pick agent-a discards 1 later write: t-1 status = "urgent" by cyd')
+  await ticket.delete()
+  await expect.poll(show).toContain('decided by cyd: an ordinary write')
+})
+
+test('spaces last-write-wins adds and removes items, and the rules can still be declared from their JSON', async () => {
+  await using folder = await temporaryDir()
+  const skein = await cliFor(await open('ada'))
+  const added = await skein('spaces', 'last-write-wins', 's', 'seenAt', '--key', 'leader', '--prefix', 'cache/')
+  for (const item of ['field seenAt', 'key leader', 'prefix cache/']) expect(added.text).toContain(item)
+  await skein('spaces', 'last-write-wins', 's', 'seenAt', '--key', 'leader', '--remove')
+  const { data, note } = await skein('spaces', 'rules', 's')
+  expect(note).toBe('the last write wins in: prefix cache/')
+  await writeFile(folder.path('rules.json'), JSON.stringify(data))
+  await skein('spaces', 'rules', 's', folder.path('rules.json'), '--version', '1')
+  expect((await skein('spaces', 'rules', 's')).note).toBe(note)
 })
 
 test('spaces rules reports what the rules flag, and needs --yes if they hold entries', async () => {

@@ -1,3 +1,17 @@
 /** The entry point `@skein/core/conflicts`: the presentation of conflicts. It runs in browsers. */
-export { choiceText, deciderLabels, previewText, safeOutcomeLabels, verdictText } from './format.ts'
+export {
+  choiceText,
+  deciderLabels,
+  discardsText,
+  fieldText,
+  isOrdinaryWrite,
+  locationName,
+  previewText,
+  provenanceText,
+  safeOutcomeLabels,
+  totalsText,
+  verdictText,
+  writeText,
+} from './format.ts'
+export { rejectUndefinedFields } from './record/choice.ts'
 export { severities } from './rules/rule-interface.ts'

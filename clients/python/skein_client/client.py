@@ -537,13 +537,30 @@ class Conflicts:
 
     def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> str:
         """
-        Resolves a conflict that you have read. Fails with `version_mismatch` if it has changed since, and with
+        Resolves a conflict that you have read. Fails with `version_mismatch` if the choice is stale, and with
         `conflict_closed` if it was already resolved differently. Returns `closed`, or `open` if the entries still show
         a reason for the conflict.
+
+        `{"kind": "write", "entries": {key: fields}}` corrects the entries involved. `None` in place of fields deletes one.
         """
         body = omit_none(revision=conflict["revision"], choice=choice, reason=reason)
         state: str = self._nodes.write(conflict["space"], path("conflicts", conflict["id"], "resolve"), body)["result"]
         return state
+
+    def last_write_wins(
+        self,
+        space: str,
+        *,
+        add: Sequence[str | Mapping[str, str]] | None = None,
+        remove: Sequence[str | Mapping[str, str]] | None = None,
+    ) -> Sequence[Any]:
+        """
+        Adds or removes values in which concurrent writes are no conflict: the name of a field, `{"key": KEY}` or
+        `{"prefix": PREFIX}`. The rules of the space stay as they are. Returns all items in force.
+        """
+        target = path("spaces", space, "last-write-wins")
+        in_force: Sequence[Any] = self._nodes.write(space, target, omit_none(add=add, remove=remove))["lastWriteWins"]
+        return in_force
 
     def resolve_all(
         self,

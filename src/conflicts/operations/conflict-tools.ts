@@ -1,6 +1,7 @@
 /** Tools for agents that resolve conflicts. The node checks their permissions. */
 import { SkeinError } from '../../base/errors.ts'
-import { anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
+import { anyFields, anything, listOf, number, object, oneOf, string, type SchemaFields } from '../../base/schema.ts'
+import { discardsText } from '../format.ts'
 import { decisionKinds } from '../record/choice.ts'
 import { severities } from '../rules/rule-interface.ts'
 import type { Conflict } from '../resolve/evidence.ts'
@@ -20,9 +21,15 @@ const decisionFields: SchemaFields = {
       kind: oneOf(decisionKinds),
       'side?': { ...string, description: 'For pick: the `name` of the side to keep' },
       'value?': anything,
+      'entries?': {
+        ...anyFields,
+        description:
+          'For write, by key: fields to set, a number for a counter, {old: new} for a text, or null to delete',
+      },
+      'operations?': { ...listOf(anyFields), description: 'Or such as {key, type: "record", op: "unset", paths}' },
       'action?': string,
     }),
-    description: 'Such as {kind: "pick", side}, {kind: "write", value} or {kind: "dismiss"}',
+    description: 'Such as {kind: "pick", side}, {kind: "write", entries} or {kind: "dismiss"}',
   },
   reason: string,
 }
@@ -47,7 +54,11 @@ function conflictOutline(conflict: Conflict): object {
     keys,
     advice,
     reasons: reasons.map(({ rule, description }) => `${rule}: ${description}`),
-    sides: sides.map(({ name, canPick, result }) => ({ name, canPick, result: entries(result) })),
+    sides: sides.map((side) => {
+      const { name, canPick, result } = side
+      const warning = discardsText(side)?.slice(0, maxPreviewLength).toWellFormed()
+      return { name, canPick, result: entries(result), warning: warning && `Picking it ${warning}` }
+    }),
     current: entries(current),
   }
 }
@@ -93,7 +104,7 @@ export const resolveTool: OperationTool = {
   name: 'resolve_conflict',
   operation: 'resolve',
   access: 'add',
-  description: 'Decide a conflict, if permitted. Fails if the conflict has changed since the given revision.',
+  description: 'Decide a conflict, if permitted. Fails if the choice has become stale since the given revision.',
   fields: decisionFields,
   defaults,
   complete: withOutline,

@@ -35,7 +35,7 @@ import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.t
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
 import { discardedBy } from './pick.ts'
 import { isCurrent, revisionOf } from './revision.ts'
-import { acceptedReasons, checkChoice, sideOf, stageDecision } from './stage-decision.ts'
+import { acceptedReasons, admitChoice, sideOf, stageDecision } from './stage-decision.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -73,6 +73,8 @@ export class Decisions {
   }
 
   evidence(conflict: DerivedConflict, nowMs: number, options: EvidenceOptions = {}): Conflict {
+    const row = conflict.state === 'open' ? this.#index.rows.get(conflict.id) : undefined
+    if (row !== undefined) row.wasShown = true
     const revision = this.revision(conflict)
     const triage = this.triage(conflict, nowMs, revision)
     const isBlocking = conflict.state === 'open' && conflict.safe === 'hold'
@@ -109,7 +111,7 @@ export class Decisions {
   /** Reports whether a choice is a pick that would undo a write which was made after the collision had merged. */
   #discardsLaterWrite(conflict: DerivedConflict, choice: Choice): boolean {
     const side = choice.kind === 'pick' ? sideOf(conflict, choice) : undefined
-    return side !== undefined && discardedBy(this.#space, conflict, side).length > 0
+    return side !== undefined && discardedBy(conflict, side).length > 0
   }
 
   /** Returns the rule of another open conflict that requires a person, and that this choice could end. */
@@ -154,14 +156,18 @@ export class Decisions {
     throw new SkeinError('version_mismatch', message, { id, revision })
   }
 
-  /** Validates an untrusted choice. One that no longer fits because the conflict has changed is reported as stale. */
-  checkChoice(conflict: DerivedConflict, choice: Choice, seen: string): void {
+  /**
+   * Validates an untrusted choice, and returns it as it is stored. One that no longer fits because the conflict has
+   * changed is reported as stale.
+   */
+  admitChoice(conflict: DerivedConflict, choice: Choice, seen: string): Choice {
     this.checkRevision(conflict, seen, {
       kind: 'keep-both',
       ...(typeof choice.side === 'string' && { side: choice.side }),
     })
-    checkChoice(conflict, choice)
-    this.checkRevision(conflict, seen, choice)
+    const admitted = admitChoice(this.#view, conflict, choice)
+    this.checkRevision(conflict, seen, admitted)
+    return admitted
   }
 
   /** Changes the triage of an open conflict. `make` may throw to reject the change. */
@@ -184,15 +190,14 @@ export class Decisions {
    * decision is rejected if it would violate an invariant.
    */
   resolve(id: string, resolution: Resolution, nowMs: number): Committed<void> {
-    const { choice, revision, agent, reason, automatic } = resolution
+    const { revision, agent, reason, automatic } = resolution
+    const request = choiceDigest(resolution.choice)
     const isSame = (decision: RecordedDecision): boolean =>
-      decision.revision === revision &&
-      decision.agent === agent &&
-      choiceDigest(decision.choice) === choiceDigest(choice)
+      decision.revision === revision && decision.agent === agent && decision.request === request
     if (ConflictRecord.read(this.#space, id).decisions.some(isSame))
       return { result: undefined, dot: undefined, batch: 0 }
     const conflict = this.#requireOpen(id)
-    this.checkChoice(conflict, choice, revision)
+    const choice = this.admitChoice(conflict, resolution.choice, revision)
     if (automatic !== true) this.#checkApprover(conflict, choice, agent)
     if (choice.kind === 'dismiss' && (reason ?? '').trim() === '') {
       throw new SkeinError('invalid_argument', 'resolve: dismiss requires a reason')
@@ -202,7 +207,7 @@ export class Decisions {
     return this.#replica.transact(this.#space, author, (change) => {
       this.writerOf(change, conflict).addDecision(
         conflict,
-        { choice, reason, revision },
+        { choice, reason, revision, request },
         acceptedReasons(conflict, choice),
       )
       if (conflict.rule.kind === question) {

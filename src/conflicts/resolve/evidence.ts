@@ -20,6 +20,7 @@ import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { fitsInto, valueOfPath, fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { claim, claimAfterSettling } from '../../crdt/types/claim.ts'
+import { counter, decodeTotals } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
 import { covers, type Dot } from '../../crdt/version-vector.ts'
 import { duplicateRisk } from '../../tasks/escalation-choices.ts'
@@ -42,6 +43,7 @@ import { textOverlap } from '../rules/text.ts'
 import { repeatsOf } from './escalation-policy.ts'
 import { canPick, cellsAfterPick, discardedBy, fieldPicks } from './pick.ts'
 import { canWriteValue } from './stage-decision.ts'
+import { adviseOnRecurrence } from './recurrence.ts'
 import { passagesOfConflict } from './text-versions.ts'
 import { dot } from '../../crdt/entry-version.ts'
 
@@ -49,7 +51,7 @@ const disputedValue = object({
   key: string,
   type: string,
   path: { ...jsonValue, description: 'For a record: the names that lead to the field.' },
-  'value?': jsonValue,
+  'value?': { ...jsonValue, description: 'For a counter: `{ added, subtracted }`, the totals of the writing node.' },
   omittedBytes: { ...integer, description: 'The size of a value that is too long to show, otherwise 0.' },
   dot,
   at: integer,
@@ -215,7 +217,10 @@ export function buildEvidence(
     kind: rule.kind.name,
     description: rule.kind.description,
     reasons: describeReasons(derived),
-    summary: task === undefined ? [summaryOf(derived), ...sinceThen(derived)].join(' ') : `${task.id}: ${task.summary}`,
+    summary:
+      task === undefined
+        ? [summaryOf(derived), sinceThen(derived), adviseOnRecurrence(derived) ?? none].flat().join(' ')
+        : `${task.id}: ${task.summary}`,
     severity,
     safe,
     decides,
@@ -314,7 +319,7 @@ function describeSide(
   const isPickable = canPick(derived, side)
   const describe = (values: readonly Witness[]): DisputedValue[] =>
     values.slice(-limits.conflictWrites).map((witness) => describeValue(space, witness, budget))
-  const discarded = isPickable ? discardedBy(space, derived, side) : none
+  const discarded = isPickable ? discardedBy(derived, side) : none
   return {
     name,
     ...(agent !== undefined && last !== undefined && { agent, at: timeToMs(last.time) }),
@@ -331,7 +336,7 @@ function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: 
   const isFull = isLong && sizeBytes <= budget.leftBytes && typeOf(witness.type)?.isDocument !== true
   if (isFull) budget.leftBytes -= sizeBytes
   const bytes = isFull ? (witness.value ?? writtenValue(space, witness)) : isLong ? undefined : witness.value
-  const value = bytes && tryDecodeValue(bytes)
+  const value = bytes && readableValue(witness.type, bytes)
   return {
     key: witness.key,
     type: typeOf(witness.type)?.name ?? `unknown ${witness.type}`,
@@ -344,6 +349,12 @@ function describeValue(space: SpaceView, witness: Witness, budget: { leftBytes: 
     ...(witness.original && { original: describeOriginal(space, witness.original, budget) }),
     ...(witness.absence === 'repeated' && { repeated: true }),
   }
+}
+
+/** The cell of a counter holds the running totals of one node. */
+function readableValue(type: Witness['type'], bytes: Uint8Array): Value | undefined {
+  const totals = type === counter.id ? decodeTotals(bytes) : undefined
+  return totals === undefined ? tryDecodeValue(bytes) : { added: totals.plus, subtracted: totals.minus }
 }
 
 function describeOriginal(
@@ -388,7 +399,10 @@ function describePremises(space: SpaceView, derived: DerivedConflict): PremiseCh
       shown.add(name)
       const { key, path, value: actual, at } = describeValue(space, witness, { leftBytes: 0 })
       const bytes = valueThatWasRead(space, witness, premise)
-      const read = bytes !== undefined && bytes.length <= limits.conflictValueBytes ? tryDecodeValue(bytes) : undefined
+      const read =
+        bytes !== undefined && bytes.length <= limits.conflictValueBytes
+          ? readableValue(witness.type, bytes)
+          : undefined
       const values = { ...(read !== undefined && { read }), ...(actual !== undefined && { actual }) }
       return [{ key, path, ...values, agent: witness.agent, at }]
     }),

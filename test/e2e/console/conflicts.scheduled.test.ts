@@ -89,13 +89,13 @@ describeInBrowser('conflicts', (stage) => {
     expect(await cells(tab, /^status/)).toEqual(['sent', 'void'])
     const result = async (key: string): Promise<string[]> => {
       await page.keyboard.press(key)
-      await page.getByRole('button', { name: key === 'b' ? /^Keep both/ : /^Keep the side/ }).waitFor()
+      await page.getByRole('button', { name: key === 'b' ? /^Keep it as it is/ : /^Keep the side/ }).waitFor()
       return (await page.getByRole('group', { name: 'Result' }).getByRole('listitem').allInnerTexts()).sort()
     }
     expect(await result('b')).toEqual(['owner: bob', 'parcel: 7', 'status: void'])
     // A write to an undisputed field changes the results too.
     spaceOf('ada').record('order').set({ parcel: 8 })
-    await page.getByText('The conflict has changed.').waitFor()
+    await page.getByRole('group', { name: 'Result' }).getByText('parcel: 8').waitFor()
     expect(await result('1')).toEqual(['owner: ada', 'parcel: 8', 'status: sent'])
     await page.keyboard.press('Control+Enter')
     await page.getByText('Decided: order').waitFor()
@@ -128,27 +128,30 @@ describeInBrowser('conflicts', (stage) => {
     await expect.poll(() => page.getByRole('row', { name: /^owner/ }).count()).toBe(0)
     expect(await page.getByRole('radio', { checked: true }).count()).toBe(0)
     // The earlier decision is still on record, but it is not what ends the conflict.
-    spaceOf('ada').record('plan').set({ size: 3 })
-    await page.getByText(/ended by itself/i).waitFor()
+    spaceOf('ada').record('plan').delete()
+    await page.getByText('Ended without a decision').waitFor()
   })
 
-  test('a conflict that a later write ends says so', async () => {
+  test('a conflict that a deletion ends says so, and names the author', async () => {
     await using tab = await open('note')
-    spaceOf('bob').record('note').set({ owner: 'eve' })
-    await tab.page.getByRole('heading', { name: 'This conflict has ended by itself' }).waitFor()
-    await tab.page.reload()
-    await tab.page.getByRole('heading', { name: 'This conflict is not open' }).waitFor()
+    spaceOf('bob').record('note').delete()
+    await tab.page.getByRole('heading', { name: 'Ended without a decision' }).waitFor()
+    await tab.page.getByText('bob: an ordinary write').first().waitFor()
     expect(tab.errors).toEqual([])
   })
 
-  test('one side is picked in all similar conflicts', async () => {
+  test('one side is picked in all similar conflicts, except where that discards a later write', async () => {
+    spaceOf('ada').as({ agent: 'cyd' }).record('card/6').set({ owner: 'cyd' })
     await using tab = await open()
     const { page } = tab
     await page.getByRole('link', { name: /^6 similar/ }).click()
     await page.getByText('Keep the side of ada').click()
+    await page.getByText('has later writes').waitFor()
+    spaceOf('ada').record('card/1').set({ seen: 1 })
     await page.getByLabel('Reason for all').fill('ada was first')
     await page.keyboard.press('Control+Enter')
-    await expect.poll(() => page.getByText('decided', { exact: true }).count()).toBe(6)
-    for (const key of cards) expect(spaceOf('ada').record(key).get().value).toEqual({ owner: 'ada' })
+    await expect.poll(() => page.getByText('decided', { exact: true }).count()).toBe(5)
+    const owners = cards.map((key) => spaceOf('ada').record(key).get().value?.['owner'])
+    expect(owners).toEqual(['ada', 'ada', 'ada', 'ada', 'ada', 'cyd'])
   })
 })
