@@ -486,7 +486,7 @@ test('finds a repeated value that does not collide with a change, hides it, or c
   expect(found([...repeats, review(20, twice), ...cardEnds(read, twice)])).toEqual(['repeated value'])
 })
 
-test('finds a later write that a policy discards, or a pick that was not shown that', () => {
+test('finds a later write that a policy undoes, or a pick that was not shown that', () => {
   const later = update(20, { owner: 'b' }, { owner: 'c' }, { hidden: [{ field: 'owner', value: 'a' }] })
   const concurrent = update(20, { owner: 'b' }, { owner: 'c' })
   const shown = disputed('a', 'c')
@@ -498,6 +498,9 @@ test('finds a later write that a policy discards, or a pick that was not shown t
   const unattended = (written: Line, agent: string, side: string): string[] =>
     found([...race, written, ...cardEnds({ owner: side }, closed(shown, { agent, side }))])
   expect([unattended(concurrent, 'policy:first', 'a'), unattended(later, 'policy:last', 'c')].flat()).toEqual([])
+  const rival = update(20, { owner: 'b' }, { owner: 'd' })
+  const keptLast = closed(disputed('a', 'c', 'd'), { agent: 'policy:last', side: 'd' })
+  expect(found([...race, later, rival, ...cardEnds({ owner: 'd' }, keptLast)])).toEqual([])
   for (const agent of ['policy:first', 'bulk']) expect(unattended(later, agent, 'a')).toEqual(['later write'])
 })
 

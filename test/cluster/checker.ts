@@ -9,7 +9,7 @@ import { causalOrder, transfers } from './checks/causality.ts'
 import { fences, holders } from './checks/claims.ts'
 import { endedConflicts, escalations, lostWrites, repeatedValues, sizes } from './checks/conflicts.ts'
 import { equalListings, finalReads } from './checks/convergence.ts'
-import { discardedLaterWrites, staleDecisions } from './checks/decisions.ts'
+import { undoneLaterWrites, staleDecisions } from './checks/decisions.ts'
 import { counters, setReads, sets } from './checks/durability.ts'
 import { operationsOf, type Anomaly, type CheckerSettings, type Count } from './checks/operations.ts'
 import type { Event } from './history.ts'
@@ -48,7 +48,7 @@ export function check(events: readonly Event[], settings: CheckerSettings): Verd
     ...sizes(operations, count),
     ...escalations(operations),
     ...staleDecisions(operations, count),
-    ...discardedLaterWrites(operations, count),
+    ...undoneLaterWrites(operations, count),
     ...budgets(operations),
   ]
   return { anomalies, stats }

@@ -42,7 +42,7 @@ export const guarantees = {
   },
   'Picking a side changes only what is disputed': {
     pick: 'A decision discards only values that the decider was shown as disputed, and as losing.',
-    'later write': 'A pick discards a later write only if it was shown that, and a policy or bulk decision never does.',
+    'later write': 'A pick undoes a later write only if it was shown that, and a policy or bulk decision never does.',
   },
   'A [budget]': {
     budget: 'A budget is never overspent.',

@@ -46,7 +46,7 @@ function basisOf(choice: CardChoice, conflict: ListedConflict): unknown {
 }
 
 /** Property 12. A write is a later one if a rival value was hidden at its node both before and after it. */
-export function discardedLaterWrites(operations: readonly Operation[], count: Count): Anomaly[] {
+export function undoneLaterWrites(operations: readonly Operation[], count: Count): Anomaly[] {
   const found: Anomaly[] = []
   for (const card of cardHistories(operations)) {
     const report = (message: string, ...evidence: Operation[]): void =>
@@ -55,9 +55,9 @@ export function discardedLaterWrites(operations: readonly Operation[], count: Co
       const { shown, choice } = op.work
       if (choice.kind !== 'pick') continue
       for (const { value, write } of laterRivals(card, shown, choice.side)) {
-        count('later writes that a pick discarded')
+        count('later writes that a pick undid')
         if (shown.discards[choice.side]?.includes(value) !== true)
-          report('a pick discarded a later write, which it was shown as a concurrent one', write, op)
+          report('a pick undid a later write, which it was shown as a concurrent one', write, op)
       }
     }
     const end = finalListing(operations)?.op
@@ -70,13 +70,16 @@ export function discardedLaterWrites(operations: readonly Operation[], count: Co
       judged.add(decision.dot)
       count('picks by a policy or in bulk')
       for (const { write } of laterRivals(card, conflict, decision.side))
-        report(`${decision.agent} discarded a later write`, write, op)
+        report(`${decision.agent} undid a later write`, write, op)
     }
   }
   return found
 }
 
-/** Returns the values that picking a side gives up, and that were written after this collision had merged. */
+/**
+ * Returns the writes that picking a side undoes, by restoring a value that they had found hidden. A later write may
+ * still lose to another that is concurrent with it, which is a collision of their own.
+ */
 function laterRivals(
   { writes }: CardHistory,
   conflict: ListedConflict,
@@ -84,8 +87,8 @@ function laterRivals(
 ): { readonly value: unknown; readonly write: Operation }[] {
   return rivalsOf(conflict, side).flatMap(({ field, value }) => {
     const write = writes.find((op) => isSettled(op) && newValues(op).some((written) => written.value === value))
-    const isOfCollision = (hidden: FieldValue): boolean =>
-      hidden.field === field && conflict.values.some((disputed) => disputed.value === hidden.value)
-    return write?.result.hidden?.some(isOfCollision) ? [{ value, write }] : []
+    const isKept = (hidden: FieldValue): boolean =>
+      hidden.field === field && conflict.values.some((kept) => kept.side === side && kept.value === hidden.value)
+    return write?.result.hidden?.some(isKept) ? [{ value, write }] : []
   })
 }
