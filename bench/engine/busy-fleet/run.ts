@@ -1,4 +1,5 @@
 /** `npm run bench -- busy`: which collisions reach a target, a resolver and a person while agents keep working. */
+import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setInterval as every, setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { cluster } from '../../../packages/testing/index.ts'
@@ -16,6 +17,9 @@ writer read. Takes two to four minutes, mostly idle, and prints Markdown tables.
 Exits with 1 unless every collision is notified, is still in a conflict after a minute, and is decided by a resolver that
 takes 5 s, and unless a person who takes a minute can decide every conflict, with each choice. If a decision is stale, the
 person takes 3 s to confirm what has changed.
+
+All nodes share this process. If it is short of processor time, replication lags and agents keep colliding, so that more
+decisions are stale. The last line shows that.
 `
 
 const cardCounts = [10, 30]
@@ -24,7 +28,7 @@ const partitionMs = 20_000
 const mergedMs = 15_000
 const minuteMs = 60_000
 const resolverMs = 5_000
-const observeIntervalMs = 100
+const observeIntervalMs = 1_000
 const choiceNames = Object.keys(choices) as ChoiceName[]
 
 type Variant = Omit<BoardSettings, 'space'>
@@ -167,7 +171,10 @@ export async function benchBusyFleet(args: string[]): Promise<number> {
     return values.help ? 0 : 2
   }
   const variants = writeKinds.flatMap((writes) => cardCounts.map((cards) => ({ writes, cards })))
+  const delays = monitorEventLoopDelay()
+  delays.enable()
   const results = await Promise.all(variants.map((variant) => measure(variant, seed)))
-  process.stdout.write(report(results))
+  const delayMs = Math.round(delays.percentile(99) / 1e6)
+  process.stdout.write(`${report(results)}\nEvent loop delay, p99: ${delayMs} ms\n`)
   return results.every(meetsGoals) ? 0 : 1
 }
