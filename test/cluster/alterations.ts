@@ -170,16 +170,66 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       },
     ],
   },
-  'blind-update': {
-    description: 'lets an update replace the values that its read did not show',
+  'blind-write': {
+    description: 'lets a write replace the values that a read does not show',
     check: 'lost update',
     edits: [
       {
-        file: 'src/conflicts/driver/conflict-hooks.ts',
-        from: "if (version !== '*') conflicts.spareHiddenValues(change, key)",
-        to: 'if (false) conflicts.spareHiddenValues(change, key)',
+        file: 'src/conflicts/detect/spare-disputes.ts',
+        from: 'change.spare(entry, type, path, values)',
+        to: 'void values',
       },
     ],
+  },
+  'silent-end': {
+    description: 'does not record that a removal has ended a conflict',
+    check: 'ended conflict',
+    edits: [
+      {
+        file: 'src/conflicts/resolve/evidence-recorder.ts',
+        from: 'for (const { reasons, write } of endings) {',
+        to: 'for (const { reasons, write } of endings.slice(0, 0)) {',
+      },
+    ],
+  },
+  'any-remover': {
+    description: 'lets an agent end a conflict that requires a person, by removing what it is about',
+    check: 'person decides',
+    edits: [
+      {
+        file: 'src/conflicts/detect/spare-disputes.ts',
+        from: 'if (reserved === undefined) return undefined',
+        to: 'return undefined',
+      },
+      { file: 'src/conflicts/resolve/evidence-recorder.ts', from: 'this.#needsPerson(reason)', to: 'false' },
+    ],
+  },
+  'brittle-revision': {
+    description: 'rejects a decision after any write to its entry',
+    check: 'stale decision',
+    edits: [
+      {
+        file: 'src/conflicts/resolve/revision.ts',
+        from: 'if (seen === present) return true',
+        to: 'return seen === present',
+      },
+    ],
+  },
+  'hoarded-values': {
+    description: 'keeps every hidden value',
+    check: 'hidden values',
+    edits: [
+      {
+        file: 'src/conflicts/detect/spare-disputes.ts',
+        from: 'dispute.hidden.slice(0, limits.conflictWrites)',
+        to: 'dispute.hidden',
+      },
+    ],
+  },
+  'skipped-repeat': {
+    description: 'leaves no trace of an update that repeats a value',
+    check: 'repeated value',
+    edits: [{ file: 'src/crdt/based-on.ts', from: 'noteRepetitions(change, entryOf(key))', to: 'void key' }],
   },
   'greedy-pick': {
     description: 'lets a pick remove the values of the picked side too',
@@ -187,8 +237,19 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/resolve/pick.ts',
-        from: 'for (const value of lost) change.repair(',
-        to: 'for (const value of [...lost, ...kept]) change.repair(',
+        from: 'of [...removed, ...outliving])',
+        to: 'of [...removed, ...outliving, ...kept])',
+      },
+    ],
+  },
+  'undoing-pick': {
+    description: 'takes a later write for a concurrent one, which any pick may discard',
+    check: 'later write',
+    edits: [
+      {
+        file: 'src/conflicts/resolve/pick.ts',
+        from: 'removed.filter(({ isLater }) => isLater)',
+        to: 'removed.slice(0, 0)',
       },
     ],
   },
