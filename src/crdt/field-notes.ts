@@ -15,6 +15,7 @@ import { encodeValue } from '../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asFields, asList, isNonNegativeInteger, type Value } from '../base/encoding/value.ts'
 import { limits } from '../base/limits.ts'
+import { isReservedKey } from '../base/reserved-keys.ts'
 import { CellMap } from './cell-map.ts'
 import {
   compareSiblings,
@@ -28,11 +29,11 @@ import {
   type Sibling,
   type TypeId,
 } from './cell-model-and-merge.ts'
-import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
-import { notesTypeId, type Written } from './crdt-type-interface.ts'
+import { cellKey, holdsOnly, type ChangeSet, type Entry } from './change-set.ts'
+import { notesTypeId, type Cells, type MemoValue, type Written } from './crdt-type-interface.ts'
 import type { CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
-import { isNoteOf, keptNotePath, listNotes, notePath } from './entry-notes.ts'
+import { fieldNotePaths, isNoteOf, keptNotePath, notePath } from './entry-notes.ts'
 import { fieldNamesOf, valueOfPath } from './types/cell-helpers.ts'
 import { hiddenSiblings, namesOfField, record } from './types/record.ts'
 import { register } from './types/register.ts'
@@ -71,7 +72,7 @@ export interface LaterWriteNote extends Field {
   readonly note: NoteDot
   /** The value that had collided, and that this write or an earlier one has replaced. */
   readonly original: NotedValue | undefined
-  /** A digest of the hidden values that the write left in place. */
+  /** A digest of the hidden values that the write left in place. Empty if a pick has written `original` again. */
   readonly hidden: string
   /** How many hidden values this write and those before it had no room for. */
   readonly dropped: number
@@ -131,15 +132,39 @@ export function liveValuesOf(entry: Pick<Entry, 'cells'>, field: Field): (Field 
     .sort(compareSiblings)
 }
 
+/** Each write to a disputed entry reads its notes several times. */
+class ParsedNotes implements MemoValue, FieldNotes {
+  readonly version: number | undefined
+  readonly picks: PickNote[] = []
+  readonly laterWrites: LaterWriteNote[] = []
+  readonly repetitions: Repetition[] = []
+
+  constructor(notes: Cells) {
+    this.version = notes.version
+    for (const [path, siblings] of notes.all(fieldNotePaths.from)) {
+      if (path >= fieldNotePaths.to) break
+      const field = isNoteOf('kept', path) ? undefined : fieldOfNote(path)
+      for (const note of siblings) {
+        if (isNoteOf('kept', path)) this.picks.push(...parsePick(path, note))
+        else if (field === undefined) continue
+        else if (isNoteOf('later', path)) this.laterWrites.push(...parseLaterWrite(field, path, note))
+        else this.repetitions.push(...parseRepetition(field, path, note))
+      }
+    }
+  }
+
+  /** The values are views into the pages of the entry. */
+  get weight(): number {
+    return 256 * (this.picks.length + this.laterWrites.length + this.repetitions.length)
+  }
+}
+
 export function readFieldNotes(entry: Entry): FieldNotes {
   if (entry.hasFieldNotes === false) return noFieldNotes
-  const read = <Note>(kind: 'kept' | 'later' | 'repeated', parse: (path: Path, note: Sibling) => Note[]): Note[] =>
-    listNotes(entry.cells(notesTypeId), kind).flatMap(([path, notes]) => notes.flatMap((note) => parse(path, note)))
-  return {
-    picks: read('kept', parsePick),
-    laterWrites: read('later', parseLaterWrite),
-    repetitions: read('repeated', parseRepetition),
-  }
+  const notes = entry.cells(notesTypeId)
+  const { memo, version } = notes
+  if (memo.value instanceof ParsedNotes && version !== undefined && memo.value.version === version) return memo.value
+  return (memo.value = new ParsedNotes(notes))
 }
 
 function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
@@ -159,17 +184,15 @@ function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
   ]
 }
 
-function parseLaterWrite(path: Path, { origin, seq, value }: Sibling): LaterWriteNote[] {
-  const field = fieldOfNote(path)
+function parseLaterWrite(field: Field, path: Path, { origin, seq, value }: Sibling): LaterWriteNote[] {
   const [original, hidden, dropped] = asList(tryDecodeValue(value))
-  if (field === undefined || typeof hidden !== 'string' || !isNonNegativeInteger(dropped)) return []
+  if (typeof hidden !== 'string' || !isNonNegativeInteger(dropped)) return []
   const note = { path, origin, seq }
   return [{ ...field, note, original: parseValue(field.type, original, note)[0], hidden, dropped }]
 }
 
-function parseRepetition(path: Path, { origin, seq, time, agent, value }: Sibling): Repetition[] {
-  const field = fieldOfNote(path)
-  if (field === undefined || tryDecodeValue(value) === undefined) return []
+function parseRepetition(field: Field, path: Path, { origin, seq, time, agent, value }: Sibling): Repetition[] {
+  if (tryDecodeValue(value) === undefined) return []
   return [{ ...field, origin, seq, time, agent, value, omittedBytes: 0, note: { path, origin, seq } }]
 }
 
@@ -236,9 +259,24 @@ export function noteLaterWrite(
   addNote(change, entry, pathOfNote('later', written), encodeValue([copy, hidden, dropped]), written.expires)
 }
 
+/** Turns a write of a field's visible value into a repetition. Beside hidden siblings, its operation has staged it anew. */
+export function unstageRepetitions(change: ChangeSet, entry: Entry, writes: readonly CellWrite[]): void {
+  for (const write of writes) {
+    const { type, path, value, expires } = write
+    if (value === undefined || (type !== record.id && type !== register.id)) continue
+    const siblings = entry.cells(type).get(path)
+    if (siblings.length < 2 || !holdsOnly(siblings.slice(-1), value, expires)) continue
+    const isVisible = liveValuesOf(entry, write).at(-1)?.path === path
+    if (isVisible && !change.wrote(entry, notesTypeId, pathOfNote('later', write)))
+      change.spare(entry, type, path, siblings.slice(0, -1))
+  }
+}
+
 /** Notes the fields of an entry to which a conditional write has given their present values. */
 export function noteRepetitions(change: ChangeSet, entry: Entry): void {
   for (const field of change.repeated(entry)) {
+    // Skein's own fields, such as the path of a memory, are never in dispute.
+    if (isReservedKey(fieldNamesOf(field.path)[0] ?? '')) continue
     const present = change.cells(entry, { id: field.type }).get(field.path).at(-1)
     if (present === undefined || change.isOwn(present)) continue
     const path = pathOfNote('repeated', field)
@@ -324,6 +362,11 @@ export function withoutRejected(entry: Entry, concurrent: readonly Written<unkno
         (other.type === register.id || other.path === pathOf(asFields(value as Value)['path'] ?? null)),
     )
   return concurrent.filter((written) => !isRejected(written))
+}
+
+/** Reports whether a cell of a delta notes a later write. */
+export function isLaterWrite({ type, path, value }: CellWrite): boolean {
+  return type === notesTypeId && value !== undefined && isNoteOf('later', path)
 }
 
 /** Reports whether a cell of a delta only notes a repetition, which changes nothing that a reader can see. */

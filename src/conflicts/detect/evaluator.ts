@@ -19,12 +19,13 @@ import {
 } from '../rules/finding.ts'
 import { DerivedConflict } from '../record/derived-conflict.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
-import { ConflictRecord } from '../record/conflict-record.ts'
+import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import { isLiveValue } from '../meaning/facts.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { doubleClaim, findDoubleClaim, guardedKeys } from '../rules/double-claim.ts'
 import { EntryState } from '../rules/entry-state.ts'
+import { field } from '../rules/field.ts'
 import { isLastWriteWins } from '../rules/last-write-wins.ts'
 import { isBetweenFacts, meaning, meaningSettings } from '../rules/meaning.ts'
 import { watches, type ConflictRule } from '../rules/rule-interface.ts'
@@ -45,8 +46,8 @@ export interface Evaluation {
   readonly own: readonly Reason[]
   /** Its reasons, including the accepted ones. */
   readonly all: readonly Reason[]
-  /** Changes with each decision that may concern the subject. */
-  readonly decisions: string
+  /** The decisions on record that may concern the subject. */
+  readonly decisions: readonly RecordedDecision[]
   /** The stale premises that the record does not have yet. Any write of a premise can hide them. */
   readonly unrecorded: readonly Reason[]
 }
@@ -129,7 +130,7 @@ export class Evaluator {
     return {
       own: all.filter(isOpen),
       all,
-      decisions: records.map(({ decisions }) => decisions.at(-1)?.time ?? 0).join() + ` ${record.decisions.length}`,
+      decisions: records.flatMap(({ decisions }) => decisions),
       unrecorded: further.filter((reason) => reason.rule.kind === stale && isOpen(reason)),
       isContested: shown.isContested || all.length + recorded.length > 0,
       keys: [...new Set([...shown.keys, ...keysOf(all)])],
@@ -180,7 +181,11 @@ export class Evaluator {
     const keys = keysOf([reason])
     const rule = this.#ruleInForce(subject, reason)
     if (rule === undefined) return none
-    if (kind.hasDeletionSide === true && isLastWriteWins(this.#rules.lastWriteWins, { key: subject[1] })) return none
+    if (
+      (kind === field || kind.hasDeletionSide === true) &&
+      isLastWriteWins(this.#rules.lastWriteWins, { key: subject[1] })
+    )
+      return none
     if (reason.isKept === true || kind === stale) return [{ ...reason, rule }]
     if (isBetweenFacts(reason)) {
       // Opposite picks have deleted both facts, which neither decision meant.

@@ -135,7 +135,8 @@ test('[M24] each incident on an entry is notified once, and no job is left when 
     conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
   })
   for (const round of [1, 2, 3]) {
-    // The second incident replaces the first without a moment of agreement, and the third follows a decision.
+    // The second incident follows a deletion, and the third a decision.
+    if (round === 2) nodes[0].space('s').delete('t')
     if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
     await nodes[0].synced({ peers: 1 })
     collide(nodes, round)
@@ -144,7 +145,7 @@ test('[M24] each incident on an entry is notified once, and no job is left when 
     expect(received).toHaveLength(round)
   }
   expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
-  nodes[0].space('s').record('t').set({ status: 'agreed' })
+  nodes[0].space('s').delete('t')
   await expect.poll(() => nodes.map(({ machine }) => conflictsOf(machine).jobs.size), eventually).toEqual([0, 0])
 })
 
@@ -153,6 +154,8 @@ test('[M24] the end of a slow notification does not disturb that of the next inc
   const notify = (): Promise<void> => new Promise((resolve) => calls.push(resolve))
   const { nodes } = await nodePair({ rules: [], conflicts: { targets: [{ notify }] } })
   for (const round of [1, 2]) {
+    nodes[0].space('s').delete('t')
+    await nodes[0].synced({ peers: 1 })
     collide(nodes, round)
     await expect.poll(() => calls, eventually).toHaveLength(round)
   }
@@ -539,6 +542,21 @@ test('[M24] the chat text is limited to a few lines and cannot mention a channel
   expect(text).toContain('&lt;!channel&gt; 0')
   expect(text).toMatch(/\nand 2 more$/)
   expect(text).not.toContain('<')
+})
+
+test('[M18] a batch of default field conflicts suggests that the last write should win under their prefix', async () => {
+  const history = new History(2, { targets: 1, resolvers: new Set(), actions: new Set() })
+  const [site, other] = history.sites as [Site, Site]
+  for (let at = 0; at < 7; at++) for (const each of history.sites) set(`cache/${at}`, { body: each.number })(each)
+  history.exchange()
+  other.isDown = true
+  for (; site.jobs.length < 7; history.nowMs += 1_000) site.due()
+  const received: NotificationBody[] = []
+  const endpoints = endpointsOf({ targets: [{ notify: (notice) => void received.push(notice) }] })
+  const driver = new ConflictNotifier({ ...hostOf(site, history), endpoints })
+  onTestFinished(() => driver.stop())
+  for (const job of site.jobs) void driver.enqueue(job, 0)
+  expect((await until(() => received[0])).text).toContain('lastWriteWins: [{ prefix: "cache/" }]')
 })
 
 test('[M24] notifications delayed by batching are sent after their period, even if the clock was set back', async () => {

@@ -2,12 +2,13 @@
  * Writes to the records of conflicts what this node has seen and the entries cannot show, or soon may not: collisions of
  * edits, stale premises, and reasons that have ended without a decision. Every node that sees the same writes the same cells.
  */
-import { firstItems } from '../../base/collections/short-lists.ts'
+import { firstItems, none } from '../../base/collections/short-lists.ts'
 import { limits } from '../../base/limits.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
 import { listText } from '../../base/text/format.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -59,7 +60,8 @@ export class EvidenceRecorder {
 
   /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
   hasEnding(id: string): boolean {
-    return (this.#queue.get(id)?.endings.length ?? 0) > 0
+    const reasons = this.#queue.get(id)?.endings.flatMap((ending) => ending.reasons) ?? none
+    return reasons.some((reason) => !ConflictRecord.read(this.#space, id).accepts({ ...reason, isKept: true }))
   }
 
   found(subject: Subject, reason: Reason): void {
@@ -87,7 +89,7 @@ export class EvidenceRecorder {
 
   /** The evaluation of a row waits for its endings. */
   #done(id: string): void {
-    const row = this.hasEnding(id) ? this.#index.rows.get(id) : undefined
+    const row = this.#queue.get(id)?.endings.length === 0 ? undefined : this.#index.rows.get(id)
     this.#queue.delete(id)
     if (row !== undefined) this.#index.rows.mark(row.subject)
   }
@@ -120,12 +122,16 @@ export class EvidenceRecorder {
       for (const reason of fresh) writerOf(fresh).addFinding(this.#withValues(reason))
     }
     add([...findings.values()])
-    for (const { reasons, write } of endings) {
-      if (write?.origin !== change.dot.origin && this.#isTransient(id, change.nowMs)) continue
-      const kept = reasons.map((reason): Reason => ({ ...reason, isKept: true }))
-      const reserved = kept.filter((reason) => this.#needsPerson(reason))
-      if (reserved.length > 0) add(reserved)
-      else if (!kept.every((reason) => stored.accepts(reason))) {
+    for (const { reasons: all, write } of endings) {
+      if (write?.origin !== change.dot.origin && this.#isTransient(id, write, change.nowMs)) continue
+      const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
+      const reserved = all.filter((reason) => this.#needsPerson(reason))
+      add(reserved.map(kept))
+      // What a lenient rule has found too stays open with the person's reason.
+      const isSame = (a: Reason, b: Reason): boolean =>
+        a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
+      const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))
+      if (!reasons.every((reason) => stored.accepts(kept(reason)))) {
         const ended = new DerivedConflict(
           subject,
           'closed',
@@ -138,7 +144,7 @@ export class EvidenceRecorder {
           time: write?.time ?? change.time,
           reason: isExpiry ? 'a disputed value has expired' : this.#describe(ended),
         }
-        writerOf(reasons).addEnding(ended, ending, this.#index.open(id) === undefined)
+        writerOf(reasons).addEnding(ended, ending, reserved.length === 0 && this.#index.open(id) === undefined)
       }
     }
   }
@@ -147,9 +153,10 @@ export class EvidenceRecorder {
    * The deltas of a healing partition arrive one by one, and may show a collision that its writer had long withdrawn. That
    * was no conflict, unless a caller has seen it.
    */
-  #isTransient(id: string, nowMs: number): boolean {
-    const row = this.#index.rows.get(id)
-    return row?.wasShown === false && (row.sinceMs === 0 || Math.abs(nowMs - row.sinceMs) < maxTransientMs)
+  #isTransient(id: string, write: EndingWrite | undefined, nowMs: number): boolean {
+    const { wasShown = true, sinceMs = 0 } = this.#index.rows.get(id) ?? {}
+    const wasUnderWay = timeToMs(write?.time ?? 0) <= sinceMs && Math.abs(nowMs - sinceMs) < maxTransientMs
+    return !wasShown && (sinceMs === 0 || wasUnderWay)
   }
 
   /** The default `meaning` rule requires a person only to keep policies out, unless the space names its approvers. */
