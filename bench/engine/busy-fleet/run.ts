@@ -1,6 +1,6 @@
 /** `npm run bench -- busy`: which collisions reach a target, a resolver and a person while agents keep working. */
 import { monitorEventLoopDelay } from 'node:perf_hooks'
-import { setInterval as every, setTimeout as sleep } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { cluster } from '../../../packages/testing/index.ts'
 import { prng } from '../../../src/base/prng.ts'
@@ -8,7 +8,7 @@ import { defineSpace, type Conflict, type ConflictEndpointOptions, type SkeinNod
 import { Board, heartbeatField, writeKinds, type BoardSettings, type Collision } from './board.ts'
 import { choices, decideSlowly, type Attempt, type ChoiceName } from './person.ts'
 
-const help = `npm run bench -- busy [--seed N]
+const help = `npm run bench -- busy [--seed N] [--writes set|update] [--cards N]
 
 Twelve agents on three nodes think for 1 to 4 s and write a field, on 10 or 30 cards, with set or with update. They work
 through a partition of 20 s, and for at least 75 s after it. A collision is a value that a rival hid, and that no later
@@ -19,13 +19,15 @@ takes 5 s, and unless a person who takes a minute can decide every conflict, wit
 person takes 3 s to confirm what has changed.
 
 All nodes share this process. If it is short of processor time, replication lags and agents keep colliding, so that more
-decisions are stale. The last line shows that.
+decisions are stale. The last line shows that. Then run one variant at a time.
 `
 
 const cardCounts = [10, 30]
 const partitionMs = 20_000
-/** The time after the heal by which the nodes have redialled and merged. Later collisions are not counted. */
-const mergedMs = 15_000
+/** Only ends a hang. */
+const syncTimeoutMs = 120_000
+/** Collisions are counted until this long after the nodes have synced. */
+const observedMs = 15_000
 const minuteMs = 60_000
 const resolverMs = 5_000
 const observeIntervalMs = 1_000
@@ -97,11 +99,10 @@ async function measure(variant: Variant, seed: number): Promise<Result> {
     await fleet.partition([0], [1, 2])
     await sleep(partitionMs)
     await fleet.heal()
-    const mergedAtMs = performance.now() + mergedMs
-    for await (const _ of every(observeIntervalMs)) {
-      for (const board of [unattended, resolved]) board.observe()
-      if (performance.now() >= mergedAtMs) break
-    }
+    const observer = setInterval(() => [unattended, resolved].map((board) => board.observe()), observeIntervalMs)
+    await Promise.all(fleet.nodes.map((each) => each.synced({ peers: 2, timeoutMs: syncTimeoutMs })))
+      .then(() => sleep(observedMs))
+      .finally(() => clearInterval(observer))
     const attempts = attended.map(async ({ choice, board }) => {
       const conflicts = await list(board, 'open')
       return [choice, await Promise.all(conflicts.map((conflict) => decideSlowly(node, conflict, choice)))] as const
@@ -163,14 +164,21 @@ function meetsGoals({ shares, attempts }: Result): boolean {
 }
 
 export async function benchBusyFleet(args: string[]): Promise<number> {
-  const options = { seed: { type: 'string', default: '1' }, help: { type: 'boolean', default: false } } as const
+  const options = {
+    seed: { type: 'string', default: '1' },
+    writes: { type: 'string' },
+    cards: { type: 'string' },
+    help: { type: 'boolean', default: false },
+  } as const
   const { values } = parseArgs({ args, options })
   const seed = Number(values.seed)
-  if (values.help || !Number.isSafeInteger(seed)) {
+  const counts = values.cards === undefined ? cardCounts : [Number(values.cards)]
+  const kinds = writeKinds.filter((kind) => kind === (values.writes ?? kind))
+  if (values.help || kinds.length === 0 || ![seed, ...counts].every((each) => Number.isSafeInteger(each) && each > 0)) {
     process.stdout.write(help)
     return values.help ? 0 : 2
   }
-  const variants = writeKinds.flatMap((writes) => cardCounts.map((cards) => ({ writes, cards })))
+  const variants = kinds.flatMap((writes) => counts.map((cards) => ({ writes, cards })))
   const delays = monitorEventLoopDelay()
   delays.enable()
   const results = await Promise.all(variants.map((variant) => measure(variant, seed)))
