@@ -76,8 +76,9 @@ async function write(caller: Caller, key: string): Promise<unknown> {
   const reads = await ifAnswered(Promise.all(keys.map((each) => client.space(spaceName).record(each).get())))
   if (reads === undefined || (random.chance(0.3) && !(await caller.think()))) return undefined
   const read: Fields = reads[0]?.value ?? {}
-  const repeated = random.pick(cardFields)
-  const fields = repeated in read && random.chance(0.5) ? { ...changed, [repeated]: read[repeated] } : changed
+  // Many agents send back fields as they have read them.
+  const repeated = cardFields.filter((field) => field in read && random.chance(0.5))
+  const fields = { ...changed, ...Object.fromEntries(repeated.map((field) => [field, read[field]])) }
   const basedOn = Object.fromEntries(reads.map((each) => [each.key, each.version]))
   return caller.do({ f: 'update', key, read, fields }, (space) => send(space, fields, basedOn))
 }
