@@ -105,6 +105,8 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'JoinTokenStatus',
     'KeepOptions',
     'LastScrub',
+    'LastWriteWins',
+    'LastWriteWinsChange',
     'LeaveOptions',
     'LeaveReport',
     'LinesHost',
