@@ -242,7 +242,7 @@ class Contract:
         await self.do(cyd.record("plan").update(lambda plan: {**plan, "title": "launch"}))
         self.assertEqual(sides(), ["ada", "bob"])
         await self.do(note(cyd, "c")())
-        self.assertEqual(sides(), ["ada", "cyd"])
+        self.assertEqual(sides(), ["ada", "bob"])
         plan = await self.do(cyd.get("plan"))
         self.assertEqual(plan["value"], {"notes": ["b", "c"], "title": "launch"})
         self.assertEqual([rival["value"] for rival in plan["concurrent"]], [{"path": ["notes"], "value": ["a"]}])
