@@ -15,20 +15,21 @@ import { to } from '../route.ts'
 import { FactTable } from '../render-result-page.ts'
 import { EntryPreviews } from './entry-previews.ts'
 
-const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | undefined =>
-  useQuery('conflictHistory', { conflict: id, space }, { after: [{ do: 'watchConflicts' }] }).value?.items
+function useHistory({ id, space, current }: Conflict): readonly ConflictHistoryItem[] | undefined {
+  const after = [{ do: 'watchConflicts' }, ...current.map(({ key }) => ({ do: 'watch', space, key }))]
+  return useQuery('conflictHistory', { conflict: id, space }, { after }).value?.items
+}
 
 export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }): VNode {
   const items = useHistory(conflict)
   if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
-  const { isTruncated, droppedValues, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
+  const { isTruncated, duplicateRisk, contradictory, isRepeated, advice, state } = conflict
   const risk = duplicateRisk === 'high' && html`<b>Each side may have had external effects.</b> `
   return html`<div>
     <${Reasons} conflict=${conflict} />
     <${Premises} conflict=${conflict} />
     <${Sides} conflict=${conflict} items=${items ?? []} />
     ${isTruncated && html`<p class="soft small">More values are in dispute than are shown.</p>`}
-    ${droppedValues > 0 && html`<p class="warn small">At least ${count(droppedValues, 'more value')} collided, and had to be dropped.</p>`}
     ${state === 'open' && html`<p class="note">${risk}${contradictory || isRepeated ? html`<b>${advice}</b>` : advice}</p>`}
   </div>`
 }
@@ -85,7 +86,7 @@ function writtenText({ type, value, omittedBytes }: DisputedValue): string {
 type Dot = DisputedValue['dot']
 
 const hasWritten = ({ values }: ConflictSide, { origin, seq }: Dot): boolean =>
-  values.some(({ dot }) => dot.origin === origin && dot.seq === seq)
+  values.some(({ dot, original }) => [dot, original?.dot].some((own) => own?.origin === origin && own.seq === seq))
 
 /** The numbered badge of one side of a conflict. The badge of side 1 is filled, and the others are outlined. */
 function Side({ number }: { readonly number: number }): VNode {
