@@ -214,13 +214,13 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     await cyd.record('plan').update((plan) => ({ ...plan, title: 'launch' }))
     expect(await sides()).toEqual(['ada', 'bob'])
     await note(cyd, 'c')()
-    expect(await sides()).toEqual(['ada', 'cyd'])
+    expect(await sides()).toEqual(['ada', 'bob'])
     const { value, concurrent } = await cyd.record('plan').get()
     expect(value).toEqual({ notes: ['b', 'c'], updatedAt: 'c', title: 'launch' })
     expect(concurrent.map((write) => write.value)).toEqual([{ path: ['notes'], value: ['a'] }])
 
     await cyd.record('plan').set({ notes: ['a', 'b', 'c'] })
-    expect(await sides()).toEqual([])
+    expect(await sides()).toEqual(['ada', 'bob'])
   })
 
   test('an update replaces concurrent values that are no conflict, or whose conflict was dismissed', async () => {

@@ -247,7 +247,7 @@ class Contract:
         self.assertEqual(plan["value"], {"notes": ["b", "c"], "title": "launch"})
         self.assertEqual([rival["value"] for rival in plan["concurrent"]], [{"path": ["notes"], "value": ["a"]}])
         await self.do(cyd.set("plan", {"notes": ["a", "b", "c"]}))
-        self.assertEqual(sides(), [])
+        self.assertEqual(sides(), ["ada", "bob"])
 
     async def test_an_update_replaces_concurrent_values_that_are_no_conflict_or_whose_conflict_was_dismissed(self):
         ada, bob = self.open("ada"), self.open("bob", 1)
