@@ -19,7 +19,7 @@ const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 
 test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
-  for (const seed of seeds(5, 200)) runHistory(seed, counts)
+  for (const seed of seeds(6, 200)) runHistory(seed, counts)
   // A few histories from an arbitrary seed need not contain every event.
   if (!isFullSize && firstSeed !== 1) return
   // A property says nothing unless its premise occurs.
@@ -54,8 +54,10 @@ test('[M1] [M16] [M17] the properties of conflicts hold in random histories', ()
 
 test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
   const counts = new Map<string, number>()
-  for (const seed of seeds(4, 12)) runHotHistory(seed, counts)
-  expect([...counts.keys()]).toEqual(expect.arrayContaining([...hotFieldEvents]))
+  // The first seed goes on to the bound, which takes seconds. The simulator's test always runs it.
+  for (const seed of seeds(4, 12).slice(sized(1, 0))) runHotHistory(seed, counts)
+  if (!isFullSize && firstSeed !== 1) return
+  expect([...counts.keys()]).toEqual(expect.arrayContaining(hotFieldEvents.slice(sized(1, 0))))
 })
 
 test.each([
@@ -226,4 +228,21 @@ test("a correction that leaves a person's violation does not let an agent end it
   left.resolve(left.only().id, { kind: 'write', operations: [{ ...setA, fields: { b: 1 } }] })
   left.remove('other')
   expect(left.only().kind).toBe('unique')
+})
+
+test('the record of an ending does not stand for a dispute that has arrived together with it', () => {
+  const [, left, right] = begin({ before: set('k', { name: 'x' }) })
+  set('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  left.pullAll(right)
+  expect(left.open()).toHaveLength(1)
+  unset('k', 'a')(right)
+  set('k', { a: 3 })(right)
+  left.isPaused = true
+  left.pullAll(right)
+  left.isPaused = false
+  expect(left.open()).toHaveLength(1)
+  unset('k', 'a')(right)
+  left.pullAll(right)
+  expect(left.all()[0]?.sides.flatMap(({ values }) => values)).toMatchObject([{ value: 1 }, { value: 3 }])
 })

@@ -300,7 +300,10 @@ export class ConflictRecordWriter {
   #putDecision(time: number, conflict: DerivedConflict, accepted: readonly Reason[], fields: Fields): void {
     const { record } = this
     const values = accepted.flatMap(({ witnesses }) => [...witnesses, ...witnesses.map(collided)])
-    const origins = new Set(values.map(({ origin }) => origin))
+    const seen = new Map(values.toSorted((a, b) => a.seq - b.seq).map(({ origin, seq }) => [origin, seq]))
+    // An ending is recorded late, when the node may have the values of a further dispute.
+    if (fields['endedBy'] === undefined)
+      for (const origin of seen.keys()) seen.set(origin, this.#space.vector.get(origin) ?? 0)
     const excess = accepted.reduce((max, { excess: next = 0n }) => (next > max ? next : max), 0n)
     const names = [...new Set(accepted.map(acceptanceName))]
     for (const [path] of record.list('decision').slice(0, 1 - maxDecisions)) this.remove(path)
@@ -316,7 +319,7 @@ export class ConflictRecordWriter {
       reasons: reasonsValue(conflict.reasons),
       marks: conflict.marks,
       accepted: names,
-      seen: Array.from(origins, (origin) => dotValue({ origin, seq: this.#space.vector.get(origin) ?? 0 })),
+      seen: Array.from(seen, ([origin, seq]) => dotValue({ origin, seq })),
     })
   }
 
