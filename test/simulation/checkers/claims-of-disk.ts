@@ -1,4 +1,5 @@
 /** A node only reports writes as durable that its disk has. Decoding all packets is expensive, so only some seeds do it. */
+import { equalBytes } from '../../../src/base/encoding/bytes.ts'
 import type { Dot } from '../../../src/crdt/version-vector.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { decodePacket } from '../../../src/wire/codec.ts'
@@ -19,6 +20,8 @@ export function claimsOfDisk(context: CheckerContext): Checker {
         const space = spaceOf(nodeRun, frame.space)
         if (space === undefined) continue
         const reach = host.disk.durableReach.get(frame.space)
+        // A later part of the same step may have written, after the digest was made.
+        if (frame.kind === 'digest' && !equalBytes(frame.context, space.history.contextDigest())) continue
         const claimed = frame.kind === 'stored' ? frame.vector : frame.durable ? dotsOf(space) : []
         for (const { origin, seq } of claimed) {
           const has = reach?.get(origin) ?? 0

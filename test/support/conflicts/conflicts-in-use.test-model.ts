@@ -17,6 +17,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isFields } from '../../../src/base/encoding/value.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
+import { DerivedConflict } from '../../../src/conflicts/record/derived-conflict.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
 import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
 import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
@@ -299,10 +300,10 @@ export class InUseOracle {
     const laterWrites = conflict.sides.flatMap((side) => side.values.filter(({ original }) => original !== undefined))
     const collided = without(values, laterWrites.map(cellValueOf)).filter((value) => has(last.live, value))
     const lost = isOnlyChange ? without(collided, live) : []
-    const recorded = index.read(conflict.id)?.record.decisions ?? []
-    const endings = recorded.flatMap((decision) => {
-      const decided = index.asDecided(conflict.id, (other) => sameDot(other, decision))
-      if (decided === undefined || !isEnding(decision.choice)) return []
+    const stored = index.read(conflict.id)
+    const endings = (stored?.record.decisions ?? []).flatMap((decision) => {
+      if (stored === undefined || !isEnding(decision.choice)) return []
+      const decided = new DerivedConflict(stored.subject, 'closed', decision.reasons, stored.record)
       const { reasons, sides } = decisions.evidence(decided, node.nowMs())
       const shown = shownValues(sides).filter((value) => field === undefined || overlap(value, field))
       const isAbout = reasons.some((each) => each.rule === reason.rule) && shown.length > 0
@@ -328,8 +329,14 @@ export class InUseOracle {
   checkRejection(node: Observed, choice: Choice, shown: Showing, now: Showing): void {
     this.#report.count('a decision is rejected as stale')
     if (this.#hasDisputeChanged(shown, now)) return
-    const isOverwrittenBy = overwrittenBy(choice, shown)
+    const isOverwrittenBy = overwrittenBy(choice, shown, now)
     if (!hasSameValues(shown.values.filter(isOverwrittenBy), now.values.filter(isOverwrittenBy))) return
+    // A known gap: a revision shows only that the set of fields has changed, so an absent one may have been removed.
+    const fieldsOf = ({ values }: Showing): Set<string> => new Set(values.map(({ key, path }) => key + path))
+    const namesAbsentField = (choice.operations ?? []).some(({ key, type, ...args }) =>
+      leavesOf({ key, type, args }).some((leaf) => !now.values.some((value) => overlap(value, leaf))),
+    )
+    if (namesAbsentField && !isDeepStrictEqual(fieldsOf(shown), fieldsOf(now))) return
     const label = `${node.name} rejects ${JSON.stringify(choice)} on "${shown.conflict.summary}" as stale`
     const written = without(now.values, shown.values).map(({ id }) => id)
     this.#report.violate('decidable conflicts', `${label}, although only [${written.join(', ')}] was written since`)
@@ -591,13 +598,14 @@ function deletes({ key, type }: Operation, after: Reading): boolean {
   return type === undefined || !after.some((value) => value.key === key)
 }
 
-/** Returns a test for the values that a choice would overwrite, judging by what its decider was shown. */
-function overwrittenBy(choice: Choice, { conflict, values }: Showing): (value: Cell) => boolean {
+/** Returns a test for the values that a choice would overwrite. */
+function overwrittenBy(choice: Choice, { conflict, values }: Showing, now: Showing): (value: Cell) => boolean {
   const within = (cells: readonly Cell[]) => (value: Cell) => cells.some((cell) => overlap(cell, value))
   if (choice.side === 'deletion') return ({ key }) => conflict.keys.includes(key)
   if (choice.kind === 'pick') {
     const visible = values.filter(({ isHidden }) => !isHidden)
-    return within(without(valuesOfSide(conflict, choice.side), visible))
+    const hiddenNow = now.values.filter(({ isHidden }) => isHidden)
+    return within(valuesOfSide(conflict, choice.side).filter((value) => !has(visible, value) || has(hiddenNow, value)))
   }
   if (choice.kind !== 'write') return () => false
   if (choice.operations === undefined) return within(shownValues(conflict.sides))
