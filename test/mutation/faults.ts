@@ -113,8 +113,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'crdt: a counter does not use the latest totals of each origin',
     file: 'src/crdt/types/counter.ts',
-    find: 'const totals = seq >= latestSeq ? decode(sibling.value) : undefined',
-    replace: 'const totals = latest === undefined || seq <= latestSeq ? decode(sibling.value) : undefined',
+    find: 'const totals = seq >= latestSeq ? decodeTotals(sibling.value) : undefined',
+    replace: 'const totals = latest === undefined || seq <= latestSeq ? decodeTotals(sibling.value) : undefined',
     tests: crdt,
   },
   {
