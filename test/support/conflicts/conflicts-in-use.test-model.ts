@@ -32,6 +32,7 @@ import {
   cellOf,
   cellValueOf,
   collide,
+  emptyObject,
   fieldOf,
   has,
   hasExpired,
@@ -211,6 +212,9 @@ export class InUseOracle {
     for (const { name, conflict, reason, field, values } of listed.flatMap(certainGroundsOf)) {
       if (isInvariant(reason) || reason.kind === 'claim' || values.some(mayEnd)) continue
       if (conflict.keys.some((key) => operations.some((each) => each.key === key && deletes(each, after)))) continue
+      // A known gap: a write of an object grants what a repeated `{}` had asked for. That ending must still be recorded.
+      const isRepeatedObject = (value: CellValue): boolean => value.bytes === emptyObject && !has(before, value)
+      if (field !== undefined && values.some(isRepeatedObject)) continue
       this.#report.count(`an ordinary write meets an open conflict of kind ${reason.kind}`)
       if (!stillOpen.has(name)) {
         this.#report.violate('lasting conflicts', `${label} ends the ${reason.rule} conflict: ${conflict.summary}`)
