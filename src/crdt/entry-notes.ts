@@ -139,10 +139,17 @@ function hasLastingValue(types: readonly TypeId[], cellsOf: (type: TypeId) => Ce
   return false
 }
 
-/** Brings the notes of the entries that a transaction changes up to date. Call it after the last operation. */
-export function updateNotes(change: ChangeSet): void {
+/**
+ * Brings the notes of the entries that a transaction changes up to date. Call it after the last operation.
+ * `updateFieldNotes` is that of `field-notes.ts`, which builds on this module.
+ */
+export function updateNotes(
+  change: ChangeSet,
+  updateFieldNotes: (change: ChangeSet, entry: Entry, writes: readonly CellWrite[]) => void,
+): void {
   change.eachChanged((entry, writes, isCleared) => {
     if (isReservedKey(entry.key)) return
+    if (entry.hasFieldNotes !== false) updateFieldNotes(change, entry, writes)
     if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes, isCleared)
     if (!writes.some(isLastingWrite) || hasExistenceNote(isCleared ? change.after(entry) : entry)) return
     // A write that is merged with a deletion has removed the note on purpose; see `merge-write.ts`.

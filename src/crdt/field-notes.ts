@@ -294,22 +294,22 @@ export function hasEffect({ value, supersedes }: CellWrite): boolean {
 }
 
 /**
- * Removes the notes of the fields that a transaction writes, and the values that picks have left hidden in them. Call it
- * after the last operation. A note stays if the transaction has already staged its cell.
+ * Removes the notes of the fields that a transaction writes, and the values that picks have left hidden in them. A note
+ * stays if the transaction has already staged its cell.
  */
-export function updateFieldNotes(change: ChangeSet): void {
-  change.eachChanged((entry, writes) => {
-    if (entry.hasFieldNotes === false) return
-    const isExpiry = ({ type, path, value, supersedes }: CellWrite): boolean => {
-      const removed = entry
-        .cells(type)
-        .get(path)
-        .filter((sibling) => hasDot(supersedes, sibling))
-      return value === undefined && removed.every((sibling) => hasExpired(sibling, change.nowMs))
-    }
-    const written = writes.filter((write) => write.type !== notesTypeId && hasEffect(write) && !isExpiry(write))
-    clearFields(change, entry, written)
-  })
+export function updateFieldNotes(change: ChangeSet, entry: Entry, writes: readonly CellWrite[]): void {
+  const isExpiry = ({ type, path, value, supersedes }: CellWrite): boolean => {
+    const removed = entry
+      .cells(type)
+      .get(path)
+      .filter((sibling) => hasDot(supersedes, sibling))
+    return value === undefined && removed.every((sibling) => hasExpired(sibling, change.nowMs))
+  }
+  clearFields(
+    change,
+    entry,
+    writes.filter((write) => write.type !== notesTypeId && hasEffect(write) && !isExpiry(write)),
+  )
 }
 
 /** Does the work of `updateFieldNotes` for some fields, but leaves the `spared` values and the notes that hold them. */

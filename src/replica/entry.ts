@@ -2,7 +2,6 @@
  * An entry in memory. A small entry holds its live cells in one buffer, encoded as in its row on disk. A large entry
  * holds them in several chunks.
  */
-import { none } from '../base/collections/short-lists.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
@@ -61,8 +60,8 @@ export class StoredEntry extends CellPage implements Entry {
   #memos: Memos | undefined = undefined
   /** The CRDT types of the cells of an entry without chunks. Computed on first use. */
   #types: readonly TypeId[] | undefined = undefined
-  /** Computed on first use, because every write asks for it. */
-  #hasFieldNotes: boolean | undefined = undefined
+  /** Every write asks for it. Undefined from when it may have changed until then. */
+  #hasFieldNotes: boolean | undefined = false
   version: number = nextVersion()
   /**
    * The number of the batch that writes the entry's last change to disk. The entry may leave the cache once that batch
@@ -107,6 +106,7 @@ export class StoredEntry extends CellPage implements Entry {
     const copy = StoredEntry.detached(this.#owner, rows, this.key, this.hash)
     if (this.#chunks === undefined) copy.hold(this.bytes)
     else copy.#chunks = this.#chunks.copy(copy.#owner)
+    copy.#hasFieldNotes = this.#hasFieldNotes
     return copy
   }
 
@@ -173,7 +173,7 @@ export class StoredEntry extends CellPage implements Entry {
 
   get hasFieldNotes(): boolean {
     if (this.#hasFieldNotes === undefined) {
-      const [first] = this.sizeBytes === 0 && this.#chunks === undefined ? none : this.cellsFrom(firstFieldNote)
+      const [first] = this.cellsFrom(firstFieldNote)
       this.#hasFieldNotes = first?.[0] !== undefined && first[0].name < endOfFieldNotes
     }
     return this.#hasFieldNotes
@@ -310,6 +310,7 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   decode(bytes: Uint8Array): void {
+    this.#hasFieldNotes = undefined
     if (isChunkDirectory(bytes)) this.#chunks = Chunks.read(this.#owner, this.key, () => this.#owner.weigh(this), bytes)
     else this.hold(bytes)
   }

@@ -111,6 +111,7 @@ export class ConflictRows {
 
   /** Notes a change of an entry. */
   changed(key: string): void {
+    if (this.#byId.size === 0) return
     for (const row of this.on(key)) this.#setDirty(row)
   }
 

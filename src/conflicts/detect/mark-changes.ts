@@ -48,7 +48,7 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
     const cells = entry.cells(type)
     for (const [path, siblings] of cells.empty ? none : cells.all())
-      for (const { value } of siblings) markValue(rows, entry, { type, path, value })
+      for (const { value } of siblings) markValue(rows, entry, { type, path, value }, isReservedKey(key))
   }
 }
 
@@ -57,17 +57,18 @@ type Written = Pick<CellWrite, 'type' | 'path' | 'value'>
 /** `isLast` is false if another cell of the entry follows. The notes are then examined only once. */
 function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined, isLast: boolean): void {
   const { key } = entry
-  if (isSystemKey(key)) return
+  const isReserved = isReservedKey(key)
+  if (isReserved && isSystemKey(key)) return
   rows.changed(key)
-  if (written !== undefined) markValue(rows, entry, written)
-  if (isReservedKey(key)) return
+  if (written !== undefined) markValue(rows, entry, written, isReserved)
+  if (isReserved) return
   const hasNotes = isLast && entry.hasFieldNotes && rows.ofEntry(key) === undefined
   if (mayBeContested(entry, written) || (hasNotes && hasNotedDispute(entry))) rows.mark(['entry', key])
 }
 
-function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written): void {
+function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written, isReserved: boolean): void {
   const { key } = entry
-  if (isReservedKey(key)) {
+  if (isReserved) {
     const isTask = type === record.id && key.startsWith(taskPrefix)
     if (isTask && mayEscalate(path, value, entry.cells(type))) rows.mark(['entry', key])
   } else if (type === claim.id) {
