@@ -135,3 +135,7 @@ test('[M18] the summary suggests a declaration for the values that are decided a
   }
   expect(suggestions().sort()).toEqual(['lastWriteWins: ["load.at"]', 'lastWriteWins: [{ key: "leader" }]'])
 })
+
+test.each(['cache/', 'cache/*'])('[M18] %s is rejected as a field, with the declaration that was meant', (name) => {
+  expect(() => declareRules([], 1, { lastWriteWins: [name] })).toThrow('declare { prefix: "cache/" }')
+})

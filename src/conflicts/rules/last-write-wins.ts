@@ -35,6 +35,10 @@ export function checkLastWriteWins(declared: readonly LastWriteWins[], label: st
   check(lastWriteWinsList, declared, label)
   const at = declared.findIndex((value) => !isWellFormed(value))
   if (at >= 0) throw invalid(`${label}[${at}]`, 'must be the name of a field, { key } or { prefix }')
+  const prefix = declared.find((value) => typeof value === 'string' && /[/*]$/.test(value)) as string | undefined
+  if (prefix === undefined) return
+  const meant = lastWriteWinsText({ prefix: prefix.replace(/\*+$/, '') })
+  throw invalid(`${label}[${declared.indexOf(prefix)}]`, `must be the name of a field; for keys, declare ${meant}`)
 }
 
 /** Decodes stored items. One with a member that this version does not know may be narrower, and is skipped. */
