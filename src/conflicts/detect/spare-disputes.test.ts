@@ -134,6 +134,22 @@ describe('a conditional write that names the present value', () => {
     expect([left.pick('agent-b'), left.read('k', record)]).toEqual(['closed', { status: 'open' }])
   })
 
+  test('[M83] is accepted as it reads by keep-last, if each writer has changed another field', () => {
+    const [history, left, right] = begin({ before: set('k', { a: 0, b: 0 }) })
+    left.writeBasedOn(['k'], 'k', { a: 1, b: 0 })
+    right.writeBasedOn(['k'], 'k', { a: 0, b: 1 })
+    history.heal()
+    const conflict = left.only()
+    expect(conflict.summary).toContain('an update repeated a value that another writer changed (a and b)')
+    expect([conflict.advice, choiceFor(conflict, { kind: 'keep-last' })]).toEqual([
+      expect.stringContaining('keep-both'),
+      { kind: 'keep-both' },
+    ])
+    left.declare([], 2, { policies: [{ name: 'p', resolution: 'keep-last' }] })
+    history.pass(20)
+    expect([right.read('k', record), right.open()]).toEqual([{ a: 1, b: 1 }, []])
+  })
+
   test('[M83] does not collide with another, nor with a change that has seen it', () => {
     const [history, left, right, third] = begin({ before })
     for (const site of [left, right]) site.writeBasedOn(['k'], 'k', { status: 'open' })

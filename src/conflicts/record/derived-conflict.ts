@@ -170,6 +170,12 @@ export class DerivedConflict {
     return digestOf([rules, [...new Set(disputed)].sort(), this.record.decisions.map(dotName)]).slice(0, 16)
   }
 
+  /** Whether reads show every change, and only values that conditional writes have repeated are hidden. */
+  get hidesOnlyRepetitions(): boolean {
+    const isRepeated = ({ absence }: Witness): boolean => absence === 'repeated'
+    return this.state === 'open' && this.reasons.every(({ dispute }) => dispute?.hidden.every(isRepeated) === true)
+  }
+
   /** Whether the conflict is open because two concurrent decisions differ. */
   get isContradictory(): boolean {
     const { rivalDecisions } = this.record

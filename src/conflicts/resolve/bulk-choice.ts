@@ -1,9 +1,11 @@
 /** One choice for many conflicts, whose sides differ. */
+import { asList } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { check, integer, listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
 import { listText } from '../../base/text/format.ts'
 import type { Choice } from '../record/choice.ts'
 import { deletion } from '../rules/deletion.ts'
+import { field } from '../rules/field.ts'
 import { textOverlap } from '../rules/text.ts'
 import type { Conflict, ConflictSide } from './evidence.ts'
 
@@ -40,11 +42,20 @@ export function checkBulkChoice(choice: BulkChoice): void {
  */
 export function choiceFor(conflict: Conflict, { kind, side }: BulkChoice): Choice {
   if (kind === 'keep-both' || kind === 'dismiss') return { kind }
+  if (kind !== 'pick' && hidesOnlyRepetitions(conflict)) return { kind: 'keep-both' }
   const picked = kind === 'pick' ? conflict.sides.find(({ name }) => name === side) : sideByTime(conflict, kind)
   if (picked?.discards === undefined) return { kind: 'pick', side: picked?.name ?? side ?? '' }
   const agents = listText([...new Set(picked.discards.map(({ agent }) => agent))])
   const message = `picking ${picked.name} would discard what ${agents} wrote after the collision; decide it by its id`
   throw new SkeinError('invalid_argument', message)
+}
+
+/** Reports whether each disputed field has one value that was no repetition, which is then both the first and the last. */
+function hidesOnlyRepetitions({ sides, reasons }: Conflict): boolean {
+  const values = sides.flatMap((side) => side.values)
+  const changed = values.filter(({ repeated }) => !repeated).map(({ path }) => JSON.stringify(asList(path)[0]))
+  const isAboutFields = reasons.every(({ kind }) => kind === field.name)
+  return isAboutFields && changed.length < values.length && new Set(changed).size === changed.length
 }
 
 function sideByTime({ sides, reasons }: Conflict, kind: 'keep-first' | 'keep-last'): ConflictSide {

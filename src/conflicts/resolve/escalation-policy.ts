@@ -139,6 +139,7 @@ function choiceBy(
       return acceptedChoice(policy, triage.proposals)
     case 'keep-first':
     case 'keep-last': {
+      if (conflict.hidesOnlyRepetitions) return { kind: 'keep-both' }
       const side = pickableSides(conflict).at(policy.resolution === 'keep-first' ? 0 : -1)
       // The time of a write says nothing for a value that it only repeated.
       return side?.values.some(({ absence }) => absence !== undefined) === true ? undefined : pick(side)

@@ -253,7 +253,9 @@ function escalatedTask(space: Pick<SpaceView, 'entry'> & { readonly name: string
   return task && viewOf(space.name, key, task, () => ({ state: 'ready', waitMs: 0 }))
 }
 
-function adviceOf({ isContradictory, rule }: DerivedConflict, isRepeated: boolean): string {
+function adviceOf({ isContradictory, hidesOnlyRepetitions, rule }: DerivedConflict, isRepeated: boolean): string {
+  if (hidesOnlyRepetitions)
+    return 'Reads show every change, and `keep-both` accepts that. Pick a side only if it meant the values that it repeated, because that undoes the changes of the other. An `update` should name only the fields that it means to set.'
   if (isContradictory) return 'Two concurrent decisions contradict each other. Agree on one, and decide again.'
   return isRepeated ? 'This conflict keeps recurring. Find and fix its cause.' : rule.kind.advice
 }
@@ -265,7 +267,10 @@ function describeReasons({ reasons }: DerivedConflict): ConflictReason[] {
     const names = new Set(
       ofRule.flatMap(({ dispute }) => (dispute?.type === record.id ? fieldNamesOf(dispute.path).join('.') : none)),
     )
-    const general = names.size === 0 ? kind.description : `${kind.description} (${listText([...names])})`
+    const isRepeated = ({ dispute }: Reason): boolean =>
+      dispute?.values.filter(({ absence }) => absence !== 'repeated').length === 1
+    const what = ofRule.every(isRepeated) ? 'an update repeated a value that another writer changed' : kind.description
+    const general = names.size === 0 ? what : `${what} (${listText([...names])})`
     const descriptions = new Set(ofRule.map(({ detail }) => detail ?? general))
     return { rule: name, kind: kind.name, severity, description: [...descriptions].slice(0, maxPreviews).join('; ') }
   })

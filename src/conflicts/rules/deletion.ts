@@ -17,7 +17,8 @@ export const deletion = defineRule({
   name: 'delete',
   description: 'one writer deleted what another concurrently updated',
   severity: 'medium',
-  advice: 'Decide whether it should stay deleted. Until then only the update is visible.',
+  advice:
+    'Decide whether it should stay deleted. Only the update is left, so correct the entry if it needs its other fields.',
   hasDeletionSide: true,
   hasOneSide: true,
   isAboutWholeEntry: true,
