@@ -187,8 +187,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/resolve/evidence-recorder.ts',
-        from: 'for (const { reasons, write } of endings) {',
-        to: 'for (const { reasons, write } of endings.slice(0, 0)) {',
+        from: 'of endings) {',
+        to: 'of endings.slice(0, 0)) {',
       },
     ],
   },

@@ -12,7 +12,7 @@
  * | `hot/`, which all hosts write at the same moments | see `HotCards` | never |
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { defineSpace, type Conflict } from '../../src/index.ts'
+import { defineSpace, type Conflict, type SpaceDefinition } from '../../src/index.ts'
 import { ifAnswered, noResult, type Activity, type Caller, type Space } from './caller.ts'
 import type { CardChoice, Fields, FieldValue, ListedConflict, Recipient, Result } from './history.ts'
 import { space as spaceName } from './workload.ts'
@@ -28,7 +28,7 @@ const hotIntervalMs = 100
 
 export const resolverName = 'reviewer'
 
-export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): ReturnType<typeof defineSpace> {
+export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): SpaceDefinition {
   const policies = [
     { name: 'first draft', resolution: 'keep-first', prefix: 'draft/', afterMs: 2_500 },
     { name: 'hot', resolution: 'keep-both', prefix: 'hot/policy' },
@@ -182,7 +182,7 @@ function fieldValueOf({ path, value }: { readonly path?: unknown; readonly value
 }
 
 export function listedConflictOf(conflict: Conflict): ListedConflict {
-  const { state, reasons, sides, current, droppedValues = 0, decisions } = conflict
+  const { state, reasons, sides, current, droppedValues, decisions } = conflict
   return {
     isOpen: state === 'open',
     kinds: [...new Set(reasons.map(({ kind }) => kind))],

@@ -54,7 +54,7 @@ export async function decideSlowly(node: SkeinNode, read: Conflict, choice: Choi
         error instanceof SkeinError && ['version_mismatch', 'not_found', 'conflict_closed'].includes(error.code)
       if (!isOutdated) throw error
     }
-    const changed = await node.conflicts.get(id, { space })
+    const changed = node.conflicts.get(id, { space })
     if (changed?.state !== 'open') return { outcome: 'gone', confirmations }
     conflict = changed
     await sleep(confirmationMs)
