@@ -13,6 +13,7 @@ import { ConflictRecord } from '../../src/conflicts/record/conflict-record.ts'
 import { ConflictJobs } from '../../src/conflicts/resolve/conflict-jobs.ts'
 import { Decisions } from '../../src/conflicts/resolve/decisions.ts'
 import { EvidenceRecorder } from '../../src/conflicts/resolve/evidence-recorder.ts'
+import { canPick } from '../../src/conflicts/resolve/pick.ts'
 import { SpaceConflicts } from '../../src/conflicts/space-conflicts.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
@@ -354,7 +355,14 @@ test('equal conflicts: a restart forgets the rows of conflicts', () => {
 })
 
 test('later writes: a decision ignores its revision', () => {
-  vi.spyOn(Decisions.prototype, 'checkRevision').mockReturnValue()
+  vi.spyOn(Decisions.prototype, 'checkRevision').mockImplementation((conflict, _, choice) => {
+    // A choice that no longer fits its conflict would be rejected as invalid, which the agents do not expect.
+    if (
+      choice.side !== undefined &&
+      !conflict.sides.some((side) => side.name === choice.side && canPick(conflict, side))
+    )
+      throw new SkeinError('version_mismatch', 'planted')
+  })
   expect(broken('later writes', 20, scenario, settingsFor.conflicts)).toContain('later writes')
 })
 
@@ -376,7 +384,7 @@ test.each([1, 2, 3])('timely conflicts: each change restarts the wait before a c
   const { changed } = Object.getOwnPropertyDescriptors(ConflictJobs.prototype)
   vi.spyOn(ConflictJobs.prototype, 'changed').mockImplementation(function (this: ConflictJobs, space, id) {
     this.spaceDeleted(space)
-    changed.value?.call(this, space, id, true)
+    changed.value?.call(this, space, id, 'changed')
   })
   expect(brokenWhileHot('timely conflicts', seed)).toContain('timely conflicts')
 })

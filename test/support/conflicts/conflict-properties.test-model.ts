@@ -372,7 +372,7 @@ export class ConflictOracle {
   check(node: Observed): void {
     if (!this.#canList(node)) return
     const conflicts = this.list(node)
-    const { space, rules } = node.layer
+    const { rules } = node.layer
     for (const { reasons, summary } of conflicts) {
       for (const { rule, kind } of reasons) {
         this.#report.count(`an open conflict of kind ${kind}`)

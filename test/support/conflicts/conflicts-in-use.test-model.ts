@@ -18,6 +18,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isFields } from '../../../src/base/encoding/value.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
 import { DerivedConflict } from '../../../src/conflicts/record/derived-conflict.ts'
+import { conflictId } from '../../../src/conflicts/record/subject.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
 import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
 import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
@@ -110,6 +111,8 @@ interface Decision extends Dot {
   readonly seen: ReadonlyVector
   readonly keys: readonly string[]
   readonly grounds: readonly string[]
+  readonly choice: Choice
+  readonly rules: Uint8Array
 }
 
 /** A field that a conditional write named with its present value. */
@@ -286,6 +289,12 @@ export class InUseOracle {
     const takesEffect = (decision: Decision): boolean =>
       isNew(decision) || (conflict.contradictory && onSubject.length > 0 && covers(space.vector, decision))
     if (this.#decisions.some((decision) => takesEffect(decision) && decision.grounds.includes(name))) return
+    // A decision that accepts an entry as it is also covers those of its values that only newer rules dispute.
+    const accepts = ({ choice, seen, rules: then }: Decision): boolean =>
+      ['keep-both', 'dismiss'].includes(choice.kind) &&
+      !isDeepStrictEqual(then, rules.set.bytes) &&
+      values.every((value) => covers(seen, value))
+    if (!requiresPerson(node, reason) && onSubject.some(accepts)) return
     const rule = rules.inForce.rules.find((each) => each.name === reason.rule)
     const causes = last.deltas.filter(({ writes, clears }) =>
       [...writes, ...clears].some(({ key }) => conflict.keys.includes(key)),
@@ -304,7 +313,10 @@ export class InUseOracle {
     const laterWrites = conflict.sides.flatMap((side) => side.values.filter(({ original }) => original !== undefined))
     const collided = without(values, laterWrites.map(cellValueOf)).filter((value) => has(last.live, value))
     const lost = isOnlyChange ? without(collided, live) : []
-    const stored = index.read(conflict.id)
+    // A double claim has a record of its own, also while it is listed with the entry that the claim guards.
+    const stored = index.read(
+      reason.kind === 'claim' ? conflictId(space.id, ['claim', values[0]?.key ?? '']) : conflict.id,
+    )
     const endings = (stored?.record.decisions ?? []).flatMap((decision) => {
       if (stored === undefined || !isEnding(decision.choice)) return []
       const decided = new DerivedConflict(stored.subject, 'closed', decision.reasons, stored.record)
@@ -323,6 +335,7 @@ export class InUseOracle {
     this.#report.count(`the end of a conflict of kind ${reason.kind} is recorded`)
     if (causes.some((delta) => delta.reason === 'expired')) this.#report.count('an expiry ends a conflict')
     const authors = causes.map((delta) => (delta.reason === 'expired' ? 'skein' : delta.agent))
+    if (last.live.some((value) => has(values, value) && hasExpired(node, value))) authors.push('skein')
     if (ending.isOwn && causes.length > 0 && !last.hasMergedSnapshot && !authors.includes(ending.agent))
       this.#report.violate('lasting conflicts', `${label} by ${authors.join()}, but its record names ${ending.agent}`)
     if (requiresPerson(node, reason) && !rules.set.escalation.approvers.includes(ending.agent))
@@ -383,7 +396,14 @@ export class InUseOracle {
   ): void {
     const { conflict, values: before } = now
     const { id, keys } = conflict
-    this.#decisions.push({ ...made, id, keys, grounds: groundsOf(conflict).map(({ name }) => name) })
+    this.#decisions.push({
+      ...made,
+      id,
+      keys,
+      choice,
+      rules: now.rules,
+      grounds: groundsOf(conflict).map(({ name }) => name),
+    })
     const isAutomatic = /^(policy|resolver):/.test(agent) || reason === bulkReason
     if (isAutomatic) this.#reach(id, 'a policy')
     this.#waits.delete(id)
