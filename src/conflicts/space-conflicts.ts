@@ -202,7 +202,7 @@ export class SpaceConflicts {
     let rejection: SkeinError | undefined
     change.eachChanged((entry, writes, isCleared) => {
       const conflict = this.index.beforeWrite(entry.key)
-      const error = conflict && spareDisputes(change, conflict, entry, writes, isCleared)
+      const error = conflict && spareDisputes(change, this.space, conflict, entry, writes, isCleared)
       rejection ??= error
     })
     return rejection

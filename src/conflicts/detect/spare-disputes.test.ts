@@ -1,6 +1,13 @@
 /** Agents go on writing to an entry that is in conflict. */
 import { describe, expect, test } from 'vitest'
-import { begin, clash, remove, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  clash,
+  remove,
+  set,
+  setExpiring,
+  type Site,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
@@ -40,6 +47,17 @@ describe('a later write', () => {
     history.heal()
     left.write('k', register, 'set', { value: 0 })
     expect(left.only().sides).toMatchObject([{ values: [{ value: 0 }] }, { values: [{ original: { value: 1 } }] }])
+  })
+
+  test('[M80] that expires does not uncover a hidden value, which can still be picked', () => {
+    const [history, left, right] = clash()
+    setExpiring('k', { a: 3 })(left)
+    const name = cellKey(record.id, pathOf(['a']))
+    history.nowMs += 61_000
+    left.replica.expire(left.space, [{ key: 'k', name, dot: left.space.entry('k').at(name).at(-1)! }], history.nowMs)
+    history.heal()
+    expect(right.read('k', record)).toEqual({})
+    expect([right.pick('agent-a'), right.read('k', record)]).toEqual(['closed', { a: 1 }])
   })
 
   test('[M80] keeps at most 64 hidden values, the oldest, and counts the others', () => {

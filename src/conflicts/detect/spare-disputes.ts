@@ -2,20 +2,26 @@
  * Keeps an ordinary write from ending the conflict of its entry. The write replaces what a read shows, and leaves the
  * hidden values, which its author has not read. It notes that it came after the collision, and what it has replaced.
  */
+import { none } from '../../base/collections/short-lists.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { noteInUse } from '../../crdt/entry-notes.ts'
 import { clearFields, encloses, hasEffect, noteLaterWrite, overlaps } from '../../crdt/field-notes.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import type { Space } from '../../replica/space.ts'
+import { ConflictRecordWriter } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
 import { digestOfHidden, isObjectMarker } from '../rules/disputes.ts'
-import { byTime, collided, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
+import { byTime, collided, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
+
+/** Bytes of values that a write moves into the record of a conflict, for one field. Well below what a finding holds. */
+const maxMovedBytes = 32_768
 
 /**
  * A write that deletes the entry or removes a disputed field leaves nothing. If it thereby ends something that a person
@@ -23,6 +29,7 @@ import { meaning } from '../rules/meaning.ts'
  */
 export function spareDisputes(
   change: ChangeSet,
+  space: Space,
   conflict: DerivedConflict,
   entry: Entry,
   writes: readonly CellWrite[],
@@ -32,7 +39,14 @@ export function spareDisputes(
     ? !entry.types().some((type) => survives(change, entry, type))
     : change.types(entry).length === 0
   const removed = conflict.disputes.filter((dispute) => isDeleted || isRemoved(change, entry, dispute, writes))
-  for (const dispute of conflict.disputes) if (!removed.includes(dispute)) spare(change, entry, dispute, writes)
+  for (const dispute of conflict.disputes.filter((each) => !removed.includes(each))) {
+    const own = writes.filter((write) => overlaps(write, dispute))
+    if (own.length === 0) continue
+    const outliving = outlivingValues(entry, dispute, own)
+    for (const reason of outliving.length === 0 ? none : conflict.reasons.filter((each) => each.dispute === dispute))
+      new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
+    spare(change, entry, dispute, own, outliving)
+  }
   const [updated] = conflict.reasonsOf(deletion)
   if (!isDeleted && updated !== undefined && writes.some(hasEffect)) {
     const newestOfEach = new Map(updated.witnesses.toSorted(byTime).map((update) => [update.agent, update]))
@@ -69,7 +83,40 @@ function isRemoved(change: ChangeSet, entry: Entry, dispute: Dispute, writes: re
   )
 }
 
-function spare(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readonly CellWrite[]): void {
+/**
+ * Returns the hidden values that would become visible when a write expires. The record of the conflict keeps them
+ * instead of the entry, provided that it has room.
+ */
+function outlivingValues(
+  entry: Entry,
+  { type, hidden, values }: Dispute,
+  writes: readonly CellWrite[],
+): readonly Witness[] {
+  const sizes = values.map(({ value }) => value?.length ?? 0)
+  if (Math.max(...sizes) > limits.conflictValueBytes || sizes.reduce((sum, size) => sum + size) > maxMovedBytes)
+    return none
+  return hidden.filter((value) => {
+    const write = writes.find(({ path }) => path === value.path)
+    const sibling = entry
+      .cells(type)
+      .get(value.path)
+      .find((each) => sameDot(each, value))
+    return (
+      write?.value !== undefined &&
+      write.expires > 0 &&
+      sibling !== undefined &&
+      (sibling.expires || Infinity) > write.expires
+    )
+  })
+}
+
+function spare(
+  change: ChangeSet,
+  entry: Entry,
+  dispute: Dispute,
+  writes: readonly CellWrite[],
+  recorded: readonly Witness[],
+): void {
   const { type, shown } = dispute
   // The oldest values stay, so that the incident keeps its marks.
   const hidden = dispute.hidden.slice(0, limits.conflictWrites)
@@ -78,9 +125,9 @@ function spare(change: ChangeSet, entry: Entry, dispute: Dispute, writes: readon
   const covering = shown.filter(
     ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
   )
-  const live = [...hidden.filter(({ absence }) => absence === undefined), ...covering]
+  const live = [...hidden.filter((value) => value.absence === undefined && !recorded.includes(value)), ...covering]
   for (const [path, values] of Map.groupBy(live, (value) => value.path)) change.spare(entry, type, path, values)
-  const own = writes.filter((write) => overlaps(write, dispute) && hasEffect(write))
+  const own = writes.filter(hasEffect)
   clearFields(
     change,
     entry,
