@@ -80,6 +80,8 @@ export interface LaterWriteNote extends Field {
 
 export interface Repetition extends NotedValue {
   readonly note: NoteDot
+  /** For a value that was too long to copy: the write whose value it repeats. */
+  readonly repeats?: Dot
 }
 
 export interface FieldNotes {
@@ -87,6 +89,9 @@ export interface FieldNotes {
   readonly laterWrites: readonly LaterWriteNote[]
   readonly repetitions: readonly Repetition[]
 }
+
+/** Bytes of a repeated value that its note copies. An update that spreads its read repeats every field. Untuned. */
+const maxRepeatedBytes = 256
 
 const noFieldNotes: FieldNotes = { picks: none, laterWrites: none, repetitions: none }
 
@@ -134,7 +139,7 @@ export function liveValuesOf(entry: Pick<Entry, 'cells'>, field: Field): (Field 
 
 /** Each write to a disputed entry reads its notes several times. */
 class ParsedNotes implements MemoValue, FieldNotes {
-  readonly version: number | undefined
+  version: number | undefined
   readonly picks: PickNote[] = []
   readonly laterWrites: LaterWriteNote[] = []
   readonly repetitions: Repetition[] = []
@@ -163,8 +168,16 @@ export function readFieldNotes(entry: Entry): FieldNotes {
   if (entry.hasFieldNotes === false) return noFieldNotes
   const notes = entry.cells(notesTypeId)
   const { memo, version } = notes
-  if (memo.value instanceof ParsedNotes && version !== undefined && memo.value.version === version) return memo.value
-  return (memo.value = new ParsedNotes(notes))
+  const parsed = memo.value instanceof ParsedNotes ? memo.value : undefined
+  const changed = parsed?.version === undefined ? undefined : notes.changedSince?.(parsed.version)
+  if (parsed === undefined || changed === undefined || changed.some(isFieldNote))
+    return (memo.value = new ParsedNotes(notes))
+  parsed.version = version
+  return parsed
+}
+
+export function isFieldNote(path: Path): boolean {
+  return path >= fieldNotePaths.from && path < fieldNotePaths.to
 }
 
 function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
@@ -192,8 +205,14 @@ function parseLaterWrite(field: Field, path: Path, { origin, seq, value }: Sibli
 }
 
 function parseRepetition(field: Field, path: Path, { origin, seq, time, agent, value }: Sibling): Repetition[] {
-  if (tryDecodeValue(value) === undefined) return []
-  return [{ ...field, origin, seq, time, agent, value, omittedBytes: 0, note: { path, origin, seq } }]
+  const [stored, ...dot] = asList(tryDecodeValue(value))
+  const write = { ...field, origin, seq, time, agent, note: { path, origin, seq } }
+  const repeats = dotOf(dot[0], dot[1])
+  if (repeats !== undefined && isNonNegativeInteger(stored))
+    return [{ ...write, value: undefined, omittedBytes: stored, repeats }]
+  return stored instanceof Uint8Array && tryDecodeValue(stored) !== undefined
+    ? [{ ...write, value: stored, omittedBytes: 0 }]
+    : []
 }
 
 function fieldOfNote(path: Path): Field | undefined {
@@ -255,7 +274,9 @@ export function noteLaterWrite(
   written: Field & Pick<CellWrite, 'expires'>,
   { original, hidden, dropped }: Pick<LaterWriteNote, 'original' | 'hidden' | 'dropped'>,
 ): void {
-  const copy = original === undefined ? null : copyOf(original, 0, limits.conflictValueBytes)
+  // The copies must not make the transaction too large.
+  const maxBytes = change.stagedBytes < limits.deltaBytes / 4 ? limits.conflictValueBytes : 0
+  const copy = original === undefined ? null : copyOf(original, 0, maxBytes)
   addNote(change, entry, pathOfNote('later', written), encodeValue([copy, hidden, dropped]), written.expires)
 }
 
@@ -280,11 +301,13 @@ export function noteRepetitions(change: ChangeSet, entry: Entry): void {
     const present = change.cells(entry, { id: field.type }).get(field.path).at(-1)
     if (present === undefined || change.isOwn(present)) continue
     const path = pathOfNote('repeated', field)
+    const { origin, seq, value: bytes } = present
+    const note = encodeValue(bytes.length > maxRepeatedBytes ? [bytes.length, origin, seq] : [bytes])
     const earlier = change.cells(entry, { id: notesTypeId }).get(path)
     // One that is older than the present value has repeated another write, and may be in dispute.
-    const replaced = earlier.filter(({ value, time }) => equalBytes(value, present.value) && time > present.time)
+    const replaced = earlier.filter(({ value, time }) => equalBytes(value, note) && time > present.time)
     if (replaced.length > 0) change.repair(entry, cellKey(notesTypeId, path), replaced, undefined, 0)
-    addNote(change, entry, path, present.value.slice(), present.expires)
+    addNote(change, entry, path, note, present.expires)
   }
 }
 

@@ -24,10 +24,19 @@ import type { ConflictRows } from './conflict-rows.ts'
 
 /** Call this after a delta was applied. */
 export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: Delta): void {
-  for (const { key } of clears) markCell(rows, space.entry(key), undefined, true)
-  for (let at = 0; at < writes.length; at++) {
-    const write = writes[at] as CellWrite
-    markCell(rows, space.entry(write.key), write, writes[at + 1]?.key !== write.key)
+  for (const { key } of clears) markCell(rows, space.entry(key), undefined)
+  let lastKey: string | undefined
+  for (const write of writes) {
+    const { key } = write
+    const entry = space.entry(key)
+    markCell(rows, entry, write)
+    if (key !== lastKey && entry.hasFieldNotes)
+      markNotes(
+        rows,
+        entry,
+        writes.filter((each) => each.key === key),
+      )
+    lastKey = key
   }
   for (const { key, type, value } of writes) {
     const journal = type === journalType.id && value !== undefined ? ifDisputed(space.entry(key)) : undefined
@@ -43,7 +52,7 @@ function markText(rows: ConflictRows, journal: Cells): void {
 /** Call this after a snapshot has changed an entry. It reads no other entry. */
 export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   const { key } = entry
-  markCell(rows, entry, undefined, true)
+  markCell(rows, entry, undefined)
   if (isSystemKey(key)) return markText(rows, entry.cells(journalType.id))
   for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
     const cells = entry.cells(type)
@@ -54,16 +63,21 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
 
 type Written = Pick<CellWrite, 'type' | 'path' | 'value'>
 
-/** `isLast` is false if another cell of the entry follows. The notes are then examined only once. */
-function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined, isLast: boolean): void {
+function markNotes(rows: ConflictRows, entry: StoredEntry, writes?: readonly CellWrite[]): void {
+  const { key } = entry
+  if (!isReservedKey(key) && rows.ofEntry(key) === undefined && hasNotedDispute(entry, writes))
+    rows.mark(['entry', key])
+}
+
+function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined): void {
   const { key } = entry
   const isReserved = isReservedKey(key)
   if (isReserved && isSystemKey(key)) return
   rows.changed(key)
   if (written !== undefined) markValue(rows, entry, written, isReserved)
   if (isReserved) return
-  const hasNotes = isLast && entry.hasFieldNotes && rows.ofEntry(key) === undefined
-  if (mayBeContested(entry, written) || (hasNotes && hasNotedDispute(entry))) rows.mark(['entry', key])
+  if (mayBeContested(entry, written)) rows.mark(['entry', key])
+  else if (written === undefined && entry.hasFieldNotes) markNotes(rows, entry)
 }
 
 function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written, isReserved: boolean): void {

@@ -168,6 +168,27 @@ describe('a conditional write that names the present value', () => {
     expect([right.read('k', record), right.open()]).toEqual([{ a: 1, b: 1 }, []])
   })
 
+  test('[M83] does not copy a long value, and still collides with its change', () => {
+    const [body, changed] = ['x'.repeat(100_000), 'y']
+    const [history, left, right] = begin({ before: set('k', { body }) })
+    left.writeBasedOn(['k'], 'k', { body })
+    expect(history.written.at(-1)?.delta.writes.map(({ value }) => value!.length < 100)).toEqual([true])
+    history.heal()
+    expect(left.open()).toEqual([])
+    left.writeBasedOn(['k'], 'k', { body })
+    set('k', { body: changed })(right)
+    history.heal()
+    expect(left.only().sides).toMatchObject([{ values: [{ repeated: true }], canPick: false }, { canPick: true }])
+  })
+
+  test('[M83] leaves nothing of a record that was deleted meanwhile', () => {
+    const [history, left, right] = begin({ before })
+    remove('k')(left)
+    right.writeBasedOn(['k'], 'k', { status: 'open' })
+    history.heal()
+    expect(history.sites.map(({ space }) => space.entry('k').empty)).toEqual([true, true, true])
+  })
+
   test('[M83] does not collide with another, nor with a change that has seen it', () => {
     const [history, left, right, third] = begin({ before })
     for (const site of [left, right]) site.writeBasedOn(['k'], 'k', { status: 'open' })

@@ -5,11 +5,13 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { ConditionalWrite } from '../../crdt/based-on.ts'
 import { hasDot, sameDot, type Path, type Siblings, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../../crdt/change-set.ts'
+import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import { hasExistenceNote } from '../../crdt/entry-notes.ts'
 import {
   encloses,
   hiddenAmong,
+  isFieldNote,
   isSameFieldDot,
   overlaps,
   readFieldNotes,
@@ -17,6 +19,7 @@ import {
   type FieldDot,
   type FieldNotes,
   type NotedValue,
+  type Repetition,
 } from '../../crdt/field-notes.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
@@ -178,7 +181,7 @@ export function collides(a: Witness, b: Witness): boolean {
 }
 
 function isEqual(a: Witness, b: Witness): boolean {
-  return a.path === b.path && isSameValue(a.value, b.value)
+  return a.path === b.path && (b.repeats === undefined ? isSameValue(a.value, b.value) : sameDot(a, b.repeats))
 }
 
 export function isSameValue(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
@@ -190,10 +193,19 @@ export function isObjectMarker({ type, value }: Pick<Witness, 'type' | 'value'>)
   return type === record.id && value?.length === 1 && value[0] === 0x80
 }
 
-/** A cheap test of whether the notes of an entry put one of its fields in dispute. */
-export function hasNotedDispute(entry: Entry): boolean {
+/**
+ * A cheap test of whether the notes of an entry may put one of its fields in dispute. `writes` are those of the delta that
+ * has changed it; without them, all notes are examined.
+ */
+export function hasNotedDispute(entry: Entry, writes?: readonly Field[]): boolean {
   const { picks, repetitions } = readFieldNotes(entry)
-  const isPresent = ({ type, path, value }: NotedValue): boolean =>
-    isSameValue(entry.cells(type).get(path).at(-1)?.value, value)
-  return (picks.length > 0 || !repetitions.every(isPresent)) && disputesOf(entry, none).length > 0
+  const isPresent = ({ type, path, value, repeats }: Repetition): boolean => {
+    const shown = entry.cells(type).get(path).at(-1)
+    return shown !== undefined && (repeats === undefined ? isSameValue(shown.value, value) : sameDot(shown, repeats))
+  }
+  const names = new Set(writes?.map(({ type, path }) => (type === notesTypeId ? null : fieldNamesOf(path)[0])))
+  const hasNote = writes?.some(({ type, path }) => type === notesTypeId && isFieldNote(path)) ?? true
+  const isChanged = ({ path }: Field): boolean => hasNote || names.has(fieldNamesOf(path)[0])
+  if (repetitions.some((repetition) => isChanged(repetition) && !isPresent(repetition))) return true
+  return picks.some(({ kept }) => kept.some(isChanged)) && disputesOf(entry, none).length > 0
 }

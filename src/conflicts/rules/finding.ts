@@ -40,6 +40,8 @@ export interface Witness extends Timed {
   readonly original?: Witness
   /** Set if the value is no sibling: it only repeated the one that was there, or it has been removed. */
   readonly absence?: 'repeated' | 'removed'
+  /** For a repetition that is too long to copy: the write whose value it repeats. */
+  readonly repeats?: Dot
   /** The note of the entry that holds an absent value, unless the record of the conflict does. */
   readonly note?: NoteDot
 }
