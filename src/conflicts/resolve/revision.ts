@@ -33,8 +33,8 @@ type Entries = Pick<SpaceView, 'entry'>
 
 const disputeDigits = 10
 const digestDigits = 6
-/** Origins that a revision names. A value of any other counts as unseen, unless no entry has changed. Untuned. */
-const maxOrigins = 16
+/** Origins that a revision names, those of disputed values first. A value of any other counts as unseen, unless no entry has changed. Untuned. */
+const maxOrigins = 64
 
 export function revisionOf(space: Entries, conflict: DerivedConflict): string {
   const { state, keys, signature } = conflict
@@ -46,13 +46,13 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
   })
   const values = new SiblingSummary()
   for (const entry of entries) values.join(summaryOf(entry, conflict))
-  const heads = Array.from(values.heads, ([origin, seq]) => shortDigest(origin) + seq.toString(36))
+  const disputed = new Set(conflict.disputes.flatMap((dispute) => dispute.values.map(({ origin }) => origin)))
+  const heads = Array.from(values.heads)
+    .sort(([a], [b]) => Number(disputed.has(b)) - Number(disputed.has(a)) || (a < b ? -1 : 1))
+    .slice(0, maxOrigins)
+    .map(([origin, seq]) => shortDigest(origin) + seq.toString(36))
   const dispute = digestOf([signature, holders]).slice(0, disputeDigits)
-  return [
-    dispute + shortDigest(values.digest),
-    shortDigest(entries.map(shapeOf)),
-    ...heads.sort().slice(0, maxOrigins),
-  ].join('.')
+  return [dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...heads].join('.')
 }
 
 function shortDigest(value: Value): string {

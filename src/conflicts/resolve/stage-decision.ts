@@ -232,10 +232,10 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice): read
   if (rule.kind === question) return none
   const { kind } = choice
   const side = sideOf(conflict, choice)
-  const picked = side === undefined ? none : fieldPicks(conflict, side).map(({ dispute }) => dispute)
+  const picked = new Set(side && fieldPicks(conflict, side).map(({ dispute }) => dispute.path))
+  const targets = choice.operations?.flatMap(targetsOfOperation)
   const isDecided = (dispute: Dispute): boolean => {
-    if (kind === 'pick') return side === deletionSide || picked.some(({ path }) => path === dispute.path)
-    const targets = choice.operations?.flatMap(targetsOfOperation)
+    if (kind === 'pick') return side === deletionSide || picked.has(dispute.path)
     return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
   }
   // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there. A pick
@@ -246,13 +246,14 @@ export function acceptedReasons(conflict: DerivedConflict, choice: Choice): read
       : isDecided(dispute)
   const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
   if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
-  const isSettled = ({ rule: own }: Reason): boolean =>
-    reasons.every((other) => other.rule !== own || picked.some(({ path }) => path === other.dispute?.path))
+  const unsettled = new Set(
+    reasons.flatMap(({ rule: own, dispute }) => (dispute !== undefined && picked.has(dispute.path) ? none : own)),
+  )
   const accepted = reasons.filter(
     (reason) =>
       isRecorded(reason) ||
       reason.rule.kind.hasExternalEffects === true ||
-      (kind === 'write' ? reason.rule.kind === stale : isShownDispute(reason) && isSettled(reason)),
+      (kind === 'write' ? reason.rule.kind === stale : isShownDispute(reason) && !unsettled.has(reason.rule)),
   )
   return [...accepted, ...kept]
 }
