@@ -465,9 +465,10 @@ export class SpaceConflicts {
     return rendezvousRank(node, this.#config.livePeers(space), space.id) === 0
   }
 
-  purged({ keys }: Purge): void {
+  purged(purge: Purge): void {
     this.#edits.clear()
-    this.index.purged(keys)
-    this.#recorder.purged(keys)
+    this.index.purged(purge.keys)
+    this.#recorder.purged(purge)
+    this.#config.wake()
   }
 }

@@ -167,10 +167,11 @@ export class ConflictRecord {
   }
 
   /** Reports whether a decision has accepted a finding, which then opens no conflict. */
-  accepts(reason: Reason): boolean {
+  accepts(reason: Reason, decisions: readonly RecordedDecision[] = this.decisions): boolean {
     const { excess, witnesses } = reason
+    const name = decisions.length === 0 ? '' : acceptanceName(reason)
     const accepts = (decision: RecordedDecision): boolean => {
-      if (!decision.accepted.includes(acceptanceName(reason))) return false
+      if (!decision.accepted.includes(name)) return false
       // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
       if (decision.choice.kind === 'pick' && isShownDispute(reason)) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
@@ -178,7 +179,15 @@ export class ConflictRecord {
       // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
       return excess <= decision.excess && new Set(unseen.map(({ origin }) => origin)).size < 2
     }
-    return this.decisions.some((decision) => accepts(decision) && !this.rivalDecisions.includes(decision))
+    return decisions.some((decision) => accepts(decision) && !this.rivalDecisions.includes(decision))
+  }
+
+  /** Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone. */
+  hasEnded(reason: Reason): boolean {
+    return this.accepts(
+      { ...reason, isKept: true },
+      this.decisions.filter(({ isEnding }) => isEnding),
+    )
   }
 }
 

@@ -15,6 +15,7 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { beginPurge } from '../../replica/purge.ts'
+import { recordKey } from '../system-keys.ts'
 import type { Conflict } from './evidence.ts'
 
 const forPerson: InitialState = { rule: { rule: 'field', decides: 'person' } }
@@ -133,4 +134,30 @@ test('[PU5] a purge records no value of the conflict that it ends', () => {
   beginPurge(left.replica, left.space, 'k', [], { nowMs: ++history.nowMs, agent: 'operator', reason: undefined })
   history.heal()
   expect(history.sites.flatMap((site) => site.recordIds())).toEqual([])
+})
+
+test('[PU5] a purge removes the record of an ending that another node has written concurrently', () => {
+  const [history, left, right] = seenByThird()
+  history.heal()
+  const { id } = right.only()
+  remove('k')(left)
+  right.pullFrom(left, left.replica.origin, 1)
+  beginPurge(left.replica, left.space, 'k', [recordKey(id)], {
+    nowMs: ++history.nowMs,
+    agent: 'ops',
+    reason: undefined,
+  })
+  history.heal()
+  expect(history.agreed()).toEqual([])
+})
+
+test('[M81] the end of a conflict that has opened again after a pick is recorded too', () => {
+  const [history, , right, third] = seenByThird()
+  third.pick('agent-b')
+  unset('k', 'a')(right)
+  history.heal()
+  third.only()
+  remove('k')(third)
+  history.heal()
+  expect(history.agreed()[0]?.decisions.map(({ choice }) => choice.kind)).toEqual(['pick', 'write'])
 })

@@ -8,8 +8,12 @@ import { systemAgent } from '../../base/reserved-keys.ts'
 import { listText } from '../../base/text/format.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
+import { dotName } from '../../crdt/dot-codec.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
+import { covers } from '../../crdt/version-vector.ts'
+import { beginPurge } from '../../replica/purge.ts'
+import type { Purge } from '../../replica/purge-record.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
@@ -18,7 +22,8 @@ import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/con
 import { DerivedConflict } from '../record/derived-conflict.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import type { RuleSet } from '../rule-set.ts'
-import { keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import { recordIdOf, recordKey } from '../system-keys.ts'
+import { collided, keysOf, type Reason, type Witness } from '../rules/finding.ts'
 import { ruleView } from '../rules/space-view.ts'
 import { tryWrite } from './conflict-jobs.ts'
 
@@ -42,6 +47,8 @@ export class EvidenceRecorder {
   readonly #index: ConflictIndex
   readonly #rules: { readonly set: RuleSet }
   readonly #queue = new Map<string, Unrecorded>()
+  /** The purges whose records have yet to be checked, by their dots. */
+  readonly #purges = new Map<string, Purge>()
 
   constructor(space: Space, replica: Replica, index: ConflictIndex, rules: { readonly set: RuleSet }) {
     this.#space = space
@@ -51,7 +58,7 @@ export class EvidenceRecorder {
   }
 
   get size(): number {
-    return this.#queue.size
+    return this.#queue.size + this.#purges.size
   }
 
   countFindings(id: string): number {
@@ -61,7 +68,9 @@ export class EvidenceRecorder {
   /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
   hasEnding(id: string): boolean {
     const reasons = this.#queue.get(id)?.endings.flatMap((ending) => ending.reasons) ?? none
-    return reasons.some((reason) => !ConflictRecord.read(this.#space, id).accepts({ ...reason, isKept: true }))
+    if (reasons.length === 0) return false
+    const stored = ConflictRecord.read(this.#space, id)
+    return !reasons.every((reason) => stored.hasEnded(reason))
   }
 
   found(subject: Subject, reason: Reason): void {
@@ -79,8 +88,10 @@ export class EvidenceRecorder {
     return unrecorded
   }
 
-  /** Forgets everything that involves one of these entries. */
-  purged(keys: readonly string[]): void {
+  /** Forgets everything that involves one of the purged entries. */
+  purged(purge: Purge): void {
+    const { keys } = purge
+    this.#purges.set(dotName(purge.dot), purge)
     for (const [id, { findings, endings }] of this.#queue) {
       const reasons = [...findings.values(), ...endings.flatMap((ending) => ending.reasons)]
       if (keysOf(reasons).some((key) => keys.includes(key))) this.#done(id)
@@ -98,6 +109,7 @@ export class EvidenceRecorder {
   step(nowMs: number): boolean {
     const staged: string[] = []
     const rejection = tryWrite(() => {
+      this.#purgeRecordsAgain(nowMs)
       this.#replica.transact(this.#space, { nowMs, agent: systemAgent, reason: 'conflict' }, (change) => {
         for (const [id, unrecorded] of firstItems(this.#queue, limits.conflictsPerDelta)) {
           if (change.stagedBytes > maxBatchBytes || change.stagedCells > limits.deltaWrites / 2) return
@@ -112,16 +124,33 @@ export class EvidenceRecorder {
     return true
   }
 
+  /** A record that was written concurrently with a purge survives it, as when an entry is deleted and then purged. */
+  #purgeRecordsAgain(nowMs: number): void {
+    for (const [name, { keys, upTo }] of firstItems(this.#purges, limits.conflictsPerDelta)) {
+      const isPurged = (value: Witness): boolean => keys.includes(value.key) && covers(upTo, collided(value))
+      for (const id of keys.flatMap((key) => recordIdOf(key) ?? none)) {
+        const { found, decisions } = ConflictRecord.read(this.#space, id)
+        const reasons = [...found, ...decisions.flatMap((decision) => decision.reasons)]
+        if (reasons.some(({ witnesses }) => witnesses.some(isPurged)))
+          beginPurge(this.#replica, this.#space, recordKey(id), none, { nowMs, agent: systemAgent, reason: 'purged' })
+      }
+      this.#purges.delete(name)
+    }
+  }
+
   #stage(change: ChangeSet, id: string, { subject, findings, endings }: Unrecorded): void {
     const stored = ConflictRecord.read(this.#space, id)
     const writerOf = (reasons: readonly Reason[]): ConflictRecordWriter =>
       new ConflictRecordWriter(change, this.#space, subject, keysOf(reasons))
     const isNew = (reason: Reason): boolean => stored.get(findingPath(reason)).length === 0 && !stored.accepts(reason)
     const add = (reasons: readonly Reason[]): void => {
-      const fresh = reasons.filter(isNew).slice(0, limits.conflictWrites)
-      for (const reason of fresh) writerOf(fresh).addFinding(this.#withValues(reason))
+      const fresh = reasons.filter(isNew)
+      const writer = fresh.length === 0 ? undefined : writerOf(fresh)
+      // Half of a delta is left for the conflicts that are staged before and after.
+      for (const reason of fresh)
+        if (change.stagedBytes < limits.deltaBytes / 2) writer?.addFinding(this.#withValues(reason))
     }
-    add([...findings.values()])
+    add(firstItems(findings.values(), limits.conflictWrites))
     for (const { reasons: all, write } of endings) {
       if (write?.origin !== change.dot.origin && this.#isTransient(id, write, change.nowMs)) continue
       const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
@@ -131,7 +160,7 @@ export class EvidenceRecorder {
       const isSame = (a: Reason, b: Reason): boolean =>
         a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
       const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))
-      if (!reasons.every((reason) => stored.accepts(kept(reason)))) {
+      if (!reasons.every((reason) => stored.hasEnded(reason))) {
         const ended = new DerivedConflict(
           subject,
           'closed',

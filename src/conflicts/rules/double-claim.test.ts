@@ -129,7 +129,7 @@ describe.each(['lock/card/1', 'card/1/lock'])('the claim %s', (key) => {
     expect(right.only()).toMatchObject({ rule: 'claim', keys: [key] })
     expect(right.events.map(({ change, keys }) => `${change} ${keys.length}`).sort()).toEqual([
       'closed 1',
-      'closed 2',
+      'closed 1',
       'opened 1',
       'opened 1',
       'opened 2',
