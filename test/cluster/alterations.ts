@@ -260,7 +260,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       {
         file: 'src/conflicts/resolve/conflict-jobs.ts',
         from: 'const quietMs = 250\nconst maxPostponeMs = 2_000',
-        to: 'const quietMs = 3_000\nconst maxPostponeMs = Infinity',
+        to: 'const quietMs = 20_000\nconst maxPostponeMs = Infinity',
       },
     ],
   },

@@ -22,7 +22,7 @@ const cardIntervalMs = 3_000
 const writtenCards = 3
 const writtenKinds = ['card', 'card', 'draft', 'ticket', 'ticket', 'order', 'refund']
 const reviewedKinds = ['card', 'card', 'card', 'draft', 'draft', 'ticket', 'order', 'refund']
-const removedShares: Readonly<Record<string, number>> = { card: 0.03, order: 0.15 }
+const removedShares: Readonly<Record<string, number>> = { card: 0.1, order: 0.25 }
 const cardFields = ['owner', 'status', 'note']
 const hotIntervalMs = 100
 

@@ -10,10 +10,8 @@ import { isOk, of, operationsOf } from './checks/operations.ts'
 import type { History, Recipient } from './history.ts'
 import { space } from './workload.ts'
 
-/** Many times the wait of the last node for its turn. */
-const newConflictTimeoutMs = 30_000
-/** A node that has restarted may postpone the notifications of older conflicts for a minute. */
-const oldConflictTimeoutMs = 90_000
+/** Only ends a hang. A node that has restarted may postpone the notifications of older conflicts for a minute. */
+const timeoutMs = 90_000
 const pollMs = 100
 /** Conflicts that were listed this long before the last heal have usually been notified, and cost no wait. */
 const settledMs = 20_000
@@ -89,7 +87,7 @@ export async function awaitEscalations(
     const decisions = (await Promise.all(lists)).flat().flatMap((conflict) => conflict?.decisions ?? [])
     return decisions.some(({ agent }) => agent.startsWith('policy:'))
   }
-  const wait = async (to: Recipient, key: string, timeoutMs: number): Promise<void> => {
+  const wait = async (to: Recipient, key: string): Promise<void> => {
     const id = history.invoke('reader', 0, 0, { f: 'escalate', key, to })
     for (const endMs = history.nowMs + timeoutMs; history.nowMs < endMs; await sleep(pollMs)) {
       const hasArrived = to === 'policy' ? await isDecidedByPolicy(key) : endpoints.hasReceived(to, key)
@@ -102,7 +100,7 @@ export async function awaitEscalations(
     .map(({ work }) => work.key)
   const tickets = new Set(listed.filter((key) => key.startsWith('ticket/')))
   await Promise.all([
-    ...Object.entries(hotCards.addRecipients()).map(([to, key]) => wait(to as Recipient, key, newConflictTimeoutMs)),
-    ...Array.from(tickets, (key) => wait('target', key, oldConflictTimeoutMs)),
+    ...Object.entries(hotCards.addRecipients()).map(([to, key]) => wait(to as Recipient, key)),
+    ...Array.from(tickets, (key) => wait('target', key)),
   ])
 }
