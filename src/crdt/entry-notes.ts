@@ -55,7 +55,13 @@ export const fieldNotePaths: { readonly from: Path; readonly to: Path } = {
 }
 
 export function listNotes(notes: Cells, kind: NoteKind): (readonly [Path, Siblings])[] {
-  return [...notes.all()].filter(([path]) => isNoteOf(kind, path))
+  const listed: (readonly [Path, Siblings])[] = []
+  // The notes of one kind are adjacent.
+  for (const cell of notes.all(String.fromCharCode(0x92, noteKinds[kind]))) {
+    if (!isNoteOf(kind, cell[0])) break
+    listed.push(cell)
+  }
+  return listed
 }
 
 /** Stages a note, or its removal if `value` is undefined. Either supersedes what the cell holds. */
@@ -133,10 +139,17 @@ function hasLastingValue(types: readonly TypeId[], cellsOf: (type: TypeId) => Ce
   return false
 }
 
-/** Brings the notes of the entries that a transaction changes up to date. Call it after the last operation. */
-export function updateNotes(change: ChangeSet): void {
+/**
+ * Brings the notes of the entries that a transaction changes up to date. Call it after the last operation.
+ * `updateFieldNotes` is that of `field-notes.ts`, which builds on this module.
+ */
+export function updateNotes(
+  change: ChangeSet,
+  updateFieldNotes: (change: ChangeSet, entry: Entry, writes: readonly CellWrite[]) => void,
+): void {
   change.eachChanged((entry, writes, isCleared) => {
     if (isReservedKey(entry.key)) return
+    if (entry.hasFieldNotes !== false) updateFieldNotes(change, entry, writes)
     if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes, isCleared)
     if (!writes.some(isLastingWrite) || hasExistenceNote(isCleared ? change.after(entry) : entry)) return
     // A write that is merged with a deletion has removed the note on purpose; see `merge-write.ts`.
