@@ -89,13 +89,15 @@ function remove(caller: Caller, key: string): Promise<unknown> {
   return caller.do({ f: 'remove', key, field }, (space) => noResult(space.record(key).unset(field)))
 }
 
-/** Pipelines a write between two reads, which tell whether its node had already merged a collision. */
+/** Makes a write between two reads, which tell whether its node had already merged a collision. */
 async function betweenReads(space: Space, key: string, send: () => PromiseLike<unknown>): Promise<Result> {
   const readHidden = async (): Promise<FieldValue[]> => {
     const { concurrent = [] } = (await ifAnswered(space.read(key))) ?? {}
     return concurrent.map(({ value }) => fieldValueOf(value as Fields)).filter(({ field }) => field !== 'seenAt')
   }
-  const [before, , after] = await Promise.all([readHidden(), send(), readHidden()])
+  // A pipelined read whose response is lost would be repeated after the write.
+  const before = await readHidden()
+  const [, after] = await Promise.all([send(), readHidden()])
   return { hidden: before.filter(({ value }) => after.some((other) => other.value === value)) }
 }
 
