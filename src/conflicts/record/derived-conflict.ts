@@ -155,7 +155,7 @@ export class DerivedConflict {
    * change, so the last decision and the rules identify it.
    */
   get #anchors(): readonly string[] {
-    if (!this.reasons.some(({ rule: { kind } }) => (kind.invariant ?? kind.isAboutWholeEntry) !== undefined))
+    if (!this.reasons.some(({ rule: { kind } }) => kind.invariant !== undefined || kind.isAboutWholeEntry === true))
       return none
     const last = this.record.decisions.at(-1)
     return [`rules ${this.#rulesVersion} after ${last === undefined ? 'none' : dotName(last)}`]

@@ -1,7 +1,13 @@
 /** Every kind of conflict can be decided with corrected values, in one step. */
 import { expect, test } from 'vitest'
-import { begin, remove, set, type InitialState } from '../../../test/support/conflicts/conflicts.test-kit.ts'
-import type { Site, Work } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  remove,
+  set,
+  type InitialState,
+  type Site,
+  type Work,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { requireType, typeOrUnknown } from '../../crdt/types/all-types.ts'
 import type { Choice } from '../record/choice.ts'
