@@ -164,7 +164,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'sim conflicts: half of the contested entries get no row',
     file: 'src/conflicts/detect/mark-changes.ts',
-    find: '  if (isReservedKey(key)) return\n',
+    find: '  if (isReserved) return\n',
     replace: "  if (!key.endsWith('0')) return\n",
     sim: { seeds: 20, work: 'conflicts' },
   },

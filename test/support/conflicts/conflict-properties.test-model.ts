@@ -96,6 +96,8 @@ export class ConflictOracle {
   watch(node: Observed): void {
     const { replica, layer } = node
     const { decisions } = layer
+    // The write that has opened the space came before this call.
+    this.#noteAuthored(node, 0)
     const [resolve, admit, receive] = [
       decisions.resolve.bind(decisions),
       layer.admit.bind(layer),
@@ -123,6 +125,12 @@ export class ConflictOracle {
       this.#lastListed.delete(node)
       return step(wallMs)
     }
+  }
+
+  /** Notes that the node's own deltas after this sequence number may write values. */
+  #noteAuthored({ replica: { origin }, layer }: Observed, afterSeq: number): void {
+    for (let seq = afterSeq + 1; covers(layer.space.vector, { origin, seq }); seq++)
+      this.#authored.add(nameOf({ origin, seq }))
   }
 
   /** Checks that the conflicts which a node listed last have not ended unseen. Call this after each of its steps. */
@@ -222,9 +230,7 @@ export class ConflictOracle {
       throw error
     } finally {
       // Rescued values are written in deltas of their own.
-      const { origin } = node.replica
-      for (let seq = (seen.get(origin) ?? 0) + 1; covers(space.vector, { origin, seq }); seq++)
-        this.#authored.add(nameOf({ origin, seq }))
+      this.#noteAuthored(node, seen.get(node.replica.origin) ?? 0)
     }
     if (committed.dot === undefined || conflict === undefined || now === undefined) return committed
     this.#inUse.decided(node, resolution, { ...committed.dot, seen }, shown, now)
