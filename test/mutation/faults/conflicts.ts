@@ -143,7 +143,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: a deletion does not mark its entry',
     file: 'src/conflicts/detect/mark-changes.ts',
-    find: '  for (const { key } of clears) markCell(rows, space.entry(key), undefined, true)\n',
+    find: '  for (const { key } of clears) markCell(rows, space.entry(key), undefined)\n',
     replace: '',
     tests: oracle,
   },
@@ -220,8 +220,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: the revision ignores the entries',
     file: 'src/conflicts/resolve/revision.ts',
-    find: 'dispute + shortDigest(values.digest),\n    shortDigest(entries.map(shapeOf)),\n    ...heads.sort().slice(0, maxOrigins),',
-    replace: 'dispute,',
+    find: "[dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...heads].join('.')",
+    replace: 'dispute',
     tests,
   },
   {
