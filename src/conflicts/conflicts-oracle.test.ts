@@ -19,7 +19,7 @@ const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 
 test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
-  for (const seed of seeds(6, 200)) runHistory(seed, counts)
+  for (const seed of seeds(8, 200)) runHistory(seed, counts)
   // A few histories from an arbitrary seed need not contain every event.
   if (!isFullSize && firstSeed !== 1) return
   // A property says nothing unless its premise occurs.

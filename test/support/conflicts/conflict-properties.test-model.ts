@@ -16,7 +16,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SkeinError } from '../../../src/base/errors.ts'
-import { isReservedKey } from '../../../src/base/reserved-keys.ts'
+import { isReservedKey, taskPrefix } from '../../../src/base/reserved-keys.ts'
 import { conflictId, type Subject } from '../../../src/conflicts/record/subject.ts'
 import { Evaluator } from '../../../src/conflicts/detect/evaluator.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
@@ -549,7 +549,9 @@ export class ConflictOracle {
       const cell = delta.writes.find(
         (each) => each.value !== undefined && isOverwritten(each) && !isReservedKey(each.key),
       )
-      if (cell !== undefined && !this.#authored.has(nameOf(delta)))
+      // The simulator's workers write together with the record of their task, and not through a handle.
+      const isWorker = delta.writes.some(({ key }) => key.startsWith(taskPrefix))
+      if (cell !== undefined && !isWorker && !this.#authored.has(nameOf(delta)))
         violate(`${nameOf(delta)} (${delta.reason ?? 'no reason'}) writes a value of ${cell.key} without a decision`)
     }
   }
