@@ -24,7 +24,7 @@ function decide(site: Site, revision: string, choice: Choice): void {
 }
 
 describe('a later write', () => {
-  test.each([1, 2, 3])('[M80] of the value %i leaves the conflict open, with the sides that collided', (a) => {
+  test.each([1, 2, 3])('[M84] of the value %i leaves the conflict open, with the sides that collided', (a) => {
     const [history, left, , third] = clash()
     for (const value of [4, a]) set('k', { a: value })(third)
     history.heal()
@@ -41,7 +41,7 @@ describe('a later write', () => {
     expect(left.events.map(({ change }) => change)).toEqual(['opened'])
   })
 
-  test('[M80] to a register leaves its conflict open too', () => {
+  test('[M84] to a register leaves its conflict open too', () => {
     const [history, left, right] = begin()
     for (const site of [left, right]) site.write('k', register, 'set', { value: site.number })
     history.heal()
@@ -49,7 +49,7 @@ describe('a later write', () => {
     expect(left.only().sides).toMatchObject([{ values: [{ value: 0 }] }, { values: [{ original: { value: 1 } }] }])
   })
 
-  test('[M80] that expires does not uncover a hidden value, which can still be picked', () => {
+  test('[M84] that expires does not uncover a hidden value, which can still be picked', () => {
     const [history, left, right] = clash()
     setExpiring('k', { a: 3 })(left)
     const name = cellKey(record.id, pathOf(['a']))
@@ -60,7 +60,7 @@ describe('a later write', () => {
     expect([right.pick('agent-a'), right.read('k', record)]).toEqual(['closed', { a: 1 }])
   })
 
-  test('[M80] keeps at most 64 hidden values, the oldest, and counts the others', () => {
+  test('[M84] keeps at most 64 hidden values, the oldest, and counts the others', () => {
     const [history, left, right] = clash()
     for (let round = 0; round < 100; round++) {
       for (const site of [left, right]) set('k', { a: `${site.number} ${round}` })(site)

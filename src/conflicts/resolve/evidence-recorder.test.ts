@@ -36,7 +36,7 @@ describe.each([
   ['deletes the entry', remove('k')],
   ['removes the field', unset('k', 'a')],
 ])('a write that %s', (_, end) => {
-  test('[M81] is recorded once, with its author and the values that lost', () => {
+  test('[M85] is recorded once, with its author and the values that lost', () => {
     const long = 'x'.repeat(1_000)
     const [history, left] = seenByThird({}, long)
     history.heal()
@@ -49,7 +49,7 @@ describe.each([
     for (const site of history.sites) expect(site.events.map(({ change }) => change)).toEqual(['opened', 'closed'])
   })
 
-  test('[M81] is rejected if a person must decide', () => {
+  test('[M85] is rejected if a person must decide', () => {
     const [history, left] = seenByThird(forPerson)
     history.heal()
     end(left)
@@ -64,7 +64,7 @@ describe.each(syncMethods)('a side that is withdrawn on a node without the confl
   test.each([
     ['agrees', set('k', { a: 1 })],
     ['removes its value', unset('k', 'a')],
-  ])("[M81] does not end a person's conflict if it %s", (_, withdraw) => {
+  ])("[M85] does not end a person's conflict if it %s", (_, withdraw) => {
     const [history, , right, third] = seenByThird(forPerson)
     withdraw(right)
     meet(history)
@@ -77,7 +77,7 @@ describe.each(syncMethods)('a side that is withdrawn on a node without the confl
   })
 })
 
-test('[M81] a value that the record keeps for a person can be picked', () => {
+test('[M85] a value that the record keeps for a person can be picked', () => {
   const [history, left, right, third] = seenByThird(forPerson)
   unset('k', 'a')(right)
   history.heal()
@@ -91,7 +91,7 @@ test.each([
   ['was shown to a caller', (site: Site) => void site.only(), 1],
   ['was open for a minute', (_: Site, history: History) => void (history.nowMs += 60_000), 1],
   ['a catch-up only passed through', () => undefined, 0],
-])('[M81] the withdrawal of a side from a conflict that %s', (_, meanwhile, recorded) => {
+])('[M85] the withdrawal of a side from a conflict that %s', (_, meanwhile, recorded) => {
   const [history, left, right] = begin()
   set('k', { a: 1 })(left)
   for (const a of [2, 1]) set('k', { a })(right)
@@ -103,7 +103,7 @@ test.each([
   )
 })
 
-test('[M81] the expiry of a disputed value is recorded as such', () => {
+test('[M85] the expiry of a disputed value is recorded as such', () => {
   const [history, left, right] = begin()
   setExpiring('k', { a: 1 })(left)
   set('k', { a: 2 })(right)
@@ -116,7 +116,7 @@ test('[M81] the expiry of a disputed value is recorded as such', () => {
   expect(history.agreed()).toMatchObject([{ decisions: [{ agent: 'skein', reason: 'a disputed value has expired' }] }])
 })
 
-test("[M81] the repair of an invariant leaves a person's conflict open, until its rule is withdrawn", () => {
+test("[M85] the repair of an invariant leaves a person's conflict open, until its rule is withdrawn", () => {
   const [history, left, right] = begin({ rule: { rule: 'unique', field: 'mail', decides: 'person' } })
   for (const site of [left, right]) set(site.node, { mail: 'a@x' })(site)
   history.heal()
@@ -151,7 +151,7 @@ test('[PU5] a purge removes the record of an ending that another node has writte
   expect(history.agreed()).toEqual([])
 })
 
-test('[M81] the end of a conflict that has opened again after a pick is recorded too', () => {
+test('[M85] the end of a conflict that has opened again after a pick is recorded too', () => {
   const [history, , right, third] = seenByThird()
   third.pick('agent-b')
   unset('k', 'a')(right)
