@@ -109,8 +109,8 @@ const campaignMs = 90_000
 const shortestCampaignMs = 15_000
 /** The first campaign, over the other transport. A transport that does not work at all fails by then. */
 const firstCampaignMs = 20_000
-/** The time to start, escalate, converge and read everything, in addition to the faults. Untuned. */
-const overheadMs = 15_000
+/** The time to start, converge and read everything, in addition to the faults. Untuned. */
+const overheadMs = 10_000
 /** Of each check. */
 const maxShownAnomalies = 3
 
