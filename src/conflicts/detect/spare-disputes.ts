@@ -43,7 +43,10 @@ export function spareDisputes(
     const own = writes.filter((write) => overlaps(write, dispute))
     if (own.length === 0) continue
     const outliving = outlivingValues(entry, dispute, own)
-    for (const reason of outliving.length === 0 ? none : conflict.reasons.filter((each) => each.dispute === dispute))
+    // A value that an opposite pick has removed counts only while the visible one continues what that pick had kept.
+    const needsRecord =
+      outliving.length > 0 || dispute.hidden.some(({ absence, note }) => absence === 'removed' && note !== undefined)
+    for (const reason of conflict.reasons.filter((each) => needsRecord && each.dispute === dispute))
       new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
     spare(change, entry, dispute, own, outliving)
   }

@@ -1,13 +1,13 @@
 /**
  * A write removes the repetitions of its field that it has seen. A node of Skein 0.5 does not know them, so its later
  * change of the field would look concurrent. The nodes that receive that change remove them instead. So do
- * those that find the field removed, or a deleted value would stay in its note.
+ * those that find the entry deleted, or a deleted value would stay in its note.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { isLaterWrite, liveValuesOf, overlaps, readFieldNotes, type NoteDot } from '../../crdt/field-notes.ts'
+import { isLaterWrite, overlaps, readFieldNotes, type NoteDot } from '../../crdt/field-notes.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { ruleView, sawUpTo } from '../rules/space-view.ts'
@@ -17,14 +17,13 @@ export interface ReplacedRepetition {
   readonly note: NoteDot
 }
 
-/** Returns the repetitions that an applied delta has replaced without sparing them, or that it leaves without a field. */
+/** Returns the repetitions that an applied delta has replaced without sparing them, or that it leaves without an entry. */
 export function findReplacedRepetitions(space: Space, delta: Delta): ReplacedRepetition[] {
   return Array.from(Map.groupBy(delta.writes, ({ key }) => key)).flatMap(([key, writes]) => {
     if (writes.some(isLaterWrite)) return none
     const entry = space.entry(key)
     return readFieldNotes(entry).repetitions.flatMap(({ note, ...field }) => {
-      if (entry.cells(field.type).get(field.path).length === 0 && liveValuesOf(entry, field).length === 0)
-        return [{ key, note }]
+      if (!entry.exists) return [{ key, note }]
       const isWritten = writes.some((write) => write.value !== undefined && overlaps(write, field))
       return isWritten && sawUpTo(ruleView(space), delta, note.origin) >= note.seq ? [{ key, note }] : none
     })
