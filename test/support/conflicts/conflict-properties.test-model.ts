@@ -25,7 +25,7 @@ import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
 import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
 import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { recordIdOf } from '../../../src/conflicts/system-keys.ts'
-import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
+import { hasDot, sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../../src/crdt/change-set.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { typeOf } from '../../../src/crdt/types/all-types.ts'
@@ -413,6 +413,12 @@ export class ConflictOracle {
     const wasKept = (value: CellValue): boolean =>
       [...this.#decisions.values()].some(({ kept, ...dot }) => has(kept, value) || sameDot(dot, value))
     const isReopened = without(shown, live).some(wasKept)
+    // A write that expires moves the hidden values out of the entry, or they would become visible.
+    const isMoved = (value: CellValue): boolean =>
+      [...this.#writes.values()].some(({ delta }) =>
+        delta.writes.some((write) => write.expires > 0 && overlap(write, value) && hasDot(write.supersedes, value)),
+      )
+    if (without(shown, live).some(isMoved)) return this.#report.count('a conflict outlasts a write that expires')
     if ((decides === 'person' || isReopened) && shown.some((a) => shown.some((b) => areRivals(a, b))))
       return this.#report.count(`a conflict outlasts its values, ${isReopened ? 'after a pick' : 'for a person'}`)
     this.#report.violate('conflicts', `${node.name}, ${node.layer.space.name}: no values are rivals, but ${summary}`)

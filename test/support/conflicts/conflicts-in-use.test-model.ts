@@ -226,7 +226,10 @@ export class InUseOracle {
       if (field === undefined || !after.some((value) => sameDot(value, dot) && overlap(value, field))) continue
       this.#report.count('an ordinary write changes a disputed field')
       const hidden = before.filter((value) => value.isHidden && overlap(value, field))
-      const lost = without(hidden, after).filter((value) => has(values, value) || conflict.isTruncated)
+      // A write that expires may take a value out of the entry, provided that the conflict still shows it.
+      const isExpiring = after.some((value) => sameDot(value, dot) && overlap(value, field) && value.expires > 0)
+      const moved = isExpiring ? still.flatMap(({ sides }) => shownValues(sides)) : []
+      const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
         this.#report.violate('bounded conflicts', `${label} leaves ${left.length} hidden values in ${field.key}`)
@@ -489,7 +492,12 @@ export class InUseOracle {
     const isDecided = this.#decisions.some(
       (decision) => covers(vector, decision) && decision.keys.includes(repeat.key) && covers(decision.seen, repeat),
     )
-    if (isReplaced || isDecided || changed.isHidden) return
+    // A repeated value does not keep a deleted entry alive, so it does not meet what is written after the deletion.
+    const isDeleted = [...this.#known.writes.values()].some(
+      ({ delta, seen }) =>
+        covers(vector, delta) && covers(seen, repeat.present) && delta.clears.some(({ key }) => key === repeat.key),
+    )
+    if (isReplaced || isDecided || isDeleted || changed.isHidden) return
     this.#report.count('a repeat meets a concurrent change')
     if (!grounds.some(({ field, values }) => field !== undefined && values.some((value) => isEqual(value, repeat))))
       this.#report.violate('repeated values', `${label}, but no conflict shows both`)
