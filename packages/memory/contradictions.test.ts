@@ -151,7 +151,7 @@ test('[M59] a new value under a key ends the conflict about the old one', async 
   await set('Oslo')
   await expect.poll(() => allConflicts(site.node), eventually).toHaveLength(1)
   await set('Lima')
-  expect(await allConflicts(site.node)).toEqual([])
+  expect(await allConflicts(site.node)).toMatchObject([{ state: 'closed', decisions: [{ agent: 'ada' }] }])
 })
 
 test('[M59] a caller that may not read the rival sees no mark', async () => {

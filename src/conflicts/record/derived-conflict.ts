@@ -163,11 +163,14 @@ export class DerivedConflict {
 
   /** Changes with the rules and values in dispute and with each decision, but not with later writes. */
   get signature(): string {
-    const rules = [...new Set(this.reasons.map(({ rule }) => rule.name))]
+    const rules = this.reasons.map(({ rule }) => rule.name)
     const disputed = this.reasons.flatMap((reason) =>
       reason.rule.kind.isAboutWholeEntry === true ? (reason.detail ?? '') : marksOf(reason),
     )
-    return digestOf([rules, [...new Set(disputed)].sort(), this.record.decisions.map(dotName)]).slice(0, 16)
+    // Recording stale premises changes their order and their number. Otherwise this is the signature that 0.5 computes.
+    const hasPremises = this.reasons.some(({ premise }) => premise !== undefined)
+    const parts = hasPremises ? [[...new Set(rules)], [...new Set(disputed)].sort()] : [rules, [...new Set(disputed)]]
+    return digestOf([...parts, this.record.decisions.map(dotName)]).slice(0, 16)
   }
 
   /** Whether reads show every change, and only values that conditional writes have repeated are hidden. */

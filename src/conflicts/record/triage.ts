@@ -125,7 +125,8 @@ function listMissingEndpoints(statuses: readonly JobStatus[]): MissingEndpoint[]
   })
 }
 
-function listProposals({ record, state }: DerivedConflict, isCurrent: TriageInputs['isCurrent']): Proposal[] {
+function listProposals(conflict: DerivedConflict, isCurrent: TriageInputs['isCurrent']): Proposal[] {
+  const { record, state } = conflict
   const proposals = record.list('proposed').flatMap(([, siblings]) =>
     siblings.flatMap((sibling): Proposal[] => {
       const attributed = readAttributedValue([sibling])
@@ -133,6 +134,12 @@ function listProposals({ record, state }: DerivedConflict, isCurrent: TriageInpu
       if (attributed === undefined || choice === undefined) return []
       const { confidence } = attributed.value
       const revision = asString(attributed.value['revision']) ?? ''
+      // A revision of 0.5 has no parts. Its proposal holds while the disputed values are the same.
+      const hasSameValues = (): boolean =>
+        choice.operations === undefined &&
+        attributed.value['signature'] === conflict.signature &&
+        !conflict.witnesses.some(({ isLater }) => isLater)
+      const holds = (): boolean => isCurrent(choice, revision) || (!revision.includes('.') && hasSameValues())
       return [
         {
           ...attributionOf(attributed),
@@ -140,7 +147,7 @@ function listProposals({ record, state }: DerivedConflict, isCurrent: TriageInpu
           choice,
           confidence: typeof confidence === 'number' ? confidence : undefined,
           revision,
-          isStale: state === 'closed' || !isCurrent(choice, revision),
+          isStale: state === 'closed' || !holds(),
         },
       ]
     }),
