@@ -129,7 +129,10 @@ function spare(
     ({ path }) => hidden.some((value) => encloses(path, value.path)) && !plain.some((write) => write.path === path),
   )
   const live = [...hidden.filter((value) => value.absence === undefined && !recorded.includes(value)), ...covering]
-  for (const [path, values] of Map.groupBy(live, (value) => value.path)) change.spare(entry, type, path, values)
+  const byCell = Map.groupBy(live, ({ path }) => path)
+  // A cell without hidden values counts too, because a write that repeats its value must not replace it.
+  for (const path of new Set([...byCell.keys(), ...shown.map((value) => value.path)]))
+    change.spare(entry, type, path, byCell.get(path) ?? none)
   const own = writes.filter(hasEffect)
   clearFields(
     change,

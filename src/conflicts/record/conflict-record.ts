@@ -184,8 +184,9 @@ export class ConflictRecord {
 
   /** Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone. */
   hasEnded(reason: Reason): boolean {
+    const witnesses = reason.witnesses.map(({ original: _, ...value }) => value)
     return this.accepts(
-      { ...reason, isKept: true },
+      { ...reason, witnesses, isKept: true },
       this.decisions.filter(({ isEnding }) => isEnding),
     )
   }
