@@ -504,7 +504,9 @@ export class ConflictOracle {
   #isAccepted({ layer }: Observed, hidden: LiveValue, rival: LiveValue): boolean {
     const { seen: seenByRival = new Map() } = this.#writes.get(nameOf(rival)) ?? {}
     return [...this.#decisions.values()].some(({ choice, keys, seen, kept, ...dot }) => {
-      if (!hidden.isHidden || !covers(layer.space.vector, dot) || !keys.includes(hidden.key) || !covers(seen, hidden))
+      // Of two empty objects, neither hides the other.
+      const isHidden = hidden.isHidden || isEqual(hidden, rival)
+      if (!isHidden || !covers(layer.space.vector, dot) || !keys.includes(hidden.key) || !covers(seen, hidden))
         return false
       if (choice.kind === 'pick') return !has(kept, hidden) && kept.some((value) => collide(value, hidden))
       return leavesValues(choice) && (covers(seen, rival) || covers(seenByRival, hidden))

@@ -225,7 +225,13 @@ export class InUseOracle {
       }
       if (field === undefined || !after.some((value) => sameDot(value, dot) && overlap(value, field))) continue
       this.#report.count('an ordinary write changes a disputed field')
-      const hidden = before.filter((value) => value.isHidden && overlap(value, field))
+      // A value that a pick has rejected is in no dispute, although a stale write may still show it.
+      const wasPicked = (value: CellValue): boolean =>
+        conflict.reasons.some(({ kind }) => kind === 'stale') &&
+        this.#decisions.some(
+          ({ id, choice, seen }) => id === conflict.id && choice.kind === 'pick' && covers(seen, value),
+        )
+      const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !wasPicked(value))
       // A write that expires may take a value out of the entry, provided that the conflict still shows it.
       const isExpiring = after.some((value) => sameDot(value, dot) && overlap(value, field) && value.expires > 0)
       const moved = isExpiring ? still.flatMap(({ sides }) => shownValues(sides)) : []
