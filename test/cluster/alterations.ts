@@ -176,8 +176,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/conflicts/detect/spare-disputes.ts',
-        from: 'change.spare(entry, type, path, values)',
-        to: 'void values',
+        from: 'change.spare(entry, type, path, byCell.get(path) ?? none)',
+        to: 'void path',
       },
     ],
   },

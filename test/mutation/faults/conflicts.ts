@@ -80,8 +80,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'property 7: a write replaces the hidden values too',
     file: 'src/conflicts/detect/spare-disputes.ts',
-    find: 'change.spare(entry, type, path, values)',
-    replace: 'void [path, values]',
+    find: 'change.spare(entry, type, path, byCell.get(path) ?? none)',
+    replace: 'void [path, byCell]',
     tests: oracle,
   },
   {
