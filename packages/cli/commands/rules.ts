@@ -84,7 +84,7 @@ export const lastWriteWinsCommand: Command = {
 
 function describeLastWriteWins(value: LastWriteWins): string {
   if (typeof value === 'string') return `field ${value}`
-  return 'key' in value ? `key ${value.key}` : `prefix ${value.prefix || '""'}`
+  return value.key !== undefined ? `key ${value.key}` : `prefix ${value.prefix || '""'}`
 }
 
 async function declare(call: Call, space: string, file: string): Promise<CommandResult> {

@@ -1,12 +1,15 @@
 /** The values that a space declares to be free of conflicts, such as heartbeats and caches: their last write wins. */
 import { limits } from '../../base/limits.ts'
-import { check, invalid, listOf, object, parseLenient, type Schema } from '../../base/schema.ts'
+import { check, invalid, listOf, object, parseLenient, type Schema, type Serializable } from '../../base/schema.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 
 /** A field of any record, with dots between nested names; one whole entry; or all entries under a key prefix. */
-export type LastWriteWins = string | { readonly key: string } | { readonly prefix: string }
+export type LastWriteWins =
+  | string
+  | Serializable<{ readonly key: string; readonly prefix?: never }>
+  | Serializable<{ readonly prefix: string; readonly key?: never }>
 
 const name: Schema<string> = { type: 'string', maxLength: limits.keyBytes }
 
@@ -48,7 +51,9 @@ export function parseLastWriteWins(stored: readonly unknown[]): LastWriteWins[] 
 /** Returns an item as it is written in a program. Equal items have equal texts. */
 export function lastWriteWinsText(value: LastWriteWins): string {
   if (typeof value === 'string') return JSON.stringify(value)
-  return 'key' in value ? `{ key: ${JSON.stringify(value.key)} }` : `{ prefix: ${JSON.stringify(value.prefix)} }`
+  return value.key !== undefined
+    ? `{ key: ${JSON.stringify(value.key)} }`
+    : `{ prefix: ${JSON.stringify(value.prefix)} }`
 }
 
 /** Reports whether the last write wins in a cell or, without `type` and `path`, in the whole entry. */
@@ -57,7 +62,7 @@ export function isLastWriteWins(
   { key, type, path }: { readonly key: string; readonly type?: TypeId; readonly path?: Path },
 ): boolean {
   return declared.some((value) => {
-    if (typeof value !== 'string') return 'key' in value ? key === value.key : key.startsWith(value.prefix)
+    if (typeof value !== 'string') return value.key !== undefined ? key === value.key : key.startsWith(value.prefix)
     return type !== undefined && path !== undefined && isInField(value, type, path)
   })
 }
