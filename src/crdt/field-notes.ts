@@ -369,9 +369,12 @@ export function clearFields(
 export function hiddenRejections(entry: Entry, picks: readonly PickNote[] = readFieldNotes(entry).picks): FieldDot[] {
   const rejected = picks.flatMap((pick) => pick.rejected)
   const fields = new Map(rejected.map((value) => [cellKey(value.type, value.path), value]))
-  return Array.from(fields.values()).flatMap((field) =>
-    hiddenAmong(liveValuesOf(entry, field)).filter((value) => rejected.some((other) => isSameFieldDot(other, value))),
-  )
+  return Array.from(fields.values()).flatMap((field) => {
+    const live = liveValuesOf(entry, field)
+    // Of two empty objects in one cell, a read hides neither.
+    const hidden = new Set([...hiddenAmong(live), ...live.filter(({ path }) => path === field.path).slice(0, -1)])
+    return [...hidden].filter((value) => rejected.some((other) => isSameFieldDot(other, value)))
+  })
 }
 
 /** Returns the concurrent values of a read without those that a pick has rejected. */

@@ -35,7 +35,16 @@ import { fieldNamesOf, valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, parseSubject, type Subject } from './subject.ts'
-import { byTime, collided, distinctWitnesses, isUserKey, keysOf, type Reason, type Timed } from '../rules/finding.ts'
+import {
+  byTime,
+  collided,
+  distinctWitnesses,
+  isUserKey,
+  keysOf,
+  witnessOf,
+  type Reason,
+  type Timed,
+} from '../rules/finding.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import { dotName, dotValue, parseDots } from '../../crdt/dot-codec.ts'
 import { isSameValue } from '../rules/disputes.ts'
@@ -184,7 +193,7 @@ export class ConflictRecord {
 
   /** Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone. */
   hasEnded(reason: Reason): boolean {
-    const witnesses = reason.witnesses.map(({ original: _, ...value }) => value)
+    const witnesses = reason.witnesses.map((value) => witnessOf(value, value))
     return this.accepts(
       { ...reason, witnesses, isKept: true },
       this.decisions.filter(({ isEnding }) => isEnding),

@@ -72,7 +72,9 @@ export function canPick(conflict: DerivedConflict, side: Side): boolean {
   if (conflict.state === 'closed') return false
   const hasOwnValue = ({ witnesses }: Reason): boolean => witnesses.some((each) => isOnSide(side, each))
   const pickable = [deletion, doubleClaim, textOverlap].flatMap((kind) => conflict.reasonsOf(kind))
-  if (side === deletionSide || pickable.some(hasOwnValue) || conflict.reasons.some(isBetweenFacts)) return true
+  // If only the record has the deletion, the entry has been deleted or created again since.
+  if (side === deletionSide) return conflict.reasonsOf(deletion).length > 0
+  if (pickable.some(hasOwnValue) || conflict.reasons.some(isBetweenFacts)) return true
   return fieldPicks(conflict, side).length > 0
 }
 
