@@ -508,7 +508,8 @@ export class ConflictOracle {
       const isHidden = hidden.isHidden || isEqual(hidden, rival)
       if (!isHidden || !covers(layer.space.vector, dot) || !keys.includes(hidden.key) || !covers(seen, hidden))
         return false
-      if (choice.kind === 'pick') return !has(kept, hidden) && kept.some((value) => collide(value, hidden))
+      // Of several values of the picked side, the newest counts.
+      if (choice.kind === 'pick') return kept.some((value) => value.id !== hidden.id && collide(value, hidden))
       return leavesValues(choice) && (covers(seen, rival) || covers(seenByRival, hidden))
     })
   }
