@@ -238,7 +238,7 @@ export function declarationOf({ bytes, lastWriteWins }: RuleSet): Readonly<Recor
   // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
   return {
     ...options,
-    ...(lastWriteWinsEntries !== undefined && { lastWriteWins }),
+    ...(lastWriteWinsEntries !== undefined && { lastWriteWins: lastWriteWins as unknown as Value }),
     ...escalation,
     rules: rules.map(({ judged: _judged, ...rule }) => rule),
   }

@@ -4,6 +4,7 @@ import { digestOf } from '../base/encoding/value-digest.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Space } from '../replica/space.ts'
 import { noSchemas, schemasType, type DeclaredSchemas } from './declared-schemas.ts'
+import { lastWriteWinsValue } from './rules/last-write-wins.ts'
 import { rulesKey, schemasKey } from './system-keys.ts'
 import {
   isSameRuleSet,
@@ -49,7 +50,8 @@ export class ActiveRules {
       JSON.stringify(all.map(({ prefix, digest }) => [prefix, digest]))
     const isSame =
       equalBytes(rules.bytes, this.set.bytes) &&
-      digestOf(rules.addedLastWriteWins) === digestOf(this.set.addedLastWriteWins) &&
+      digestOf(rules.addedLastWriteWins.map(lastWriteWinsValue)) ===
+        digestOf(this.set.addedLastWriteWins.map(lastWriteWinsValue)) &&
       signatureOf(schemas) === signatureOf(this.schemas)
     // Their versions may have changed, which does not affect the rules.
     this.schemas = schemas

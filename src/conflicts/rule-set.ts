@@ -44,6 +44,7 @@ import {
   checkLastWriteWins,
   lastWriteWinsList,
   lastWriteWinsText,
+  lastWriteWinsValue,
   parseLastWriteWins,
   type LastWriteWins,
 } from './rules/last-write-wins.ts'
@@ -347,7 +348,7 @@ export function withAddedLastWriteWins(set: RuleSet, added: readonly LastWriteWi
 }
 
 function pathOfAdded(value: LastWriteWins): Path {
-  return pathOf(['lastWriteWins', digestOf(value)])
+  return pathOf(['lastWriteWins', digestOf(lastWriteWinsValue(value))])
 }
 
 export const lastWriteWinsChangeFields = {
@@ -417,7 +418,7 @@ export const rulesType: CrdtType<RuleSet> = {
       parameters: ['add', 'remove'],
       run(_, change, { add, remove }) {
         for (const value of remove as readonly LastWriteWins[]) change.remove(pathOfAdded(value))
-        for (const value of add as readonly LastWriteWins[]) change.put(pathOfAdded(value), value)
+        for (const value of add as readonly LastWriteWins[]) change.put(pathOfAdded(value), lastWriteWinsValue(value))
       },
     },
   },

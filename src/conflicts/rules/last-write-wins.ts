@@ -1,6 +1,7 @@
 /** The values that a space declares to be free of conflicts, such as heartbeats and caches: their last write wins. */
+import type { Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
-import { check, invalid, listOf, object, parseLenient, type Schema, type Serializable } from '../../base/schema.ts'
+import { check, invalid, listOf, object, parseLenient, type Schema } from '../../base/schema.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
@@ -8,8 +9,8 @@ import { record } from '../../crdt/types/record.ts'
 /** A field of any record, with dots between nested names; one whole entry; or all entries under a key prefix. */
 export type LastWriteWins =
   | string
-  | Serializable<{ readonly key: string; readonly prefix?: never }>
-  | Serializable<{ readonly prefix: string; readonly key?: never }>
+  | { readonly key: string; readonly prefix?: never }
+  | { readonly prefix: string; readonly key?: never }
 
 const name: Schema<string> = { type: 'string', maxLength: limits.keyBytes }
 
@@ -46,6 +47,11 @@ export function parseLastWriteWins(stored: readonly unknown[]): LastWriteWins[] 
   return stored.filter(
     (value): value is LastWriteWins => parseLenient(item, value) !== undefined && isWellFormed(value as LastWriteWins),
   )
+}
+
+export function lastWriteWinsValue(value: LastWriteWins): Value {
+  if (typeof value === 'string') return value
+  return value.key !== undefined ? { key: value.key } : { prefix: value.prefix }
 }
 
 /** Returns an item as it is written in a program. Equal items have equal texts. */
