@@ -1,20 +1,26 @@
 import { expect, test } from 'vitest'
-import { History, clash, set, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
-import { runHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
+import { History, begin, clash, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
+import { runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { firstSeed, isFullSize, seeds, sized } from '../../test/support/random-runs.ts'
 import { record } from '../crdt/types/record.ts'
 
 const rareEvents = [
   'a policy to accept decides: pick',
   "a policy decides while a person's conflict is open",
+  "a removal from a person's conflict is rejected",
+  'a conflict outlasts its values, for a person',
+  'the end of a conflict of kind unique is recorded',
   'an open conflict of kind claim',
   'an open conflict of kind exclusive',
 ]
 
-test('[M1] [M16] [M17] the six properties of conflicts hold in random histories', () => {
+const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
+
+test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
   for (const seed of seeds(8, 200)) runHistory(seed, counts)
-  // Eight histories from an arbitrary seed need not contain every event.
+  // A few histories from an arbitrary seed need not contain every event.
   if (!isFullSize && firstSeed !== 1) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(
@@ -24,14 +30,34 @@ test('[M1] [M16] [M17] the six properties of conflicts hold in random histories'
       'an agent decides: pick',
       'an agent decides: write',
       'a policy to keep-last decides: pick',
-      'a value is written back after opposite picks',
+      'a conflict outlasts its values, after a pick',
       'a conditional write, based on an old version',
       'two conditional writes of one value meet',
       'a write to a held entry is rejected',
+      'an ordinary write changes a disputed field',
+      'an expiry ends a conflict',
+      'a decision is accepted after a write to a disputed field',
+      'a decision is accepted after a write to another field',
+      'a decision is rejected as stale',
+      'a repeat meets a concurrent change',
+      'two repeats of one value meet',
+      'a pick writes a value that was repeated, or removed by another pick',
+      'a policy picks after a later write',
+      'an agent picks a side that discards a later write',
+      ...['field', 'delete', 'stale'].map((kind) => `an ordinary write meets an open conflict of kind ${kind}`),
+      ...['field', 'delete'].map((kind) => `the end of a conflict of kind ${kind} is recorded`),
       ...['field', 'delete', 'stale', 'unique'].map((kind) => `an open conflict of kind ${kind}`),
       ...sized([], rareEvents),
     ]),
   )
+})
+
+test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
+  const counts = new Map<string, number>()
+  // The first seed goes on to the bound, which takes seconds. The simulator's test always runs it.
+  for (const seed of seeds(4, 12).slice(sized(1, 0))) runHotHistory(seed, counts)
+  if (!isFullSize && firstSeed !== 1) return
+  expect([...counts.keys()]).toEqual(expect.arrayContaining(hotFieldEvents.slice(sized(1, 0))))
 })
 
 test.each([
@@ -59,36 +85,164 @@ test.each([
   expect(third.only().rule).toBe('reserved')
 })
 
-test.each([1, 2])('opposite picks of 1 and %i undo a concurrent removal of the field, but never silently', (amount) => {
-  const history = new History(3)
-  const [first, second, third] = history.sites as [Site, Site, Site]
-  set('k', { amount: 0, name: 'x' })(first)
+test('a write of the value that a rival had repeated leaves their conflict open', () => {
+  const [history, left, right] = begin({ before: set('k', { state: 'open' }) })
+  left.writeBasedOn(['k'], 'k', { state: 'open' })
+  set('k', { state: 'solved' })(right)
   history.heal()
-  first.writeBasedOn(['k'], 'k', { amount: 1 })
-  second.writeBasedOn(['k'], 'k', { amount })
+  set('k', { state: 'open' })(right)
+  right.writeBasedOn(['k'], 'k', { state: 'open' })
   history.heal()
-  first.pick('agent-a')
-  second.pick('agent-b')
-  third.write('k', record, 'unset', { paths: ['amount'] })
-  history.heal()
-  expect(third.read('k', record)).toEqual({ amount, name: 'x' })
-  expect(third.only()).toMatchObject({ kind: 'field', contradictory: true })
+  const sides = [{ values: [{ repeated: true }] }, { values: [{ original: { value: 'solved' } }] }]
+  expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [], sides }])
 })
 
-test('one pick ends a conflict whose values several nodes have written back', () => {
-  const [history, left, right, third] = clash()
-  left.pick('agent-a')
-  right.pick('agent-b')
-  third.pullAll(left)
-  left.pullAll(right)
-  third.pullAll(right)
-  for (const site of history.sites) site.isDown = true
-  for (let second = 0; second < 30; second++) {
-    history.nowMs += 1_000
-    for (const site of history.sites) site.due()
-  }
-  for (const site of history.sites) site.isDown = false
+test.each([{}, { city: 'Oslo' }, { city: {} }])(
+  'a write of %j over a value that hides fields is no decision',
+  (place) => {
+    const [history, left, right] = begin()
+    set('k', { place: { city: place.city ?? 'Oslo' } })(left)
+    set('k', { place: 'home' })(right)
+    history.heal()
+    set('k', { place })(right)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [] }])
+    expect(left.read('k', record)).toMatchObject({ place })
+  },
+)
+
+test.each([
+  ['the end of another', unset('k', 'a'), 'closed'],
+  [
+    'a decision on another',
+    (site: Site) => site.resolve(site.only().id, { kind: 'write', operations: [setA] }),
+    'closed',
+  ],
+])('the end of a dispute is recorded after %s field', (_, settle, state) => {
+  const [history, left, right] = begin({ before: set('k', { name: 'x' }) })
+  set('k', { a: 1, b: 1 })(left)
+  set('k', { a: 2, b: 2 })(right)
   history.heal()
-  expect(third.only().sides[0]?.values.length).toBeGreaterThan(1)
-  expect(third.pick('agent-a')).toBe('closed')
+  settle(left)
+  unset('k', 'b')(left)
+  expect(left.all()).toMatchObject([{ state, decisions: [{}, { agent: 'agent-a' }] }])
+})
+
+test('the end of a dispute is recorded while an index is being built', () => {
+  const [history, left, right] = begin()
+  set('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  left.writeBasedOn(['premise'], 'other', { a: 1 })
+  expect(left.layer.index.isComplete).toBe(false)
+  left.remove('k')
+  expect(left.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
+})
+
+test.each([
+  ['a decision that had not seen it', { kind: 'write', operations: [{ key: 'k', op: 'delete' }] }],
+  ['a write that arrives with a decision', { kind: 'dismiss' }],
+] as const)('the end of a dispute by %s is recorded', (_, choice) => {
+  const [history, left, right, third] = begin()
+  set('k', { a: 1 })(left)
+  set('k', { a: 2, b: 2 })(right)
+  left.pullAll(right)
+  set('k', { b: 3 })(third)
+  third.pullAll(left)
+  left.resolve(left.only().id, choice)
+  unset('k', 'b')(left)
+  expect(third.open()).toHaveLength(1)
+  third.merge(left)
+  history.heal()
+  expect(third.all()[0]?.decisions.map(({ reason }) => reason)).toContain('a write has changed k')
+})
+
+test("the end of a lenient dispute is recorded although a person's stays open", () => {
+  const rule = { rule: 'field', name: 'status', fields: ['status'], decides: 'person' } as const
+  const [history, left, right] = begin({ rule, before: set('k', { name: 'x' }) })
+  set('k', { status: 1, amount: 1 })(left)
+  set('k', { status: 2, amount: 2 })(right)
+  right.pullAll(left)
+  expect(right.open()).toHaveLength(1)
+  unset('k', 'status', 'amount')(left)
+  history.heal()
+  expect(right.only()).toMatchObject({ rule: 'status', decisions: [{ agent: 'agent-a' }] })
+})
+
+test('a repeated value does not hide a concurrent change after a pick', () => {
+  const [history, left, right] = clash()
+  left.pick('agent-b')
+  history.heal()
+  set('k', { a: 3 })(left)
+  right.writeBasedOn(['k'], 'k', { a: 2 })
+  history.heal()
+  expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 3 }], [{ value: 2, repeated: true }]])
+  expect(left.read('k', record)).toEqual({ a: 3 })
+})
+
+test('a repeated empty object collides with a concurrent value', () => {
+  const [history, left, right] = begin({ before: set('k', { place: {} }) })
+  left.writeBasedOn(['k'], 'k', { place: {} })
+  set('k', { place: 'home' })(right)
+  history.heal()
+  expect(left.only().kind).toBe('field')
+})
+
+test('a write of a value that fields had hidden is no decision', () => {
+  const [history, left, right] = begin()
+  set('k', { place: 'home' })(left)
+  set('k', { place: { city: 'Oslo' } })(right)
+  history.heal()
+  set('k', { place: 'home' })(right)
+  expect(right.all()).toMatchObject([{ state: 'open', decisions: [] }])
+})
+
+test('a further value does not end a dispute in which a later write equals the hidden value', () => {
+  const [history, left, right, third] = begin()
+  set('k', { a: 1 })(left)
+  set('k', { a: 1 })(third)
+  set('k', { a: 2 })(right)
+  right.pullAll(left)
+  set('k', { a: 1 })(right)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [] }])
+})
+
+test('the end of a dispute is recorded if only accepted values are left', () => {
+  const [history, left, right, third] = begin({ before: set('k', { name: 'x' }) })
+  for (const site of history.sites) set('k', { a: site.number })(site)
+  left.pullAll(right)
+  left.resolve(left.only().id, { kind: 'keep-both' })
+  left.pullAll(third)
+  expect(left.open()).toHaveLength(1)
+  unset('k', 'a')(third)
+  left.pullAll(third)
+  expect(left.all()).toMatchObject([{ state: 'closed', decisions: [{}, { agent: 'agent-c' }] }])
+})
+
+test("a correction that leaves a person's violation does not let an agent end it", () => {
+  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'a', decides: 'person' } })
+  set('k', { a: 3 })(left)
+  set('other', { a: 3 })(right)
+  history.heal()
+  left.resolve(left.only().id, { kind: 'write', operations: [{ ...setA, fields: { b: 1 } }] })
+  left.remove('other')
+  expect(left.only().kind).toBe('unique')
+})
+
+test('the record of an ending does not stand for a dispute that has arrived together with it', () => {
+  const [, left, right] = begin({ before: set('k', { name: 'x' }) })
+  set('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  left.pullAll(right)
+  expect(left.open()).toHaveLength(1)
+  unset('k', 'a')(right)
+  set('k', { a: 3 })(right)
+  left.isPaused = true
+  left.pullAll(right)
+  left.isPaused = false
+  expect(left.open()).toHaveLength(1)
+  unset('k', 'a')(right)
+  left.pullAll(right)
+  expect(left.all()[0]?.sides.flatMap(({ values }) => values)).toMatchObject([{ value: 1 }, { value: 3 }])
 })

@@ -7,14 +7,18 @@
  * | --- | --- |
  * | nil | the entry exists. Its creation writes this note and updates leave it, so a concurrent deletion removes it |
  * | `[1, time]` | the write at that time was conditional; see `based-on.ts` |
- * | `[2, digest]` | the values that a pick kept; see `conflicts/resolve/pick.ts` |
+ * | `[2, digest]`, `[3, cell]`, `[4, cell]` | a pick, a later write and a repetition; see `field-notes.ts` |
+ * | `[5, 0]` | the entry was written after its deletion had met an update |
  */
-import { none } from '../base/collections/short-lists.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { asList, isNonNegativeInteger } from '../base/encoding/value.ts'
 import { isReservedKey } from '../base/reserved-keys.ts'
 import { pathOf, rootPath, type Path, type Sibling, type Siblings, type TypeId } from './cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from './change-set.ts'
 import { notesTypeId, type Cells, type CrdtType } from './crdt-type-interface.ts'
 import { bytesToWrite, type CellWrite } from './delta.ts'
+import { dotOf } from './dot-codec.ts'
 import { typeOf } from './types/all-types.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
 import { fromBinaryString } from '../base/encoding/bytes.ts'
@@ -27,12 +31,12 @@ export const notesType: CrdtType<undefined> = {
   read: () => ({ value: undefined, concurrent: [] }),
 }
 
-const noteKinds = { basedOn: 1, kept: 2 } as const
+const noteKinds = { basedOn: 1, kept: 2, later: 3, repeated: 4, inUse: 5 } as const
 type NoteKind = keyof typeof noteKinds
 
 const encodedTrue = new Uint8Array([0xc3])
 
-export function notePath(kind: NoteKind, name: string | number): Path {
+export function notePath(kind: NoteKind, name: string | number | Uint8Array): Path {
   return pathOf([noteKinds[kind], name])
 }
 
@@ -44,8 +48,20 @@ export function isNoteOf(kind: NoteKind, path: Path): boolean {
   return path.charCodeAt(0) === 0x92 && path.charCodeAt(1) === noteKinds[kind]
 }
 
+/** The paths of the notes of `field-notes.ts` begin with `from`, and sort before `to`. */
+export const fieldNotePaths: { readonly from: Path; readonly to: Path } = {
+  from: String.fromCharCode(0x92, noteKinds.kept),
+  to: String.fromCharCode(0x92, noteKinds.repeated + 1),
+}
+
 export function listNotes(notes: Cells, kind: NoteKind): (readonly [Path, Siblings])[] {
-  return [...notes.all()].filter(([path]) => isNoteOf(kind, path))
+  const listed: (readonly [Path, Siblings])[] = []
+  // The notes of one kind are adjacent.
+  for (const cell of notes.all(String.fromCharCode(0x92, noteKinds[kind]))) {
+    if (!isNoteOf(kind, cell[0])) break
+    listed.push(cell)
+  }
+  return listed
 }
 
 /** Stages a note, or its removal if `value` is undefined. Either supersedes what the cell holds. */
@@ -61,6 +77,36 @@ export function writeNote(
 
 export function noteExistence(change: ChangeSet, entry: Entry): void {
   writeNote(change, entry, rootPath, encodedTrue)
+}
+
+const inUsePath = notePath('inUse', 0)
+
+/** An update that has met the deletion of its entry. */
+type Update = Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'>
+
+/** Updates that a note names. Untuned. */
+const maxNotedUpdates = 16
+
+/** Notes the first write to an entry that this node knows to be deleted and updated, with the updates that it follows. */
+export function noteInUse(change: ChangeSet, entry: Entry, updates: readonly Update[]): void {
+  const noted = updates.slice(-maxNotedUpdates).map(({ origin, seq, time, agent }) => [origin, seq, time, agent])
+  if (readInUse(entry) === undefined) writeNote(change, entry, inUsePath, encodeValue(noted))
+}
+
+export function removeInUse(change: ChangeSet, entry: Entry): void {
+  if (readInUse(entry) !== undefined) writeNote(change, entry, inUsePath, undefined)
+}
+
+/** Returns what `noteInUse` has noted, with the hybrid time of that write. */
+export function readInUse(entry: Entry): { readonly time: number; readonly updates: readonly Update[] } | undefined {
+  const [note] = entry.cells(notesTypeId).get(inUsePath)
+  if (note === undefined) return undefined
+  const updates = asList(tryDecodeValue(note.value)).flatMap((item) => {
+    const [origin, seq, time, agent] = asList(item)
+    const dot = dotOf(origin, seq)
+    return dot !== undefined && isNonNegativeInteger(time) && typeof agent === 'string' ? [{ ...dot, time, agent }] : []
+  })
+  return { time: note.time, updates }
 }
 
 export function hasExistenceNote(entry: Entry): boolean {
@@ -86,34 +132,34 @@ export function notesExistence(type: TypeId): boolean {
   return typeOf(type)?.notesExistence === true
 }
 
-function hasLastingValue(
-  types: readonly TypeId[],
-  cellsOf: (type: TypeId) => Cells,
-  matches: (sibling: Sibling) => boolean = () => true,
-): boolean {
+function hasLastingValue(types: readonly TypeId[], cellsOf: (type: TypeId) => Cells): boolean {
   for (const type of types.filter(notesExistence)) {
-    for (const [, siblings] of cellsOf(type).all())
-      if (siblings.some((sibling) => sibling.expires === 0 && matches(sibling))) return true
+    for (const [, siblings] of cellsOf(type).all()) if (siblings.some(({ expires }) => expires === 0)) return true
   }
   return false
 }
 
-/** Brings the notes of the entries that a transaction changes up to date. Call it after the last operation. */
-export function updateNotes(change: ChangeSet): void {
+/**
+ * Brings the notes of the entries that a transaction changes up to date. Call it after the last operation.
+ * `updateFieldNotes` is that of `field-notes.ts`, which builds on this module.
+ */
+export function updateNotes(
+  change: ChangeSet,
+  updateFieldNotes: (change: ChangeSet, entry: Entry, writes: readonly CellWrite[]) => void,
+): void {
   change.eachChanged((entry, writes, isCleared) => {
     if (isReservedKey(entry.key)) return
+    if (entry.hasFieldNotes !== false) updateFieldNotes(change, entry, writes)
     if (isCleared || writes.some(isRemovalOrExpiring)) removeObsoleteNotes(change, entry, writes, isCleared)
-    if (!writes.some(isLastingWrite) || change.cells(entry, notesType).get(rootPath).length > 0) return
+    if (!writes.some(isLastingWrite) || hasExistenceNote(isCleared ? change.after(entry) : entry)) return
     // A write that is merged with a deletion has removed the note on purpose; see `merge-write.ts`.
     if (change.wrote(entry, notesTypeId, rootPath)) return
-    // An entry that still has values from before a concurrent deletion stays without the note.
-    const isOlder = (sibling: Sibling): boolean => !change.isOwn(sibling)
-    const isCreated = entry.types().length === 0 || !hasLastingValue(entry.types(), stagedCells(change, entry), isOlder)
-    if (isCreated) noteExistence(change, entry)
+    // An entry that had values from before a concurrent deletion stays without the note, even if all are replaced.
+    if (isCleared || !hasLastingValue(entry.types(), (type) => entry.cells(type))) noteExistence(change, entry)
   })
 }
 
-/** Upper bounds on what `updateNotes` adds to a delta that changes this entry, for callers that fill deltas. */
+/** Upper bounds on what the upkeep of notes adds to a delta that changes this entry, for callers that fill deltas. */
 export function maxNoteUpdates(entry: Entry): { readonly writes: number; readonly sizeBytes: number } {
   let [writes, sizeBytes] = [1, bytesToWrite(entry.key, cellKey(notesTypeId, rootPath), encodedTrue, 0)]
   for (const [path, siblings] of entry.cells(notesTypeId).all()) {
@@ -148,22 +194,11 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
       .cells(type)
       .get(path)
       .some(({ expires }) => expires === 0)
-  let emptied: ReadonlySet<Path> | undefined
-  const isEmptied = (note: Path): boolean => {
-    emptied ??= new Set(
-      writes.flatMap(({ type, path }) => (cellsOf(type).get(path).length === 0 ? keptNotePath(type, path) : none)),
-    )
-    return emptied.has(note)
-  }
   const isObsolete = (path: Path): boolean => {
     if (types.length === 0) return true
     // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
-    if (path === rootPath)
-      return (
-        (isCleared || writes.some(replacesLastingValue)) && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
-      )
-    // A kept value must not be restored after its field was removed.
-    return isNoteOf('kept', path) && !change.wrote(entry, notesTypeId, path) && isEmptied(path)
+    const isReplaced = path === rootPath && (isCleared || writes.some(replacesLastingValue))
+    return isReplaced && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
   }
   const obsolete = Array.from(cellsOf(notesTypeId).all(), ([path]) => path).filter(isObsolete)
   for (const path of obsolete) writeNote(change, entry, path, undefined)

@@ -10,6 +10,7 @@ import { hasExpired, type Path, type Siblings, type TypeId } from '../crdt/cell-
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { notesTypeId, type Cells } from '../crdt/crdt-type-interface.ts'
+import { fieldNotePaths } from '../crdt/entry-notes.ts'
 import type { Ring } from './entry-cache.ts'
 import { Chunks, chunkBytes } from './entry-chunks.ts'
 import { Memos } from './entry-memos.ts'
@@ -41,6 +42,8 @@ export function isChunkDirectory(entryRow: Uint8Array): boolean {
 }
 
 const emptyBytes = new Uint8Array(0)
+const firstFieldNote = cellKey(notesTypeId, fieldNotePaths.from)
+const endOfFieldNotes = cellKey(notesTypeId, fieldNotePaths.to)
 
 /**
  * Memory overhead of an entry, excluding its cells. Measured at 225 bytes over 200,000 entries; the rest is a margin
@@ -57,6 +60,8 @@ export class StoredEntry extends CellPage implements Entry {
   #memos: Memos | undefined = undefined
   /** The CRDT types of the cells of an entry without chunks. Computed on first use. */
   #types: readonly TypeId[] | undefined = undefined
+  /** Every write asks for it. Undefined from when it may have changed until then. */
+  #hasFieldNotes: boolean | undefined = false
   version: number = nextVersion()
   /**
    * The number of the batch that writes the entry's last change to disk. The entry may leave the cache once that batch
@@ -101,6 +106,7 @@ export class StoredEntry extends CellPage implements Entry {
     const copy = StoredEntry.detached(this.#owner, rows, this.key, this.hash)
     if (this.#chunks === undefined) copy.hold(this.bytes)
     else copy.#chunks = this.#chunks.copy(copy.#owner)
+    copy.#hasFieldNotes = this.#hasFieldNotes
     return copy
   }
 
@@ -165,6 +171,14 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks === undefined ? (this.#types ??= this.cellTypes()) : this.#chunks.types
   }
 
+  get hasFieldNotes(): boolean {
+    if (this.#hasFieldNotes === undefined) {
+      const [first] = this.cellsFrom(firstFieldNote)
+      this.#hasFieldNotes = first?.[0] !== undefined && first[0].name < endOfFieldNotes
+    }
+    return this.#hasFieldNotes
+  }
+
   cells(type: TypeId): Cells {
     return new EntryCells(this, type)
   }
@@ -225,6 +239,7 @@ export class StoredEntry extends CellPage implements Entry {
   set(name: string, siblings: Siblings): void {
     this.version = nextVersion()
     this.#memos?.changed(this.version, name, this.weighed)
+    if (name >= firstFieldNote && name < endOfFieldNotes) this.#hasFieldNotes = undefined
     if (this.#chunks !== undefined) return this.#chunks.set(name, siblings)
     if (siblings.length === 0 || this.#types?.includes(name.charCodeAt(0)) !== true) this.#types = undefined
     this.setCell(name, siblings, this.#owner)
@@ -245,7 +260,7 @@ export class StoredEntry extends CellPage implements Entry {
   /** Gives a blank entry all its cells at once. They must fit in one row. The caller updates the Merkle tree. */
   fill(page: CellPage): void {
     this.version = nextVersion()
-    this.#types = undefined
+    this.#types = this.#hasFieldNotes = undefined
     this.holdCopy(page)
   }
 
@@ -295,6 +310,7 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   decode(bytes: Uint8Array): void {
+    this.#hasFieldNotes = undefined
     if (isChunkDirectory(bytes)) this.#chunks = Chunks.read(this.#owner, this.key, () => this.#owner.weigh(this), bytes)
     else this.hold(bytes)
   }

@@ -2,15 +2,17 @@
  * The conflicts of one space. Every lookup evaluates the present state, so its result is never outdated. In the
  * background, the rows that changes have marked are evaluated too, to report which conflicts have opened or closed.
  */
-import { none } from '../../base/collections/short-lists.ts'
+import { appended, none } from '../../base/collections/short-lists.ts'
+import { limits } from '../../base/limits.ts'
 import { isSystemKey } from '../../base/reserved-keys.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { Delta } from '../../crdt/delta.ts'
+import { hiddenRejections, isSameFieldDot } from '../../crdt/field-notes.ts'
 import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
 import type { IndexObserver } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Subject } from '../record/subject.ts'
-import type { Witness } from '../rules/finding.ts'
+import type { Reason, Witness } from '../rules/finding.ts'
 import { DerivedConflict, escalationReasonOf } from '../record/derived-conflict.ts'
 import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import type { RuleSet } from '../rule-set.ts'
@@ -19,6 +21,7 @@ import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows }
 import { Dependents, premiseIndex } from './dependents.ts'
 import { Evaluator, type Evaluation } from './evaluator.ts'
 import { Invariants, isReferenced, subjectOf } from './invariants.ts'
+import { ListedReasons } from './listed-reasons.ts'
 import { markDelta } from './mark-changes.ts'
 
 /** What the evaluation of a row has changed. */
@@ -38,6 +41,12 @@ interface IndexHost {
   /** Called when `definitions` has changed other than by new rules. */
   definitionsChanged(): void
   wake(): void
+  /** Called for a finding that must be recorded, because later writes may hide it. */
+  found(subject: Subject, reason: Reason): void
+  /** Called for reasons that have ended without a decision, with the delta that ended them if it is known. */
+  ended(subject: Subject, reasons: readonly Reason[], delta: Delta | undefined): void
+  /** Reports whether such reasons have yet to be recorded. */
+  hasEnding(id: string): boolean
 }
 
 export class ConflictIndex implements IndexObserver {
@@ -49,6 +58,7 @@ export class ConflictIndex implements IndexObserver {
   #evaluator!: Evaluator
   /** Whether the space keeps an index of premises. It does from the first write that names one. */
   #hasPremises: boolean
+  readonly #listed = new ListedReasons()
   readonly #labels = new Map<string, ConflictLabel>()
 
   constructor(space: Space, rows: ConflictRows, rules: RuleSet, host: IndexHost) {
@@ -68,7 +78,7 @@ export class ConflictIndex implements IndexObserver {
       ({ signature }) => space.indexes.find(signature) as SecondaryIndex,
     )
     this.#evaluator = new Evaluator(space, this.rows, rules, this.invariants)
-    this.rows.changedAll()
+    this.rows.rulesChanged()
   }
 
   /** The secondary indexes that the rules need. They must be defined before the next change to the space. */
@@ -78,15 +88,41 @@ export class ConflictIndex implements IndexObserver {
 
   /** Whether every change has marked its rows, so that a listing misses nothing. */
   get isComplete(): boolean {
+    return this.dependents.size === 0 && this.#hasIndexes
+  }
+
+  get #hasIndexes(): boolean {
     const { indexes, snapshotMerge } = this.#space
     const isBuilt = ({ signature }: IndexDefinition): boolean => indexes.find(signature)?.isBuilt === true
-    return snapshotMerge === undefined && this.dependents.size === 0 && this.definitions.every(isBuilt)
+    return snapshotMerge === undefined && this.definitions.every(isBuilt)
   }
 
   applied(delta: Delta): void {
     markDelta(this.rows, this.#space, delta)
     for (const { key, value } of this.#hasPremises ? delta.writes : none)
       if (value !== undefined) this.valueArrived(key, delta.time)
+  }
+
+  /** Looks for reasons that the latest change has ended. `delta` is undefined for a snapshot, which must wait for `refresh`. */
+  checkTouched(delta: Delta | undefined): void {
+    const { touched, unchecked } = this.rows
+    this.rows.touched = none
+    if (delta === undefined) return
+    for (const row of touched.filter((each) => unchecked.has(each))) {
+      if (this.#listed.survives(row, delta)) this.rows.touched = appended(this.rows.touched, row)
+      else this.#check(row, delta)
+    }
+  }
+
+  /** Forgets the listed values of entries that are purged. */
+  purged(keys: readonly string[]): void {
+    for (const key of keys) for (const row of this.rows.on(key)) this.#listed.forget(row)
+  }
+
+  /** Returns the open conflict whose subject is this entry. Call it before a local write, which may end it. */
+  beforeWrite(key: string): DerivedConflict | undefined {
+    const row = this.rows.ofEntry(key)
+    return row !== undefined && this.#mayBeOpen(row) ? this.#check(row).conflict : undefined
   }
 
   /** Notes that an entry has a new value, which makes it a stale premise of later writes that had not read it. */
@@ -136,7 +172,7 @@ export class ConflictIndex implements IndexObserver {
     return this.rows.dirty.has(row) ? this.#evaluate(row).conflict !== undefined : row.label !== undefined
   }
 
-  /** Returns an open conflict, or else a closed one as it was last decided. One that ended by itself is gone. */
+  /** Returns an open conflict, or else a closed one as it was last decided. One that ended with its rule is gone. */
   read(id: string): DerivedConflict | undefined {
     return this.open(id) ?? this.asDecided(id, () => true)
   }
@@ -153,8 +189,11 @@ export class ConflictIndex implements IndexObserver {
   needsRecord(subject: Subject, id: string): boolean {
     const { reasons = none } = this.#evaluator.evaluate(subject, new ConflictRecord(id)).conflict ?? {}
     // Receipts that only the record holds end with it.
-    const isLive = (witness: Witness): boolean =>
-      hasDot(this.#space.entry(witness.key).cells(witness.type).get(witness.path), witness)
+    const isLive = (witness: Witness): boolean => {
+      const entry = this.#space.entry(witness.key)
+      const isRejected = hiddenRejections(entry).some((value) => isSameFieldDot(value, witness))
+      return !isRejected && hasDot(entry.cells(witness.type).get(witness.path), witness)
+    }
     return reasons.some(({ rule, witnesses }) => rule.kind !== doubleEffect || witnesses.filter(isLive).length > 1)
   }
 
@@ -181,20 +220,48 @@ export class ConflictIndex implements IndexObserver {
     return row.label !== undefined || this.rows.dirty.has(row)
   }
 
-  #evaluate({ id, subject }: ConflictRow): Evaluation {
-    return this.#evaluator.evaluate(subject, ConflictRecord.read(this.#space, id))
+  /** Whatever a caller is shown counts as listed. */
+  #evaluate(row: ConflictRow): Evaluation {
+    const evaluation = this.#evaluator.evaluate(row.subject, ConflictRecord.read(this.#space, row.id))
+    if (this.rows.dirty.has(row)) this.#noteListed(row, evaluation, undefined)
+    return evaluation
+  }
+
+  /** Like `evaluate`, for the checks before and after each write, of which only the first after a change does the work. */
+  #check(row: ConflictRow, delta?: Delta): Evaluation {
+    const recent = this.rows.unchecked.has(row) ? undefined : this.#listed.recent(row)
+    if (recent !== undefined && row.subject[0] === 'entry' && recent.keys.length <= 1) return recent
+    const evaluation = this.#evaluator.evaluate(row.subject, ConflictRecord.read(this.#space, row.id))
+    this.#noteListed(row, evaluation, delta)
+    return evaluation
+  }
+
+  #noteListed(row: ConflictRow, evaluation: Evaluation, delta: Delta | undefined): void {
+    const { subject } = row
+    if (row.listed !== undefined && this.#space.snapshotMerge !== undefined) return
+    this.rows.unchecked.delete(row)
+    // Without its index, an invariant would seem to be repaired.
+    const ended = this.#listed
+      .replace(row, evaluation)
+      .filter(({ rule }) => rule.kind.invariant === undefined || this.#hasIndexes)
+    if (ended.length > 0) this.#host.ended(subject, ended, delta)
+    if (evaluation.all.length - evaluation.unrecorded.length < limits.conflictWrites)
+      for (const reason of evaluation.unrecorded) this.#host.found(subject, reason)
+    if (ended.length + evaluation.unrecorded.length > 0) this.#host.wake()
   }
 
   /** Evaluates a marked row, and removes it unless it is contested. */
   refresh(row: ConflictRow, wallMs: number): Transition | undefined {
     this.rows.dirty.delete(row)
-    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#evaluate(row)
+    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#check(row)
     if (usesPremises && !this.#hasPremises) {
       this.#hasPremises = true
       this.#host.definitionsChanged()
     }
+    if (this.#host.hasEnding(row.id)) return undefined
     const { id, label, sinceMs, signature } = row
     const named = namedKeys(row)
+    row.wasShown &&= conflict !== undefined
     row.label = conflict && this.#labelOf(conflict)
     row.signature = conflict === undefined ? 0 : Number.parseInt(conflict.signature.slice(0, 7), 16)
     row.keys =

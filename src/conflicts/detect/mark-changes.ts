@@ -16,6 +16,7 @@ import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId } from '../record/subject.ts'
 import type { ConflictRecord } from '../record/conflict-record.ts'
+import { hasNotedDispute } from '../rules/disputes.ts'
 import { ifDisputed, mayBeContested } from '../rules/entry-state.ts'
 import { isUserKey } from '../rules/finding.ts'
 import { mayEscalate } from '../rules/task-escalation.ts'
@@ -24,7 +25,19 @@ import type { ConflictRows } from './conflict-rows.ts'
 /** Call this after a delta was applied. */
 export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: Delta): void {
   for (const { key } of clears) markCell(rows, space.entry(key), undefined)
-  for (const write of writes) markCell(rows, space.entry(write.key), write)
+  let lastKey: string | undefined
+  for (const write of writes) {
+    const { key } = write
+    const entry = space.entry(key)
+    markCell(rows, entry, write)
+    if (key !== lastKey && entry.hasFieldNotes)
+      markNotes(
+        rows,
+        entry,
+        writes.filter((each) => each.key === key),
+      )
+    lastKey = key
+  }
   for (const { key, type, value } of writes) {
     const journal = type === journalType.id && value !== undefined ? ifDisputed(space.entry(key)) : undefined
     if (journal !== undefined) markText(rows, journal)
@@ -44,30 +57,38 @@ export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
     const cells = entry.cells(type)
     for (const [path, siblings] of cells.empty ? none : cells.all())
-      for (const { value } of siblings) markValue(rows, entry, { type, path, value })
+      for (const { value } of siblings) markValue(rows, entry, { type, path, value }, isReservedKey(key))
   }
 }
 
 type Written = Pick<CellWrite, 'type' | 'path' | 'value'>
 
-function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined): void {
+function markNotes(rows: ConflictRows, entry: StoredEntry, writes?: readonly CellWrite[]): void {
   const { key } = entry
-  if (isSystemKey(key)) return
-  rows.changed(key)
-  if (written !== undefined) markValue(rows, entry, written)
-  if (!isReservedKey(key) && mayBeContested(entry, written)) rows.mark(['entry', key])
+  if (!isReservedKey(key) && rows.ofEntry(key) === undefined && hasNotedDispute(entry, writes))
+    rows.mark(['entry', key])
 }
 
-function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written): void {
+function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined): void {
   const { key } = entry
-  if (isReservedKey(key)) {
+  const isReserved = isReservedKey(key)
+  if (isReserved && isSystemKey(key)) return
+  rows.changed(key)
+  if (written !== undefined) markValue(rows, entry, written, isReserved)
+  if (isReserved) return
+  if (mayBeContested(entry, written)) rows.mark(['entry', key])
+  else if (written === undefined && entry.hasFieldNotes) markNotes(rows, entry)
+}
+
+function markValue(rows: ConflictRows, entry: StoredEntry, { type, path, value }: Written, isReserved: boolean): void {
+  const { key } = entry
+  if (isReserved) {
     const isTask = type === record.id && key.startsWith(taskPrefix)
     if (isTask && mayEscalate(path, value, entry.cells(type))) rows.mark(['entry', key])
   } else if (type === claim.id) {
     if (path !== rootPath || entry.cells(type).get(path).length > 1) rows.mark(['claim', key])
-  } else if (type === notesTypeId && value !== undefined) {
-    const isCrossed = isNoteOf('kept', path) && entry.cells(type).get(path).length > 1
-    if (isCrossed || (isNoteOf('basedOn', path) && hasPremises(value))) rows.mark(['entry', key])
+  } else if (type === notesTypeId && value !== undefined && isNoteOf('basedOn', path) && hasPremises(value)) {
+    rows.mark(['entry', key])
   }
 }
 

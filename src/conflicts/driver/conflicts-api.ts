@@ -12,16 +12,19 @@ import type { Dot } from '../../crdt/version-vector.ts'
 import type { DeclaredSchemas, SchemaPlan } from '../declared-schemas.ts'
 import type { Choice } from '../record/choice.ts'
 import type { Conflict } from '../resolve/evidence.ts'
-import { checkChoice } from '../resolve/stage-decision.ts'
+import { adviseOnPrefix } from '../resolve/recurrence.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import {
   defaultRuleSet,
   isSameRuleSet,
+  planLastWriteWins,
+  type LastWriteWinsChange,
   ruleSetOptionsOf,
   type RuleDeclaration,
   type RuleSet,
   type RuleSetOptions,
 } from '../rule-set.ts'
+import type { LastWriteWins } from '../rules/last-write-wins.ts'
 import {
   AuditVerifier,
   auditHead,
@@ -55,7 +58,7 @@ import { byDueTime, filterOf, needsHumanDecision, requestedState, type ConflictO
 import { EventReader } from '../../base/async/event-reader.ts'
 import { check, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkBulkChoice, choiceFor, type BulkChoice, type BulkResult } from '../resolve/bulk-choice.ts'
-import { hasDot, newest } from '../../crdt/cell-model-and-merge.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { plainRule, type Severity } from '../rules/rule-interface.ts'
 import { raised } from '../rules/meaning.ts'
 import { raiseConflict, raiseSchema, type RaiseArguments } from '../meaning/raise-conflict.ts'
@@ -63,7 +66,7 @@ import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { conflictNotFound, type Author, type Decisions } from '../resolve/decisions.ts'
 import type { TriageChange } from '../record/triage.ts'
 import type { SpaceConflicts } from '../space-conflicts.ts'
-import { ConflictRecord, recordPath, recordType, type RecordedDecision } from '../record/conflict-record.ts'
+import { ConflictRecord, recordType, type RecordedDecision } from '../record/conflict-record.ts'
 import { recordIdOf, recordKey, recordPrefix } from '../system-keys.ts'
 import type { RuleImpact } from '../detect/rule-preview.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
@@ -96,7 +99,7 @@ export interface AssignOptions extends ConflictCallOptions {
 export type SnoozeOptions = ConflictCallOptions & ({ readonly untilMs: number } | { readonly forMs: number })
 
 export interface ResolveOptions extends ConflictCallOptions {
-  /** The revision that the decision is based on. The decision fails if the conflict has changed since. */
+  /** The revision that the decision is based on. The decision fails if what it depends on has changed since. */
   readonly revision: string
   readonly choice: Choice
 }
@@ -182,6 +185,8 @@ export interface SpaceRules extends RuleSetOptions {
   readonly version: number
   /** The declared rules. The default rules apply too, except those in `disable`. */
   readonly rules: readonly RuleDeclaration[]
+  /** What `conflicts.lastWriteWins` has added. It applies whatever rules are declared. */
+  readonly addedLastWriteWins?: readonly LastWriteWins[]
   /** The names of the rules that this node does not evaluate, because they need a newer version of Skein. */
   readonly notEvaluated: readonly string[]
 }
@@ -254,6 +259,8 @@ interface ConflictsHost
       | 'yieldToScheduler'
     > {
   readonly scans: Pick<EntryScans, 'entries'>
+  /** Returns a space, which it creates if necessary. */
+  openSpace(name: string): Space
   readonly firstCatchUp: Pick<FirstCatchUp, 'checkWritable'>
   history(space: Space, key: string): Promise<HistoryPage>
 }
@@ -333,7 +340,7 @@ export class NodeConflicts {
     }
   }
 
-  /** Returns an open or decided conflict. One that has ended without a decision is gone. */
+  /** Returns an open or decided conflict. One that has ended with its rule is gone. */
   get(id: string, options: { readonly space?: string } = {}): Conflict | undefined {
     for (const space of this.#spaces(checkOptions(options, ['space']).space)) {
       const { index, decisions } = this.#conflicts.of(this.#node.replica.read(space))
@@ -354,7 +361,7 @@ export class NodeConflicts {
 
   async #historyAround({ space: name, keys, sides }: Conflict): Promise<readonly ConflictHistoryItem[]> {
     const [space] = this.#spaces(name) as [Space]
-    const disputed = sides.flatMap(({ values }) => values.map((value) => value.dot))
+    const disputed = sides.flatMap(({ values }) => values.flatMap(({ dot, original }) => [dot, original?.dot ?? dot]))
     const all: (HistoryItem & { readonly key: string })[] = []
     for (const key of keys.slice(0, maxHistoryKeys)) {
       const { items } = await this.#node.history(space, key)
@@ -366,8 +373,10 @@ export class NodeConflicts {
     const items = all.slice(from, from + itemsAround)
     const origins = [...new Set(items.map(({ dot }) => dot.origin))]
     const contexts = sides.slice(-maxHistorySides).flatMap(({ name: side, values }) => {
-      const { dot } = values.at(-1) ?? {}
-      if (dot === undefined) return []
+      const last = values.at(-1)
+      if (last === undefined) return []
+      // A later write has seen both sides, unlike the one that collided.
+      const { dot } = last.original ?? last
       const upTo = new Map(origins.map((origin) => [origin, this.#conflicts.of(space).sawUpTo(dot, origin)]))
       return { side, saw: ({ origin, seq }: Dot): boolean => seq <= (upTo.get(origin) ?? 0) }
     })
@@ -401,7 +410,8 @@ export class NodeConflicts {
 
   /**
    * Decides a conflict in one delta, for the revision that was read. Repeating the same decision has no effect. Throws
-   * `version_mismatch` if the conflict has been decided since, or if one of its entries has been written.
+   * `version_mismatch` if the conflict has been decided since, if what is in dispute has changed, or if the decision
+   * would overwrite a value that was written since.
    *
    * The result is the state that the conflict is then in. It stays open if the entries still show a reason for it, such
    * as a field in which the picked side has no value.
@@ -514,9 +524,8 @@ export class NodeConflicts {
       throw new SkeinError('invalid_argument', 'confidence must be a number from 0 to 1')
     }
     return this.#updateTriage(id, rest, (conflict, decisions) => {
-      decisions.checkRevision(conflict, revision)
-      checkChoice(conflict, choice)
-      return { kind: 'proposed', choice, revision, signature: conflict.signature, confidence }
+      const admitted = decisions.admitChoice(conflict, choice, revision)
+      return { kind: 'proposed', choice: admitted, revision, signature: conflict.signature, confidence }
     })
   }
 
@@ -602,7 +611,7 @@ export class NodeConflicts {
       const closedBy = { policy: 0, person: 0, agent: 0 }
       const read = (entry: StoredEntry): { id: string; last: Pick<RecordedDecision, 'agent' | 'time'> | undefined } => {
         const id = recordIdOf(entry.key) ?? ''
-        const last = newest(new ConflictRecord(id, entry.cells(recordType.id)).get(recordPath('latest')))
+        const last = new ConflictRecord(id, entry.cells(recordType.id)).decisions.at(-1)
         return { id, last: last && { agent: last.agent, time: last.time } }
       }
       for await (const { id, last } of this.#node.scans.entries(space, recordPrefix, '', read)) {
@@ -694,9 +703,10 @@ export class NodeConflicts {
   rules(space: string): SpaceRules {
     const [target] = this.#spaces(space) as [Space]
     const { set } = this.#conflicts.of(target).rules
-    const { version, declared, notEvaluated } = set
+    const { version, declared, notEvaluated, addedLastWriteWins } = set
     return {
       ...ruleSetOptionsOf(set),
+      ...(addedLastWriteWins.length > 0 && { addedLastWriteWins: structuredClone(addedLastWriteWins) }),
       version,
       rules: declared.map(({ name, kind, prefix, except, severity, safe, decides, settings }) => ({
         rule: kind.name,
@@ -710,6 +720,47 @@ export class NodeConflicts {
       })) as readonly RuleDeclaration[],
       notEvaluated,
     }
+  }
+
+  /**
+   * Adds or removes fields, keys and key prefixes in which the last write wins, without changing the rules of the space
+   * or their version. An addition ends the open conflicts of those values. Resolves to all items in force, once the
+   * change is on disk.
+   */
+  async lastWriteWins(
+    name: string,
+    options: LastWriteWinsChange & { readonly agent?: string },
+  ): Promise<readonly LastWriteWins[]> {
+    const node = this.#node
+    const { agent = node.settings.agent, ...change } = checkOptions(options, ['add', 'remove', 'agent'])
+    if (this.changesLastWriteWins(name, change)) {
+      checkName(agent, 'agent name', limits.agentBytes)
+      node.checkWritable()
+      node.firstCatchUp.checkWritable(name)
+      this.#conflicts.of(node.openSpace(name)).changeLastWriteWins(change, node.now(), agent)
+      node.requestCommit('disk')
+    }
+    const inForce = structuredClone(this.#ruleSetOf(name).lastWriteWins)
+    await node.whenStored(node.batchToAwait('disk'))
+    return inForce
+  }
+
+  /** @internal Suggests a prefix for `lastWriteWins` if many open conflicts of a space have one in common. */
+  adviseOnPrefix(name: string): string | undefined {
+    const space = this.#node.replica.find(name)
+    return space && adviseOnPrefix(name, this.#conflicts.of(space).index.rows.all())
+  }
+
+  /** @internal Validates a change, and reports whether it has an effect. */
+  changesLastWriteWins(name: string, change: LastWriteWinsChange): boolean {
+    const { add, remove } = planLastWriteWins(this.#ruleSetOf(name), change)
+    return add.length + remove.length > 0
+  }
+
+  #ruleSetOf(name: string): RuleSet {
+    this.#node.checkReadable()
+    const space = this.#node.replica.find(name)
+    return space === undefined ? defaultRuleSet : this.#conflicts.of(space).rules.set
   }
 
   /**

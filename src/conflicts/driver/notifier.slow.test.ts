@@ -135,7 +135,8 @@ test('[M24] each incident on an entry is notified once, and no job is left when 
     conflicts: { targets: [{ notify: (notice) => void received.push(notice) }] },
   })
   for (const round of [1, 2, 3]) {
-    // The second incident replaces the first without a moment of agreement, and the third follows a decision.
+    // The second incident follows a deletion, and the third a decision.
+    if (round === 2) nodes[0].space('s').delete('t')
     if (round === 3) await nodes[0].conflicts.resolveAll({ choice: { kind: 'keep-last' } })
     await nodes[0].synced({ peers: 1 })
     collide(nodes, round)
@@ -144,7 +145,7 @@ test('[M24] each incident on an entry is notified once, and no job is left when 
     expect(received).toHaveLength(round)
   }
   expect(new Set(received.map(({ dedupKey }) => dedupKey)).size).toBe(3)
-  nodes[0].space('s').record('t').set({ status: 'agreed' })
+  nodes[0].space('s').delete('t')
   await expect.poll(() => nodes.map(({ machine }) => conflictsOf(machine).jobs.size), eventually).toEqual([0, 0])
 })
 
@@ -153,6 +154,8 @@ test('[M24] the end of a slow notification does not disturb that of the next inc
   const notify = (): Promise<void> => new Promise((resolve) => calls.push(resolve))
   const { nodes } = await nodePair({ rules: [], conflicts: { targets: [{ notify }] } })
   for (const round of [1, 2]) {
+    nodes[0].space('s').delete('t')
+    await nodes[0].synced({ peers: 1 })
     collide(nodes, round)
     await expect.poll(() => calls, eventually).toHaveLength(round)
   }
@@ -400,28 +403,26 @@ test("[M23] a resolver's proposal closes the conflict on all nodes", async () =>
   expect(calls).toBe(1)
 })
 
-test('[M23] a resolver task ends without another call once the values in dispute have changed', async () => {
-  const asked: unknown[] = []
+test('[M23] a resolver has one call at a time, and is called again if its proposal has become stale', async () => {
+  const asked: string[] = []
   const changed = Promise.withResolvers<void>()
   const model = async ({ conflict }: ResolverBody): Promise<ResolverResponse> => {
-    if (asked.push(conflict.sides[0]?.values[0]?.value) > 1) return { choice: { kind: 'keep-both' }, confidence: 0.1 }
+    asked.push(conflict.summary)
     await changed.promise
-    throw new Error('unavailable')
+    return { choice: { kind: 'keep-both' } }
   }
-  const policies = [{ name: 'sure', resolution: 'accept', resolver: 'model', confidence: 0.9 }] as const
+  const policies = [{ name: 'sure', resolution: 'accept', resolver: 'model' }] as const
   const { nodes } = await nodePair({ rules: [], policies, conflicts: { resolvers: { model } } })
   collide(nodes, 1)
   await until(() => asked[0])
-  collide(nodes, 2)
-  await expect.poll(() => Array.fromAsync(nodes[0].conflicts.list({ stage: 'proposed' })), eventually).toHaveLength(1)
+  for (const node of nodes) node.space('s').record('t').set({ title: node.settings.agent })
+  await sleep(turnMs)
+  expect(asked).toHaveLength(1)
   changed.resolve()
-  const tasks = async (): Promise<string[]> =>
-    (await nodes[0].space('s').tasks.list({ name: 'skein:resolver:model' })).tasks
-      .map(({ state, attempts }) => `${state} ${attempts.length}`)
-      .sort()
-  await expect.poll(tasks, eventually).toEqual(['done 1', 'done 2'])
-  expect(asked).toEqual([expect.stringMatching(/ 1$/), expect.stringMatching(/ 2$/)])
-  expect(await Array.fromAsync(nodes[0].conflicts.list())).toMatchObject([{ rule: 'field' }])
+  await expect
+    .poll(() => Array.fromAsync(nodes[0].conflicts.list({ state: 'closed' })), eventually)
+    .toMatchObject([{ decisions: [{ agent: 'policy:sure' }] }])
+  expect(asked).toEqual([expect.not.stringContaining('title'), expect.stringContaining('title')])
 })
 
 test("[M23] a target is notified if the resolver's response is invalid", async () => {
@@ -541,6 +542,21 @@ test('[M24] the chat text is limited to a few lines and cannot mention a channel
   expect(text).toContain('&lt;!channel&gt; 0')
   expect(text).toMatch(/\nand 2 more$/)
   expect(text).not.toContain('<')
+})
+
+test('[M18] a batch of default field conflicts suggests that the last write should win under their prefix', async () => {
+  const history = new History(2, { targets: 1, resolvers: new Set(), actions: new Set() })
+  const [site, other] = history.sites as [Site, Site]
+  for (let at = 0; at < 7; at++) for (const each of history.sites) set(`cache/${at}`, { body: each.number })(each)
+  history.exchange()
+  other.isDown = true
+  for (; site.jobs.length < 7; history.nowMs += 1_000) site.due()
+  const received: NotificationBody[] = []
+  const endpoints = endpointsOf({ targets: [{ notify: (notice) => void received.push(notice) }] })
+  const driver = new ConflictNotifier({ ...hostOf(site, history), endpoints })
+  onTestFinished(() => driver.stop())
+  for (const job of site.jobs) void driver.enqueue(job, 0)
+  expect((await until(() => received[0])).text).toContain('lastWriteWins: [{ prefix: "cache/" }]')
 })
 
 test('[M24] notifications delayed by batching are sent after their period, even if the clock was set back', async () => {

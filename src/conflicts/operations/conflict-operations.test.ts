@@ -56,6 +56,16 @@ test('[M9] the history around a conflict shows which sides had seen each change'
   expect(after.at(-1)).toMatchObject({ agent: 'agent-a', isDisputed: false, seenBy: [] })
 })
 
+test('[M9] after a later write, the history still shows what the colliding writes had seen', async () => {
+  const [node, , { id }] = await clash(fleet)
+  node.space('s').as({ agent: 'cyd' }).record('t-1').set({ status: 'later' })
+  expect(await node.conflicts.history(id)).toMatchObject([
+    { agent: 'agent-a', isDisputed: true, seenBy: [] },
+    { agent: 'agent-b', isDisputed: true, seenBy: [] },
+    { agent: 'cyd', isDisputed: true, seenBy: [] },
+  ])
+})
+
 test('[M9] reads, lists and watches name the open conflicts of an entry', async () => {
   const [left, right, { id }] = await clash(fleet)
   await using it = await serveNode(left)
@@ -73,12 +83,11 @@ test('[M9] reads, lists and watches name the open conflicts of an entry', async 
   const watch = space.watch()
   space.record('t-1').set({ note: 'looking' })
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: true })
-  // This write replaces the concurrent values, which ends the conflict.
-  space.record('t-1').set({ status: 'doing' })
+  await left.conflicts.resolveAll({ choice: { kind: 'keep-last' } })
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: false })
   expect((await it.request('GET', `${path}/t-1`)).body['conflicts']).toBeUndefined()
   expect(space.record('t-1').get().conflicts).toBeUndefined()
-  expect(await it.request('GET', `/v1/conflicts/${id}`)).toMatchObject({ status: 404 })
+  expect(await it.request('GET', `/v1/conflicts/${id}`)).toMatchObject({ body: { state: 'closed' } })
   await until(() => (right.space('s').record('t-1').get().conflicts === undefined ? true : undefined))
 })
 
@@ -350,6 +359,25 @@ test('[M9] a token needs permission on all entries of a conflict to read or reso
   expect(node.conflicts.get(conflict.id)?.state).toBe('open')
   expect(await resolve(resolver)).toMatchObject({ status: 200 })
   expect(node.conflicts.get(conflict.id)?.decisions).toMatchObject([{ agent: 'agent-7' }])
+})
+
+test('[M9] a correction requires the permission to write its entries', async () => {
+  await using folder = await temporaryDir()
+  const [node, , conflict] = await clash(fleet)
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  const [judge, editor] = ([['resolve'], ['resolve', 'write']] as const).map((permissions) => {
+    return { authorization: `Bearer ${tokens.create({ agent: 'eve', grants: [{ space: 's', permissions }] }).token}` }
+  })
+  await using it = await serveNode(node, { tokens })
+  const send = async (action: string, correction: object, headers = {}): Promise<number> => {
+    const body = { revision: conflict.revision, choice: { kind: 'write', ...correction } }
+    return (await it.request('POST', `${pathOf(conflict)}/${action}`, { body, headers })).status
+  }
+  const entries = { 't-1': { status: 'paid' } }
+  for (const correction of [{ value: 'paid' }, { entries }, { operations: [{ key: 't-1', op: 'delete' }] }])
+    for (const action of ['resolve', 'propose']) expect(await send(action, correction, judge)).toBe(403)
+  expect(await send('resolve', { entries: { ...entries, other: { a: 1 } } }, editor)).toBe(400)
+  expect(await send('resolve', { entries }, editor)).toBe(200)
 })
 
 test('conflicts are resolved in bulk, as far as the caller may read and decide them', async () => {

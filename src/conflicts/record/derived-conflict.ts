@@ -9,7 +9,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
 import type { ConflictRecord } from './conflict-record.ts'
-import { isSameValue } from '../rules/entry-state.ts'
+import { isSameValue } from '../rules/disputes.ts'
 import {
   deciders,
   severities,
@@ -31,9 +31,14 @@ import {
   type Reason,
   keysOf,
   byStrictness,
+  collided,
+  valueNameOf,
 } from '../rules/finding.ts'
 
-/** An agent with its disputed values, or the deletion of the entry, which leaves neither a value nor an author. */
+/**
+ * An agent with its disputed values and the later writes that continue them, or the deletion of the entry, which leaves
+ * neither a value nor an author.
+ */
 export interface Side {
   /** The agent's name. If one agent is on several sides, a number follows it. */
   readonly name: string
@@ -48,8 +53,8 @@ const writesOfSides = new WeakMap<Side, ReadonlySet<string>>()
 
 /** Reports whether a value is one of a side's, in constant time. */
 export function isOnSide(side: Side, value: Witness): boolean {
-  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(dotName)))
-  return value.agent === side.agent && writesOfSides.get(side)?.has(dotName(value)) === true
+  if (!writesOfSides.has(side)) writesOfSides.set(side, new Set(side.values.map(valueNameOf)))
+  return writesOfSides.get(side)?.has(valueNameOf(value)) === true
 }
 
 /** Marks that identify an incident. One that still has any of them is the same incident. Untuned. */
@@ -64,10 +69,19 @@ export class DerivedConflict {
   readonly reasons: readonly Reason[]
   readonly record: ConflictRecord
   readonly keys: readonly string[]
+  /** The version of the rules under which an open conflict was found. */
+  readonly #rulesVersion: number
   #witnesses: readonly Witness[] | undefined
   #sides: readonly Side[] | undefined
 
-  constructor(subject: Subject, state: 'open' | 'closed', reasons: readonly Reason[], record: ConflictRecord) {
+  constructor(
+    subject: Subject,
+    state: 'open' | 'closed',
+    reasons: readonly Reason[],
+    record: ConflictRecord,
+    rulesVersion = 0,
+  ) {
+    this.#rulesVersion = rulesVersion
     this.id = record.id
     this.subject = subject
     this.state = state
@@ -93,8 +107,9 @@ export class DerivedConflict {
     return deciders.findLast((decider) => this.reasons.some(({ rule }) => rule.decides === decider)) ?? 'agent'
   }
 
+  /** Returns the reasons of this kind, except those that the entries no longer show. */
   reasonsOf(kind: RuleKind): readonly Reason[] {
-    return this.reasons.filter(({ rule }) => rule.kind === kind)
+    return this.reasons.filter(({ rule, isKept }) => rule.kind === kind && isKept !== true)
   }
 
   get witnesses(): readonly Witness[] {
@@ -107,14 +122,14 @@ export class DerivedConflict {
     ]
   }
 
-  /** Ordered by their newest values, oldest first. A deletion comes last. */
+  /** Ordered by the newest of their values that collided, oldest first. A deletion comes last. */
   get sides(): readonly Side[] {
     return (this.#sides ??= sidesOf(this))
   }
 
   /** Names everything that is in dispute. */
   get #allMarks(): readonly string[] {
-    return [...new Set(this.reasons.flatMap(({ mark, witnesses }) => mark ?? witnesses.map(dotName)))]
+    return [...new Set(this.reasons.flatMap(marksOf))]
   }
 
   get marks(): readonly string[] {
@@ -126,21 +141,57 @@ export class DerivedConflict {
     return this.#allMarks.some((mark) => marks.includes(mark))
   }
 
-  /** Changes with the rules and values in dispute and with each decision, but not with other writes to the entries. */
+  /** Identifies the incident for triage and jobs, which hold for as long as `isIncident` is true of it. */
+  get incident(): readonly string[] {
+    return [...this.marks, ...this.#anchors]
+  }
+
+  isIncident(incident: readonly Value[]): boolean {
+    return this.hasAnyOf(incident) || this.#anchors.some((anchor) => incident.includes(anchor))
+  }
+
+  /**
+   * Writes can replace every value of a violation without ending it. Its end is recorded as a decision unless the rules
+   * change, so the last decision and the rules identify it.
+   */
+  get #anchors(): readonly string[] {
+    if (!this.reasons.some(({ rule: { kind } }) => kind.invariant !== undefined || kind.isAboutWholeEntry === true))
+      return none
+    const last = this.record.decisions.at(-1)
+    return [`rules ${this.#rulesVersion} after ${last === undefined ? 'none' : dotName(last)}`]
+  }
+
+  /** Changes with the rules and values in dispute and with each decision, but not with later writes. */
   get signature(): string {
     const rules = this.reasons.map(({ rule }) => rule.name)
-    return digestOf([rules, this.#allMarks, this.record.decisions.map(dotName)]).slice(0, 16)
+    const disputed = this.reasons.flatMap((reason) =>
+      reason.rule.kind.isAboutWholeEntry === true ? (reason.detail ?? '') : marksOf(reason),
+    )
+    // Recording stale premises changes their order and their number. Otherwise this is the signature that 0.5 computes.
+    const hasPremises = this.reasons.some(({ premise }) => premise !== undefined)
+    const parts = hasPremises ? [[...new Set(rules)], [...new Set(disputed)].sort()] : [rules, [...new Set(disputed)]]
+    return digestOf([...parts, this.record.decisions.map(dotName)]).slice(0, 16)
+  }
+
+  /** Whether reads show every change, and only values that conditional writes have repeated are hidden. */
+  get hidesOnlyRepetitions(): boolean {
+    const isRepeated = ({ absence }: Witness): boolean => absence === 'repeated'
+    return this.state === 'open' && this.reasons.every(({ dispute }) => dispute?.hidden.every(isRepeated) === true)
   }
 
   /** Whether the conflict is open because two concurrent decisions differ. */
   get isContradictory(): boolean {
-    const { rivalDecisions, restorations } = this.record
+    const { rivalDecisions } = this.record
     if (this.state === 'closed' || rivalDecisions.length === 0) return false
     return (
       rivalDecisions.some(({ marks }) => this.hasAnyOf(marks)) ||
-      this.witnesses.some((each) => hasDot(restorations, each) || hasDot(rivalDecisions, each))
+      this.witnesses.some((each) => hasDot(rivalDecisions, each))
     )
   }
+}
+
+function marksOf({ mark, witnesses }: Reason): readonly string[] {
+  return mark === undefined ? witnesses.map(collided).sort(byTime).map(dotName) : [mark]
 }
 
 /**
@@ -148,28 +199,35 @@ export class DerivedConflict {
  * split by origin, and if necessary by write. Each of two facts is one side, whoever wrote it.
  */
 function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
+  const asCollided = (value: Witness): Witness => ({ ...value, ...value.original })
   const splits = new Map<string, (witness: Witness) => string>()
-  const hasSeveralAgents = new Set(witnesses.map(({ agent }) => agent)).size > 1
+  const hasSeveralAgents = new Set(witnesses.map((each) => collided(each).agent)).size > 1
   for (const { rule, dispute, witnesses: values } of reasons) {
-    for (const [agent, own] of Map.groupBy(values, (value) => value.agent)) {
-      // Copies of one value, which several nodes may have restored, are no contradiction.
+    for (const [agent, own] of Map.groupBy(values.map(asCollided), (value) => value.agent)) {
+      // Copies of one value are no contradiction.
       const differs = own.some(({ value }) => !isSameValue(value, own[0]?.value))
       if (dispute !== undefined && !differs && hasSeveralAgents) continue
       const hasOrigins = new Set(own.map(({ origin }) => origin)).size > 1
+      // Of a busy field, one agent may have many later writes and repetitions. Picking it keeps the newest.
+      const first = own.filter(({ isLater, absence }) => isLater !== true && absence !== 'repeated')
       const sharesOrigin =
-        dispute !== undefined && new Set(own.map(({ origin, path }) => origin + path)).size < own.length
+        dispute !== undefined && new Set(first.map(({ origin, path }) => origin + path)).size < first.length
       if (sharesOrigin || (rule.kind.hasSideForEachWrite === true && own.length > 1)) splits.set(agent, dotName)
       else if (splits.has(agent) || rule.kind.hasOneSide === true) continue
       else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents)) splits.set(agent, ({ origin }) => origin)
     }
   }
   const hasFacts = reasons.some(isBetweenFacts)
-  const groups = Map.groupBy(witnesses, (each) =>
-    hasFacts ? each.key : `${each.agent}\u0000${splits.get(each.agent)?.(each) ?? ''}`,
-  )
-  const sides: Side[] = [...groups.values()]
-    .sort((a, b) => byTime(a.at(-1) as Witness, b.at(-1) as Witness))
-    .map((values) => ({ name: (values.at(-1) as Witness).agent, agent: (values.at(-1) as Witness).agent, values }))
+  const groups = Map.groupBy(witnesses, (each) => {
+    const original = collided(each)
+    return hasFacts ? each.key : `${original.agent}\u0000${splits.get(original.agent)?.(original) ?? ''}`
+  })
+  const sides: Side[] = Array.from(groups.values(), (values) => ({
+    values,
+    last: values.map(collided).sort(byTime).at(-1) as Witness,
+  }))
+    .sort((a, b) => byTime(a.last, b.last))
+    .map(({ values, last: { agent } }) => ({ name: agent, agent, values }))
   const hasDeletion = reasons.some(({ rule }) => rule.kind.hasDeletionSide === true)
   const named = sides.map((side) => {
     const namesakes = sides.filter(({ name }) => name === side.name)

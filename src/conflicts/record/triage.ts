@@ -13,7 +13,7 @@ import {
   type Attribution,
   type JobStatus,
 } from './job-status.ts'
-import { choiceDigest, choiceValue, conflictChoice, parseChoice } from './choice.ts'
+import { choiceDigest, choiceValue, conflictChoice, parseChoice, type Choice } from './choice.ts'
 import {
   boolean,
   integer,
@@ -117,31 +117,37 @@ function listCompensations(statuses: readonly JobStatus[]): Compensation[] {
   })
 }
 
-function listMissingEndpoints(statuses: readonly JobStatus[], signature: string): MissingEndpoint[] {
+function listMissingEndpoints(statuses: readonly JobStatus[]): MissingEndpoint[] {
   return statuses.flatMap(({ name, state, at, result }): MissingEndpoint[] => {
-    const [kind, about] = name.split(' ')
-    if (state !== 'missing' || typeof result !== 'string' || (kind === 'ask' && about !== signature)) return []
+    const [kind] = name.split(' ')
+    if (state !== 'missing' || typeof result !== 'string') return []
     return [{ kind: kind === 'ask' ? 'resolver' : 'action', name: result, at }]
   })
 }
 
-/** A proposal with operations may change any field, so any write to the entries outdates it. */
-function listProposals({ record, state, signature }: DerivedConflict, revision: string): Proposal[] {
+function listProposals(conflict: DerivedConflict, isCurrent: TriageInputs['isCurrent']): Proposal[] {
+  const { record, state } = conflict
   const proposals = record.list('proposed').flatMap(([, siblings]) =>
     siblings.flatMap((sibling): Proposal[] => {
       const attributed = readAttributedValue([sibling])
       const choice = attributed && parseChoice(attributed.value)
       if (attributed === undefined || choice === undefined) return []
-      const { confidence, revision: onRevision, signature: onSignature } = attributed.value
-      const isCurrent = choice.operations === undefined ? onSignature === signature : onRevision === revision
+      const { confidence } = attributed.value
+      const revision = asString(attributed.value['revision']) ?? ''
+      // A revision of 0.5 has no parts. Its proposal holds while the disputed values are the same.
+      const hasSameValues = (): boolean =>
+        choice.operations === undefined &&
+        attributed.value['signature'] === conflict.signature &&
+        !conflict.witnesses.some(({ isLater }) => isLater)
+      const holds = (): boolean => isCurrent(choice, revision) || (!revision.includes('.') && hasSameValues())
       return [
         {
           ...attributionOf(attributed),
           dot: plainDot(sibling),
           choice,
           confidence: typeof confidence === 'number' ? confidence : undefined,
-          revision: asString(onRevision) ?? '',
-          isStale: state === 'closed' || !isCurrent,
+          revision,
+          isStale: state === 'closed' || !holds(),
         },
       ]
     }),
@@ -158,7 +164,8 @@ function readCell(conflict: DerivedConflict, cell: RecordCell): AttributedValue 
 }
 
 interface TriageInputs {
-  readonly revision: string
+  /** Reports whether a choice that was made on this revision can still be applied. */
+  readonly isCurrent: (choice: Choice, revision: string) => boolean
   readonly raisedAt: number
   readonly dueMs: DueTimes
   readonly nowMs: number
@@ -166,7 +173,7 @@ interface TriageInputs {
 
 export function readTriageState(
   conflict: DerivedConflict,
-  { revision, raisedAt, dueMs, nowMs }: TriageInputs,
+  { isCurrent, raisedAt, dueMs, nowMs }: TriageInputs,
 ): TriageState {
   const ack = readCell(conflict, 'acknowledged')
   const snooze = readCell(conflict, 'snoozed')
@@ -174,7 +181,7 @@ export function readTriageState(
   const owner = asString(assignment?.value['to'])
   const untilMs = typeof snooze?.value['until'] === 'number' ? snooze.value['until'] : 0
   const snoozed = snooze !== undefined && untilMs > nowMs ? { ...attributionOf(snooze), untilMs } : undefined
-  const proposals = listProposals(conflict, revision)
+  const proposals = listProposals(conflict, isCurrent)
   const statuses = listJobStatuses(conflict)
   const dueAt = Math.max(raisedAt + dueMs[conflict.severity], untilMs)
   const isOpen = conflict.state === 'open'
@@ -193,7 +200,7 @@ export function readTriageState(
     proposals,
     notifications: listNotifications(statuses),
     compensations: listCompensations(statuses),
-    missing: listMissingEndpoints(statuses, statuses.length === 0 ? '' : conflict.signature),
+    missing: listMissingEndpoints(statuses),
     raisedAt,
     dueAt,
     overdue: isOpen && dueAt <= nowMs,
@@ -236,7 +243,7 @@ export function stageTriage(
   const why: Fields = reason === undefined ? {} : { reason }
   if (change.kind !== 'proposed') {
     const { kind, ...fields } = change
-    return writer.put(recordPath(kind), { ...fields, ...why, about: conflict.marks })
+    return writer.put(recordPath(kind), { ...fields, ...why, about: conflict.incident })
   }
   const limit = limits.conflictProposals
   const current = proposals.filter(({ isStale }) => !isStale).map(({ dot }) => dot)

@@ -24,8 +24,8 @@ test('[M5] a decision applies to one revision, and repeating it has no effect', 
   const decide = (choice: Choice, revision: string): boolean =>
     left.layer.decisions.resolve(id, { choice, revision, agent: 'p', reason: 'why' }, ++history.nowMs).dot !== undefined
   const outdated = left.only().revision
-  set('k', { other: 1 })(left)
-  expect(() => decide({ kind: 'dismiss' }, outdated)).toThrow(failure('version_mismatch'))
+  set('k', { a: 3, other: 1 })(left)
+  expect(() => decide({ kind: 'write', value: 9 }, outdated)).toThrow(failure('version_mismatch'))
   const { revision } = left.only()
   expect([1, 2].map(() => decide({ kind: 'write', value: 9 }, revision))).toEqual([true, false])
   expect(() => decide({ kind: 'dismiss' }, revision)).toThrow(failure('conflict_closed'))
@@ -76,7 +76,7 @@ test('[M5] the operations of a decision change held entries in the same delta', 
     const choice = { kind: 'write', operations } as Choice
     expect(() => third.resolve(id, choice), JSON.stringify(operations)).toThrow(failure('invalid_argument'))
   }
-  expect(() => third.resolve(id, { kind: 'write', value: 1, operations: [restock] })).toThrow(/must not be combined/)
+  expect(() => third.resolve(id, { kind: 'write', value: 1, operations: [restock] })).toThrow(/exactly one of/)
   expect(third.read('stock', counter)).toBe(-1)
   third.resolve(id, { kind: 'write', operations: [restock] })
   history.heal()

@@ -1,26 +1,29 @@
 /** Validates a choice against its conflict, and stages the changes that it makes to the entries. */
 import { none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { digestOf } from '../../base/encoding/value-digest.ts'
-import { isObject, type Value } from '../../base/encoding/value.ts'
+import { asList, isObject, type Fields, type Value } from '../../base/encoding/value.ts'
 import { withEntryContext } from '../../base/error-context.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { rejectUndefinedFields } from '../../base/reject-undefined-fields.ts'
 import { rejectReservedKey } from '../../base/reserved-keys.ts'
 import { check } from '../../base/schema.ts'
-import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
-import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
+import { listText } from '../../base/text/format.ts'
+import { pathOf } from '../../crdt/cell-model-and-merge.ts'
+import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
-import { noteExistence } from '../../crdt/entry-notes.ts'
-import { summarizeCells } from '../../crdt/entry-summary.ts'
+import { noteExistence, removeInUse } from '../../crdt/entry-notes.ts'
+import { clearFields, overlaps, type Field } from '../../crdt/field-notes.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
-import { record } from '../../crdt/types/record.ts'
+import { cellsOfFields, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import { stageFactPick } from '../meaning/facts.ts'
 import { areOperations, conflictChoice, type Choice, type EntryOperation } from '../record/choice.ts'
+import { isShownDispute } from '../record/conflict-record.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
@@ -29,7 +32,8 @@ import { doubleClaim } from '../rules/double-claim.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
-import { canPick, stagePick } from './pick.ts'
+import { correctionOf } from './corrections.ts'
+import { canPick, fieldPicks, stagePick } from './pick.ts'
 import { keepVersion, settleText } from './text-versions.ts'
 
 type NamedView = SpaceView & { readonly name: string }
@@ -38,29 +42,53 @@ function invalidChoice(message: string): SkeinError {
   return new SkeinError('invalid_argument', `resolve: ${message}`)
 }
 
-/**
- * Returns the revision of a conflict. It changes with the signature, and with each write to one of the entries. Texts,
- * documents and tasks are left out, or a conflict could not be decided while people type, and a claim counts only with
- * its holder.
- */
-export function revisionOf(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict): string {
-  const { state, keys, signature } = conflict
-  if (state === 'closed' || conflict.rule.kind === question || conflict.rule.kind === deletedSpace) return signature
-  const fingerprintOf = (entry: Entry, type: TypeId): Value => {
-    if (typeOf(type)?.isDocument === true) return type
-    if (type !== claim.id) return summarizeCells(type, entry.cells(type)).digest
-    const { fence, holder } = claim.read(entry.cells(type)).value
-    return [fence, holder]
-  }
-  const entries = keys
-    .map((key) => space.entry(key))
-    .map((entry) => entry.types().map((type) => fingerprintOf(entry, type)))
-  return digestOf([signature, entries]).slice(0, 16)
+/** Validates an untrusted choice against its conflict. Returns it as it is stored, with operations for corrections. */
+export function admitChoice(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict, choice: Choice): Choice {
+  check(conflictChoice, choice, 'choice')
+  const { value, entries, operations, ...rest } = choice
+  rejectUndefinedFields(entries ?? value)
+  const forms = [value, entries, operations].filter((form) => form !== undefined)
+  if (forms.length !== (choice.kind === 'write' ? 1 : 0))
+    throw invalidChoice('write requires exactly one of value, entries and operations, and no other kind takes them')
+  const isAboutEntries = conflict.rule.kind !== question && conflict.rule.kind !== deletedSpace
+  const corrected = isAboutEntries ? (entries ?? entriesOfValue(conflict, value)) : undefined
+  const admitted = corrected === undefined ? choice : { ...rest, operations: operationsOf(space, conflict, corrected) }
+  checkChoice(conflict, admitted)
+  return admitted
 }
 
-/** Validates an untrusted choice against its conflict. */
-export function checkChoice(conflict: DerivedConflict, choice: Choice): void {
-  check(conflictChoice, choice, 'choice')
+/** Returns the correction that `value` stands for, unless it is the value of the one disputed field or register. */
+function entriesOfValue(conflict: DerivedConflict, value: Value | undefined): Choice['entries'] {
+  if (value === undefined) return undefined
+  const cell = valueCellOf(conflict)
+  if (cell !== undefined && (cell.type !== record.id || !isObject(value))) return undefined
+  const [key = '', ...others] = conflict.keys
+  // A bare null must not delete an entry.
+  if (others.length > 0 || value === null)
+    throw invalidChoice(`the conflict is not about a single value; write entries, by key: ${listText(conflict.keys)}`)
+  // An object could also be meant as the value of the disputed field.
+  const [field] = cell === undefined ? none : fieldNamesOf(cell.path)
+  if (field !== undefined && !Object.hasOwn(value as object, field))
+    throw invalidChoice(`an object is taken as fields of ${key}, and must include the disputed field ${field}`)
+  return { [key]: value }
+}
+
+function operationsOf(space: Pick<SpaceView, 'entry'>, conflict: DerivedConflict, entries: Fields): EntryOperation[] {
+  encodeValue(entries)
+  const operations = Object.entries(entries).flatMap(([key, value]) => {
+    checkInvolved(conflict, key)
+    return correctionOf(space, conflict, key, value)
+  })
+  if (operations.length > 0 && operations.length <= limits.transactOperations) return operations
+  throw invalidChoice(`entries must make 1 to ${limits.transactOperations} changes, not ${operations.length}`)
+}
+
+function checkInvolved({ keys }: DerivedConflict, key: string): void {
+  rejectReservedKey(key)
+  if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict, only ${listText(keys)}`)
+}
+
+function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   const { kind, side, value, operations, action } = choice
   if (conflict.rule.kind === deletedSpace) checkRescueChoice(choice)
   if (conflict.rule.kind === question) {
@@ -71,9 +99,6 @@ export function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   if (kind !== 'compensate' && (kind === 'pick') !== (side !== undefined)) {
     throw invalidChoice('side is required for pick, optional for compensate, and not allowed otherwise')
   }
-  if ((kind === 'write') !== (value !== undefined || operations !== undefined)) {
-    throw invalidChoice('value or operations is required for write, and not allowed otherwise')
-  }
   if ((kind === 'compensate') !== (action !== undefined)) {
     throw invalidChoice('action is required for compensate, and not allowed otherwise')
   }
@@ -83,33 +108,44 @@ export function checkChoice(conflict: DerivedConflict, choice: Choice): void {
   }
   if (kind === 'pick' && named !== undefined && !canPick(conflict, named)) {
     throw invalidChoice(
-      `picking ${named.name} would settle nothing, because that side has no rival value; decide with operations (\`--write\`), or dismiss the conflict`,
+      `picking ${named.name} would settle nothing, because that side has no rival value; write a correction, or dismiss the conflict`,
     )
   }
-  if (kind !== 'write') return
-  if (operations !== undefined) {
-    if (value !== undefined) throw invalidChoice('value and operations must not be combined')
-    return checkOperations(conflict, operations)
-  }
-  const cell = valueCellOf(conflict)
-  if (cell === undefined) throw invalidChoice('the conflict is not about a single value; write operations instead')
-  if (cell.type === record.id && isObject(value))
-    throw invalidChoice('the value of a record field must not be an object; write its fields with operations')
-  encodeValue(value)
+  if (operations !== undefined) checkOperations(conflict, operations)
+  else if (value !== undefined) encodeValue(value)
 }
 
 export function sideOf({ sides }: DerivedConflict, { side }: Choice): Side | undefined {
   return sides.find(({ name }) => name === side)
 }
 
-function checkOperations({ keys }: DerivedConflict, operations: readonly EntryOperation[]): void {
+function checkOperations(conflict: DerivedConflict, operations: readonly EntryOperation[]): void {
   if (!areOperations(operations)) throw invalidChoice('operations must be a list of objects with key and op')
   for (const { key, type, op, ...args } of operations) {
-    rejectReservedKey(key)
-    if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)
+    checkInvolved(conflict, key)
     rejectUnknownArguments(type, op, args)
   }
   encodeValue(operations)
+}
+
+/** Returns the fields that an operation overwrites, or else its whole entry. */
+export function targetsOfOperation({
+  key,
+  type,
+  op,
+  fields = {},
+  unset,
+  paths,
+}: EntryOperation): { readonly key: string; readonly field?: Field }[] {
+  if (type !== record.name || op === 'replace' || !isObject(fields)) return [{ key }]
+  try {
+    const removed = asList(unset ?? paths).map((names) => pathOf([names].flat()))
+    return [...cellsOfFields(fields).keys(), ...removed].map((path) => ({ key, field: { type: record.id, path } }))
+  } catch (error) {
+    // A proposal of a faulty peer may have invalid fields.
+    if (error instanceof SkeinError) return [{ key }]
+    throw error
+  }
 }
 
 function applyOperation(change: ChangeSet, space: NamedView, { key, type, op, ...args }: EntryOperation): void {
@@ -124,13 +160,29 @@ function applyOperation(change: ChangeSet, space: NamedView, { key, type, op, ..
   }
 }
 
+/** A key that was created with two types keeps those that the operations write, and any that need a proper deletion. */
+function removeRivalTypes(change: ChangeSet, entry: Entry, operations: readonly EntryOperation[]): void {
+  const written = operations.filter(({ key }) => key === entry.key).map(({ type }) => type)
+  if (entry.types().length < 2 || written.length === 0 || written.includes(undefined)) return
+  for (const id of entry.types()) {
+    const type = typeOf(id)
+    if (type === undefined || written.includes(type.name) || type.delete !== undefined || type.isDocument === true)
+      continue
+    for (const [path, siblings] of Array.from(entry.cells(id).all()))
+      change.repair(entry, cellKey(id, path), siblings, undefined, 0)
+  }
+}
+
 /** Reports whether the conflict is about a single value that a decision can write. */
 export function canWriteValue(conflict: DerivedConflict): boolean {
   return conflict.state === 'open' && (conflict.rule.kind === question || valueCellOf(conflict) !== undefined)
 }
 
 /** Returns the one field or register that is in dispute, if there is just one. */
-function valueCellOf({ disputes, witnesses }: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
+export function valueCellOf({
+  disputes,
+  witnesses,
+}: DerivedConflict): Pick<Dispute, 'key' | 'type' | 'path'> | undefined {
   const cells = disputes.length > 0 ? disputes : witnesses
   const [first] = cells
   if (first === undefined || typeOf(first.type)?.overwrites !== true) return undefined
@@ -145,7 +197,10 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
     const run: TypeOperation['run'] = (cells, own) => settleDoubleClaim(cells, own, picked?.agent)
     change.run(space.entry(claimKey), claim, { parameters: [], run }, {})
   }
-  if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) noteExistence(change, space.entry(key))
+  if (conflict.reasonsOf(deletion).length > 0 && picked !== deletionSide) {
+    noteExistence(change, space.entry(key))
+    removeInUse(change, space.entry(key))
+  }
   if (picked !== undefined && subject === 'entry') {
     stagePick(change, space.entry(key), conflict, picked)
     if (picked !== deletionSide) keepVersion(change, space, conflict, picked)
@@ -153,8 +208,12 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
   if (picked !== deletionSide) settleText(change, conflict, choice)
   if (picked !== undefined) stageFactPick(change, space, conflict, picked)
   for (const operation of choice.operations ?? none) applyOperation(change, space, operation)
+  if (subject === 'entry') removeRivalTypes(change, space.entry(key), choice.operations ?? none)
   const cell = choice.kind === 'write' && choice.operations === undefined ? valueCellOf(conflict) : undefined
   if (cell !== undefined) applyOperation(change, space, writeOf(cell, choice.value ?? null))
+  // A decision also settles a field by naming the value that it has.
+  const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
+  if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
 }
 
 function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, value: Value): EntryOperation {
@@ -167,14 +226,34 @@ function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, va
  * Returns the reasons that no longer count after a decision. A choice that leaves the entries alone accepts them all. A
  * pick or a write accepts only what no write can end; whatever the state then still shows keeps the conflict open.
  */
-export function acceptedReasons({ reasons, rule }: DerivedConflict, { kind }: Choice): readonly Reason[] {
+export function acceptedReasons(conflict: DerivedConflict, choice: Choice): readonly Reason[] {
+  const { reasons, rule } = conflict
   // A task is escalated for as long as its own record says so.
   if (rule.kind === question) return none
-  if (kind !== 'pick' && kind !== 'write') return reasons
-  return reasons.filter(
+  const { kind } = choice
+  const side = sideOf(conflict, choice)
+  const picked = new Set(side && fieldPicks(conflict, side).map(({ dispute }) => dispute.path))
+  const targets = choice.operations?.flatMap(targetsOfOperation)
+  const isDecided = (dispute: Dispute): boolean => {
+    if (kind === 'pick') return side === deletionSide || picked.has(dispute.path)
+    return targets?.some(({ key, field = dispute }) => key === dispute.key && overlaps(field, dispute)) ?? true
+  }
+  // Another node may meanwhile have recorded a reason for a person, because an ordinary write has ended it there. A pick
+  // or a write may leave an invariant violated.
+  const isEnded = ({ dispute, rule: own }: Reason): boolean =>
+    dispute === undefined
+      ? own.decides === 'person' && (own.kind.invariant === undefined || (kind !== 'pick' && kind !== 'write'))
+      : isDecided(dispute)
+  const kept = reasons.filter(isEnded).map((reason): Reason => ({ ...reason, isKept: true }))
+  if (kind !== 'pick' && kind !== 'write') return [...reasons, ...kept]
+  const unsettled = new Set(
+    reasons.flatMap(({ rule: own, dispute }) => (dispute !== undefined && picked.has(dispute.path) ? none : own)),
+  )
+  const accepted = reasons.filter(
     (reason) =>
       isRecorded(reason) ||
       reason.rule.kind.hasExternalEffects === true ||
-      (kind === 'write' && reason.rule.kind === stale),
+      (kind === 'write' ? reason.rule.kind === stale : isShownDispute(reason) && !unsettled.has(reason.rule)),
   )
+  return [...accepted, ...kept]
 }

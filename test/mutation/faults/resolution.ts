@@ -24,7 +24,7 @@ export const resolutionFaults: readonly Fault[] = [
   {
     name: 'resolution: a proposal on another revision counts',
     file: 'src/conflicts/record/triage.ts',
-    find: "isStale: state === 'closed' || !isCurrent",
+    find: "isStale: state === 'closed' || !holds()",
     replace: "isStale: state === 'closed'",
     tests: queue,
   },
@@ -41,6 +41,13 @@ export const resolutionFaults: readonly Fault[] = [
     find: ' || !this.#config.livePeers(space).includes(node)',
     replace: '',
     tests: jobs,
+  },
+  {
+    name: 'resolution: each change postpones the jobs of a conflict further',
+    file: 'src/conflicts/resolve/conflict-jobs.ts',
+    find: 'subject.postponedSinceMs + maxPostponeMs',
+    replace: 'nowMs + maxPostponeMs',
+    tests: ['src/conflicts/resolve/hot-conflicts'],
   },
   {
     name: 'resolution: every node acts at once',

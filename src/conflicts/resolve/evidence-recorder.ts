@@ -1,0 +1,213 @@
+/**
+ * Writes to the records of conflicts what this node has seen and the entries cannot show, or soon may not: collisions of
+ * edits, stale premises, and reasons that have ended without a decision. Every node that sees the same writes the same cells.
+ */
+import { firstItems, none } from '../../base/collections/short-lists.ts'
+import { limits } from '../../base/limits.ts'
+import { systemAgent } from '../../base/reserved-keys.ts'
+import { listText } from '../../base/text/format.ts'
+import type { ChangeSet } from '../../crdt/change-set.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import { dotName } from '../../crdt/dot-codec.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import { covers } from '../../crdt/version-vector.ts'
+import { beginPurge } from '../../replica/purge.ts'
+import type { Purge } from '../../replica/purge-record.ts'
+import type { Replica } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import type { ConflictIndex } from '../detect/conflict-index.ts'
+import { writtenValue } from '../meaning/load-written-values.ts'
+import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/conflict-record.ts'
+import { DerivedConflict } from '../record/derived-conflict.ts'
+import { conflictId, type Subject } from '../record/subject.ts'
+import type { RuleSet } from '../rule-set.ts'
+import { recordIdOf, recordKey } from '../system-keys.ts'
+import { collided, keysOf, type Reason, type Witness } from '../rules/finding.ts'
+import { ruleView } from '../rules/space-view.ts'
+import { tryWrite } from './conflict-jobs.ts'
+
+/** The write that ended a reason. It is unknown if a snapshot brought the change. */
+type EndingWrite = Pick<Delta, 'origin' | 'agent' | 'time' | 'reason'>
+
+interface Unrecorded {
+  readonly subject: Subject
+  readonly findings: Map<string, Reason>
+  readonly endings: { readonly reasons: readonly Reason[]; readonly write: EndingWrite | undefined }[]
+}
+
+/** Bytes of evidence after which a delta takes no further conflict. Untuned. */
+const maxBatchBytes = 131_072
+/** For how long a conflict may be open, and still be no more than a state through which a catch-up passes. Untuned. */
+const maxTransientMs = 2_000
+
+export class EvidenceRecorder {
+  readonly #space: Space
+  readonly #replica: Replica
+  readonly #index: ConflictIndex
+  readonly #rules: { readonly set: RuleSet }
+  readonly #queue = new Map<string, Unrecorded>()
+  /** The purges whose records have yet to be checked, by their dots. */
+  readonly #purges = new Map<string, Purge>()
+
+  constructor(space: Space, replica: Replica, index: ConflictIndex, rules: { readonly set: RuleSet }) {
+    this.#space = space
+    this.#replica = replica
+    this.#index = index
+    this.#rules = rules
+  }
+
+  get size(): number {
+    return this.#queue.size + this.#purges.size
+  }
+
+  countFindings(id: string): number {
+    return this.#queue.get(id)?.findings.size ?? 0
+  }
+
+  /** Reports whether the end of a reason has yet to be recorded. Until then it is unknown whether the conflict has ended. */
+  hasEnding(id: string): boolean {
+    const reasons = this.#queue.get(id)?.endings.flatMap((ending) => ending.reasons) ?? none
+    if (reasons.length === 0) return false
+    const stored = ConflictRecord.read(this.#space, id)
+    return !reasons.every((reason) => stored.hasEnded(reason))
+  }
+
+  found(subject: Subject, reason: Reason): void {
+    this.#of(subject).findings.set(findingPath(reason), reason)
+  }
+
+  ended(subject: Subject, reasons: readonly Reason[], write: EndingWrite | undefined): void {
+    this.#of(subject).endings.push({ reasons, write })
+  }
+
+  #of(subject: Subject): Unrecorded {
+    const id = conflictId(this.#space.id, subject)
+    let unrecorded = this.#queue.get(id)
+    if (unrecorded === undefined) this.#queue.set(id, (unrecorded = { subject, findings: new Map(), endings: [] }))
+    return unrecorded
+  }
+
+  /** Forgets everything that involves one of the purged entries. */
+  purged(purge: Purge): void {
+    const { keys } = purge
+    this.#purges.set(dotName(purge.dot), purge)
+    for (const [id, { findings, endings }] of this.#queue) {
+      const reasons = [...findings.values(), ...endings.flatMap((ending) => ending.reasons)]
+      if (keysOf(reasons).some((key) => keys.includes(key))) this.#done(id)
+    }
+  }
+
+  /** The evaluation of a row waits for its endings. */
+  #done(id: string): void {
+    const row = this.#queue.get(id)?.endings.length === 0 ? undefined : this.#index.rows.get(id)
+    this.#queue.delete(id)
+    if (row !== undefined) this.#index.rows.mark(row.subject)
+  }
+
+  /** Writes one delta. Returns false if that was rejected, in which case the evidence waits. */
+  step(nowMs: number): boolean {
+    const staged: string[] = []
+    const rejection = tryWrite(() => {
+      this.#purgeRecordsAgain(nowMs)
+      this.#replica.transact(this.#space, { nowMs, agent: systemAgent, reason: 'conflict' }, (change) => {
+        for (const [id, unrecorded] of firstItems(this.#queue, limits.conflictsPerDelta)) {
+          if (change.stagedBytes > maxBatchBytes || change.stagedCells > limits.deltaWrites / 2) return
+          staged.push(id)
+          this.#stage(change, id, unrecorded)
+        }
+      })
+    })
+    // Evidence that is too large would be rejected for ever, and keep all other evidence from being recorded.
+    if (rejection !== undefined && rejection.code !== 'too_large') return false
+    for (const id of staged) this.#done(id)
+    return true
+  }
+
+  /** A record that was written concurrently with a purge survives it, as when an entry is deleted and then purged. */
+  #purgeRecordsAgain(nowMs: number): void {
+    for (const [name, { keys, upTo }] of firstItems(this.#purges, limits.conflictsPerDelta)) {
+      const isPurged = (value: Witness): boolean => keys.includes(value.key) && covers(upTo, collided(value))
+      for (const id of keys.flatMap((key) => recordIdOf(key) ?? none)) {
+        const { found, decisions } = ConflictRecord.read(this.#space, id)
+        const reasons = [...found, ...decisions.flatMap((decision) => decision.reasons)]
+        if (reasons.some(({ witnesses }) => witnesses.some(isPurged)))
+          beginPurge(this.#replica, this.#space, recordKey(id), none, { nowMs, agent: systemAgent, reason: 'purged' })
+      }
+      this.#purges.delete(name)
+    }
+  }
+
+  #stage(change: ChangeSet, id: string, { subject, findings, endings }: Unrecorded): void {
+    const stored = ConflictRecord.read(this.#space, id)
+    const writerOf = (reasons: readonly Reason[]): ConflictRecordWriter =>
+      new ConflictRecordWriter(change, this.#space, subject, keysOf(reasons))
+    const isNew = (reason: Reason): boolean => stored.get(findingPath(reason)).length === 0 && !stored.accepts(reason)
+    const add = (reasons: readonly Reason[]): void => {
+      const fresh = reasons.filter(isNew)
+      const writer = fresh.length === 0 ? undefined : writerOf(fresh)
+      // Half of a delta is left for the conflicts that are staged before and after.
+      for (const reason of fresh)
+        if (change.stagedBytes < limits.deltaBytes / 2) writer?.addFinding(this.#withValues(reason))
+    }
+    add(firstItems(findings.values(), limits.conflictWrites))
+    for (const { reasons: all, write } of endings) {
+      if (write?.origin !== change.dot.origin && this.#isTransient(id, write, change.nowMs)) continue
+      const kept = (reason: Reason): Reason => ({ ...reason, isKept: true })
+      const reserved = all.filter((reason) => this.#needsPerson(reason))
+      add(reserved.map(kept))
+      // What a lenient rule has found too stays open with the person's reason.
+      const isSame = (a: Reason, b: Reason): boolean =>
+        a.dispute === undefined ? a.rule.kind === b.rule.kind : a.dispute.path === b.dispute?.path
+      const reasons = all.filter((reason) => !reserved.some((other) => isSame(reason, other)))
+      if (!reasons.every((reason) => stored.hasEnded(reason))) {
+        const ended = new DerivedConflict(
+          subject,
+          'closed',
+          reasons.map((reason) => this.#withValues(reason)),
+          stored,
+        )
+        const isExpiry = write?.reason === 'expired'
+        const ending = {
+          agent: write === undefined || isExpiry ? systemAgent : write.agent,
+          time: write?.time ?? change.time,
+          reason: isExpiry ? 'a disputed value has expired' : this.#describe(ended),
+        }
+        writerOf(reasons).addEnding(ended, ending, reserved.length === 0 && this.#index.open(id) === undefined)
+      }
+    }
+  }
+
+  /**
+   * The deltas of a healing partition arrive one by one, and may show a collision that its writer had long withdrawn. That
+   * was no conflict, unless a caller has seen it.
+   */
+  #isTransient(id: string, write: EndingWrite | undefined, nowMs: number): boolean {
+    const { wasShown = true, sinceMs = 0 } = this.#index.rows.get(id) ?? {}
+    const wasUnderWay = timeToMs(write?.time ?? 0) <= sinceMs && Math.abs(nowMs - sinceMs) < maxTransientMs
+    return !wasShown && (sinceMs === 0 || wasUnderWay)
+  }
+
+  /** The default `meaning` rule requires a person only to keep policies out, unless the space names its approvers. */
+  #needsPerson({ rule }: Reason): boolean {
+    const { declared, escalation } = this.#rules.set
+    const isDeclared = declared.some(({ name }) => name === rule.name)
+    return rule.decides === 'person' && (isDeclared || escalation.approvers.length > 0)
+  }
+
+  #describe({ keys }: DerivedConflict): string {
+    const missing = keys.filter((key) => !this.#space.entry(key).exists)
+    return missing.length > 0 ? `${listText(missing)} no longer exists` : `a write has changed ${listText(keys)}`
+  }
+
+  /** Takes the values that were not remembered from the entries or the log. */
+  #withValues(reason: Reason): Reason {
+    const view = ruleView(this.#space)
+    const withValue = (witness: Witness): Witness => {
+      const isKnown = witness.value !== undefined || typeOf(witness.type)?.isDocument === true
+      const value = isKnown ? undefined : writtenValue(view, witness)
+      return value === undefined ? witness : { ...witness, value, omittedBytes: 0 }
+    }
+    return { ...reason, witnesses: reason.witnesses.map(withValue) }
+  }
+}
