@@ -91,8 +91,12 @@ async function heal(): Promise<void> {
   const node = await openNode({ ...options, ...(address !== '' && { join: [address] }) })
   await report(node.status().addresses[0] ?? '')
   await report(await footprintAfter(node, 2 * count, heldBefore))
-  if (address === '') await writeAll(node, 'agreed')
-  await report(await footprintAfter(node, 3 * count, heldBefore))
+  // Only a declaration ends this many conflicts without a record of each. The next write then removes the hidden value.
+  if (address === '') {
+    await node.conflicts.lastWriteWins('tasks', { add: [{ prefix: '' }] })
+    await writeAll(node, 'agreed')
+  }
+  await report(await footprintAfter(node, 3 * count + 1, heldBefore))
   await node.close()
   process.disconnect()
 }
