@@ -12,17 +12,18 @@ export const graceMs = 2_000
 const maxGraces = 8
 /** Returns the number of nodes that rank before this one for a job, up to a limit. */
 export function rendezvousRank(node: string, others: readonly string[], name: string): number {
-  const own = weight(node, name)
+  const own = rendezvousWeight(node, name)
   let before = 0
-  for (const other of others) if (weight(other, name) < own) before++
+  for (const other of others) if (rendezvousWeight(other, name) < own) before++
   return Math.min(before, maxGraces)
 }
 
 const encoder = new TextEncoder()
-/** A buffer that all calls of `weight` share, because it may be called 100,000 times within seconds. */
+/** A buffer that all calls of `rendezvousWeight` share, because it may be called 100,000 times within seconds. */
 const buffer = new Uint8Array(1024)
 
-function weight(node: string, name: string): number {
+/** The node with the lowest weight ranks first. */
+export function rendezvousWeight(node: string, name: string): number {
   const { written } = encoder.encodeInto(node + name, buffer)
   return checksum32(buffer, 0, written, 0) >>> 0
 }

@@ -166,6 +166,7 @@ export class Machine {
     const { replica, membership, replicaSets, names } = this
     const protocol = create({
       node: this.#config.node as NodeId,
+      address: this.#config.address,
       replica,
       rows: this.#config.rows,
       links: this.#links,
@@ -602,6 +603,11 @@ export class Machine {
     | 'unreachableSeeds'
   > {
     return this.#links
+  }
+
+  /** Whether this node knows of any other, running or not. */
+  get hasPeers(): boolean {
+    return this.replica.frontier.roster.length > 0 || this.membership.members().next().done !== true
   }
 
   get departure(): DepartureStage {

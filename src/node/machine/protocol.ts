@@ -45,11 +45,13 @@ export interface Protocol<Message = unknown> {
 /** What the machine hands to a protocol. */
 export interface ProtocolContext {
   readonly node: NodeId
+  /** Where other nodes can dial this one; empty if they cannot. */
+  readonly address: string
   readonly replica: Replica
   readonly rows: RowReader
-  readonly links: Pick<Links, 'peer' | 'peers' | 'send' | 'fault'>
-  readonly membership: Pick<Membership, 'member'>
-  readonly replicaSets: Pick<ReplicaSets, 'of'>
+  readonly links: Pick<Links, 'peer' | 'peers' | 'send' | 'sendAll' | 'fault'>
+  readonly membership: Pick<Membership, 'member' | 'members'>
+  readonly replicaSets: Pick<ReplicaSets, 'of' | 'holds' | 'isNew' | 'isAnnounced' | 'possibleHosts'>
   readonly names: Pick<WriterNames, 'memberOf' | 'isBorrower' | 'writesUnder' | 'keepOrigin'>
   /** The protocol's own id for `scan` outputs. It is negative, because anti-entropy numbers its scans from 1. */
   readonly scan: number

@@ -55,6 +55,11 @@ export class ReplicaSets {
     this.#lastTimerMs = nowMs
   }
 
+  /** Reports whether the linked peers have been sent the news that this node replicates the space. */
+  isAnnounced({ id }: Space): boolean {
+    return this.ownSpaces.has(id)
+  }
+
   /** Reports whether the space is so new here that the members that will replicate it may not have listed it yet. */
   isNew({ id }: Space): boolean {
     return this.#lastTimerMs < (this.#listedByMs.get(id) ?? Infinity)
