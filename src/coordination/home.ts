@@ -1,0 +1,219 @@
+/**
+ * The home of one space. It gives the nodes their turns in order, and tells each which writes it must have first. It
+ * judges no write, and stores nothing. Any node serves as the home for a peer that asks it.
+ */
+import { SkeinError } from '../base/errors.ts'
+import { summarizeEntry } from '../crdt/entry-summary.ts'
+import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
+import type { Peer } from '../node/machine/links.ts'
+import type { Space } from '../replica/space.ts'
+import type { NodeId } from '../wire/frame-types.ts'
+import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { maxWaitMs, probeAfterMs, timeoutMs } from './timing.ts'
+import type { TurnContext } from './turn-context.ts'
+import { TurnQueue } from './turn-queue.ts'
+
+/**
+ * How long the home remembers the last write to an entry. The entry itself shows neither a write that is still on its
+ * way, nor a deletion. Untuned: several rounds of anti-entropy.
+ */
+const rememberMs = 5_000
+/** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
+const maxKeysPerNode = 100_000
+
+interface Request extends TurnKeys {
+  readonly node: NodeId
+  readonly id: number
+  grantedMs: number | undefined
+}
+
+interface Asker {
+  /** Undefined for this node. */
+  readonly link: Peer | undefined
+  readonly requests: Map<number, Request>
+  keyCount: number
+}
+
+interface LastTurn {
+  readonly dots: readonly Dot[]
+  /** The node that had the turn fell silent, and may have written. */
+  readonly isDoubtful: boolean
+  readonly endedMs: number
+}
+
+export class Home {
+  readonly #context: TurnContext
+  readonly #space: Space
+  readonly #queue = new TurnQueue<Request>()
+  readonly #askers = new Map<NodeId, Asker>()
+  /** By key, oldest first. */
+  readonly #lastTurns = new Map<string, LastTurn>()
+  /** The links on which the peer has been asked what it wrote under other homes. */
+  #polled = new WeakSet<Peer>()
+  /** The peers whose answer every grant waits for, and since when. */
+  readonly #awaited = new Map<NodeId, number>()
+  /** The writes that polled peers had, and this node lacks. They may concern any entry. */
+  readonly #missing = new Map<Peer, readonly Dot[]>()
+  #isPollDue = false
+
+  constructor(context: TurnContext, space: Space) {
+    this.#context = context
+    this.#space = space
+  }
+
+  get isIdle(): boolean {
+    return this.#askers.size === 0
+  }
+
+  ask(node: NodeId, { id, written, read, hasMoved }: MessageOf<'ask'>, nowMs: number): void {
+    this.#dropIfUnlinked(node, nowMs)
+    const asker = this.#askers.get(node) ?? { link: this.#context.links.peer(node), requests: new Map(), keyCount: 0 }
+    const keyCount = 1 + written.length + read.length
+    if (asker.requests.has(id) || asker.keyCount + keyCount > maxKeysPerNode) return
+    const request = { node, id, written, read, grantedMs: undefined }
+    this.#askers.set(node, asker)
+    asker.requests.set(id, request)
+    asker.keyCount += keyCount
+    this.#queue.add(request)
+    if (hasMoved) this.#polled = new WeakSet()
+    this.#isPollDue = true
+  }
+
+  release(node: NodeId, { id, dots }: MessageOf<'release'>, nowMs: number): void {
+    const request = this.#askers.get(node)?.requests.get(id)
+    if (request === undefined) return
+    if (dots.length > 0) this.#remember(request, { dots: dots.slice(0, 1), isDoubtful: false, endedMs: nowMs })
+    this.#remove(request)
+  }
+
+  /** A peer has answered the poll. */
+  polled(peer: Peer, dots: readonly Dot[]): void {
+    this.#awaited.delete(peer.node)
+    this.#missing.set(peer, dots)
+  }
+
+  /** Ends the turns of nodes that have failed, and stops waiting for their answers. */
+  timer(nowMs: number): void {
+    const { liveness, ranking, links } = this.#context
+    for (const [node, { requests }] of this.#askers) {
+      let heldMs = 0
+      for (const { grantedMs = nowMs } of requests.values()) heldMs = Math.max(heldMs, nowMs - grantedMs)
+      if (heldMs >= probeAfterMs) liveness.check(node, nowMs)
+      if (heldMs >= (liveness.isSilent(node) ? timeoutMs : maxWaitMs)) this.#drop(node, nowMs)
+      else this.#dropIfUnlinked(node, nowMs)
+    }
+    for (const [node, sinceMs] of this.#awaited) {
+      if (nowMs - sinceMs >= probeAfterMs) liveness.check(node, nowMs)
+      const peer = links.peer(node)
+      const isExpected = peer === undefined ? ranking.isUnheard(node) : this.#polled.has(peer) || !peer.spaces
+      if (isExpected && !liveness.isSilent(node) && nowMs - sinceMs < maxWaitMs) continue
+      this.#awaited.delete(node)
+      this.#isPollDue = true
+    }
+  }
+
+  /** Grants every turn that can begin. */
+  step(nowMs: number): void {
+    if (this.#isPollDue) this.#poll(nowMs)
+    if (this.#awaited.size > 0) return
+    for (const request of this.#queue.takeUnblocked()) if (request.grantedMs === undefined) this.#grant(request, nowMs)
+  }
+
+  /**
+   * Asks each linked peer, once for each link, for its version vector. So a node that has just become the home, or has
+   * been away, learns of the writes made meanwhile. Better candidates are skipped: the askers cannot reach them.
+   */
+  #poll(nowMs: number): void {
+    const { node: self, liveness, ranking, links, send } = this.#context
+    this.#isPollDue = false
+    const candidates = ranking.candidates(this.#space)
+    for (const node of candidates.slice(candidates.indexOf(self) + 1)) {
+      if (liveness.isSilent(node) || this.#awaited.has(node)) continue
+      const peer = links.peer(node)
+      if (peer?.spaces === undefined) {
+        if (peer !== undefined || ranking.isUnheard(node)) this.#awaited.set(node, nowMs)
+      } else if (peer.spaces.has(this.#space.id) && !this.#polled.has(peer)) {
+        this.#polled.add(peer)
+        this.#awaited.set(node, nowMs)
+        send(node, { kind: 'poll', space: this.#space.id })
+      }
+    }
+  }
+
+  #grant(request: Request, nowMs: number): void {
+    const required = new Map<OriginId, number>()
+    const require = ({ origin, seq }: Dot): void => void required.set(origin, Math.max(seq, required.get(origin) ?? 0))
+    let isDoubtful = false
+    this.#missingDots().forEach(require)
+    for (const key of [...request.written, ...request.read]) {
+      this.#headsOf(key).forEach(require)
+      const last = this.#lastTurns.get(key)
+      if (last === undefined || nowMs - last.endedMs > rememberMs) continue
+      last.dots.forEach(require)
+      isDoubtful ||= last.isDoubtful
+    }
+    const dots = Array.from(required, ([origin, seq]) => ({ origin, seq }))
+    isDoubtful ||= dots.splice(maxDots).length > 0
+    request.grantedMs = nowMs
+    this.#context.send(request.node, { kind: 'grant', space: this.#space.id, id: request.id, dots, isDoubtful })
+  }
+
+  /** The writes of a peer whose link has ended may never arrive. */
+  #missingDots(): Dot[] {
+    for (const [peer, dots] of this.#missing) {
+      const missing = dots.filter((dot) => !covers(this.#space.vector, dot))
+      if (missing.length > 0 && this.#context.links.peer(peer.node) === peer) this.#missing.set(peer, missing)
+      else this.#missing.delete(peer)
+    }
+    return [...this.#missing.values()].flat()
+  }
+
+  /** Returns the newest writes that this replica has in the entry, unless that would block the node or fail. */
+  #headsOf(key: string): Dot[] {
+    try {
+      const entry = this.#space.entry(key)
+      return entry.isLarge ? [] : Array.from(summarizeEntry(entry).heads, ([origin, seq]) => ({ origin, seq }) as Dot)
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.#context.failed(error)
+      return []
+    }
+  }
+
+  #remember({ written }: Request, turn: LastTurn): void {
+    for (const [key, { endedMs }] of this.#lastTurns) {
+      if (turn.endedMs - endedMs <= rememberMs) break
+      this.#lastTurns.delete(key)
+    }
+    for (const key of written) {
+      const dots = turn.isDoubtful ? (this.#lastTurns.get(key)?.dots ?? []) : turn.dots
+      this.#lastTurns.delete(key)
+      this.#lastTurns.set(key, { ...turn, dots })
+    }
+  }
+
+  #dropIfUnlinked(node: NodeId, nowMs: number): void {
+    const asker = this.#askers.get(node)
+    if (asker !== undefined && asker.link !== this.#context.links.peer(node)) this.#drop(node, nowMs)
+  }
+
+  /** Drops all requests of a node, so that its failure delays the others only once. */
+  #drop(node: NodeId, nowMs: number): void {
+    const { link, requests } = this.#askers.get(node) as Asker
+    const isLinked = link === this.#context.links.peer(node)
+    for (const request of requests.values()) {
+      if (request.grantedMs !== undefined) this.#remember(request, { dots: [], isDoubtful: true, endedMs: nowMs })
+      this.#remove(request)
+      if (isLinked)
+        this.#context.send(node, { kind: 'refuse', space: this.#space.id, id: request.id, lacksSpace: false })
+    }
+  }
+
+  #remove(request: Request): void {
+    const asker = this.#askers.get(request.node) as Asker
+    asker.requests.delete(request.id)
+    asker.keyCount -= 1 + request.written.length + request.read.length
+    if (asker.requests.size === 0) this.#askers.delete(request.node)
+    this.#queue.remove(request)
+  }
+}

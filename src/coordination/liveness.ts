@@ -1,0 +1,95 @@
+/**
+ * Finds the peers that do not answer in time. Membership takes seconds for its verdict, and calls a peer alive that is
+ * slow, is reachable only through others, or lacks this feature. A write cannot wait for any of those.
+ */
+import { isActive } from '../gossip/member-table.ts'
+import type { ProtocolContext } from '../node/machine/protocol.ts'
+import type { NodeId } from '../wire/frame-types.ts'
+import type { TurnMessage } from './messages.ts'
+import { probeAfterMs, probeTimeoutMs } from './timing.ts'
+
+/** How often a silent peer is pinged while it does not answer at all. Untuned. */
+const repeatMs = 1_000
+
+interface Probe {
+  readonly id: number
+  readonly sentMs: number
+  isAnswered: boolean
+}
+
+export class Liveness {
+  readonly #context: Pick<ProtocolContext, 'node' | 'links' | 'membership'>
+  readonly #send: (to: NodeId, message: TurnMessage) => void
+  /** The latest ping to each peer that is being checked, or is silent. */
+  readonly #probes = new Map<NodeId, Probe>()
+  readonly #silent = new Set<NodeId>()
+  #lastId = 0
+
+  constructor(
+    context: Pick<ProtocolContext, 'node' | 'links' | 'membership'>,
+    send: (to: NodeId, message: TurnMessage) => void,
+  ) {
+    this.#context = context
+    this.#send = send
+  }
+
+  get wakeAt(): number {
+    let first = Infinity
+    for (const [node, probe] of this.#probes) first = Math.min(first, this.#dueMs(node, probe))
+    return first
+  }
+
+  /** A peer is silent from when it misses a ping until it answers one in time. */
+  isSilent(node: NodeId): boolean {
+    return this.#silent.has(node)
+  }
+
+  /** Pings a peer on which this node is waiting, unless it has just done so. */
+  check(node: NodeId, nowMs: number): void {
+    if (node !== this.#context.node && !this.#probes.has(node)) this.#ping(node, nowMs)
+  }
+
+  /** The peer has a new link, on which it may answer. */
+  linked(node: NodeId, nowMs: number): void {
+    if (this.#probes.has(node)) this.#ping(node, nowMs)
+  }
+
+  answered(node: NodeId, id: number, nowMs: number): void {
+    const probe = this.#probes.get(node)
+    if (probe?.id !== id) return
+    probe.isAnswered = true
+    if (nowMs - probe.sentMs < probeTimeoutMs) this.#silent.delete(node)
+  }
+
+  /** Gives the peer another chance. */
+  reset(node: NodeId): void {
+    if (this.#silent.delete(node)) this.#probes.delete(node)
+  }
+
+  timer(nowMs: number): void {
+    for (const [node, probe] of this.#probes) {
+      if (nowMs < this.#dueMs(node, probe)) continue
+      if (!this.#silent.has(node)) {
+        if (probe.isAnswered) this.#probes.delete(node)
+        else this.#silent.add(node)
+      } else if (this.#isKnownGone(node)) this.reset(node)
+      else this.#ping(node, nowMs)
+    }
+  }
+
+  #dueMs(node: NodeId, { sentMs, isAnswered }: Probe): number {
+    if (isAnswered) return sentMs + probeAfterMs
+    return sentMs + (this.#silent.has(node) ? repeatMs : probeTimeoutMs)
+  }
+
+  #isKnownGone(node: NodeId): boolean {
+    const member = this.#context.membership.member(node)
+    return this.#context.links.peer(node) === undefined && member !== undefined && !isActive(member)
+  }
+
+  #ping(node: NodeId, nowMs: number): void {
+    const id = ++this.#lastId
+    this.#probes.set(node, { id, sentMs: nowMs, isAnswered: false })
+    this.#send(node, { kind: 'ping', id })
+  }
+}

@@ -1,0 +1,75 @@
+/** The messages with which nodes take turns on entries. A body is the number of its kind, followed by one record. */
+import { limits } from '../base/limits.ts'
+import type { Dot } from '../crdt/version-vector.ts'
+import type { Channel } from '../wire/channels.ts'
+import { bool, listPart, originPart, recordPart, spaceId, textPart, uint, type Part } from '../wire/frame-fields.ts'
+import type { SpaceId } from '../wire/frame-types.ts'
+
+/** The entries of one write. */
+export interface TurnKeys {
+  /** Those that it changes on a condition. No other node has a turn on them meanwhile. */
+  readonly written: readonly string[]
+  /** Its premises, which other turns may also have as premises. */
+  readonly read: readonly string[]
+}
+
+/** Names a request among those that its node has made since it started. */
+interface RequestName {
+  readonly space: SpaceId
+  readonly id: number
+}
+
+interface Bodies {
+  /** Asks the home for a turn. `hasMoved`: the sender's previous request went to another home, or over another link. */
+  readonly ask: RequestName & TurnKeys & { readonly hasMoved: boolean }
+  /** The turn begins once the receiver has `dots`. `isDoubtful`: a write may exist that they do not name. */
+  readonly grant: RequestName & { readonly dots: readonly Dot[]; readonly isDoubtful: boolean }
+  /** Ends a turn, or withdraws the request. `dots` has the write that was made, if any. */
+  readonly release: RequestName & { readonly dots: readonly Dot[] }
+  /** The home has dropped the request. */
+  readonly refuse: RequestName & { readonly lacksSpace: boolean }
+  /** The sender acts as the home, and asks what was written under other homes. */
+  readonly poll: { readonly space: SpaceId }
+  /** Answers a poll with the sender's version vector. */
+  readonly vector: { readonly space: SpaceId; readonly dots: readonly Dot[] }
+  readonly ping: { readonly id: number }
+  readonly pong: { readonly id: number }
+}
+
+export type MessageOf<Kind extends keyof Bodies> = Bodies[Kind] & { readonly kind: Kind }
+export type TurnMessage = { [Kind in keyof Bodies]: MessageOf<Kind> }[keyof Bodies]
+
+/** With these limits, every message fits into a channel's frame. */
+export const maxDots = 2_048
+export const maxKeyBytes = 60_000
+
+const name = { space: spaceId, id: uint }
+const keys = listPart(textPart(limits.keyBytes, 'bytes of a key'), maxKeyBytes, 'keys')
+const dots = listPart(recordPart<Dot>({ origin: originPart, seq: uint }), maxDots, 'dots')
+
+/** The position of a kind is its number on the wire, so a new kind must be appended. */
+const bodies: { readonly [Kind in keyof Bodies]: Part<Bodies[Kind]> } = {
+  ask: recordPart({ ...name, written: keys, read: keys, hasMoved: bool }),
+  grant: recordPart({ ...name, dots, isDoubtful: bool }),
+  release: recordPart({ ...name, dots }),
+  refuse: recordPart({ ...name, lacksSpace: bool }),
+  poll: recordPart({ space: spaceId }),
+  vector: recordPart({ space: spaceId, dots }),
+  ping: recordPart({ id: uint }),
+  pong: recordPart({ id: uint }),
+}
+const kinds = Object.keys(bodies) as readonly (keyof Bodies)[]
+
+/** A message of a kind that a later release has added reads as undefined. */
+export const turnsChannel: Channel<TurnMessage | undefined> = {
+  name: 'turns',
+  write(writer, message) {
+    const { kind } = message as TurnMessage
+    uint.write(writer, kinds.indexOf(kind))
+    ;(bodies[kind] as Part<unknown>).write(writer, message)
+  },
+  read(reader) {
+    const kind = kinds[uint.read(reader)]
+    return kind && ({ kind, ...bodies[kind].read(reader) } as TurnMessage)
+  },
+}

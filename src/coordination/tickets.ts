@@ -1,0 +1,289 @@
+/**
+ * This node's requests for turns in one space. A *ticket* is the node's place in the home's queue for a set of keys, and
+ * all local calls on those keys share it. It outlasts a rejected call, so that the retry finds the turn at hand.
+ * Otherwise the home's own agents, which need no round trip, would win every race.
+ */
+import type { Delta } from '../crdt/delta.ts'
+import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
+import type { Peer } from '../node/machine/links.ts'
+import type { Space } from '../replica/space.ts'
+import type { NodeId } from '../wire/frame-types.ts'
+import type { MessageOf, TurnKeys } from './messages.ts'
+import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, timeoutMs } from './timing.ts'
+import type { TurnContext } from './turn-context.ts'
+
+/** A node that finds this many candidates silent acts as its own home. */
+const maxSkippedHomes = 3
+/** After writes of an origin were late, no turn waits for that origin for this long. Untuned. */
+const overdueMs = 5_000
+
+type TicketState =
+  /** One call was rejected. The node asks only if another follows. */
+  | { readonly kind: 'noted' }
+  | { readonly kind: 'unsent'; readonly sinceMs?: number }
+  | { readonly kind: 'asked'; readonly sinceMs: number }
+  | { readonly kind: 'granted'; readonly sinceMs: number; readonly grant: MessageOf<'grant'> }
+  | { readonly kind: 'open'; readonly sinceMs: number; readonly isConfirmed: boolean; isUsed: boolean }
+
+interface Ticket {
+  readonly name: string
+  readonly keys: TurnKeys
+  /** The id of the request that the home has, if any. */
+  id: number | undefined
+  state: TicketState
+  /** Wake the calls that wait. */
+  sleepers: (() => void)[]
+  /** Until when the ticket is kept although no call waits. */
+  keepUntilMs: number
+  /** Sets `keepUntilMs` at the next step, because calls between steps do not know the time. */
+  keepForMs: number | undefined
+}
+
+interface ChosenHome {
+  readonly node: NodeId
+  /** Undefined for this node, and until a link is up. */
+  readonly link: Peer | undefined
+}
+
+export class Tickets {
+  readonly #context: TurnContext
+  readonly #space: Space
+  readonly #byName = new Map<string, Ticket>()
+  readonly #byId = new Map<number, Ticket>()
+  readonly #byKey = new Map<string, Set<Ticket>>()
+  /** The tickets to advance in the next step. */
+  readonly #due = new Set<Ticket>()
+  readonly #granted = new Set<Ticket>()
+  #home: ChosenHome | undefined
+  #isStandIn = false
+  #hasMoved = false
+  /** The peers that were taken for holders of this new space, and have said that they are not. */
+  readonly #nonHolders = new Set<NodeId>()
+  /** The write for which a turn has waited in vain, by origin. */
+  readonly #overdue = new Map<OriginId, { readonly dot: Dot; readonly sinceMs: number }>()
+  #lastOwnWrite: Dot | undefined
+
+  constructor(context: TurnContext, space: Space) {
+    this.#context = context
+    this.#space = space
+  }
+
+  get isIdle(): boolean {
+    return this.#byName.size === 0
+  }
+
+  // Calls, which occur between steps.
+
+  /**
+   * If the node has the turn, returns whether it is confirmed. The caller must then write synchronously, and call
+   * `wrote`. Otherwise returns undefined, and calls `wake` once the turn has begun or one of the entries has changed.
+   */
+  enter(keys: TurnKeys, wake: () => void): boolean | undefined {
+    const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
+    if (ticket.state.kind === 'open') return ticket.state.isConfirmed
+    if (ticket.state.kind === 'noted') ticket.state = { kind: 'unsent' }
+    ticket.sleepers.push(wake)
+    this.#due.add(ticket)
+    return undefined
+  }
+
+  /** A call has used the turn, which therefore ends. */
+  wrote(keys: TurnKeys): void {
+    const ticket = this.#byName.get(nameOf(keys))
+    if (ticket?.state.kind !== 'open') return
+    ticket.state.isUsed = true
+    this.#keep(ticket, 0)
+  }
+
+  /** A call was based on an old version, and its caller may retry. */
+  rejected(keys: TurnKeys): void {
+    const ticket = this.#byName.get(nameOf(keys))
+    if (ticket?.state.kind === 'noted') ticket.state = { kind: 'unsent' }
+    this.#keep(ticket ?? this.#add(keys), lingerMs)
+  }
+
+  /** A call no longer needs the turn for which it has waited. */
+  withdraw(keys: TurnKeys): void {
+    const ticket = this.#byName.get(nameOf(keys))
+    if (ticket !== undefined) this.#keep(ticket, 0)
+  }
+
+  // Inputs.
+
+  /** Wakes the calls on the entries of a delta, or all calls after a snapshot. A loser need not wait for its turn. */
+  changed(delta: Delta | undefined, isOwn: boolean): void {
+    if (isOwn && delta !== undefined) this.#lastOwnWrite = { origin: delta.origin, seq: delta.seq }
+    if (this.isIdle) return
+    const keys = delta === undefined ? this.#byKey.keys() : [...delta.writes, ...delta.clears].map(({ key }) => key)
+    for (const key of keys) for (const ticket of this.#byKey.get(key) ?? []) this.#wake(ticket, lingerMs)
+    if (!isOwn) for (const ticket of this.#granted) this.#due.add(ticket)
+  }
+
+  granted(from: NodeId, grant: MessageOf<'grant'>, nowMs: number): void {
+    const ticket = this.#byId.get(grant.id)
+    if (from !== this.#home?.node || ticket?.state.kind !== 'asked') return
+    ticket.state = { kind: 'granted', sinceMs: nowMs, grant }
+    this.#granted.add(ticket)
+    this.#due.add(ticket)
+  }
+
+  refused(from: NodeId, { id, lacksSpace }: MessageOf<'refuse'>): void {
+    const ticket = this.#byId.get(id)
+    if (from !== this.#home?.node || ticket === undefined) return
+    if (lacksSpace) this.#nonHolders.add(from)
+    this.#requeue(ticket)
+  }
+
+  /** Gives up every turn and asks again, because the home may have passed the turns on. */
+  requeueAll(): void {
+    for (const ticket of this.#byId.values()) this.#requeue(ticket)
+  }
+
+  /** Gives up all tickets, and wakes their calls. */
+  close(): void {
+    for (const ticket of this.#byName.values()) {
+      this.#wake(ticket, 0)
+      this.#remove(ticket)
+    }
+  }
+
+  timer(): void {
+    for (const ticket of this.#byName.values()) this.#due.add(ticket)
+  }
+
+  step(nowMs: number): void {
+    if (this.#due.size === 0) return
+    const candidates = this.#candidates()
+    const home = this.#chooseHome(candidates)
+    let longestWaitMs = 0
+    for (const ticket of this.#due) {
+      this.#advance(ticket, home, nowMs)
+      this.#due.delete(ticket)
+      const { state } = ticket
+      if (state.kind === 'noted' || state.kind === 'open') continue
+      longestWaitMs = Math.max(longestWaitMs, nowMs - (state.sinceMs ?? nowMs))
+      if (state.kind === 'unsent' && home.link === undefined) this.#context.liveness.check(home.node, nowMs)
+    }
+    if (longestWaitMs < probeAfterMs) return
+    // Check the possible stand-ins at the same time, so that a node that is cut off waits only once.
+    for (const [rank, node] of candidates.entries())
+      if (rank < maxSkippedHomes || this.#context.links.peer(node)) this.#context.liveness.check(node, nowMs)
+  }
+
+  #candidates(): NodeId[] {
+    const { ranking, replicaSets } = this.#context
+    for (const node of this.#nonHolders)
+      if (replicaSets.holds(this.#space, node) === true) this.#nonHolders.delete(node)
+    return ranking.candidates(this.#space).filter((node) => !this.#nonHolders.has(node))
+  }
+
+  #chooseHome(candidates: readonly NodeId[]): ChosenHome {
+    const { node: self, liveness, links } = this.#context
+    const node = candidates.slice(0, maxSkippedHomes).find((candidate) => !liveness.isSilent(candidate)) ?? self
+    const peer = links.peer(node)
+    const link = peer?.spaces === undefined ? undefined : peer
+    this.#isStandIn = node !== candidates[0]
+    if (this.#home?.node === node && this.#home.link === link) return this.#home
+    this.requeueAll()
+    this.#hasMoved ||= this.#home !== undefined
+    return (this.#home = { node, link })
+  }
+
+  #advance(ticket: Ticket, home: ChosenHome, nowMs: number): void {
+    if (ticket.keepForMs !== undefined) ticket.keepUntilMs = nowMs + ticket.keepForMs
+    ticket.keepForMs = undefined
+    if (ticket.sleepers.length === 0 && nowMs >= ticket.keepUntilMs) return this.#remove(ticket)
+    const { state } = ticket
+    if (state.kind === 'granted') return this.#openIfCaughtUp(ticket, state, nowMs)
+    if (state.kind === 'open' && (state.isUsed || nowMs - state.sinceMs >= maxHoldMs)) this.#requeue(ticket)
+    // A link loses no message, so only a faulty home leaves a request unanswered.
+    if (state.kind === 'asked' && nowMs - state.sinceMs >= maxWaitMs) this.#requeue(ticket)
+    if (ticket.state.kind !== 'unsent') return
+    // The home must have heard of a new space before it is asked.
+    const isReady =
+      home.node === this.#context.node || (home.link && this.#context.replicaSets.isAnnounced(this.#space))
+    if (isReady) this.#ask(ticket, home.node, nowMs)
+    else ticket.state = { kind: 'unsent', sinceMs: ticket.state.sinceMs ?? nowMs }
+  }
+
+  #ask(ticket: Ticket, home: NodeId, nowMs: number): void {
+    const id = (ticket.id = this.#context.nextId())
+    this.#byId.set(id, ticket)
+    ticket.state = { kind: 'asked', sinceMs: nowMs }
+    this.#context.send(home, { kind: 'ask', space: this.#space.id, id, ...ticket.keys, hasMoved: this.#hasMoved })
+    this.#hasMoved = false
+  }
+
+  #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
+    const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
+    const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
+    if (awaited.length > 0 && nowMs - sinceMs < timeoutMs) return
+    for (const dot of awaited) this.#overdue.set(dot.origin, { dot, sinceMs: nowMs })
+    const isSound = missing.length === 0 && !grant.isDoubtful && !this.#isStandIn
+    const isConfirmed = isSound && this.#context.ranking.reachesMajority(this.#space)
+    ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, isUsed: false }
+    this.#granted.delete(ticket)
+    if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
+    for (const wake of ticket.sleepers.splice(0)) wake()
+  }
+
+  #isOverdue(origin: OriginId, nowMs: number): boolean {
+    const late = this.#overdue.get(origin)
+    if (late === undefined) return false
+    if (nowMs - late.sinceMs < overdueMs || !covers(this.#space.vector, late.dot)) return true
+    this.#overdue.delete(origin)
+    return false
+  }
+
+  #wake(ticket: Ticket, keepForMs: number): void {
+    if (ticket.sleepers.length === 0) return
+    this.#keep(ticket, keepForMs)
+    for (const wake of ticket.sleepers.splice(0)) wake()
+  }
+
+  #keep(ticket: Ticket, forMs: number): void {
+    ticket.keepForMs = forMs
+    this.#due.add(ticket)
+  }
+
+  #requeue(ticket: Ticket): void {
+    this.#release(ticket)
+    ticket.state = { kind: 'unsent' }
+    this.#due.add(ticket)
+  }
+
+  #release(ticket: Ticket): void {
+    const { id, state } = ticket
+    if (id === undefined || this.#home === undefined) return
+    const dots = state.kind === 'open' && state.isUsed && this.#lastOwnWrite ? [this.#lastOwnWrite] : []
+    this.#context.send(this.#home.node, { kind: 'release', space: this.#space.id, id, dots })
+    this.#byId.delete(id)
+    this.#granted.delete(ticket)
+    ticket.id = undefined
+  }
+
+  #add(keys: TurnKeys): Ticket {
+    const name = nameOf(keys)
+    const state = { kind: 'noted' } as const
+    const ticket: Ticket = { name, keys, id: undefined, state, sleepers: [], keepUntilMs: 0, keepForMs: undefined }
+    this.#byName.set(name, ticket)
+    for (const key of [...keys.written, ...keys.read])
+      this.#byKey.set(key, (this.#byKey.get(key) ?? new Set()).add(ticket))
+    return ticket
+  }
+
+  #remove(ticket: Ticket): void {
+    this.#release(ticket)
+    ticket.state = { kind: 'noted' }
+    this.#byName.delete(ticket.name)
+    this.#due.delete(ticket)
+    for (const key of [...ticket.keys.written, ...ticket.keys.read]) {
+      const tickets = this.#byKey.get(key)
+      if (tickets?.delete(ticket) === true && tickets.size === 0) this.#byKey.delete(key)
+    }
+  }
+}
+
+function nameOf({ written, read }: TurnKeys): string {
+  return JSON.stringify([written, read])
+}

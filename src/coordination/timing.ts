@@ -1,0 +1,16 @@
+/** The times of the protocol. All are untuned. None needs to hold for the replicas to converge. */
+
+/** How long a node waits for a peer before it checks that the peer answers at all. */
+export const probeAfterMs = 100
+/** How long the peer then has to answer. Nodes whose round trip is longer do not coordinate. */
+export const probeTimeoutMs = 400
+/** The longest wait for a peer that has failed, or for a write that does not arrive. */
+export const timeoutMs: number = probeAfterMs + probeTimeoutMs
+/** How long a node keeps its place after a call was rejected, so that the caller's retry need not queue again. */
+export const lingerMs = 50
+/** How long a node keeps a turn for calls that it has woken. */
+export const maxHoldMs = 250
+/** Ends any wait and any turn, whatever the peers claim. */
+export const maxWaitMs = 2_000
+/** How often the timeouts are checked while any is pending. */
+export const tickMs = 10

@@ -1,0 +1,172 @@
+/**
+ * Lets the nodes of a fleet take turns on entries, so that one of several conditional writes wins. This file composes
+ * the two roles of a node, `Tickets` and `Home`, and carries their messages. See docs/internals/decisions/one-winner.md.
+ */
+import type { Peer } from '../node/machine/links.ts'
+import type { Protocol, ProtocolContext } from '../node/machine/protocol.ts'
+import type { ContentChange } from '../replica/replica.ts'
+import type { Space } from '../replica/space.ts'
+import { encodeMessage, type Channel } from '../wire/channels.ts'
+import type { NodeId } from '../wire/frame-types.ts'
+import { HomeRanking } from './home-ranking.ts'
+import { Home } from './home.ts'
+import { Liveness } from './liveness.ts'
+import { maxDots, turnsChannel, type TurnMessage } from './messages.ts'
+import { Tickets } from './tickets.ts'
+import { tickMs, timeoutMs } from './timing.ts'
+import type { TurnContext } from './turn-context.ts'
+
+/** A step may be this late before the delay counts as a stall of this node. Untuned. */
+const maxLatenessMs = 25
+
+export class TurnProtocol implements Protocol<TurnMessage | undefined> {
+  readonly channel: Channel<TurnMessage | undefined> = turnsChannel
+  wakeAt: number = Infinity
+  /** These are set at the first use, so that a fleet without conditional writes pays nothing in its steps. */
+  step?: (input: unknown, nowMs: number) => void
+  changed?: (change: ContentChange) => void
+  readonly #machine: ProtocolContext
+  readonly #context: TurnContext
+  readonly #tickets = new Map<Space, Tickets>()
+  readonly #homes = new Map<Space, Home>()
+  /** The roles that have requests. */
+  readonly #busy = new Set<Tickets | Home>()
+  readonly #outbox = new Map<NodeId, TurnMessage[]>()
+  readonly #arrived: NodeId[] = []
+  #lastId = 0
+  /**
+   * The total time for which this node was stalled. The protocol's clock omits it, because the answers that arrived
+   * meanwhile have not been read yet.
+   */
+  #stalledMs = 0
+  #tickAt = 0
+
+  constructor(machine: ProtocolContext) {
+    const { node, links, replicaSets } = machine
+    const send = (to: NodeId, message: TurnMessage): void => {
+      const queued = this.#outbox.get(to)
+      if (queued === undefined) this.#outbox.set(to, [message])
+      else queued.push(message)
+    }
+    const liveness = new Liveness(machine, send)
+    const ranking = new HomeRanking(machine, liveness)
+    const failed = machine.failed.bind(machine)
+    this.#machine = machine
+    this.#context = { node, links, replicaSets, failed, liveness, ranking, send, nextId: () => ++this.#lastId }
+  }
+
+  /** Returns the tickets of a space. The machine must take a step after any call of their methods. */
+  ticketsOf(space: Space): Tickets {
+    this.#activate()
+    let tickets = this.#tickets.get(space)
+    if (tickets === undefined) this.#tickets.set(space, (tickets = new Tickets(this.#context, space)))
+    this.#busy.add(tickets)
+    return tickets
+  }
+
+  /** Gives up all of this node's turns, and wakes the calls that wait. */
+  close(): void {
+    for (const tickets of this.#tickets.values()) tickets.close()
+  }
+
+  peerArrived({ node }: Peer): void {
+    if (this.step !== undefined) this.#arrived.push(node)
+  }
+
+  receive(peer: Peer, message: TurnMessage | undefined, nowMs: number): void {
+    this.#activate()
+    if (message !== undefined) this.#receive(peer.node, message, this.#clock(nowMs))
+  }
+
+  #activate(): void {
+    this.step ??= (_input, nowMs) => this.#step(this.#clock(nowMs))
+    this.changed ??= (change) => this.#changed(change)
+  }
+
+  #clock(nowMs: number): number {
+    const stalledMs = nowMs - this.wakeAt - maxLatenessMs
+    if (stalledMs > 0) {
+      this.#stalledMs += stalledMs
+      this.wakeAt = nowMs
+      if (stalledMs >= timeoutMs / 2) for (const tickets of this.#tickets.values()) tickets.requeueAll()
+    }
+    return nowMs - this.#stalledMs
+  }
+
+  #changed(change: ContentChange): void {
+    const tickets = this.#tickets.get(change.space)
+    if (change.kind === 'applied') return tickets?.changed(change.delta, change.own)
+    if (change.kind === 'merged') return tickets?.changed(undefined, false)
+    tickets?.close()
+    this.#tickets.delete(change.space)
+    this.#homes.delete(change.space)
+  }
+
+  #receive(from: NodeId, message: TurnMessage, nowMs: number): void {
+    const { liveness, links, send } = this.#context
+    if (message.kind === 'ping') return send(from, { kind: 'pong', id: message.id })
+    if (message.kind === 'pong') return liveness.answered(from, message.id, nowMs)
+    const space = this.#machine.replica.byId(message.space)
+    switch (message.kind) {
+      case 'ask':
+        if (space !== undefined) return this.#homeOf(space).ask(from, message, nowMs)
+        return send(from, { kind: 'refuse', space: message.space, id: message.id, lacksSpace: true })
+      case 'release':
+        return space && this.#homes.get(space)?.release(from, message, nowMs)
+      case 'grant':
+        return space && this.#tickets.get(space)?.granted(from, message, nowMs)
+      case 'refuse':
+        return space && this.#tickets.get(space)?.refused(from, message)
+      case 'poll': {
+        // The sender is back. If it is the better home, this step gives up the turns that another home has granted.
+        liveness.reset(from)
+        if (space !== undefined) this.#tickets.get(space)?.timer()
+        const dots = Array.from(space?.vector ?? [], ([origin, seq]) => ({ origin, seq }))
+        return send(from, { kind: 'vector', space: message.space, dots: dots.slice(-maxDots) })
+      }
+      case 'vector':
+        return space && this.#homes.get(space)?.polled(links.peer(from) as Peer, message.dots)
+    }
+  }
+
+  #homeOf(space: Space): Home {
+    let home = this.#homes.get(space)
+    if (home === undefined) this.#homes.set(space, (home = new Home(this.#context, space)))
+    this.#busy.add(home)
+    return home
+  }
+
+  #step(nowMs: number): void {
+    const { node: self, liveness } = this.#context
+    for (const node of this.#arrived.splice(0)) liveness.linked(node, nowMs)
+    if (nowMs >= this.#tickAt) {
+      this.#tickAt = nowMs + tickMs
+      liveness.timer(nowMs)
+      for (const role of this.#busy) role.timer(nowMs)
+    }
+    for (;;) {
+      for (const role of this.#busy) role.step(nowMs)
+      const own = this.#outbox.get(self)
+      if (own === undefined) break
+      this.#outbox.delete(self)
+      for (const message of own) this.#receive(self, message, nowMs)
+    }
+    for (const role of this.#busy) if (role.isIdle) this.#busy.delete(role)
+    this.#flush()
+    this.wakeAt = this.#stalledMs + Math.max(this.#tickAt, this.#busy.size > 0 ? 0 : liveness.wakeAt)
+  }
+
+  /** Only a ping dials its receiver. Any other message is meaningless on a later link. */
+  #flush(): void {
+    const { links, membership } = this.#machine
+    for (const [to, messages] of this.#outbox) {
+      const peer = links.peer(to)
+      const frames = messages
+        .filter(({ kind }) => peer !== undefined || kind === 'ping')
+        .map((message) => encodeMessage(turnsChannel, message))
+      if (peer !== undefined) links.sendAll(peer, frames)
+      else for (const frame of frames) links.send(to, frame, membership.member(to)?.address)
+    }
+    this.#outbox.clear()
+  }
+}
