@@ -34,6 +34,7 @@ const tiers = {
     'src/node/node.ts',
     'src/budgets/driver/budget-hooks.ts',
     'src/conflicts/driver/conflict-hooks.ts',
+    'src/coordination/driver/write-turns.ts',
     'src/documents/driver/text-handle.ts',
     'src/queries/driver/query-hooks.ts',
     'src/tasks/driver/node-tasks.ts',

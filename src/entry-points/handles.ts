@@ -38,7 +38,7 @@ export {
   type SchemaRestrictions,
   type TypedRow,
 } from '../crdt/handles/query.ts'
-export { updatable } from '../crdt/handles/record-update.ts'
+export { updatable, type Updated } from '../crdt/handles/record-update.ts'
 export { checkDefinition, checkOperation, warnOfSuperseded } from '../crdt/handles/schema-validation.ts'
 export type { AnyFields, KeyUnder, TypedChange } from '../crdt/handles/space-schema-types.ts'
 export {

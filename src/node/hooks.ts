@@ -1,3 +1,4 @@
+import type { EntryVersions } from '../base/based-on-validation.ts'
 import type { SkeinError } from '../base/errors.ts'
 import type { Fields, Value } from '../base/encoding/value.ts'
 import type { ChangeSet, Entry } from '../crdt/change-set.ts'
@@ -72,6 +73,29 @@ export interface OnceWrite {
   readonly result: Value
 }
 
+/** An operation with its arguments as further fields. Without a type, it deletes the entry. */
+export type PlannedOperation = Arguments & { readonly key: string; readonly type?: string; readonly op: string }
+
+/** A write that has `basedOn`, or a conditional operation. It has not been validated yet. */
+export interface ConditionalWrite {
+  readonly operations: readonly PlannedOperation[]
+  readonly versions: EntryVersions | undefined
+  readonly agent: string
+}
+
+/** The time in which a conditional write may run without racing one on another node. */
+export interface Turn {
+  /**
+   * Returns a pause after which the caller must call it again, or undefined once the write may go on. The caller must
+   * then write synchronously. It never fails a write, and a caller may abandon it.
+   */
+  wait(): Promise<void> | undefined
+  /** False if the write goes on although another node may win too. Valid once `wait` has returned undefined. */
+  readonly isConfirmed: boolean
+  /** Called after the write, whether or not it succeeded. Further calls are ignored. */
+  end(hasWritten: boolean): void
+}
+
 export interface LeaveHandover {
   /** Writes the transfers to other nodes. The node commits them, and writes nothing afterwards. */
   handOver(): void
@@ -109,6 +133,11 @@ export interface NodeHooks {
   checkRecordOperation?(space: Space, key: string, args: Arguments, entry: () => Entry): void
   /** An operation on a text is about to run outside a transaction. The hook may write first. */
   beforeTextOperation?(space: Space, key: string, operation: string): void
+  /**
+   * Returns the turn for which a write must wait on a node that has peers. It may be called within a transaction. At
+   * most one component implements this.
+   */
+  turnFor?(space: Space, write: ConditionalWrite): Turn
   /** A local write is about to be applied. The hook may amend it, or throw to reject it. */
   staged?(write: StagedWrite): void
   /** Reports whether `staged` could reject some write to this entry. */

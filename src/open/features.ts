@@ -5,6 +5,7 @@
 import type { NodeConfig } from '../node/config.ts'
 import type { SkeinNode } from '../node/node.ts'
 import type { Plugin } from '../service/plugin.ts'
+import { coordinationPlugin } from '../coordination/plugin.ts'
 import { queriesPlugin } from '../queries/plugin.ts'
 import { documentsPlugin } from '../documents/plugin.ts'
 import { budgetsPlugin } from '../budgets/plugin.ts'
@@ -17,7 +18,14 @@ export interface ComposedConfig extends NodeConfig, TaskRuntimeSettings, Conflic
 
 /** Hooks are called in this order, and a feature may use those before it. */
 export function features(config: Partial<ComposedConfig> = {}): readonly Plugin[] {
-  return [queriesPlugin, documentsPlugin, budgetsPlugin, tasksPlugin(config), conflictsPlugin(config)]
+  return [
+    coordinationPlugin,
+    queriesPlugin,
+    documentsPlugin,
+    budgetsPlugin,
+    tasksPlugin(config),
+    conflictsPlugin(config),
+  ]
 }
 
 /** Opens a node on a store and transports that the caller has opened. Its plugins come after the features. */

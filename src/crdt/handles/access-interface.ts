@@ -6,6 +6,7 @@ import type { Arguments } from '../types/argument-validators.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Dot } from '../version-vector.ts'
 import type { AuthoredText, NamedVersion, Written } from '../crdt-type-interface.ts'
+import type { Updated } from './record-update.ts'
 import type { TypeName } from '../types/all-types.ts'
 
 /**
@@ -42,8 +43,8 @@ export interface Access<Kind extends HandleResults> {
   history(key: string, ...options: Kind['historyOptions']): Promise<readonly HistoryItem[]>
   watchKey(key: string, options: WatchOptions): Kind['watch']
   run(key: string, type: string, operation: string, args: Arguments): HandleResult<Kind, 'receipt', unknown>
-  /** Runs `set` on a record that has this version. Resolves with its next version when the write is durable. */
-  update(key: string, args: Arguments, version: string): Promise<string>
+  /** Runs `set` on a record that has this version. Resolves when the write is durable. */
+  update(key: string, args: Arguments, version: string): Promise<Updated>
   remove(key: string): HandleResult<Kind, 'receipt'>
   /** Converts bytes to the form that this kind of space accepts as an operation argument. */
   bytes(bytes: Uint8Array): unknown

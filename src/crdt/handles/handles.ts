@@ -225,7 +225,7 @@ export class AnyList<Kind extends HandleResults, T> extends AnyHandle<Kind, read
 export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimState> {
   protected readonly type = 'claim'
 
-  /** Fails with `claim_held` while another agent holds the claim. */
+  /** Fails with `claim_held` while another agent holds the claim. It is a conditional write, so it must be awaited. */
   acquire(ttlMs: number, ...extra: []): HandleResult<Kind, 'receipt', Held> {
     rejectOptions('acquire', extra)
     return this.run('acquire', { ttlMs })
@@ -272,7 +272,10 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
       key,
       writer: access.writer(),
       nowMs: () => access.monotonicMs(),
-      acquire: async (ttlMs: number) => (await this.acquire(ttlMs)) as Held,
+      acquire: async (ttlMs: number) => {
+        const receipt = this.acquire(ttlMs) as PromiseLike<Held> & { readonly confirmed?: boolean | Promise<boolean> }
+        return { ...(await receipt), confirmed: (await receipt.confirmed) === true }
+      },
       renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>
         (await new AnyClaim(access.until(signal), key).renew(fence, ttlMs)) as Held,
       release: async (fence: number) => void (await this.release(fence)),
@@ -310,9 +313,9 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
   }
 
   /**
-   * Creates the budget with this amount, and does nothing if it exists, so every node may call it at every start. The
-   * amount counts once even if several nodes create the budget. Until they hear of each other, each can spend all of it,
-   * and any excess is reported as `overspent`.
+   * Creates the budget with this amount, and does nothing if it exists, so every node may call it at every start. It is a
+   * conditional write, so it must be awaited. If nodes that cannot reach each other create the budget, the amount counts
+   * once, but each can spend all of it. Any excess is reported as `overspent`.
    */
   grantOnce(amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
     rejectOptions('grantOnce', extra)

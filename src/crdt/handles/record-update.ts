@@ -22,14 +22,16 @@ export type Updater<Record> = {
 /** A read of a record, or of some of its fields. */
 export interface Updatable<Record> {
   /**
-   * Sets fields on the basis of this read, and resolves when they are durable. Throws `version_mismatch` if the node
-   * knows that the record has changed since. A change that only a later merge reveals is a conflict.
+   * Sets fields on the basis of this read, and resolves when they are durable. Throws `version_mismatch` if the
+   * record has changed since. A change on a node that cannot be reached is only revealed by a later merge, as a conflict.
    *
    * A function receives the whole record, and is called again for as long as the record changes under it.
    *
    * The read follows its own updates: `value` and `version` advance, so it can be updated again.
    */
   update(fields: FieldsToSet<Record> | Updater<Record>): Promise<this>
+  /** After `update`: true if the write had its turn, and false if another node may have won too. */
+  readonly confirmed: boolean | undefined
 }
 
 interface RecordState {
@@ -38,10 +40,16 @@ interface RecordState {
   readonly version: string
 }
 
+export interface Updated {
+  /** The record's version after the write. */
+  readonly version: string
+  readonly confirmed: boolean | undefined
+}
+
 export interface RecordAccess {
   read(key: string, type: 'record'): Omit<RecordState, 'key'> | PromiseLike<Omit<RecordState, 'key'>>
-  /** Runs `set` on a record that has this version. Resolves with its next version when the write is durable. */
-  update(key: string, args: Arguments, version: string): Promise<string>
+  /** Runs `set` on a record that has this version. Resolves when the write is durable. */
+  update(key: string, args: Arguments, version: string): Promise<Updated>
   checkWaiting(call: string): void
 }
 
@@ -49,6 +57,8 @@ export interface RecordAccess {
 const retryTimeoutMs = 30_000
 const initialBackoffMs = 2
 const maxBackoffMs = 500
+/** The node keeps its place in the queue only during short pauses, and the turns of a dozen other nodes may come first. */
+const backoffGrowth = 1.3
 
 /** Returns a copy of a read, a query row or a live event, with the method `update`. */
 export function updatable<State extends RecordState>(access: RecordAccess, state: State): State & Updatable<unknown> {
@@ -64,9 +74,14 @@ class UpdatableRead implements Updatable<unknown> {
   /** Only a live event has it. */
   declare isLarge?: true
   readonly #access: RecordAccess
+  #confirmed: boolean | undefined
 
   constructor(access: RecordAccess) {
     this.#access = access
+  }
+
+  get confirmed(): boolean | undefined {
+    return this.#confirmed
   }
 
   /** A getter, so that the method can be destructured together with `value`. */
@@ -81,7 +96,7 @@ class UpdatableRead implements Updatable<unknown> {
   async #write(fields: unknown, { key, value, version }: RecordState = this): Promise<this> {
     const written = this.#access.update(key, setArguments(fields), version)
     const next = withFields(value, fields) as object
-    this.version = await written
+    ;({ version: this.version, confirmed: this.#confirmed } = await written)
     this.value = Object.keys(next).length === 0 ? undefined : next
     if ('exists' in this) this.exists = this.value !== undefined
     return this
@@ -91,7 +106,7 @@ class UpdatableRead implements Updatable<unknown> {
     // A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
     if (!('exists' in this)) await this.#readAgain()
     let endMs: number | undefined
-    for (let backoffMs = initialBackoffMs; ; backoffMs = Math.min(2 * backoffMs, maxBackoffMs)) {
+    for (let backoffMs = initialBackoffMs; ; backoffMs = Math.min(backoffGrowth * backoffMs, maxBackoffMs)) {
       // Another update may advance this read while the function runs.
       const { key, value, version } = this
       // The function gets a frozen copy. Changing it in place would write nothing, so that must fail.

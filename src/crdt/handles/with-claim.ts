@@ -23,13 +23,17 @@ export interface Held {
   readonly until: number
 }
 
+interface Acquired extends Held {
+  readonly confirmed: boolean
+}
+
 /** A claim on an embedded or remote node. Each promise resolves when the change is durable. */
 interface Holdable {
   readonly key: string
   readonly writer: Writer
   /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   nowMs(): number
-  acquire(ttlMs: number): Promise<Held>
+  acquire(ttlMs: number): Promise<Acquired>
   renew(fence: number, ttlMs: number, signal: AbortSignal): Promise<Held>
   release(fence: number): Promise<void>
   /** Reads the current holder, if any, and the current fence. */
@@ -48,7 +52,8 @@ export interface HoldOptions {
   readonly signal?: AbortSignal
 }
 
-export type Work<T> = (signal: AbortSignal, fence: number) => T | Promise<T>
+/** `confirmed` is false if the claim was acquired although an agent on another node may have acquired it too. */
+export type Work<T> = (signal: AbortSignal, fence: number, confirmed: boolean) => T | Promise<T>
 
 /** The running calls of `hold`. The claim cannot exclude those of one agent, to which a second acquisition is a renewal. */
 const runningByScope = new WeakMap<Writer['scope'], Map<string, Holdable>>()
@@ -80,14 +85,14 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
   const { ttlMs = defaultLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
   signal?.throwIfAborted()
   let requestedMs = 0
-  const acquire = (): Promise<Held> => {
+  const acquire = (): Promise<Acquired> => {
     requestedMs = claim.nowMs()
     return acquireUnlessAborted(claim, ttlMs, signal)
   }
   const first = await acquire()
   // If the response took longer than the TTL, for example because the node was unreachable, the claim may already have
   // expired. Acquire it again in that case.
-  const { holder, fence } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
+  const { holder, fence, confirmed } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
   const end = new AbortController()
   const stop = new AbortController()
   let lost: SkeinError | undefined
@@ -157,7 +162,7 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
   scheduleRenewal(requestedMs + ttlMs * renewAfter)
   void watchClaim()
   try {
-    const result = await work(stop.signal, fence)
+    const result = await work(stop.signal, fence, confirmed)
     checkTime()
     if (lost !== undefined) throw lost
     return result
@@ -180,7 +185,11 @@ async function acquireAndRun<T>(claim: Holdable, work: Work<T>, options: HoldOpt
  * Acquires the claim, or rejects as soon as the signal aborts. If the request still succeeds after the abort, the claim
  * is released again.
  */
-async function acquireUnlessAborted(claim: Holdable, ttlMs: number, signal: AbortSignal | undefined): Promise<Held> {
+async function acquireUnlessAborted(
+  claim: Holdable,
+  ttlMs: number,
+  signal: AbortSignal | undefined,
+): Promise<Acquired> {
   const acquisition = claim.acquire(ttlMs)
   const aborted = Promise.withResolvers<never>()
   const onAbort = (): void => {

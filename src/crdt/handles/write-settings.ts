@@ -17,13 +17,13 @@ export interface WriteSettings {
   readonly ttlMs?: number
   /**
    * The `version` that a read returned, or such versions by key, which may include entries that the write only read.
-   * The write fails with `version_mismatch` if this node knows that one of them has changed. A change that only a later
-   * merge reveals is a conflict.
+   * The write fails with `version_mismatch` if one of them has changed. A change on a node that cannot be reached is
+   * only revealed by a later merge, as a conflict. The write may wait for its turn, so it must be awaited.
    */
   readonly basedOn?: BasedOn
   /**
-   * Trust the node's local state even during its first catch-up. An entry that has not arrived yet then reads as
-   * absent, instead of failing with `catching_up`.
+   * Trust the node's local state. A conditional write then asks no other node, so several nodes can win. During the
+   * node's first catch-up, an entry that has not arrived yet reads as absent, instead of failing with `catching_up`.
    */
   readonly local?: boolean
   /**
@@ -33,6 +33,8 @@ export interface WriteSettings {
   readonly allowReserved?: boolean
   /** @internal The time by this node's clock after which the write fails with `deadline_exceeded`. */
   readonly deadline?: number | undefined
+  /** @internal A conditional write does not wait for its turn, because the caller has done that or cannot. */
+  readonly skipsTurn?: boolean
 }
 
 const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local', 'allowReserved'] as const

@@ -113,3 +113,9 @@ function unknownTypeError(problem: string, known: readonly string[]): SkeinError
 export function sendsAfterDurable(writes: readonly { readonly type: TypeId }[]): boolean {
   return writes.some(({ type }) => typeOf(type)?.sendsAfterDurable === true)
 }
+
+/** Reports whether only one of several nodes should succeed with the operation, as if it had `basedOn`. */
+export function isConditionalOperation(type: string | undefined, operation: string): boolean {
+  if (type === 'claim') return operation === 'acquire' || operation === 'renew'
+  return type === 'budget' && operation === 'grantOnce'
+}

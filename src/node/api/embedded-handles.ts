@@ -27,6 +27,7 @@ import type {
   Writer,
 } from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
+import type { Updated } from '../../crdt/handles/record-update.ts'
 import type { AnyFields, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
 import { checkKey, invalidOption, rejectOptions } from '../../crdt/handles/write-settings.ts'
 import type { Space } from '../../replica/space.ts'
@@ -222,7 +223,7 @@ export abstract class EntryAccess implements Access<Embedded> {
     return {}
   }
 
-  update(_key: string, _args: Arguments, _version: string): Promise<string> {
+  update(_key: string, _args: Arguments, _version: string): Promise<Updated> {
     throw unsupportedInTransaction('update')
   }
 

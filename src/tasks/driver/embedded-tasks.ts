@@ -25,7 +25,7 @@ export function embeddedTasks(handle: SpaceHandle, withTasks: WithTasks): TaskQu
   const { access } = handle
   // Task operations always update a task's record from its current state, so they must ignore the `basedOn` setting.
   const { basedOn: _basedOn, ...settings } = access.settings
-  const space = handle.withOnly({ ...settings, allowReserved: true })
+  const space = handle.withOnly({ ...settings, allowReserved: true, skipsTurn: true })
   type Begin<T> = (dispatcher: TaskDispatcher<Transaction>) => DispatcherOperation<T>
   const run = <T>(begin: Begin<T>): Promise<T> => withTasks((tasks) => tasks.run(begin(tasks.dispatcher)))
   const take = ({ request }: NextOptions, begin: Begin<TakenTask | undefined>): Promise<TakenTask | undefined> =>

@@ -1,0 +1,12 @@
+import type { PluginMetric } from '../../service/plugin.ts'
+import { WriteTurns } from '../driver/write-turns.ts'
+
+export const turnMetrics: readonly PluginMetric[] = [
+  {
+    name: 'conditional_writes_total',
+    kind: 'counter',
+    labels: ['outcome'],
+    help: 'Conditional writes made in a fleet: `confirmed` if no other node can have won too, otherwise `unconfirmed`.',
+    read: (node) => Object.entries(node.hooksOf(WriteTurns).counts).map(([outcome, count]) => [{ outcome }, count]),
+  },
+]
