@@ -57,6 +57,11 @@ export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
     return this.#observe(({ version }) => version)
   }
 
+  /** Only for a conditional write: true if it had its turn, and false if another node may have won too. */
+  get confirmed(): Promise<boolean | undefined> {
+    return this.#observe(({ confirmed }) => confirmed)
+  }
+
   /** The entries of a transaction, each with its version after the write. */
   get entries(): Promise<readonly { readonly key: string; readonly version: string }[]> {
     return this.#observe(({ entries = [] }) => entries)

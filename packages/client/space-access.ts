@@ -10,7 +10,7 @@ import type {
 } from '@skein/core/plugin'
 import { base64Of, bytesOf, jsonOf, limits, SkeinError } from '@skein/core/base'
 import { checkOptions, monotonicClock, versionsOf } from '@skein/core/primitives'
-import { checkOperation, invalidOption, type Access, type Writer } from '@skein/core/handles'
+import { checkOperation, invalidOption, type Access, type Updated, type Writer } from '@skein/core/handles'
 import type {
   AuthoredText,
   CellSibling,
@@ -213,11 +213,12 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
   }
 
-  async update(key: string, args: Arguments, version: string): Promise<string> {
+  async update(key: string, args: Arguments, version: string): Promise<Updated> {
     const { mainSession, space, settings, schemas } = this
     const basedOn = settings.basedOn === undefined ? version : { ...versionsOf(settings.basedOn, key), [key]: version }
-    return new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn }, schemas).run(key, 'record', 'set', args)
-      .version
+    const based = new RemoteSpaceAccess(mainSession, space, { ...settings, basedOn }, schemas)
+    const receipt = based.run(key, 'record', 'set', args)
+    return { version: await receipt.version, confirmed: await receipt.confirmed }
   }
 
   remove(key: string): ClientReceipt {

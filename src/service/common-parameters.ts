@@ -64,7 +64,8 @@ export const afterVersion = {
 export const localState = {
   'local?': {
     ...boolean,
-    description: "Use the local state even during the node's first catch-up, instead of failing with `catching_up`.",
+    description:
+      "Trust the node's local state: a conditional write asks no other node, and nothing fails with `catching_up`.",
   },
 }
 

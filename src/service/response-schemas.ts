@@ -79,6 +79,10 @@ export const writeResponseFields = {
   version: { ...string, description: 'A causal token of this write.' },
   durable: { ...boolean, description: 'The write is as durable as requested.' },
   changed: { ...boolean, description: 'False if the write changed nothing.' },
+  'confirmed?': {
+    ...boolean,
+    description: 'For a conditional write: false if it went ahead although another node may have won too.',
+  },
   'replayed?': {
     ...boolean,
     description: 'The response was replayed from an earlier request with the same `Idempotency-Key`.',

@@ -8,14 +8,10 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { rejectUnknownArguments, typeNamed } from '../../crdt/types/all-types.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
+import type { PlannedOperation } from '../../node/hooks.ts'
 import { Stopwatch } from '../../node/driver/stopwatch.ts'
 
-export type KeyedOperation = Readonly<Record<string, unknown>> & {
-  readonly key: string
-  /** Absent only if the operation deletes the whole entry. */
-  readonly type?: string
-  readonly op: string
-}
+export type KeyedOperation = PlannedOperation
 
 /** Returns the result of each operation. Throws `too_large` if they exceed one of the limits. */
 export function runInTransaction(tx: Transaction, operations: readonly KeyedOperation[]): unknown[] {

@@ -7,6 +7,7 @@ import type { Receipt } from '../../node/api/receipt.ts'
 import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
+import type { Turn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
@@ -40,7 +41,7 @@ export interface SessionResponses {
 }
 
 /** The arguments that all writes have in common. */
-export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline'> {
+export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline' | 'skipsTurn'> {
   readonly idempotencyKey?: string
   readonly deadline?: number
   /**
@@ -52,7 +53,8 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline'
   readonly timeoutMs?: number
 }
 
-type BasedWriteRequest = WriteRequest & Pick<WriteSettings, 'basedOn'>
+/** `admit` adds the turn for which a conditional request has waited. */
+type BasedWriteRequest = WriteRequest & { readonly turn?: Turn } & Pick<WriteSettings, 'basedOn'>
 
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
 
@@ -62,6 +64,8 @@ export interface AppliedWrite {
   /** False if the write changed nothing. */
   readonly changed: boolean
   readonly result?: unknown
+  /** Only for a conditional write: false if it went ahead although another node may have won too. */
+  readonly confirmed?: boolean
 }
 
 export interface TransactResult extends Omit<AppliedWrite, 'result'> {
@@ -141,7 +145,7 @@ export class Writes {
     // Fail the whole request, which the client resends. It would report the failure of a single write as final.
     if (once?.session.hasAnswered(once.number) !== true && local !== true)
       this.#inSpace(space, once, () => this.#node.firstCatchUp.checkWritable(space))
-    const handle = this.#node.space(space).withOnly({ ...checkSettings(settings), deadline })
+    const handle = this.#node.space(space).withOnly({ ...checkSettings(settings), deadline, skipsTurn: true })
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
       rejectUnknownArguments(type, op, args)
@@ -251,14 +255,16 @@ export class Writes {
     let written: readonly [Receipt<unknown>, Result]
     try {
       written = this.#inSpace(space, request.once, (handle) =>
-        write(handle.withOnly({ ...checkSettings(settings), deadline })),
+        write(handle.withOnly({ ...checkSettings(settings), deadline, skipsTurn: true })),
       )
     } catch (error) {
       // A stream retains its own rejections.
       if (idempotencyKey !== undefined && usesUpKey(error, deadline)) once?.session.reject(once.number, error)
       throw error
     }
-    const [receipt, applied] = written
+    const [receipt, result] = written
+    request.turn?.end(receipt.changed)
+    const applied = request.turn === undefined ? result : { ...result, confirmed: request.turn.isConfirmed }
     once?.session.retain(once.number, applied as unknown as Value)
     // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
     // nothing has no delta, but it still waits until the state that it saw is durable.

@@ -17,7 +17,8 @@ import { authorize, type Caller } from '../auth/authorize.ts'
 import type { EventTiming } from './server-sent-events.ts'
 import { EventRows } from '../entries/encode-event-rows.ts'
 import { jsonOf, parseUntrustedJson } from '../../base/encoding/json.ts'
-import { admit, type Operation, type Registry, type SubscriptionSpec } from '../operation.ts'
+import { admit, anticipate, type Operation, type Registry, type SubscriptionSpec } from '../operation.ts'
+import { Lookahead, type StreamPosition } from './stream-lookahead.ts'
 import { Outbox } from './stream-outbox.ts'
 import { problemOf } from '../problem-details.ts'
 import { liveQueryParameters, selectsRecords } from '../common-parameters.ts'
@@ -106,6 +107,9 @@ export class StreamConnection {
    * started.
    */
   readonly #frames: Buffer[] = []
+  /** While a request waits at a gate: its position among the frames and their messages. */
+  #gated: StreamPosition | undefined = undefined
+  #lookahead: Lookahead | undefined = undefined
   #inFlight = 0
   /** Resolves when an in-flight request completes. */
   #requestCompleted: PromiseWithResolvers<void> | undefined = undefined
@@ -199,6 +203,7 @@ export class StreamConnection {
     // A client that ignores the close frame can keep sending until the closing handshake times out.
     if (this.#isClosing || this.#socket.readyState !== this.#socket.OPEN) return
     if (this.#frames.push(isBinary ? Buffer.of() : (data as Buffer)) === 1) void this.#serve()
+    else this.#anticipate()
   }
 
   /** Starts the requests of all received frames. The socket is paused while they have to wait. */
@@ -215,6 +220,7 @@ export class StreamConnection {
       return this.#disconnect(error)
     }
     this.#frames.length = 0
+    this.#lookahead = undefined
     if (this.#isPaused) this.#socket.resume()
     this.#isPaused = false
   }
@@ -225,14 +231,15 @@ export class StreamConnection {
    */
   *#startRequests(): Generator<Promise<unknown>> {
     const { scheduler } = this.#host.service.node
-    for (const frame of this.#frames) {
+    for (let frameAt = 0; frameAt < this.#frames.length; frameAt++) {
       if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
-      const messages = parseFrame(frame)
+      const messages = parseFrame(this.#frames[frameAt] as Buffer)
       // Count each write in a group of writes as a request. Otherwise a client could evade the rate limit by grouping
       // its writes.
       const requests = messages.reduce<number>((sum, message) => sum + 1 + extraWritesOf(message), 0)
       for (let wait = this.#throttle(requests); wait !== undefined; wait = this.#throttle(requests)) yield wait
-      for (const message of messages) {
+      for (let at = 0; at < messages.length; at++) {
+        const message = messages[at]
         while (this.#out.isFull) yield this.#out.drained()
         while (this.#inFlight >= limits.streamRequests)
           yield (this.#requestCompleted = Promise.withResolvers<void>()).promise
@@ -245,7 +252,10 @@ export class StreamConnection {
           yield scheduler.enter(this.#caller.id)
         }
         for (let pause = request.gate?.(); pause !== undefined; pause = request.gate?.()) {
+          this.#gated = { frame: frameAt, message: at }
+          this.#anticipate()
           yield pause
+          this.#gated = undefined
           yield scheduler.enter(this.#caller.id)
         }
         this.#hasRequestPaused = false
@@ -253,6 +263,18 @@ export class StreamConnection {
         if (this.#isEnded) return
         if (this.#hasRequestPaused && completion !== undefined) yield completion
       }
+    }
+  }
+
+  /** Asks for the turns of the requests behind one that waits at a gate. */
+  #anticipate(): void {
+    if (this.#gated === undefined) return
+    const { service, registry } = this.#host
+    this.#lookahead ??= new Lookahead(parseFrame)
+    for (const message of this.#lookahead.after(this.#frames, this.#gated)) {
+      const { id: _id, do: name, ownWrites: _ownWrites, ...args } = Object(message) as Arguments
+      const operation = registry.operationsByName.get(name)
+      if (operation !== undefined) anticipate(operation, { service, caller: this.#caller }, args)
     }
   }
 

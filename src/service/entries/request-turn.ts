@@ -1,0 +1,82 @@
+/** The turn for which a caller's conditional write waits. */
+import { versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { isConditionalOperation } from '../../crdt/types/all-types.ts'
+import type { ConditionalWrite, Turn } from '../../node/hooks.ts'
+import type { SkeinNode } from '../../node/node.ts'
+import type { Space } from '../../replica/space.ts'
+import { agentOf, type Caller } from '../auth/authorize.ts'
+import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
+
+interface TurnArguments {
+  readonly space: string
+  readonly key?: string
+  readonly basedOn?: BasedOn
+  readonly agent?: string
+  readonly local?: boolean
+}
+
+/** Returns undefined if the request is not conditional, or asks for the local state. */
+export function turnOf(
+  node: SkeinNode,
+  caller: Caller,
+  operations: readonly KeyedOperation[],
+  { space, key, basedOn, agent, local }: TurnArguments,
+): Turn | undefined {
+  if (local === true) return undefined
+  if (basedOn === undefined && !operations.some(({ type, op }) => isConditionalOperation(type, op))) return undefined
+  const versions = basedOn === undefined ? undefined : versionsOf(basedOn, key)
+  return new RequestTurn(node, space, { operations, versions, agent: agentOf(caller, agent) ?? node.settings.agent })
+}
+
+const rollback = new Error('the trial is rolled back')
+
+/** Stands for the node's turn, which can be asked for only once the space exists. */
+class RequestTurn implements Turn {
+  readonly #node: SkeinNode
+  readonly #name: string
+  readonly #write: ConditionalWrite
+  #space: Space | undefined
+  #turn: Turn | undefined
+
+  constructor(node: SkeinNode, name: string, write: ConditionalWrite) {
+    this.#node = node
+    this.#name = name
+    this.#write = write
+  }
+
+  get isConfirmed(): boolean {
+    return this.#turn?.isConfirmed ?? true
+  }
+
+  wait(): Promise<void> | undefined {
+    if (!this.#node.machine.hasPeers) return undefined
+    const space = this.#node.replica.find(this.#name) ?? this.#createSpace()
+    if (space !== this.#space) this.#turn = space && this.#node.turnFor(space, this.#write)
+    this.#space = space
+    return this.#turn?.wait()
+  }
+
+  end(hasWritten: boolean): void {
+    this.#turn?.end(hasWritten)
+  }
+
+  /** Creates the space only if the write can succeed, because a rejected write must leave no space behind. */
+  #createSpace(): Space | undefined {
+    const { replica } = this.#node
+    const { operations, versions = {}, agent } = this.#write
+    try {
+      const handle = this.#node.space(this.#name).withOnly({ agent, basedOn: versions, skipsTurn: true })
+      handle.transact((tx) => {
+        runInTransaction(tx, operations)
+        throw rollback
+      })
+    } catch (error) {
+      if (error === rollback) return replica.find(this.#name)
+      if (!(error instanceof SkeinError)) throw error
+    }
+    const space = replica.find(this.#name)
+    if (space !== undefined) replica.discardSpace(space)
+    return undefined
+  }
+}
