@@ -10,6 +10,7 @@ import { benchConflicts } from '../engine/conflicts/run.ts'
 import { churn } from '../replication/churn/run.ts'
 import { compare } from '../convergence/compare.ts'
 import { convergence } from '../convergence/run.ts'
+import { coordination } from '../coordination/suite.ts'
 import { editors } from '../editors/suite.ts'
 import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
@@ -33,6 +34,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [startup, 'the memory rule in docs/reference/operations.md, and decisions/light-node.md'],
   [queries, 'the comparison with SQLite in docs/guide/compare.md, and decisions/indexes.md'],
   [merge, 'the cost of rules in docs/reference/conflicts.md'],
+  [coordination, 'the comparison with JetStream in docs/internals/benchmarks.md, and decisions/one-winner.md'],
   [editors, 'decisions/editors.md and decisions/documents.md'],
   [abuse, 'the fairness between callers that the abuse suite cannot judge (docs/internals/testing.md)'],
   [sync, 'decisions/catch-up.md, and the baseline'],

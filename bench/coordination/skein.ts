@@ -1,0 +1,112 @@
+/** Three daemons, used through `skein/client` on their Unix sockets. Like those of JetStream, their links have no TLS. */
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { fileURLToPath } from 'node:url'
+import { connect, SkeinError, type ClientSpace } from '../../packages/client/index.ts'
+import { rendezvousWeight } from '../../src/base/rendezvous.ts'
+import { retryWhileStarting } from '../convergence/competitors/program.ts'
+import {
+  hosts,
+  hostsFrom,
+  Servers,
+  type Client,
+  type Deployment,
+  type Entries,
+  type SwapOutcome,
+} from './deployment.ts'
+
+const program = fileURLToPath(new URL('../../bin/skein.js', import.meta.url))
+const spaceName = 'bench'
+
+/** It writes at durability `os`, which is that of JetStream. */
+export interface SkeinBenchClient extends Client {
+  /** Writes at the default durability. */
+  readonly synced: Entries
+  /** Writes with `local: true`. */
+  readonly local: Entries
+}
+
+export interface SkeinDeployment extends Deployment {
+  connect(host: number): Promise<SkeinBenchClient>
+}
+
+interface Ready {
+  readonly node: string
+  readonly socket: string
+}
+
+export async function startSkein(dir: string): Promise<SkeinDeployment> {
+  const servers = await Servers.open()
+  const daemons: Ready[] = []
+  const addressOf = (host: number): string => `ws://127.0.0.1:${servers.shaper.ports[host]}`
+  const socketOf = (host: number): string => `unix:${daemons[host]?.socket}`
+  const deployment: SkeinDeployment = {
+    name: 'Skein',
+    servers,
+    async start(host) {
+      const seeds = hosts.filter((other) => other !== host && other in daemons)
+      const flags = {
+        dir: join(dir, `skein-${host}`),
+        listen: `127.0.0.1:${servers.ports[host]}`,
+        advertise: addressOf(host),
+        ...(seeds.length > 0 && { join: seeds.map(addressOf).join() }),
+        http: '127.0.0.1:0',
+        log: 'error',
+      }
+      const args = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, value])
+      const child = await servers.spawn(host, process.execPath, [program, 'up', '--json', ...args])
+      const lines = createInterface({ input: child.stdout as NodeJS.ReadableStream })
+      const [line] = (await Promise.race([once(lines, 'line'), once(child, 'exit')])) as [unknown]
+      if (typeof line !== 'string') throw new Error(`the daemon exited with ${String(line)}`)
+      daemons[host] = JSON.parse(line) as Ready
+    },
+    async settled() {
+      for (const host of hosts) {
+        await using client = await connect({ node: socketOf(host) })
+        await retryWhileStarting(async () => {
+          const peers = (await client.status()).peers.filter(({ linked, state }) => linked && state === 'alive')
+          if (peers.length < hosts.length - 1) throw new Error(`daemon ${host} has ${peers.length} peers`)
+        })
+      }
+      const weights = daemons.map(({ node }) => rendezvousWeight(node, spaceName))
+      return weights.indexOf(Math.min(...weights))
+    },
+    async connect(host) {
+      const client = await connect({ node: hostsFrom(host).map(socketOf), agent: `agent-${host}` })
+      const space = client.space(spaceName)
+      return {
+        ...entriesOf(space.as({ durability: 'os' })),
+        synced: entriesOf(space),
+        local: entriesOf(space.as({ durability: 'os', local: true })),
+        [Symbol.asyncDispose]: () => client.close(),
+      }
+    },
+    [Symbol.asyncDispose]: () => servers[Symbol.asyncDispose](),
+  }
+  for (const host of hosts) await deployment.start(host)
+  return deployment
+}
+
+function entriesOf(space: ClientSpace): Entries {
+  const ifAbsent = space.as({ basedOn: '' })
+  return {
+    async get(key) {
+      const read = await space.record<{ value: number }>(key).get()
+      return {
+        value: read.value?.value,
+        swap: (value) => outcomeOf(read.update({ value }).then(({ confirmed }) => confirmed)),
+      }
+    },
+    create: (key, value) => outcomeOf(ifAbsent.record<{ value: number }>(key).set({ value }).confirmed),
+  }
+}
+
+async function outcomeOf(isConfirmed: Promise<boolean | undefined>): Promise<SwapOutcome> {
+  try {
+    return (await isConfirmed) === true ? 'confirmed' : 'unconfirmed'
+  } catch (error) {
+    if (error instanceof SkeinError && error.code === 'version_mismatch') return 'rejected'
+    throw error
+  }
+}

@@ -1,0 +1,109 @@
+/** Conditional writes on three daemons, beside the compare-and-set of JetStream with three replicas. */
+import { installPackages, versions } from '../convergence/competitors/packages.ts'
+import { programVersion } from '../convergence/competitors/program.ts'
+import { endWithSignals, say } from '../convergence/run.ts'
+import type { Figure, Outcome, Plan, Suite } from '../harness/scenario.ts'
+import { inFolder } from '../harness/temp-dir.ts'
+import { connectAll, type Deployment } from './deployment.ts'
+import { faults, underFault } from './faults.ts'
+import { startSkein, type SkeinDeployment } from './skein.ts'
+import { hotKey, oneClient, uncontended, warmUp } from './updates.ts'
+
+/** One way. The goal is for the time of an uncontended update, relative to that of JetStream. */
+const delays = [
+  { delayMs: 0, goal: { atMost: 2 } },
+  { delayMs: 20, goal: { atMost: 1 } },
+] as const
+
+/** JetStream elects a leader 4 to 9 s after it has lost one, so a fault lasts longer than that. */
+const sizes = {
+  full: { warmUpWrites: 2_000, latencyRounds: 5, rounds: 3, sliceMs: 500, creations: 1_000, faultMs: 10_000 },
+  quick: { warmUpWrites: 40, latencyRounds: 1, rounds: 1, sliceMs: 200, creations: 100, faultMs: 1_000 },
+} as const
+
+/** The packages of NATS may not be installed, so the compiler must not follow this import. */
+const jetStreamAdapter = new URL('../convergence/competitors/nats-compare-and-set.ts', import.meta.url).href
+
+async function withDeployments(
+  measure: (skein: SkeinDeployment, jetStream: Deployment) => Promise<Outcome>,
+): Promise<Outcome> {
+  const version = programVersion('nats-server')
+  const missing = version === undefined ? 'nats-server is not installed' : await installPackages(say)
+  if (missing !== undefined) return { figures: [], notes: [`Not measured: ${missing}.`] }
+  const { startJetStream } = (await import(jetStreamAdapter)) as {
+    startJetStream: (dir: string) => Promise<Deployment>
+  }
+  endWithSignals()
+  return inFolder(async (dir) => {
+    const started = await Promise.all([startSkein(dir), startJetStream(dir)])
+    await using skein = started[0]
+    await using jetStream = started[1]
+    const { figures, notes = [] } = await measure(skein, jetStream)
+    return { figures, notes: [`nats-server ${version}, ${versions('@nats-io/kv')}.`, ...notes] }
+  })
+}
+
+function atDelay(delayMs: number, figures: readonly Figure[]): Figure[] {
+  return figures.map((figure) => ({ ...figure, name: `${delayMs} ms: ${figure.name}` }))
+}
+
+async function healthy(skein: SkeinDeployment, jetStream: Deployment, { quick, progress }: Plan): Promise<Outcome> {
+  const size = quick ? sizes.quick : sizes.full
+  await using stack = new AsyncDisposableStack()
+  const { clients } = await connectAll(stack, skein)
+  const ours = { name: skein.name, clients }
+  const synced = { name: 'Skein at disk', clients: clients.map((client) => client.synced) }
+  const local = { name: 'Skein with local', clients: clients.map((client) => client.local) }
+  const theirs = { name: jetStream.name, clients: (await connectAll(stack, jetStream)).clients }
+  progress('warming up')
+  for (const contender of [ours, theirs]) await warmUp(contender, size.warmUpWrites)
+  const figures: Figure[] = []
+  for (const { delayMs, goal } of delays) {
+    progress(`${delayMs} ms`)
+    for (const { servers } of [skein, jetStream]) await servers.delay(delayMs)
+    const sliceMs = size.sliceMs * (delayMs === 0 ? 1 : 2)
+    const measured = [
+      ...(await uncontended([ours, theirs, synced], { ...size, sliceMs, rounds: size.latencyRounds }, goal)),
+      ...(await oneClient([ours, theirs, local], { ...size, sliceMs })),
+      ...(await hotKey([ours, theirs, local], { ...size, sliceMs: 2 * sliceMs })),
+    ]
+    figures.push(...atDelay(delayMs, measured))
+  }
+  return { figures }
+}
+
+/** The load is light, so both systems suffer each fault at the same time. */
+async function faulty(skein: Deployment, jetStream: Deployment, { quick, progress }: Plan): Promise<Outcome> {
+  const { faultMs } = quick ? sizes.quick : sizes.full
+  const figures: Figure[] = []
+  const reasons = new Set<string>()
+  for (const { delayMs } of quick ? delays.slice(1) : delays) {
+    for (const { servers } of [skein, jetStream]) await servers.delay(delayMs)
+    for (const fault of faults) {
+      progress(`${delayMs} ms: ${fault.name}`)
+      const results = await Promise.all([skein, jetStream].map((of) => underFault(of, fault, faultMs, of === skein)))
+      for (const result of results) {
+        figures.push(...atDelay(delayMs, result.figures))
+        for (const reason of result.reasons) reasons.add(reason)
+      }
+    }
+  }
+  return { figures, notes: [...reasons].slice(0, 10).map((reason) => `A call failed in ${reason}`) }
+}
+
+export const coordination: Suite = {
+  name: 'coordination',
+  description: "conditional writes on three daemons, beside JetStream R3's compare-and-set (needs nats-server)",
+  scenarios: [
+    {
+      name: 'healthy',
+      measures: 'conditional writes without a fault, at 0 and 20 ms one way between the hosts',
+      run: (plan) => withDeployments((skein, jetStream) => healthy(skein, jetStream, plan)),
+    },
+    {
+      name: 'faults',
+      measures: 'three hosts race for ten cards a second, while the home or the leader fails',
+      run: (plan) => withDeployments((skein, jetStream) => faulty(skein, jetStream, plan)),
+    },
+  ],
+}

@@ -1,0 +1,209 @@
+/** Conditional writes in a healthy fleet: alone, on one hot key, and many at a time through one client. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { exactly, percentile, spread } from '../harness/measure.ts'
+import type { Figure, Goal, Unit } from '../harness/scenario.ts'
+import type { Entries, SwapOutcome } from './deployment.ts'
+
+/** A way to write, with a client on each host. The first is on the host of the home or the leader. */
+export interface Contender {
+  readonly name: string
+  readonly clients: readonly Entries[]
+}
+
+export interface Sizes {
+  readonly rounds: number
+  /** The duration of one contender's part of a round. */
+  readonly sliceMs: number
+  readonly creations: number
+}
+
+const agentsPerHost = 2
+const agentsOfOneClient = 20
+let keyCount = 0
+
+function newKey(): string {
+  return `key-${keyCount++}`
+}
+
+/** The retry loop of both systems, with the pauses of `update(fn)`. Returns undefined if it gave up at `endMs`. */
+async function increment(entries: Entries, key: string, endMs: number): Promise<SwapOutcome | undefined> {
+  for (let backoffMs = 2; performance.now() < endMs; backoffMs = Math.min(1.3 * backoffMs, 500)) {
+    const read = await entries.get(key)
+    const outcome = await read.swap((read.value ?? 0) + 1)
+    if (outcome !== 'rejected') return outcome
+    await sleep(Math.random() * backoffMs)
+  }
+  return undefined
+}
+
+/** Lets V8 compile the code of the daemons and the clients, which takes some thousand writes. */
+export async function warmUp({ clients }: Contender, writesPerHost: number): Promise<void> {
+  const agents = clients.flatMap((client) => Array.from({ length: 4 }, () => ({ client, key: newKey() })))
+  await Promise.all(
+    agents.map(async ({ client, key }) => {
+      for (let write = 0; write < writesPerHost / 4; write++) await increment(client, key, Infinity)
+    }),
+  )
+}
+
+/** The results of each contender in each round. */
+class Rounds<Field extends string> {
+  readonly #results = new Map<Contender, Record<Field, number>[]>()
+
+  /** Measures the contenders in turn. Each round begins with the next one. */
+  static async alternate<Field extends string>(
+    contenders: readonly Contender[],
+    count: number,
+    measure: (clients: readonly Entries[]) => Promise<Record<Field, number>>,
+  ): Promise<Rounds<Field>> {
+    const rounds = new Rounds<Field>()
+    for (const contender of contenders) rounds.#results.set(contender, [])
+    for (let round = 0; round < count; round++) {
+      for (const at of contenders.keys()) {
+        const contender = contenders[(round + at) % contenders.length] as Contender
+        rounds.#results.get(contender)?.push(await measure(contender.clients))
+      }
+    }
+    return rounds
+  }
+
+  figure(label: string, field: Field, unit: Unit, contender: Contender, goal?: Goal): Figure {
+    const value = spread(this.#values(contender, field))
+    return { name: `${label}, ${contender.name}`, unit, value, ...(goal && { goal }) }
+  }
+
+  each(label: string, field: Field, unit: Unit): Figure[] {
+    return Array.from(this.#results.keys(), (contender) => this.figure(label, field, unit, contender))
+  }
+
+  ratio(label: string, field: Field, ours: Contender, theirs: Contender, goal?: Goal): Figure {
+    const divisors = this.#values(theirs, field)
+    const value = spread(this.#values(ours, field).map((dividend, round) => dividend / (divisors[round] ?? NaN)))
+    return { name: `${label}, ${ours.name} / ${theirs.name}`, unit: 'x', value, ...(goal && { goal }) }
+  }
+
+  /** Sums a count that should be 0 over all rounds. */
+  total(label: string, field: Field, contender: Contender): Figure {
+    const value = exactly(sum(this.#values(contender, field)))
+    return { name: `${label}, ${contender.name}`, unit: 'requests', value, goal: { atMost: 0 } }
+  }
+
+  #values(contender: Contender, field: Field): number[] {
+    return this.#results.get(contender)?.map((result) => result[field]) ?? []
+  }
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0)
+}
+
+function unconfirmedIn(outcomes: readonly (SwapOutcome | undefined)[]): number {
+  return outcomes.filter((outcome) => outcome === 'unconfirmed').length
+}
+
+/** One call at a time, from each host in turn. The figure of the fleet is the mean of the hosts' medians. */
+export async function uncontended(
+  [ours, theirs, synced]: readonly [Contender, Contender, Contender],
+  { rounds: count, sliceMs }: Sizes,
+  goal: Goal,
+): Promise<Figure[]> {
+  const rounds = await Rounds.alternate([ours, theirs, synced], count, async (clients) => {
+    const agents = clients.map((client) => ({ client, key: newKey(), swaps: [] as number[], wholes: [] as number[] }))
+    await Promise.all(agents.map(({ client, key }) => client.create(key, 0)))
+    const outcomes: SwapOutcome[] = []
+    for (const endMs = performance.now() + sliceMs; performance.now() < endMs;) {
+      for (const { client, key, swaps, wholes } of agents) {
+        const startMs = performance.now()
+        const read = await client.get(key)
+        const readMs = performance.now()
+        outcomes.push(await read.swap(outcomes.length + 1))
+        swaps.push(performance.now() - readMs)
+        wholes.push(performance.now() - startMs)
+      }
+    }
+    if (outcomes.includes('rejected')) throw new Error('an uncontended update was rejected')
+    const [atHome = NaN, ...away] = agents.map(({ swaps }) => percentile(swaps, 0.5))
+    return {
+      atHome,
+      away: sum(away) / away.length,
+      update: (atHome + sum(away)) / agents.length,
+      withRead: sum(agents.map(({ wholes }) => percentile(wholes, 0.5))) / agents.length,
+      unconfirmed: unconfirmedIn(outcomes),
+    }
+  })
+  return [
+    rounds.ratio('update', 'update', ours, theirs, goal),
+    rounds.ratio('update', 'update', synced, theirs),
+    rounds.ratio('get and update', 'withRead', ours, theirs),
+    ...rounds.each('update at the home or leader', 'atHome', 'ms'),
+    ...rounds.each('update on another host', 'away', 'ms'),
+    rounds.total('unconfirmed updates', 'unconfirmed', ours),
+  ]
+}
+
+/** Agents on every host increment one value, without a pause. */
+export async function hotKey(
+  [ours, theirs, local]: readonly [Contender, Contender, Contender],
+  { rounds: count, sliceMs }: Sizes,
+): Promise<Figure[]> {
+  const rounds = await Rounds.alternate([ours, theirs, local], count, async (clients) => {
+    const key = newKey()
+    const startMs = performance.now()
+    const outcomes = clients.map((): SwapOutcome[] => [])
+    let longestMs = 0
+    const work = async (client: Entries, host: number): Promise<void> => {
+      for (let calledMs = startMs; calledMs < startMs + sliceMs; calledMs = performance.now()) {
+        const outcome = await increment(client, key, startMs + sliceMs)
+        if (outcome !== undefined) outcomes[host]?.push(outcome)
+        longestMs = Math.max(longestMs, performance.now() - calledMs)
+      }
+    }
+    await Promise.all(
+      clients.flatMap((client, host) => Array.from({ length: agentsPerHost }, () => work(client, host))),
+    )
+    const writes = outcomes.flat().length
+    const rate = (1000 * writes) / (performance.now() - startMs)
+    const shares = outcomes.map(({ length }) => (100 * length) / writes)
+    // A further increment has the last value as its basis.
+    const [first] = clients as [Entries]
+    await increment(first, key, Infinity)
+    const lost = writes + 1 - ((await first.get(key)).value ?? 0)
+    const [homeShare = NaN] = shares
+    const unconfirmed = unconfirmedIn(outcomes.flat())
+    return { rate, homeShare, leastShare: Math.min(...shares), longestMs, lost, unconfirmed }
+  })
+  return [
+    rounds.figure('hot key: share of the least served host', 'leastShare', '%', ours, { atLeast: 20 }),
+    rounds.figure('hot key: share of the least served host', 'leastShare', '%', theirs),
+    ...[ours, theirs].map((of) => rounds.figure('hot key: share of the home or leader', 'homeShare', '%', of)),
+    ...[ours, theirs].map((of) => rounds.figure('hot key: longest wait', 'longestMs', 'ms', of)),
+    ...rounds.each('hot key: updates', 'rate', 'ops/s'),
+    rounds.total('hot key: lost increments', 'lost', ours),
+    rounds.total('hot key: unconfirmed updates', 'unconfirmed', ours),
+  ]
+}
+
+/** One client, away from the home or leader, writes many keys at a time. */
+export async function oneClient(
+  [ours, theirs, local]: readonly [Contender, Contender, Contender],
+  { rounds: count, sliceMs, creations }: Sizes,
+): Promise<Figure[]> {
+  const rounds = await Rounds.alternate([ours, theirs, local], count, async (clients) => {
+    const client = clients.at(-1) as Entries
+    const outcomes: (SwapOutcome | undefined)[] = []
+    const startMs = performance.now()
+    const work = async (key: string): Promise<void> => {
+      while (performance.now() < startMs + sliceMs) outcomes.push(await increment(client, key, Infinity))
+    }
+    await Promise.all(Array.from({ length: agentsOfOneClient }, newKey).map(work))
+    const sentMs = performance.now()
+    const rate = (1000 * outcomes.length) / (sentMs - startMs)
+    outcomes.push(...(await Promise.all(Array.from({ length: creations }, () => client.create(newKey(), 0)))))
+    return { rate, creationsMs: performance.now() - sentMs, unconfirmed: unconfirmedIn(outcomes) }
+  })
+  return [
+    ...rounds.each(`one client: updates of ${agentsOfOneClient} agents`, 'rate', 'ops/s'),
+    ...rounds.each(`one client: ${creations.toLocaleString('en')} pipelined creations`, 'creationsMs', 'ms'),
+    rounds.total('one client: unconfirmed writes', 'unconfirmed', ours),
+  ]
+}
