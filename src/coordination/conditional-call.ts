@@ -1,0 +1,124 @@
+/** One call of a conditional write: whether it needs a turn, on which keys, and for how long it waits. */
+import { anyVersion } from '../base/based-on-validation.ts'
+import { utf8Length } from '../base/encoding/bytes.ts'
+import { SkeinError } from '../base/errors.ts'
+import { checkVersion } from '../crdt/based-on.ts'
+import type { Entry } from '../crdt/change-set.ts'
+import type { Held } from '../crdt/handles/with-claim.ts'
+import { isKey } from '../crdt/handles/write-settings.ts'
+import { isConditionalOperation } from '../crdt/types/all-types.ts'
+import type { Transaction } from '../node/api/transaction.ts'
+import type { ConditionalWrite, PlannedOperation } from '../node/hooks.ts'
+import type { Space } from '../replica/space.ts'
+import { maxKeyBytes, type TurnKeys } from './messages.ts'
+import { maxWaitMs, timeoutMs } from './timing.ts'
+import type { TurnProtocol } from './turn-protocol.ts'
+
+/** The space as the calling agent sees it. Its transactions take no turn. */
+export interface LocalHandle {
+  entry(key: string): Entry
+  nowMs(): number
+  transact(work: (tx: Transaction) => void): unknown
+}
+
+/** The machine must take a step after each call of a method. */
+export class ConditionalCall {
+  /** False if the write goes on although another node may win too. Valid once `wait` has returned undefined. */
+  isConfirmed = true
+  readonly #protocol: TurnProtocol
+  readonly #space: Space
+  readonly #write: ConditionalWrite
+  /** The keys for which the call has last waited, or has the turn. */
+  #keys: TurnKeys | undefined
+  #giveUpAtMs: number | undefined
+
+  constructor(protocol: TurnProtocol, space: Space, write: ConditionalWrite) {
+    this.#protocol = protocol
+    this.#space = space
+    this.#write = write
+  }
+
+  /**
+   * Returns undefined if the write may go on. The caller must then write synchronously, and call `end`. Otherwise it
+   * must call `wait` again after `wake`, or after the returned number of milliseconds. `nowMs` is any monotonic time.
+   */
+  wait(handle: LocalHandle, nowMs: number, wake: () => void): number | undefined {
+    const tickets = this.#protocol.ticketsOf(this.#space)
+    const { keys, isComplete } = keysOf(handle, this.#write)
+    const earlierKeys = this.#keys
+    this.#keys = undefined
+    this.isConfirmed = true
+    if (keys.written.length + keys.read.length === 0) return earlierKeys && void tickets.withdraw(earlierKeys)
+    if (isStale(handle, this.#space, this.#write)) return void tickets.rejected(keys)
+    this.#keys = keys
+    const isConfirmed = tickets.enter(keys, wake)
+    const leftMs = (this.#giveUpAtMs ??= nowMs + maxWaitMs) - nowMs
+    this.isConfirmed = isConfirmed === true && isComplete
+    return isConfirmed !== undefined || leftMs <= 0 ? undefined : leftMs
+  }
+
+  /** Gives the turn back. Returns whether the call needed one. Further calls are ignored. */
+  end(hasWritten: boolean): boolean {
+    const keys = this.#keys
+    this.#keys = undefined
+    if (keys === undefined || this.#space.deleted) return false
+    const tickets = this.#protocol.ticketsOf(this.#space)
+    if (hasWritten) tickets.wrote(keys)
+    else tickets.withdraw(keys)
+    return true
+  }
+}
+
+/** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
+function keysOf(
+  handle: LocalHandle,
+  { operations, versions = {} }: ConditionalWrite,
+): { readonly keys: TurnKeys; readonly isComplete: boolean } {
+  const based = new Set(Object.keys(versions).filter((key) => versions[key] !== anyVersion))
+  const racing = operations.filter((operation) => based.has(operation.key) || canRace(handle, operation))
+  const written = new Set(racing.map(({ key }) => key))
+  const read = operations.length === 0 ? [] : [...based].filter((key) => !written.has(key))
+  let freeBytes = maxKeyBytes
+  // A key has a header of up to 3 bytes.
+  const fits = (key: string): boolean => isKey(key) && (freeBytes -= 3 + utf8Length(key)) >= 0
+  return {
+    keys: { written: [...written].sort().filter(fits), read: read.sort().filter(fits) },
+    isComplete: freeBytes >= 0,
+  }
+}
+
+/** Reports whether this node already knows that it must reject the write. */
+function isStale(handle: LocalHandle, { vector }: Space, { versions = {} }: ConditionalWrite): boolean {
+  try {
+    for (const [key, version] of Object.entries(versions)) checkVersion(handle.entry(key), version, vector)
+    return false
+  } catch (error) {
+    if (error instanceof SkeinError) return true
+    throw error
+  }
+}
+
+const rollback = new Error('the trial is rolled back')
+
+/** Tries the operation, and writes nothing. One that fails here needs no turn. */
+function canRace(handle: LocalHandle, operation: PlannedOperation): boolean {
+  if (!isConditionalOperation(operation.type, operation.op)) return false
+  let isRace = false
+  try {
+    handle.transact((tx) => {
+      isRace = takesSomething(tx, operation, handle.nowMs())
+      throw rollback
+    })
+  } catch (error) {
+    if (error !== rollback && !(error instanceof SkeinError)) throw error
+  }
+  return isRace
+}
+
+/** A holder that renews its claim in good time takes nothing, since every other node still rejects an acquisition. */
+function takesSomething(tx: Transaction, { key, type = '', op, ...args }: PlannedOperation, nowMs: number): boolean {
+  if (type !== 'claim') return tx.run(key, type, op, args).changed
+  const before = tx.claim(key).get().value
+  const { fence, until } = tx.run(key, type, op, args).result as Held
+  return fence !== before.fence || before.until - nowMs < Math.min(timeoutMs, (until - nowMs) / 4)
+}
