@@ -11,7 +11,8 @@ export function coordinationHooks(node: SkeinNode): WriteTurns {
   return new WriteTurns({
     protocol: node.machine.attach((context) => new TurnProtocol(context)),
     isOpen: node.core.isOpen,
-    handleOf: (space, agent) => node.handleOf(space, { agent, durability: 'memory' }),
+    handleOf: (space, agent) =>
+      node.handleOf(space).withOnly({ agent, durability: 'memory', allowReserved: true, skipsTurn: true }),
     planStep: () => node.driver.wrote(),
   })
 }
@@ -19,7 +20,7 @@ export function coordinationHooks(node: SkeinNode): WriteTurns {
 interface TurnHost {
   readonly protocol: TurnProtocol
   readonly isOpen: () => boolean
-  /** Returns a handle that writes without a turn. */
+  /** Returns a handle that writes without a turn. During a first catch-up it fails as the write will, so that does not wait. */
   handleOf(space: Space, agent: string): SpaceHandle
   /** Makes the machine take a step after the current synchronous work. */
   planStep(): void

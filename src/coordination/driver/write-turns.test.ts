@@ -1,0 +1,219 @@
+/** Conditional writes on real nodes, embedded and through their servers. The simulator covers the faults. */
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { connect } from '../../../packages/client/index.ts'
+import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
+import type { SkeinError } from '../../base/errors.ts'
+import type { SpaceHandle } from '../../node/api/space-handle.ts'
+import type { SkeinNode } from '../../node/node.ts'
+import { openNode } from '../../open/open.ts'
+import { Tickets } from '../tickets.ts'
+import { WriteTurns } from './write-turns.ts'
+
+/** Three connected nodes that have the record `k`. */
+async function threeNodes() {
+  const fleet = await cluster(3, { node: { memory: true } })
+  onTestFinished(() => fleet.close())
+  await fleet.nodes[0].space('s').record('k').set({ n: 0 })
+  await fleet.converged()
+  await fleet.delay(2)
+  const spaces = fleet.nodes.map((node, at) => node.space('s').as({ agent: `agent-${at}` }))
+  const conflicts = async (): Promise<unknown[]> => {
+    await fleet.converged()
+    return Array.fromAsync(fleet.nodes[0].conflicts.list())
+  }
+  return { fleet, spaces, conflicts }
+}
+
+async function serve(node: SkeinNode) {
+  const served = await serveNode(node)
+  onTestFinished(() => served[Symbol.asyncDispose]())
+  return served
+}
+
+async function clientOf(node: SkeinNode, agent: string) {
+  const client = await connect({ node: (await serve(node)).server.url, agent })
+  onTestFinished(() => client.close())
+  return client.space('s')
+}
+
+/** Starts all calls at once, and returns their sorted outcomes: `won`, or the code of the error. */
+async function race<T>(racers: readonly T[], call: (racer: T, at: number) => unknown): Promise<string[]> {
+  const outcomes = racers.map(async (racer, at) => {
+    try {
+      await call(racer, at)
+      return 'won'
+    } catch (error) {
+      return (error as SkeinError).code
+    }
+  })
+  return (await Promise.all(outcomes)).sort()
+}
+
+type Call = (space: SpaceHandle, at: number, version: string) => unknown
+const calls: readonly (readonly [name: string, code: string, call: Call])[] = [
+  ['update', 'version_mismatch', async (space, at) => (await space.record('k').get()).update({ n: at + 1 })],
+  [
+    'basedOn',
+    'version_mismatch',
+    (space, at, basedOn) =>
+      space
+        .as({ basedOn })
+        .record('k')
+        .set({ n: at + 1 }),
+  ],
+  ['create-if-absent', 'version_mismatch', (space, at) => space.as({ basedOn: '' }).register('new').set(at)],
+  ['a deletion', 'version_mismatch', (space, _at, basedOn) => space.as({ basedOn }).delete('k')],
+  ['acquire', 'claim_held', (space) => space.claim('c').acquire(60_000)],
+  ['acquire in a transaction', 'claim_held', (space) => space.transact((tx) => void tx.claim('c').acquire(60_000))],
+  [
+    'a transaction that writes the premise of another',
+    'version_mismatch',
+    (space, at) => space.transact((tx) => void tx.flag(`f${at}`).enable(), { basedOn: { f0: '', f1: '', f2: '' } }),
+  ],
+]
+
+describe.for(['embedded', 'client'])('%s', (kind) => {
+  async function racers() {
+    const { fleet, spaces, conflicts } = await threeNodes()
+    const version = spaces[0]!.version('k')
+    if (kind === 'embedded') return { spaces, version, conflicts }
+    const clients = await Promise.all(fleet.nodes.map((node, at) => clientOf(node, `agent-${at}`)))
+    return { spaces: clients as unknown as SpaceHandle[], version, conflicts }
+  }
+
+  test.for(calls)('[OW1] one of three nodes wins with %s', async ([, code, call]) => {
+    const { spaces, version, conflicts } = await racers()
+    expect(await race(spaces, (space, at) => call(space, at, version))).toEqual([code, code, 'won'])
+    expect(await conflicts()).toEqual([])
+  })
+
+  test('[OW1] update keeps every increment, and [OW8] says that it was confirmed', async () => {
+    const { spaces, conflicts } = await racers()
+    const increment = async (space: SpaceHandle): Promise<void> => {
+      for (let count = 0; count < 10; count++) {
+        const read = await space.record<{ n: number }>('k').update((record) => ({ n: record!.n + 1 }))
+        expect(read.confirmed).toBe(true)
+      }
+    }
+    await Promise.all([...spaces, ...spaces].map(increment))
+    expect(await conflicts()).toEqual([])
+    expect((await spaces[0]!.record('k').get()).value).toEqual({ n: 60 })
+  })
+})
+
+test('[OW1] a new budget, in a new space, has one creator', async () => {
+  const { fleet } = await threeNodes()
+  const receipts = fleet.nodes.map((node) => node.space('new').budget('b').grantOnce(100))
+  await Promise.all(receipts)
+  expect(receipts.filter(({ changed }) => changed)).toHaveLength(1)
+})
+
+test('[OW1] one request creates an entry in a new space over HTTP, and a rejected one leaves no space', async () => {
+  const { fleet } = await threeNodes()
+  const servers = await Promise.all(fleet.nodes.map(serve))
+  const create = ({ request }: (typeof servers)[number], space: string, op: string) =>
+    request('POST', `/v1/spaces/${space}/entries/k/ops?basedOn=`, { body: { type: 'register', op, value: 1 } })
+  const responses = await Promise.all(servers.map((server) => create(server, 'new', 'set')))
+  expect(responses.map(({ body }) => String(body['confirmed'] ?? body['code'])).sort()).toEqual([
+    'true',
+    'version_mismatch',
+    'version_mismatch',
+  ])
+  expect((await create(servers[0]!, 'other', 'unknown')).body['code']).toBe('invalid_argument')
+  expect(await fleet.nodes[0].spaceNames()).not.toContain('other')
+})
+
+test('[OW4] a loser gets the value of the winner', async () => {
+  const { spaces } = await threeNodes()
+  const results = await Promise.allSettled(
+    spaces.map((space, at) =>
+      space
+        .record('k')
+        .get()
+        .update({ n: at + 1 }),
+    ),
+  )
+  const winner = { n: 1 + results.findIndex(({ status }) => status === 'fulfilled') }
+  const losers = results.flatMap((result) => (result.status === 'rejected' ? [result.reason as SkeinError] : []))
+  expect(losers.map(({ details }) => details['value'])).toEqual([winner, winner])
+})
+
+test('[OW2] [OW8] nodes that are cut off all win, unconfirmed but for the home, and that is a conflict', async () => {
+  const { fleet, spaces, conflicts } = await threeNodes()
+  await fleet.partition([0], [1], [2])
+  const confirmed = await Promise.all(spaces.map((space) => space.claim('c').hold((_signal, _fence, it) => it)))
+  expect(confirmed.filter(Boolean).length).toBeLessThanOrEqual(1)
+  expect(fleet.nodes.map((node) => node.hooksOf(WriteTurns).counts)).toEqual(
+    confirmed.map((it) => ({ confirmed: Number(it), unconfirmed: Number(!it) })),
+  )
+  await Promise.all(
+    spaces.map((space, at) =>
+      space
+        .record('k')
+        .get()
+        .update({ n: at + 1 }),
+    ),
+  )
+  await fleet.heal()
+  expect(await conflicts()).toContainEqual(expect.objectContaining({ keys: ['k'] }))
+})
+
+test('[OW6] with local, a conditional write is applied at once, and every node wins', async () => {
+  const { spaces } = await threeNodes()
+  const receipts = spaces.map((space) => space.as({ local: true }).claim('c').acquire(60_000))
+  expect(receipts.map(({ result, confirmed }) => [result.fence, confirmed])).toEqual(spaces.map(() => [1, undefined]))
+})
+
+test('[OW6] a receipt has no properties until it is awaited, even on a single node', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('s')
+  for (const receipt of [
+    space.claim('c').acquire(1_000),
+    space.transact((tx) => tx.flag('f').enable(), { basedOn: { f: '' } }),
+  ]) {
+    expect(() => receipt.result).toThrow('await this write before reading its result')
+    await receipt
+    expect([receipt.changed, receipt.confirmed]).toEqual([true, true])
+  }
+})
+
+test('[OW6] a write that waits keeps the arguments of its call, and close waits for it', async () => {
+  const { fleet, spaces } = await threeNodes()
+  const fields = { tags: ['a'] }
+  const receipt = spaces[0]!.as({ basedOn: '' }).record('new').set(fields)
+  fields.tags.push('b')
+  await Promise.all([receipt, fleet.stop(0)])
+  await expect.poll(() => spaces[1]!.record('new').get().value, { timeout: 20_000 }).toEqual({ tags: ['a'] })
+})
+
+test("[OW7] a client's later requests do not overtake a write that waits", async () => {
+  const { fleet } = await threeNodes()
+  for (const [at, node] of fleet.nodes.entries()) {
+    const space = await clientOf(node, 'agent')
+    const register = space.register(`r${at}`)
+    const writes = [space.as({ basedOn: '' }).register(register.key).set(1), register.get(), register.set(2)] as const
+    expect((await Promise.all(writes))[1].value).toBe(1)
+    expect((await register.get()).value).toBe(2)
+  }
+})
+
+test('[OW7] pipelined writes ask for their turns together, and clients that write in opposite orders both finish', async () => {
+  const { fleet } = await threeNodes()
+  const keys = Array.from({ length: 100 }, (_, at) => `new/${at}`)
+  const clients = await Promise.all(fleet.nodes.map((node, at) => clientOf(node, `agent-${at}`)))
+  const create = (at: number, order: readonly string[]) =>
+    race(order, (key) => clients[at]!.as({ basedOn: '' }).register(key).set(at))
+  using enter = vi.spyOn(Tickets.prototype, 'enter')
+  using wrote = vi.spyOn(Tickets.prototype, 'wrote')
+  await create(
+    0,
+    keys.map((key) => `early/${key}`),
+  )
+  const beforeFirstWrite = enter.mock.calls.filter(
+    (_, at) => enter.mock.invocationCallOrder[at]! < wrote.mock.invocationCallOrder[0]!,
+  )
+  expect(new Set(beforeFirstWrite.map(([{ written }]) => written[0])).size).toBe(keys.length)
+  const outcomes = await Promise.all([create(0, keys), create(1, keys.toReversed()), create(2, keys)])
+  expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
+})
