@@ -55,7 +55,7 @@ test('show has the sides with their results and a stale premise, and resolve say
   ada.space('s').record('refund').set({ amount: 5 })
   bob
     .space('s')
-    .as({ basedOn: { policy: version } })
+    .as({ basedOn: { policy: version }, local: true })
     .record('refund')
     .set({ amount: 50 })
   await bob.synced()

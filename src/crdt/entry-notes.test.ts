@@ -168,5 +168,5 @@ test('no read shows an entry that has only notes', async () => {
   await expectHidden()
   await space.record('a/real').set({ x: 2 }).durable
   await expectHidden()
-  expect(space.as({ basedOn: '' }).counter('a/noted').incr().changed).toBe(true)
+  expect(space.as({ basedOn: '', local: true }).counter('a/noted').incr().changed).toBe(true)
 })

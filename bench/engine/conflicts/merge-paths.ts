@@ -154,7 +154,12 @@ function perform(trial: Trial, agent: Agent, space: SpaceHandle, context: StepCo
     for (const { key: name, write, needsNoVersion } of trial.scenario[agent]) {
       const key = trial.prefix + name
       const namesVersion = isConditional && needsNoVersion === undefined && !written.has(key)
-      write(namesVersion ? space.as({ basedOn: { [key]: context.versions[key]! } }) : space, key, context)
+      // The agents stand for nodes that cannot reach each other, so neither waits for a turn.
+      write(
+        space.as({ local: true, ...(namesVersion && { basedOn: { [key]: context.versions[key]! } }) }),
+        key,
+        context,
+      )
       written.add(key)
     }
   } catch (error) {

@@ -23,7 +23,7 @@ test('[FL45] a spend right after a grant on another node waits for the rights, b
     http: (space: string) => Promise.all(Array.from({ length: 9 }, () => post(space, 10))),
   }
   for (const [space, spend] of Object.entries(routes)) {
-    a.space(space).budget('money').grantOnce(100)
+    a.space(space).as({ local: true }).budget('money').grantOnce(100)
     await spend(space)
     expect({ space, ...b.space(space).budget('money').get().value }).toMatchObject({ space, available: 10 })
   }
@@ -46,7 +46,9 @@ test('[FL44] three nodes that each create a budget in a partition end with the a
   await fleet.heal()
   await fleet.converged()
   for (const budget of budgets) {
-    expect(budget.grantOnce(1_000).changed).toBe(false)
+    const again = budget.grantOnce(1_000)
+    await again
+    expect(again.changed).toBe(false)
     expect(budget.get().value).toMatchObject({ granted: 1_000, available: 700, overspent: 0 })
   }
   await budgets[2]?.spend(700, { waitMs: 20_000 })

@@ -176,7 +176,7 @@ async function loseUpdates(pair: Pair): Promise<void> {
   for (const space of [ada, bob]) {
     const { agent } = space
     space.record('field').set({ owner: agent, city: agent })
-    space.claim('claimed').acquire(60_000)
+    space.as({ local: true }).claim('claimed').acquire(60_000)
     space.text('passage').replace('Monday', agent)
     space.text('appended').replace('', `\n${agent}`)
     space.record('apart').set({ [agent]: true, same: 1 })

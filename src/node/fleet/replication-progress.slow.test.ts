@@ -152,7 +152,7 @@ test('after a clock was briefly an hour ahead, its claim expires on time and its
   expect(other.log('news').newest(1)).toEqual(['late'])
   expect(() => other.claim('t-1').acquire(1_000)).toThrow(/held by tester for (another \d s|less than a second)/)
   laterMs = 9_500
-  expect(other.claim('t-1').acquire(1_000).result).toMatchObject({ holder: 'other', fence: 2 })
+  expect(await other.claim('t-1').acquire(1_000)).toMatchObject({ holder: 'other', fence: 2 })
 })
 
 test('a deleted space is garbage-collected on all its replicas', async () => {

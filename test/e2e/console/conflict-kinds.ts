@@ -60,12 +60,12 @@ export async function openConflictKinds(): Promise<ConflictKinds> {
     space.record(`user/${name}`).set({ email: 'eve@example.com', name })
     space.counter('points').incr(-amount)
     space.record('payment').set({ receipt: `re_${name}` })
-    space.claim('printer').acquire(3_600_000)
+    space.as({ local: true }).claim('printer').acquire(3_600_000)
     space.text('letter').replace('Monday', `${name}'s day`)
     space.doc('plan').set(['launch', 'day'], `${name}'s day`)
   }
   bob
-    .as({ basedOn: { policy: version } })
+    .as({ basedOn: { policy: version }, local: true })
     .record('refund')
     .set({ state: 'approved', amount: 40 })
   bob.record('draft').set({ status: 'ready' })

@@ -42,7 +42,7 @@ describeInBrowser('conflicts', (stage) => {
     // A premise is stale only if it changed before the write.
     await sleep(5)
     bob
-      .as({ basedOn: { policy: version } })
+      .as({ basedOn: { policy: version }, local: true })
       .record('refund')
       .set({ approved: true })
     bob.record('draft').set({ status: 'ready' })

@@ -92,7 +92,7 @@ export function make(node: SkeinNode, operation: Operation, reason: string, sess
       return { outcome: { generation, atMs }, durable: node.deleteSpace(operation.space) }
     }
     const { agent, durability, ttlMs, parts } = operation
-    const settings = { agent, durability, reason, ...(ttlMs !== undefined && { ttlMs }) }
+    const settings = { agent, durability, reason, local: true, ...(ttlMs !== undefined && { ttlMs }) }
     const space = node.space(operation.space).as(settings)
     const [only] = parts
     const receipt =

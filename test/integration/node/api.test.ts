@@ -152,7 +152,7 @@ describe('[A2] every operation, in memory and on disk', () => {
   const kinds = Object.keys(scripts) as TypeName[]
 
   async function check(node: SkeinNode, kind: TypeName): Promise<void> {
-    const space = node.space('all').as({ agent: 'agent-7', reason: 'test' })
+    const space = node.space('all').as({ agent: 'agent-7', reason: 'test', local: true })
     const called = new Set<string>()
     const handle = recording(handleOf(space, kind, kind), called)
     const script = scripts[kind] as (handle: object, node: SkeinNode) => void

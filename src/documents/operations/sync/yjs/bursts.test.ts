@@ -161,7 +161,7 @@ test("an agent's replace applies to the keys that people see", async () => {
   it.ada.type('7 days')
   await until(() => expect(it.bob.text.toString()).toBe('>7 days'))
   const stale = it.fleet.nodes[1].space('docs').as({ basedOn: version }).text('notes')
-  expect(() => stale.replace('>', '')).toThrow(SkeinError)
+  await expect(async () => stale.replace('>', '')).rejects.toThrow(SkeinError)
   it.texts[0].replace('7', '30')
   await until(() => expect(it.bob.text.toString()).toBe('>30 days'))
 })
