@@ -1,12 +1,13 @@
 /** Connections that break at the worst moment: between a write and its response. */
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
+import { Service } from '../../src/service/service.ts'
 import { connect, dialFromNode } from './connect-from-node.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
 import { startProxy } from '../../test/support/client/proxy.test-kit.ts'
@@ -158,6 +159,22 @@ test('a write is not resent to another node to check its durability, because tha
   expect(await errorCode(session.request(write, 'write'))).toBe('outcome_unknown')
   expect(other.node.space('s').counter('n').get().value).toBe(0)
   await session.close(0)
+})
+
+test('a write that a closing node has not started goes to the next node', async () => {
+  await using other = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using client = await connect({ node: [it.server.url, other.server.url] })
+  const waiting = Promise.withResolvers<void>()
+  using _gate = vi.spyOn(Service.prototype, 'gateWrites').mockReturnValueOnce(() => {
+    waiting.resolve()
+    return new Promise(() => undefined)
+  })
+  const write = client.space('s').as({ basedOn: '' }).register('k').set(1)
+  await waiting.promise
+  await it.server.close()
+  await write
+  expect([it, other].map(({ node }) => node.space('s').register('k').get().value)).toEqual([undefined, 1])
 })
 
 test('rejected writes behind one that is not yet durable stay within the limit on retained responses', async () => {

@@ -5,7 +5,8 @@
  * No write is applied twice. Writes carry sequence numbers. The node stores each response atomically with the write,
  * and keeps it until the client confirms that it will not resend the write. A resent write gets the stored response,
  * even if that is a rejection. Only the node that received a write has that response. If the client reconnects to a different node, writes that were
- * sent but got no response therefore fail as `outcome_unknown`. Requests that were never sent go to the new node.
+ * sent but got no response therefore fail as `outcome_unknown`. Requests that were never sent go to the new node, and
+ * so do those that a closing node has not started.
  *
  * A write that was given up must not run after the client's later writes, as it would on a frozen node that wakes. Each
  * write to entries therefore has a deadline, and the client uses another node only once those deadlines have passed.
@@ -553,6 +554,9 @@ export class Session implements WatchHost {
         this.#takesDeadlines = deadlines === true
         this.#clockOffsetMs = typeof at === 'number' ? at - Date.now() : 0
         this.#onConnected(node)
+      } else if (message.drained === true && !isClosing) {
+        this.#requests.requeue()
+        isClosing = true
       }
     }
     if (retryIds.length > 0) this.#requests.requeue(retryIds)

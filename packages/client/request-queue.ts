@@ -344,8 +344,8 @@ export class Requests {
     return request
   }
 
-  /** Requeues requests that were not executed, in their original order. */
-  requeue(ids: readonly number[]): void {
+  /** Requeues requests that were not executed, in their original order. The default is all in flight. */
+  requeue(ids: Iterable<number> = this.#inFlight.keys()): void {
     for (const id of ids) {
       this.#inFlight.delete(id)
       const request = this.#all.get(id)

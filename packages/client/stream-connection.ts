@@ -33,6 +33,8 @@ export interface ServerMessage {
   readonly like?: EventHead
   readonly rows?: readonly EventRow[]
   readonly end?: string
+  /** In the node's last message: it has not executed the requests that it left without a response. */
+  readonly drained?: unknown
 }
 
 export interface ReceivedProblem {

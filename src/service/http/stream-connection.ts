@@ -184,7 +184,7 @@ export class StreamConnection {
     })
     const deadline = new Promise<void>((resolve) => setTimeout(resolve, graceMs).unref())
     await Promise.race([idle, deadline])
-    this.#send({ bye: 'closing' })
+    this.#send({ bye: 'closing', drained: this.#inFlight === 0 })
     this.#out.flush()
     if (this.#isEnded) return
     await new Promise<void>((resolve) => {

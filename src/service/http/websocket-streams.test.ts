@@ -266,7 +266,7 @@ test('closing completes open requests, ends watches and sends a final message', 
   await it.server.close()
   expect(await stream.closed).toEqual({ code: 1001, reason: 'closing' })
   expect(stream.frames.flat()).toContainEqual({ watch: 1, end: 'closing' })
-  expect(stream.frames.flat().at(-1)).toEqual({ bye: 'closing' })
+  expect(stream.frames.flat().at(-1)).toEqual({ bye: 'closing', drained: true })
   await node.close()
 })
 
