@@ -93,6 +93,10 @@ interface Request {
   readonly begin: () => unknown
 }
 
+/** While a request waits at a gate, the stream reads on until it holds this many frames or bytes. Untuned. */
+const maxHeldFrames = 4096
+const maxHeldBytes = 1 << 20
+
 let connectionsAccepted = 0
 
 export class StreamConnection {
@@ -107,6 +111,7 @@ export class StreamConnection {
    * started.
    */
   readonly #frames: Buffer[] = []
+  #frameBytes = 0
   /** While a request waits at a gate: its position among the frames and their messages. */
   #gated: StreamPosition | undefined = undefined
   #lookahead: Lookahead | undefined = undefined
@@ -202,16 +207,28 @@ export class StreamConnection {
   #received(data: RawData, isBinary: boolean): void {
     // A client that ignores the close frame can keep sending until the closing handshake times out.
     if (this.#isClosing || this.#socket.readyState !== this.#socket.OPEN) return
-    if (this.#frames.push(isBinary ? Buffer.of() : (data as Buffer)) === 1) void this.#serve()
-    else this.#anticipate()
+    const frame = isBinary ? Buffer.of() : (data as Buffer)
+    this.#frameBytes += frame.length
+    if (this.#frames.push(frame) === 1) return void this.#serve()
+    this.#anticipate()
+    this.#applyBackpressure()
   }
 
-  /** Starts the requests of all received frames. The socket is paused while they have to wait. */
+  /** Pauses the socket while requests have to wait. Behind a gate it reads on, to ask for the turns of later requests. */
+  #applyBackpressure(): void {
+    const hasRoom = this.#frames.length < maxHeldFrames && this.#frameBytes < maxHeldBytes
+    const mustPause = this.#frames.length > 0 && !(this.#gated !== undefined && hasRoom)
+    if (mustPause === this.#isPaused) return
+    this.#isPaused = mustPause
+    if (mustPause) this.#socket.pause()
+    else this.#socket.resume()
+  }
+
+  /** Starts the requests of all received frames. */
   async #serve(): Promise<void> {
     try {
       for (const blocker of this.#startRequests()) {
-        this.#isPaused = true
-        this.#socket.pause()
+        this.#applyBackpressure()
         await blocker
         if (this.#isClosing || this.#isEnded) return
       }
@@ -220,9 +237,9 @@ export class StreamConnection {
       return this.#disconnect(error)
     }
     this.#frames.length = 0
+    this.#frameBytes = 0
     this.#lookahead = undefined
-    if (this.#isPaused) this.#socket.resume()
-    this.#isPaused = false
+    this.#applyBackpressure()
   }
 
   /**

@@ -1,11 +1,13 @@
 /** The stream: operations and watches over one WebSocket, with limits in both directions. */
 import { connect } from 'node:net'
 import { expect, test, vi } from 'vitest'
+import { WebSocket } from 'ws'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { Service } from '../service.ts'
+import { Lookahead } from './stream-lookahead.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
@@ -255,6 +257,31 @@ test('deeply nested requests are rejected', async () => {
   expect(await stream.take(({ id }) => id === 2)).toMatchObject({ problem: { code: 'too_large' } })
   stream.socket.send(`[{"id":3,"do":${deep}}]`)
   expect(await stream.take(({ id }) => id === 3)).toMatchObject({ problem: { code: 'invalid_argument' } })
+})
+
+test('[OW7] behind a request that waits, the stream looks at later frames, up to a limit', async () => {
+  await using it = await serveNode(await memory())
+  await using stream = await StreamClient.open(it.server.url)
+  const [waiting, opened] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const gate = vi.fn<() => Promise<void> | undefined>().mockImplementationOnce(() => {
+    waiting.resolve()
+    return opened.promise
+  })
+  using _gate = vi.spyOn(Service.prototype, 'gateWrites').mockReturnValueOnce(gate)
+  using after = vi.spyOn(Lookahead.prototype, 'after')
+  using pause = vi.spyOn(WebSocket.prototype, 'pause')
+  const write = (id: number, value: string): void =>
+    stream.send({ id, do: 'op', space: 's', key: 'k', operation: { type: 'register', op: 'set', value } })
+  write(1, 'first')
+  await waiting.promise
+  pause.mockClear()
+  write(2, 'second')
+  await vi.waitFor(() => expect(after).toHaveReturnedWith([expect.objectContaining({ id: 2 })]), 20_000)
+  expect(pause).not.toHaveBeenCalled()
+  for (let id = 3; id <= 40; id++) write(id, 'x'.repeat(30_000))
+  await vi.waitFor(() => expect(pause).toHaveBeenCalled(), 20_000)
+  opened.resolve()
+  expect(await stream.take(({ id }) => id === 40)).toHaveProperty('ok')
 })
 
 test('closing completes open requests, ends watches and sends a final message', async () => {
