@@ -11,7 +11,7 @@ import type { Transaction } from '../node/api/transaction.ts'
 import type { ConditionalWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { maxKeyBytes, type TurnKeys } from './messages.ts'
-import { maxWaitMs, timeoutMs } from './timing.ts'
+import { maxCallMs, timeoutMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
 
 /** The space as the calling agent sees it. Its transactions take no turn. */
@@ -52,7 +52,7 @@ export class ConditionalCall {
     if (isStale(handle, this.#space, this.#write)) return void tickets.rejected(keys)
     this.#keys = keys
     const isConfirmed = tickets.enter(keys, wake)
-    const leftMs = (this.#giveUpAtMs ??= nowMs + maxWaitMs) - nowMs
+    const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
     this.isConfirmed = isConfirmed === true && isComplete
     return isConfirmed !== undefined || leftMs <= 0 ? undefined : leftMs
   }

@@ -75,7 +75,14 @@ export class Home {
     asker.requests.set(id, request)
     asker.keyCount += keyCount
     this.#queue.add(request)
-    if (hasMoved) this.#polled = new WeakSet()
+    if (hasMoved) this.pollAgain()
+    this.#isPollDue = true
+  }
+
+  /** Some node may have written under another home since the last poll. */
+  pollAgain(): void {
+    this.#polled = new WeakSet()
+    this.#awaited.clear()
     this.#isPollDue = true
   }
 

@@ -39,6 +39,11 @@ export class Liveness {
     return first
   }
 
+  /** Whether a peer is about to be found silent, unless it answers. */
+  get isChecking(): boolean {
+    return [...this.#probes].some(([node, { isAnswered }]) => !isAnswered && !this.#silent.has(node))
+  }
+
   /** A peer is silent from when it misses a ping until it answers one in time. */
   isSilent(node: NodeId): boolean {
     return this.#silent.has(node)

@@ -14,14 +14,21 @@ import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
 const maxSkippedHomes = 3
+/**
+ * How many tickets of a space are in progress at once. A burst of writes would otherwise queue so many messages that the
+ * timeouts took it for a fault. Untuned.
+ */
+const maxInProgress = 256
 /** After writes of an origin were late, no turn waits for that origin for this long. Untuned. */
 const overdueMs = 5_000
 
 type TicketState =
   /** One call was rejected. The node asks only if another follows. */
   | { readonly kind: 'noted' }
-  | { readonly kind: 'unsent'; readonly sinceMs?: number }
-  | { readonly kind: 'asked'; readonly sinceMs: number }
+  /** It waits for other tickets of this node to end. */
+  | { readonly kind: 'backlog' }
+  | { readonly kind: 'unsent' }
+  | { readonly kind: 'asked' }
   | { readonly kind: 'granted'; readonly sinceMs: number; readonly grant: MessageOf<'grant'> }
   | { readonly kind: 'open'; readonly sinceMs: number; readonly isConfirmed: boolean; isUsed: boolean }
 
@@ -31,6 +38,8 @@ interface Ticket {
   /** The id of the request that the home has, if any. */
   id: number | undefined
   state: TicketState
+  /** Since when the ticket has been in progress without a turn. */
+  waitingSinceMs: number | undefined
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
   /** Until when the ticket is kept although no call waits. */
@@ -53,6 +62,10 @@ export class Tickets {
   readonly #byKey = new Map<string, Set<Ticket>>()
   /** The tickets to advance in the next step. */
   readonly #due = new Set<Ticket>()
+  readonly #backlog = new Set<Ticket>()
+  readonly #inProgress = new Set<Ticket>()
+  /** The tickets that are kept although no call waits. */
+  readonly #lingering = new Set<Ticket>()
   readonly #granted = new Set<Ticket>()
   #home: ChosenHome | undefined
   #isStandIn = false
@@ -81,7 +94,7 @@ export class Tickets {
   enter(keys: TurnKeys, wake: () => void): boolean | undefined {
     const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
     if (ticket.state.kind === 'open') return ticket.state.isConfirmed
-    if (ticket.state.kind === 'noted') ticket.state = { kind: 'unsent' }
+    if (ticket.state.kind === 'noted') this.#enqueue(ticket)
     ticket.sleepers.push(wake)
     this.#due.add(ticket)
     return undefined
@@ -98,7 +111,7 @@ export class Tickets {
   /** A call was based on an old version, and its caller may retry. */
   rejected(keys: TurnKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
-    if (ticket?.state.kind === 'noted') ticket.state = { kind: 'unsent' }
+    if (ticket?.state.kind === 'noted') this.#enqueue(ticket)
     this.#keep(ticket ?? this.#add(keys), lingerMs)
   }
 
@@ -148,7 +161,7 @@ export class Tickets {
   }
 
   timer(): void {
-    for (const ticket of this.#byName.values()) this.#due.add(ticket)
+    for (const ticket of [...this.#inProgress, ...this.#lingering]) this.#due.add(ticket)
   }
 
   step(nowMs: number): void {
@@ -156,13 +169,18 @@ export class Tickets {
     const candidates = this.#candidates()
     const home = this.#chooseHome(candidates)
     let longestWaitMs = 0
-    for (const ticket of this.#due) {
-      this.#advance(ticket, home, nowMs)
-      this.#due.delete(ticket)
-      const { state } = ticket
-      if (state.kind === 'noted' || state.kind === 'open') continue
-      longestWaitMs = Math.max(longestWaitMs, nowMs - (state.sinceMs ?? nowMs))
-      if (state.kind === 'unsent' && home.link === undefined) this.#context.liveness.check(home.node, nowMs)
+    while (this.#due.size > 0) {
+      for (const ticket of this.#due) {
+        this.#advance(ticket, home, nowMs)
+        this.#due.delete(ticket)
+        longestWaitMs = Math.max(longestWaitMs, nowMs - (ticket.waitingSinceMs ?? nowMs))
+      }
+      for (const ticket of this.#backlog) {
+        if (this.#inProgress.size >= maxInProgress) break
+        this.#backlog.delete(ticket)
+        this.#inProgress.add(ticket)
+        this.#requeue(ticket)
+      }
     }
     if (longestWaitMs < probeAfterMs) return
     // Check the possible stand-ins at the same time, so that a node that is cut off waits only once.
@@ -193,23 +211,27 @@ export class Tickets {
     if (ticket.keepForMs !== undefined) ticket.keepUntilMs = nowMs + ticket.keepForMs
     ticket.keepForMs = undefined
     if (ticket.sleepers.length === 0 && nowMs >= ticket.keepUntilMs) return this.#remove(ticket)
+    if (ticket.sleepers.length === 0) this.#lingering.add(ticket)
+    else this.#lingering.delete(ticket)
     const { state } = ticket
+    if (state.kind === 'noted' || state.kind === 'backlog') return
+    if (state.kind === 'open') {
+      if (!state.isUsed && nowMs - state.sinceMs < maxHoldMs) return
+      this.#requeue(ticket)
+    }
+    if (nowMs - (ticket.waitingSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, false, nowMs)
     if (state.kind === 'granted') return this.#openIfCaughtUp(ticket, state, nowMs)
-    if (state.kind === 'open' && (state.isUsed || nowMs - state.sinceMs >= maxHoldMs)) this.#requeue(ticket)
-    // A link loses no message, so only a faulty home leaves a request unanswered.
-    if (state.kind === 'asked' && nowMs - state.sinceMs >= maxWaitMs) this.#requeue(ticket)
-    if (ticket.state.kind !== 'unsent') return
+    if (state.kind === 'asked') return
+    const { node: self, replicaSets, liveness } = this.#context
     // The home must have heard of a new space before it is asked.
-    const isReady =
-      home.node === this.#context.node || (home.link && this.#context.replicaSets.isAnnounced(this.#space))
-    if (isReady) this.#ask(ticket, home.node, nowMs)
-    else ticket.state = { kind: 'unsent', sinceMs: ticket.state.sinceMs ?? nowMs }
+    if (home.node === self || (home.link && replicaSets.isAnnounced(this.#space))) this.#ask(ticket, home.node)
+    else if (home.link === undefined) liveness.check(home.node, nowMs)
   }
 
-  #ask(ticket: Ticket, home: NodeId, nowMs: number): void {
+  #ask(ticket: Ticket, home: NodeId): void {
     const id = (ticket.id = this.#context.nextId())
     this.#byId.set(id, ticket)
-    ticket.state = { kind: 'asked', sinceMs: nowMs }
+    ticket.state = { kind: 'asked' }
     this.#context.send(home, { kind: 'ask', space: this.#space.id, id, ...ticket.keys, hasMoved: this.#hasMoved })
     this.#hasMoved = false
   }
@@ -220,7 +242,11 @@ export class Tickets {
     if (awaited.length > 0 && nowMs - sinceMs < timeoutMs) return
     for (const dot of awaited) this.#overdue.set(dot.origin, { dot, sinceMs: nowMs })
     const isSound = missing.length === 0 && !grant.isDoubtful && !this.#isStandIn
-    const isConfirmed = isSound && this.#context.ranking.reachesMajority(this.#space)
+    this.#open(ticket, isSound && this.#context.ranking.reachesMajority(this.#space), nowMs)
+  }
+
+  #open(ticket: Ticket, isConfirmed: boolean, nowMs: number): void {
+    ticket.waitingSinceMs = undefined
     ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, isUsed: false }
     this.#granted.delete(ticket)
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
@@ -246,6 +272,11 @@ export class Tickets {
     this.#due.add(ticket)
   }
 
+  #enqueue(ticket: Ticket): void {
+    ticket.state = { kind: 'backlog' }
+    this.#backlog.add(ticket)
+  }
+
   #requeue(ticket: Ticket): void {
     this.#release(ticket)
     ticket.state = { kind: 'unsent' }
@@ -265,7 +296,16 @@ export class Tickets {
   #add(keys: TurnKeys): Ticket {
     const name = nameOf(keys)
     const state = { kind: 'noted' } as const
-    const ticket: Ticket = { name, keys, id: undefined, state, sleepers: [], keepUntilMs: 0, keepForMs: undefined }
+    const ticket: Ticket = {
+      name,
+      keys,
+      id: undefined,
+      state,
+      waitingSinceMs: undefined,
+      sleepers: [],
+      keepUntilMs: 0,
+      keepForMs: undefined,
+    }
     this.#byName.set(name, ticket)
     for (const key of [...keys.written, ...keys.read])
       this.#byKey.set(key, (this.#byKey.get(key) ?? new Set()).add(ticket))
@@ -274,9 +314,9 @@ export class Tickets {
 
   #remove(ticket: Ticket): void {
     this.#release(ticket)
-    ticket.state = { kind: 'noted' }
+    ticket.waitingSinceMs = undefined
     this.#byName.delete(ticket.name)
-    this.#due.delete(ticket)
+    for (const tickets of [this.#due, this.#backlog, this.#inProgress, this.#lingering]) tickets.delete(ticket)
     for (const key of [...ticket.keys.written, ...ticket.keys.read]) {
       const tickets = this.#byKey.get(key)
       if (tickets?.delete(ticket) === true && tickets.size === 0) this.#byKey.delete(key)

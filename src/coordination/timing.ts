@@ -10,7 +10,9 @@ export const timeoutMs: number = probeAfterMs + probeTimeoutMs
 export const lingerMs = 50
 /** How long a node keeps a turn for calls that it has woken. */
 export const maxHoldMs = 250
-/** Ends any wait and any turn, whatever the peers claim. */
+/** Ends any wait for peers and any turn, whatever the peers claim. */
 export const maxWaitMs = 2_000
+/** Ends the wait of a call on a node that is too busy to use its turns. */
+export const maxCallMs = 30_000
 /** How often the timeouts are checked while any is pending. */
 export const tickMs = 10

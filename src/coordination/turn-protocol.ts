@@ -18,6 +18,8 @@ import type { TurnContext } from './turn-context.ts'
 
 /** A step may be this late before the delay counts as a stall of this node. Untuned. */
 const maxLatenessMs = 25
+/** A node with peers takes a step about every second, so a longer gap reveals a stall of an idle node. */
+const maxGapMs = 1_200
 
 export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly channel: Channel<TurnMessage | undefined> = turnsChannel
@@ -40,6 +42,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
    */
   #stalledMs = 0
   #tickAt = 0
+  #lastStepMs = Infinity
 
   constructor(machine: ProtocolContext) {
     const { node, links, replicaSets } = machine
@@ -88,8 +91,13 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     if (stalledMs > 0) {
       this.#stalledMs += stalledMs
       this.wakeAt = nowMs
-      if (stalledMs >= timeoutMs / 2) for (const tickets of this.#tickets.values()) tickets.requeueAll()
     }
+    // The peers may have passed this node's turns on, and used another home.
+    if (stalledMs >= timeoutMs / 2 || nowMs - this.#lastStepMs >= maxGapMs) {
+      for (const tickets of this.#tickets.values()) tickets.requeueAll()
+      for (const home of this.#homes.values()) home.pollAgain()
+    }
+    this.#lastStepMs = nowMs
     return nowMs - this.#stalledMs
   }
 
@@ -153,7 +161,9 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     }
     for (const role of this.#busy) if (role.isIdle) this.#busy.delete(role)
     this.#flush()
-    this.wakeAt = this.#stalledMs + Math.max(this.#tickAt, this.#busy.size > 0 ? 0 : liveness.wakeAt)
+    // Only frequent steps reveal a stall.
+    const isTiming = this.#busy.size > 0 || liveness.isChecking
+    this.wakeAt = this.#stalledMs + Math.max(this.#tickAt, isTiming ? 0 : liveness.wakeAt)
   }
 
   /** Only a ping dials its receiver. Any other message is meaningless on a later link. */
