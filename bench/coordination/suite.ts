@@ -59,14 +59,14 @@ async function healthy(skein: SkeinDeployment, jetStream: Deployment, { quick, p
   for (const contender of [ours, theirs]) await warmUp(contender, size.warmUpWrites)
   const figures: Figure[] = []
   for (const { delayMs, goal } of delays) {
-    progress(`${delayMs} ms`)
     for (const { servers } of [skein, jetStream]) await servers.delay(delayMs)
     const sliceMs = size.sliceMs * (delayMs === 0 ? 1 : 2)
-    const measured = [
-      ...(await uncontended([ours, theirs, synced], { ...size, sliceMs, rounds: size.latencyRounds }, goal)),
-      ...(await oneClient([ours, theirs, local], { ...size, sliceMs })),
-      ...(await hotKey([ours, theirs, local], { ...size, sliceMs: 2 * sliceMs })),
-    ]
+    progress(`${delayMs} ms: uncontended`)
+    const measured = await uncontended([ours, theirs, synced], { ...size, sliceMs, rounds: size.latencyRounds }, goal)
+    progress(`${delayMs} ms: hot key`)
+    measured.push(...(await hotKey([ours, theirs, local], { ...size, sliceMs: 2 * sliceMs })))
+    progress(`${delayMs} ms: one client`)
+    measured.push(...(await oneClient([ours, theirs, local], { ...size, sliceMs })))
     figures.push(...atDelay(delayMs, measured))
   }
   return { figures }
