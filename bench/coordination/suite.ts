@@ -62,7 +62,8 @@ async function healthy(skein: SkeinDeployment, jetStream: Deployment, { quick, p
     for (const { servers } of [skein, jetStream]) await servers.delay(delayMs)
     const sliceMs = size.sliceMs * (delayMs === 0 ? 1 : 2)
     progress(`${delayMs} ms: uncontended`)
-    const measured = await uncontended([ours, theirs, synced], { ...size, sliceMs, rounds: size.latencyRounds }, goal)
+    const latencySize = { ...size, sliceMs, rounds: size.latencyRounds }
+    const measured = await uncontended([ours, theirs, synced, local], latencySize, goal)
     progress(`${delayMs} ms: hot key`)
     measured.push(...(await hotKey([ours, theirs, local], { ...size, sliceMs: 2 * sliceMs })))
     progress(`${delayMs} ms: one client`)

@@ -103,11 +103,11 @@ function unconfirmedIn(outcomes: readonly (SwapOutcome | undefined)[]): number {
 
 /** One call at a time, from each host in turn. The figure of the fleet is the mean of the hosts' medians. */
 export async function uncontended(
-  [ours, theirs, synced]: readonly [Contender, Contender, Contender],
+  [ours, theirs, synced, local]: readonly [Contender, Contender, Contender, Contender],
   { rounds: count, sliceMs }: Sizes,
   goal: Goal,
 ): Promise<Figure[]> {
-  const rounds = await Rounds.alternate([ours, theirs, synced], count, async (clients) => {
+  const rounds = await Rounds.alternate([ours, theirs, synced, local], count, async (clients) => {
     const agents = clients.map((client) => ({ client, key: newKey(), swaps: [] as number[], wholes: [] as number[] }))
     await Promise.all(agents.map(({ client, key }) => client.create(key, 0)))
     const outcomes: SwapOutcome[] = []
@@ -134,6 +134,7 @@ export async function uncontended(
   return [
     rounds.ratio('update', 'update', ours, theirs, goal),
     rounds.ratio('update', 'update', synced, theirs),
+    rounds.ratio('update', 'update', local, theirs),
     rounds.ratio('get and update', 'withRead', ours, theirs),
     ...rounds.each('update at the home or leader', 'atHome', 'ms'),
     ...rounds.each('update on another host', 'away', 'ms'),
