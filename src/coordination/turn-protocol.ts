@@ -2,6 +2,7 @@
  * Lets the nodes of a fleet take turns on entries, so that one of several conditional writes wins. This file composes
  * the two roles of a node, `Tickets` and `Home`, and carries their messages. See docs/internals/decisions/one-winner.md.
  */
+import type { Input } from '../node/machine/input-output.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Protocol, ProtocolContext } from '../node/machine/protocol.ts'
 import type { ContentChange } from '../replica/replica.ts'
@@ -13,10 +14,10 @@ import { Home } from './home.ts'
 import { Liveness } from './liveness.ts'
 import { maxDots, turnsChannel, type TurnMessage } from './messages.ts'
 import { Tickets } from './tickets.ts'
-import { tickMs, timeoutMs } from './timing.ts'
+import { probeTimeoutMs, tickMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
-/** A step may be this late before the delay counts as a stall of this node. Untuned. */
+/** A timer may be this late before the delay counts as a stall of this node. Untuned. */
 const maxLatenessMs = 25
 /** A node with peers takes a step about every second, so a longer gap reveals a stall of an idle node. */
 const maxGapMs = 1_200
@@ -25,7 +26,7 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly channel: Channel<TurnMessage | undefined> = turnsChannel
   wakeAt: number = Infinity
   /** These are set at the first use, so that a fleet without conditional writes pays nothing in its steps. */
-  step?: (input: unknown, nowMs: number) => void
+  step?: (input: Input, nowMs: number) => void
   changed?: (change: ContentChange) => void
   readonly #machine: ProtocolContext
   readonly #context: TurnContext
@@ -36,11 +37,10 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   readonly #outbox = new Map<NodeId, TurnMessage[]>()
   readonly #arrived: NodeId[] = []
   #lastId = 0
-  /**
-   * The total time for which this node was stalled. The protocol's clock omits it, because the answers that arrived
-   * meanwhile have not been read yet.
-   */
+  /** How far the protocol's clock is behind the machine's. */
   #stalledMs = 0
+  /** Whether a timeout is running. The protocol then ticks, which also reveals a stall. */
+  #isTiming = false
   #tickAt = 0
   #lastStepMs = Infinity
 
@@ -82,22 +82,23 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
   }
 
   #activate(): void {
-    this.step ??= (_input, nowMs) => this.#step(this.#clock(nowMs))
+    this.step ??= (input, nowMs) => this.#step(input, this.#clock(nowMs))
     this.changed ??= (change) => this.#changed(change)
   }
 
+  /**
+   * Returns the protocol's time, which stands still while a timer is overdue. This node is then stalled or overloaded,
+   * and the answers of its peers may be waiting in its sockets.
+   */
   #clock(nowMs: number): number {
-    const stalledMs = nowMs - this.wakeAt - maxLatenessMs
-    if (stalledMs > 0) {
-      this.#stalledMs += stalledMs
-      this.wakeAt = nowMs
-    }
+    const gapMs = nowMs - this.#lastStepMs
+    this.#lastStepMs = nowMs
     // The peers may have passed this node's turns on, and used another home.
-    if (stalledMs >= timeoutMs / 2 || nowMs - this.#lastStepMs >= maxGapMs) {
+    if (gapMs >= (this.#isTiming ? probeTimeoutMs : maxGapMs)) {
       for (const tickets of this.#tickets.values()) tickets.requeueAll()
       for (const home of this.#homes.values()) home.pollAgain()
     }
-    this.#lastStepMs = nowMs
+    if (this.#isTiming) this.#stalledMs = Math.max(this.#stalledMs, nowMs - this.#tickAt - maxLatenessMs)
     return nowMs - this.#stalledMs
   }
 
@@ -144,11 +145,11 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     return home
   }
 
-  #step(nowMs: number): void {
+  #step(input: Input, nowMs: number): void {
     const { node: self, liveness } = this.#context
     for (const node of this.#arrived.splice(0)) liveness.linked(node, nowMs)
-    if (nowMs >= this.#tickAt) {
-      this.#tickAt = nowMs + tickMs
+    const isTick = input.kind === 'timer' && nowMs >= this.#tickAt
+    if (isTick) {
       liveness.timer(nowMs)
       for (const role of this.#busy) role.timer(nowMs)
     }
@@ -161,9 +162,11 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
     }
     for (const role of this.#busy) if (role.isIdle) this.#busy.delete(role)
     this.#flush()
-    // Only frequent steps reveal a stall.
-    const isTiming = this.#busy.size > 0 || liveness.isChecking
-    this.wakeAt = this.#stalledMs + Math.max(this.#tickAt, isTiming ? 0 : liveness.wakeAt)
+    const wasTiming = this.#isTiming
+    this.#isTiming = this.#busy.size > 0 || liveness.isChecking
+    if (wasTiming && this.#isTiming && !isTick) return
+    this.#tickAt = this.#isTiming ? nowMs + tickMs : liveness.wakeAt
+    this.wakeAt = this.#stalledMs + this.#tickAt
   }
 
   /** Only a ping dials its receiver. Any other message is meaningless on a later link. */

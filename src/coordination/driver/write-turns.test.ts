@@ -124,6 +124,21 @@ test('[OW1] one request creates an entry in a new space over HTTP, and a rejecte
   expect(await fleet.nodes[0].spaceNames()).not.toContain('other')
 })
 
+test('[OW1] a burst of writes has one winner for each key, however long it keeps the nodes busy', async () => {
+  const { spaces } = await threeNodes()
+  const keys = Array.from({ length: 600 }, (_, at) => `new/${at}`)
+  const create = (space: SpaceHandle, key: string): unknown =>
+    space.transact(
+      (tx) => {
+        for (const endMs = performance.now() + 1; performance.now() < endMs;) continue
+        tx.register(key).set(space.agent)
+      },
+      { basedOn: { [key]: '' } },
+    )
+  const outcomes = await Promise.all(spaces.map((space) => race(keys, (key) => create(space, key))))
+  expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
+})
+
 test('[OW4] a loser gets the value of the winner', async () => {
   const { spaces } = await threeNodes()
   const results = await Promise.allSettled(

@@ -1,5 +1,6 @@
 /** Makes a node's conditional writes wait for their turns. */
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
+import { nextTurn } from '../../node/driver/group-commit.ts'
 import type { ConditionalWrite, NodeHooks, Turn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
@@ -31,6 +32,7 @@ export class WriteTurns implements NodeHooks {
   readonly counts: { confirmed: number; unconfirmed: number } = { confirmed: 0, unconfirmed: 0 }
   readonly pauses: Set<Promise<void>> = new Set()
   readonly host: TurnHost
+  #batch: Promise<void> | undefined
 
   constructor(host: TurnHost) {
     this.host = host
@@ -40,11 +42,19 @@ export class WriteTurns implements NodeHooks {
     return new WriteTurn(this, space, write)
   }
 
+  /**
+   * Resolves in the next iteration of the event loop. The calls that were woken together then share a step and a packet,
+   * and a home whose own turns need no I/O still answers its peers.
+   */
+  nextBatch(): Promise<void> {
+    return (this.#batch ??= nextTurn().then(() => (this.#batch = undefined)))
+  }
+
   /** Lets the calls that have begun finish, as if they had not needed to wait. */
   async closing(): Promise<void> {
     for (const endMs = performance.now() + maxWaitMs; this.pauses.size > 0 && performance.now() < endMs;) {
       await Promise.all(this.pauses)
-      await new Promise(setImmediate)
+      await nextTurn()
     }
   }
 
@@ -79,8 +89,9 @@ class WriteTurn implements Turn {
     if (leftMs === undefined) return undefined
     // The timer also keeps the process running, which those of the machine do not.
     const timer = setTimeout(woken.resolve, leftMs)
-    const pause = woken.promise.then(() => {
+    const pause = woken.promise.then(async () => {
       clearTimeout(timer)
+      await this.#turns.nextBatch()
       pauses.delete(pause)
     })
     pauses.add(pause)
