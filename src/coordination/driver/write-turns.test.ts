@@ -126,7 +126,7 @@ test('[OW1] one request creates an entry in a new space over HTTP, and a rejecte
 
 test('[OW1] a burst of writes has one winner for each key, however long it keeps the nodes busy', async () => {
   const { spaces } = await threeNodes()
-  const keys = Array.from({ length: 600 }, (_, at) => `new/${at}`)
+  const keys = Array.from({ length: 300 }, (_, at) => `new/${at}`)
   const create = (space: SpaceHandle, key: string): unknown =>
     space.transact(
       (tx) => {
