@@ -134,7 +134,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
       })
       await receipt.durable
     }
-    const { fence } = await api.space('s').claim('c').acquire(60_000).result
+    const { fence } = await api.space('s').claim('c').acquire(60_000)
     await finish(fence)
     expect(space.record('t').get().value).toEqual({ done: 1 })
     space.claim('c').delete()
