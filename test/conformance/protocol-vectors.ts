@@ -36,6 +36,7 @@ import { decodePacket, encodePacket, protocolVersion } from '../../src/wire/code
 import { nameSteps, type ChainHead, type Frame, type NodeId } from '../../src/wire/frame-types.ts'
 import { originHashHex, spaceIdOf } from '../../src/wire/short-ids.ts'
 import { rightsChannel } from '../../src/budgets/escrow-transfer-scheduler.ts'
+import { turnsChannel } from '../../src/coordination/messages.ts'
 import { encodeMessage, decodeMessage, type Channel } from '../../src/wire/channels.ts'
 import { keyChannel } from '../../src/documents/key-channel.ts'
 import { arbiterChannel } from '../../src/tasks/driver/arbiter/arbiter-channel.ts'
@@ -389,6 +390,18 @@ function frames(): Frame[] {
     encodeMessage(ticketChannel, { seq: 1, response: 'ticket-1' }),
     encodeMessage(keepChannel, { seq: 1, request: id }),
     encodeMessage(keepChannel, { seq: 1, response: 'yes' }),
+    ...(
+      [
+        { kind: 'ask', space: id, id: 1, written: ['card/7'], read: ['policy'], hasMoved: true },
+        { kind: 'grant', space: id, id: 1, dots: [{ origin: a, seq: 2 }], isDoubtful: true },
+        { kind: 'release', space: id, id: 1, dots: [{ origin: a, seq: 3 }] },
+        { kind: 'refuse', space: id, id: 2, lacksSpace: true },
+        { kind: 'poll', space: id },
+        { kind: 'vector', space: id, dots: [{ origin: a, seq: 3 }] },
+        { kind: 'ping', id: 1 },
+        { kind: 'pong', id: 1 },
+      ] as const
+    ).map((message) => encodeMessage(turnsChannel, message)),
     {
       kind: 'presence',
       space: id,
@@ -453,6 +466,7 @@ export const channels: readonly Channel<unknown>[] = [
   arbiterChannel,
   ticketChannel,
   keepChannel,
+  turnsChannel,
 ]
 
 /** Returns the frame, with the decoded `message` if it is on a channel. */
