@@ -42,7 +42,7 @@ const help = `npm run test:suite -- upgrade [options]
   --from COMMIT  the previous version (the commit that added the fixture of ${previousRelease})
   --transport T  ws or libp2p (ws)
   --keep         keep the directories and logs even if the run passes
-  --save         only write the fixture of this version to test/conformance/frozen, for later versions to read
+  --save NUMBER  only write the fixture of this release to test/conformance/frozen, for later versions to read
   --help
 
 Exit codes: 0 no findings, 1 findings, 2 usage error, ${skippedExitCode} the checkout lacks its history.
@@ -54,7 +54,7 @@ interface Settings {
   readonly from?: string
   readonly transport: TransportKind
   readonly keep: boolean
-  readonly save: boolean
+  readonly save?: string
 }
 
 function settings(): Settings {
@@ -65,7 +65,7 @@ function settings(): Settings {
         from: { type: 'string' },
         transport: { type: 'string', default: 'ws' },
         keep: flag,
-        save: flag,
+        save: { type: 'string' },
         help: flag,
       },
     })
@@ -270,12 +270,12 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
 }
 
 async function main(): Promise<number> {
-  const { from, transport, keep, save: isSaving } = settings()
+  const { from, transport, keep, save: release } = settings()
   const home = mkdtempSync(join(tmpdir(), 'skein-upgrade-'))
   let problems: readonly string[] = []
   try {
-    if (isSaving) {
-      print(`wrote ${await writeFixture(current.number, home)}`)
+    if (release !== undefined) {
+      print(`wrote ${await writeFixture(release, home)}`)
       return 0
     }
     const commit = from ?? previousReleaseCommit()
