@@ -19,6 +19,8 @@ export interface Sizes {
 
 const agentsPerHost = 2
 const agentsOfOneClient = 20
+/** Ends the warm-up on a busy machine. */
+const maxWarmUpMs = 15_000
 let keyCount = 0
 
 function newKey(): string {
@@ -39,9 +41,10 @@ async function increment(entries: Entries, key: string, endMs: number): Promise<
 /** Lets V8 compile the code of the daemons and the clients, which takes some thousand writes. */
 export async function warmUp({ clients }: Contender, writesPerHost: number): Promise<void> {
   const agents = clients.flatMap((client) => Array.from({ length: 4 }, () => ({ client, key: newKey() })))
+  const endMs = performance.now() + maxWarmUpMs
   await Promise.all(
     agents.map(async ({ client, key }) => {
-      for (let write = 0; write < writesPerHost / 4; write++) await increment(client, key, Infinity)
+      for (let write = 0; write < writesPerHost / 4; write++) await increment(client, key, endMs)
     }),
   )
 }
