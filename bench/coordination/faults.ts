@@ -72,16 +72,16 @@ async function take(entries: Entries, key: string, agent: number): Promise<Call>
 async function raceForCards(deployment: Deployment, fault: Fault, forMs: number): Promise<Call[][]> {
   await using stack = new AsyncDisposableStack()
   const { leader, clients } = await connectAll(stack, deployment)
-  let isOver = false
+  const over = new AbortController()
   const injection = (async () => {
     await sleep(marginMs)
     await fault.inject(deployment, leader, forMs)
     await deployment.settled()
     await sleep(marginMs)
   })()
-  void injection.catch(() => undefined).then(() => (isOver = true))
+  void injection.catch(() => undefined).then(() => over.abort())
   const cards: Promise<Call[]>[] = []
-  for (let dueMs = performance.now(); !isOver; await sleepUntil((dueMs += cardIntervalMs))) {
+  for (let dueMs = performance.now(); !over.signal.aborted; await sleepUntil((dueMs += cardIntervalMs))) {
     const key = `card-${cardCount++}`
     cards.push(Promise.all(clients.map((client, agent) => take(client, key, agent))))
   }
