@@ -131,14 +131,19 @@ class AsyncRead(BaseRead):
     """A `Read` whose `update` is awaited."""
 
     async def update(  # type: ignore[override]
-        self, fields: Fields | AsyncUpdater, *, reason: str | None = None, based_on: Versions | None = None
+        self,
+        fields: Fields | AsyncUpdater,
+        *,
+        reason: str | None = None,
+        based_on: Versions | None = None,
+        local: bool = False,
     ) -> AsyncRead:
         """Like `Read.update`."""
         self._check_updatable()
         if not callable(fields):
-            await _run(Stop(), partial(self._write, fields, reason, based_on))
+            await _run(Stop(), partial(self._write, fields, reason, based_on, local))
             return self
-        attempts = Attempts(self, reason, based_on)
+        attempts = Attempts(self, reason, based_on, local)
         while True:
             value = await _run(Stop(), attempts.next_value)
             result = fields(value)
@@ -218,11 +223,11 @@ class AsyncRecord:
     get = awaited(_converted(Record.get, _read))
 
     async def update(
-        self, decide: AsyncUpdater, *, reason: str | None = None, based_on: Versions | None = None
+        self, decide: AsyncUpdater, *, reason: str | None = None, based_on: Versions | None = None, local: bool = False
     ) -> AsyncRead:
         """Like `Record.update`."""
         check_updater(decide)
-        return await (await self.get()).update(decide, reason=reason, based_on=based_on)
+        return await (await self.get(local=local)).update(decide, reason=reason, based_on=based_on, local=local)
 
 
 class AsyncAppendLog:

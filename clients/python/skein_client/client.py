@@ -40,8 +40,12 @@ class _WriteResult(TypedDict):
 
 
 class WriteResult(_WriteResult, total=False):
-    """The result of a write. `durable` is False only with `wait="none"`."""
+    """
+    The result of a write. `durable` is False only with `wait="none"`. A conditional write has `confirmed`, which is
+    False if another node may have won too.
+    """
 
+    confirmed: bool
     result: Any
     results: list[Any]
     replayed: bool
@@ -236,10 +240,16 @@ class Space:
         return self._nodes.pages(self.name, path("spaces", self.name, "entries", key, "history"), "items", {})
 
     def set(
-        self, key: str, fields: Fields, *, reason: str | None = None, based_on: BasedOn | None = None
+        self,
+        key: str,
+        fields: Fields,
+        *,
+        reason: str | None = None,
+        based_on: BasedOn | None = None,
+        local: bool = False,
     ) -> WriteResult:
         """Sets fields of a record, whatever they hold now. To write on the basis of a read, call its `update`."""
-        return self.write(key, set_operation(fields), reason=reason, based_on=based_on)
+        return self.write(key, set_operation(fields), reason=reason, based_on=based_on, local=local)
 
     def write(
         self,
@@ -248,6 +258,7 @@ class Space:
         *,
         reason: str | None = None,
         based_on: BasedOn | None = None,
+        local: bool = False,
         ttl_ms: int | None = None,
         wait: str | None = None,
         idempotency_key: str | None = None,
@@ -258,16 +269,19 @@ class Space:
         `replication_timeout`, but the write remains.
 
         `based_on` is the `version` of the entry that you read, "" if `get` returned None, or "*" for any existing one.
-        A mapping from keys to versions may also name entries that you only read. If the node knows that one has
-        changed, the call fails with `version_mismatch`, and the error has the current `value` and `version`.
+        A mapping from keys to versions may also name entries that you only read. If one has changed, the call
+        fails with `version_mismatch`, and the error has the current `value` and `version`. With `local`, the node asks
+        no other node, so several can win.
         """
         target = path("spaces", self.name, "entries", key, "ops")
-        options = {"ttlMs": ttl_ms, "wait": wait, "basedOn": _query_text(based_on)}
+        options = {"ttlMs": ttl_ms, "wait": wait, "basedOn": _query_text(based_on), **_local_query(local)}
         return self._write("POST", target, operation, reason, idempotency_key, **options)
 
-    def delete(self, key: str, *, reason: str | None = None, based_on: BasedOn | None = None) -> WriteResult:
+    def delete(
+        self, key: str, *, reason: str | None = None, based_on: BasedOn | None = None, local: bool = False
+    ) -> WriteResult:
         target = path("spaces", self.name, "entries", key)
-        return self._write("DELETE", target, None, reason, None, basedOn=_query_text(based_on))
+        return self._write("DELETE", target, None, reason, None, basedOn=_query_text(based_on), **_local_query(local))
 
     def _barrier(self, timeout_ms: int) -> bool:
         """
@@ -284,6 +298,7 @@ class Space:
         *,
         reason: str | None = None,
         based_on: Mapping[str, str] | None = None,
+        local: bool = False,
         wait: str | None = None,
         durability: str | None = None,
         idempotency_key: str | None = None,
@@ -294,7 +309,7 @@ class Space:
         """
         body = omit_none(operations=list(operations), basedOn=None if based_on is None else dict(based_on))
         target = path("spaces", self.name, "transact")
-        options = {"wait": wait, "durability": durability}
+        options = {"wait": wait, "durability": durability, **_local_query(local)}
         return self._write("POST", target, body, reason, idempotency_key, **options)
 
     def watch(
@@ -378,13 +393,15 @@ class Record:
         absent = {"key": self.key, "value": None, "version": ""}
         return Read(self._space, {**(entry or absent), "exists": entry is not None})
 
-    def update(self, decide: Updater, *, reason: str | None = None, based_on: Versions | None = None) -> Read:
+    def update(
+        self, decide: Updater, *, reason: str | None = None, based_on: Versions | None = None, local: bool = False
+    ) -> Read:
         """
         Reads the record, and sets the fields that `decide` returns for it. If the record changes in between, it does
         both again. Returns the record as it then is.
         """
         check_updater(decide)
-        return self.get().update(decide, reason=reason, based_on=based_on)
+        return self.get(local=local).update(decide, reason=reason, based_on=based_on, local=local)
 
 
 class AppendLog:
@@ -471,9 +488,9 @@ class Budget:
         """Adds to the budget, on every call."""
         self._do("grant", amount)
 
-    def grant_once(self, amount: int) -> None:
+    def grant_once(self, amount: int, *, local: bool = False) -> WriteResult:
         """Creates the budget with this amount, and does nothing if it exists. Every node may call it at every start."""
-        self._do("grantOnce", amount)
+        return self._space.write(self.key, {"type": "budget", "op": "grantOnce", "amount": amount}, local=local)
 
     def spend(self, amount: int) -> None:
         self._do("spend", amount)

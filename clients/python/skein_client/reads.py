@@ -20,6 +20,8 @@ RETRY_TIMEOUT_S = 30.0
 """For how long after its first rejection the function form of `update` tries again. Untuned, like its backoff."""
 INITIAL_BACKOFF_S = 0.002
 MAX_BACKOFF_S = 0.5
+BACKOFF_GROWTH = 1.3
+"""The node keeps its place in the queue only during short pauses, and the turns of a dozen other nodes may come first."""
 
 
 class _Sentinel(enum.Enum):
@@ -42,6 +44,9 @@ Versions = Mapping[str, str]
 class BaseRead(dict[str, Any]):
     """What `Read` and `AsyncRead` share. A copy or a pickle of one is a plain dictionary."""
 
+    confirmed: bool | None = None
+    """After `update`: True if the write had its turn, and False if another node may have won too."""
+
     def __init__(self, space: Space, response: Mapping[str, Any]) -> None:
         super().__init__(response)
         self._space = space
@@ -54,18 +59,24 @@ class BaseRead(dict[str, Any]):
             raise TypeError(f"update needs a read, and a {self['kind']} event is none: use space.record(key).update")
 
     def _write(
-        self, fields: Fields, reason: str | None, based_on: Versions | None, basis: Mapping[str, Any] | None = None
+        self,
+        fields: Fields,
+        reason: str | None,
+        based_on: Versions | None,
+        local: bool,
+        basis: Mapping[str, Any] | None = None,
     ) -> None:
         """`basis` is an earlier state of this read, from before another update may have advanced it."""
         basis = basis or dict(self)
         versions = {**based_on, basis["key"]: basis["version"]} if based_on else basis["version"]
-        version = self._space.set(basis["key"], fields, reason=reason, based_on=versions)["version"]
-        super().update(value=_with_fields(basis.get("value"), fields) or None, version=version)
+        written = self._space.set(basis["key"], fields, reason=reason, based_on=versions, local=local)
+        super().update(value=_with_fields(basis.get("value"), fields) or None, version=written["version"])
+        self.confirmed = written.get("confirmed")
         if "exists" in self:
             self["exists"] = self["value"] is not None
 
-    def _read_again(self) -> None:
-        read = self._space.record(self["key"]).get()
+    def _read_again(self, local: bool) -> None:
+        read = self._space.record(self["key"]).get(local=local)
         for name in ("isLarge", "concurrent", "conflicts"):
             self.pop(name, None)
         is_entry = "type" in self or "exists" in self
@@ -83,20 +94,25 @@ class Read(BaseRead):
     """
 
     def update(  # type: ignore[override]
-        self, fields: Fields | Updater, *, reason: str | None = None, based_on: Versions | None = None
+        self,
+        fields: Fields | Updater,
+        *,
+        reason: str | None = None,
+        based_on: Versions | None = None,
+        local: bool = False,
     ) -> Read:
         """
         Sets fields of the record on the basis of this read, and returns the read, whose `value` and `version` have
-        advanced. Raises `version_mismatch` if the node knows that the record has changed since, or one of the other
-        entries in `based_on`. A change that only a later merge reveals is a conflict.
+        advanced. Raises `version_mismatch` if the record has changed since, or one of the other entries in `based_on`.
+        A change on a node that cannot be reached, or that `local` keeps from being asked, becomes a conflict instead.
 
         A function receives the whole record, and is called again for as long as the record changes under it.
         """
         self._check_updatable()
         if not callable(fields):
-            self._write(fields, reason, based_on)
+            self._write(fields, reason, based_on, local)
             return self
-        attempts = Attempts(self, reason, based_on)
+        attempts = Attempts(self, reason, based_on, local)
         while True:
             value = attempts.next_value()
             if attempts.finish(value, fields(value)):
@@ -106,8 +122,9 @@ class Read(BaseRead):
 class Attempts:
     """The steps of the function form of `update`. The caller runs the function between them."""
 
-    def __init__(self, read: BaseRead, reason: str | None, based_on: Versions | None) -> None:
+    def __init__(self, read: BaseRead, reason: str | None, based_on: Versions | None, local: bool) -> None:
         self._read = read
+        self._local = local
         self._options = reason, based_on
         self._basis = dict(read)
         self._end: float | None = None
@@ -117,10 +134,10 @@ class Attempts:
         """Returns the function's argument."""
         if self._end is not None:
             pause(random.uniform(0, self._backoff_s))
-            self._backoff_s = min(2 * self._backoff_s, MAX_BACKOFF_S)
+            self._backoff_s = min(BACKOFF_GROWTH * self._backoff_s, MAX_BACKOFF_S)
         # A row may lack fields that were not selected, or its whole value. The function must not take them for absent.
         if self._end is not None or "exists" not in self._read:
-            self._read._read_again()
+            self._read._read_again(self._local)
         self._basis = dict(self._read)
         return deepcopy(self._basis.get("value"))
 
@@ -132,7 +149,7 @@ class Attempts:
         if fields is None:
             return True
         try:
-            self._read._write(fields, *self._options, self._basis)
+            self._read._write(fields, *self._options, self._local, self._basis)
         except SkeinError as error:
             self._end = self._end or time.monotonic() + RETRY_TIMEOUT_S
             is_stale = error.code == "version_mismatch" and error.details.get("key") == self._read["key"]

@@ -198,6 +198,20 @@ class Contract:
         with patch("skein_client.reads.RETRY_TIMEOUT_S", 0.05):
             await self.rejection(lambda: self.open("ada").record("card/1").update(overtaken), "version_mismatch")
 
+    async def test_the_function_form_pauses_briefly_so_that_its_node_keeps_its_place(self):
+        rival = connect(NODES[0], agent="bob").space(self.name)
+        pauses = []
+
+        def overtaken(_):
+            if len(pauses) < 12:
+                rival.set("card/1", {"owner": uuid4().hex})
+            return {"owner": "ada"}
+
+        with patch("skein_client.reads.pause", pauses.append):
+            await self.do(self.open("ada").record("card/1").update(overtaken))
+        self.assertEqual(len(pauses), 12)
+        self.assertLess(max(pauses), 0.05)  # `lingerMs` of the node
+
     async def test_the_function_form_writes_nothing_if_it_returns_nothing_throws_or_changes_its_argument(self):
         ada = self.open("ada")
         record = ada.record("card/1")

@@ -14,7 +14,7 @@ import {
   type Command,
 } from '../command.ts'
 import { adviceText, renderResultPage } from '../render-result-page.ts'
-import { applyEntryOperation } from './entries.ts'
+import { applyEntryOperation, localWriteOption, unconfirmedNote } from './entries.ts'
 
 const space = { name: 'SPACE' } as const
 const budget = { name: 'BUDGET' } as const
@@ -59,7 +59,11 @@ export const budgetCommands: readonly Command[] = [
     description:
       'The node that handles the request receives the spending rights; other nodes request their share from it.',
     args: [space, budget, amount],
-    options: { once: { help: 'Create the budget with this amount, and do nothing if it exists.' }, ...reasonOption },
+    options: {
+      once: { help: 'Create the budget with this amount, and do nothing if it exists.' },
+      ...localWriteOption,
+      ...reasonOption,
+    },
     examples: [
       'skein budget grant shop refunds 500 --reason "more returns than usual"',
       'skein budget grant shop eur 100 --once',
@@ -208,14 +212,16 @@ async function applyAndReport(
   outcome: string | ((changed: boolean) => string),
 ): Promise<CommandResult> {
   const [inSpace = '', key = ''] = call.args
-  const { changed } = await applyEntryOperation(call, { type: 'budget', ...operation })
+  const response = await applyEntryOperation(call, { type: 'budget', ...operation })
+  const { changed, confirmed } = response
+  const written = { space: inSpace, key, confirmed }
   const done = typeof outcome === 'string' ? outcome : outcome(changed)
   const value = await read(call.client(), inSpace, key).catch((error: unknown) => {
     if (toErrorReport(error) === undefined) throw error
   })
   // The change has succeeded, and reporting a failed read would invite a retry that applies it twice.
-  if (value === undefined) return { data: { space: inSpace, key }, text: oneLine(done) }
+  if (value === undefined) return { data: written, text: oneLine(done), ...unconfirmedNote(response) }
   const spendable = value.spendable < value.available ? `, ${value.spendable} of it spendable` : ''
   const text = oneLine(`${done}: ${key} has ${value.available} available${spendable}`)
-  return { data: { space: inSpace, key, ...value }, text }
+  return { data: { ...written, ...value }, text, ...unconfirmedNote(response) }
 }

@@ -33,6 +33,10 @@ export const localOption: Options = {
   local: { help: "Answer from this node's state even if it is still fetching the space, or was evicted." },
 }
 
+export const localWriteOption: Options = {
+  local: { help: "Trust this node's state: ask no other node before a conditional write, so that several can win." },
+}
+
 const writeOptions: Options = {
   reason: { placeholder: 'TEXT', help: 'The reason, which is shown in the history.' },
   ...waitOption,
@@ -47,6 +51,7 @@ const writeOptions: Options = {
     repeatable: true,
     help: 'Write only if the entry still has this version from `get --json`; "" if it must not exist. KEY names another entry that you read.',
   },
+  ...localWriteOption,
 }
 /** The write options without `--ttl`, for writes that cannot expire: deletions, counters and claims. */
 const { ttl: _ttl, ...otherWriteOptions } = writeOptions
@@ -398,7 +403,7 @@ function parseWriteOptions(call: Call, entryKey: string) {
     return [at < 0 ? entryKey : text.slice(0, at), text.slice(at + 1)] as const
   })
   const basedOn = versions.length === 0 ? undefined : Object.fromEntries(versions)
-  return { wait, reason, durability, basedOn, timeoutMs, ttlMs }
+  return { wait, reason, durability, basedOn, local: call.has('local') || undefined, timeoutMs, ttlMs }
 }
 
 /** Extends the response timeout by the time that the node may spend waiting for the write concern. */
@@ -409,5 +414,14 @@ function requestTimeoutFor({ timeoutMs = 0 }: ReturnType<typeof parseWriteOption
 /** Formats the result of a write. `main.ts` reports a write concern that was not met in time. */
 export function writeResult(response: WriteOutcome, call: Call): CommandResult {
   const text = response.changed ? 'written' : 'nothing to change'
-  return { data: response, text: call.text('wait') === 'none' ? `${text}, without waiting for the disk` : text }
+  return {
+    data: response,
+    text: call.text('wait') === 'none' ? `${text}, without waiting for the disk` : text,
+    ...unconfirmedNote(response),
+  }
+}
+
+export function unconfirmedNote({ changed, confirmed }: WriteOutcome): Pick<CommandResult, 'note'> {
+  if (!changed || confirmed !== false) return {}
+  return { note: 'not confirmed: some nodes did not answer, so a write on another node may have won too' }
 }

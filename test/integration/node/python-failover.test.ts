@@ -1,42 +1,12 @@
 /** The Python client with several nodes, of which some are killed, frozen or not ready. */
-import { spawn, spawnSync } from 'node:child_process'
 import { createServer, connect as dial, type AddressInfo, type Socket } from 'node:net'
-import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { describe, expect, test, vi } from 'vitest'
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
 import { evictableFleet } from '../../support/node/eviction.test-kit.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
+import { hasPython, python } from '../../support/python.test-kit.ts'
 import { requesterOf, serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
-
-const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
-
-/** Runs each line of its input, and prints the value of an expression or the `SkeinError` that the line raises. */
-const interpreter = `
-import asyncio, json, sys, threading, time
-from skein_client import *
-incr = {"type": "counter", "op": "incr", "by": 1}
-for line in sys.stdin:
-    source = json.loads(line)
-    try: code = compile(source, "test", "eval")
-    except SyntaxError: code = compile(source, "test", "exec")
-    try: print(json.dumps(eval(code)), flush=True)
-    except SkeinError as error: print(json.dumps({"code": error.code, "message": str(error)}), flush=True)`
-
-function python(environment: Readonly<Record<string, string>> = {}) {
-  const path = join(import.meta.dirname, '../../../clients/python')
-  const env = { PATH: process.env['PATH'], PYTHONPATH: path, PYTHONDONTWRITEBYTECODE: '1', ...environment }
-  const child = spawn('python3', ['-c', interpreter], { env, stdio: ['pipe', 'pipe', 'inherit'] })
-  const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
-  const run = async (source: string): Promise<unknown> => {
-    child.stdin.write(`${JSON.stringify(source)}\n`)
-    const line = await lines.next()
-    if (line.done === true) throw new Error(`Python exited in: ${source}`)
-    return JSON.parse(line.value)
-  }
-  return Object.assign(run, { [Symbol.dispose]: () => void child.kill('SIGKILL') })
-}
 
 const joining = (...nodes: readonly Daemon[]): string[] => nodes.flatMap(({ ready }) => ['--join', ...ready.listen])
 
