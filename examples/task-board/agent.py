@@ -16,13 +16,21 @@ def take_card():
                 raise
 
 
+def wait_for_card():
+    """The live query wakes every agent when a card is added, and one of them gets it."""
+    for _event in board.watch("card/", where={"status": "todo"}, initial=True):
+        if card := take_card():
+            return card
+
+
 for message in board.log("messages").newest(1):
     print(f'   {me} (Python) reads "{message}"', flush=True)
 
-if card := take_card():
-    board.budget("tokens").spend(100)
-    # A real agent calls its model here.
-    title = card["value"]["title"]
-    board.text("plan").replace(f"{title}: open", f"{title}: done by {me}")
-    card.update({"status": "done"})
-    board.log("messages").append(f"{me}: {card['key']} is ready for review")
+card = wait_for_card()
+print(f"   {me} takes {card['key']}{'' if card.confirmed else ', unconfirmed'}", flush=True)
+board.budget("tokens").spend(100)
+# A real agent calls its model here.
+title = card["value"]["title"]
+board.text("plan").replace(f"{title}: open", f"{title}: done by {me}")
+card.update({"status": "done"})
+board.log("messages").append(f"{me}: {card['key']} is ready for review")

@@ -14,12 +14,21 @@ export async function takeCard(board: Board, me: string): Promise<RecordRow<stri
   }
 }
 
+/** The live query wakes every agent when a card is added, and one of them gets it. */
+async function waitForCard(board: Board, me: string): Promise<RecordRow<string, Card>> {
+  for await (const _event of board.watch({ prefix: 'card/', where: { status: 'todo' }, initial: true })) {
+    const card = await takeCard(board, me)
+    if (card !== undefined) return card
+  }
+  throw new Error('the node has closed')
+}
+
 export async function work(board: Board, me: string): Promise<void> {
   const [message] = await board.log('messages').newest(1)
   console.log(`   ${me} (TypeScript) reads "${message}"`)
 
-  const card = await takeCard(board, me)
-  if (card === undefined) return
+  const card = await waitForCard(board, me)
+  console.log(`   ${me} takes ${card.key}${card.confirmed ? '' : ', unconfirmed'}`)
   await board.budget('tokens').spend(100, { waitMs: 5_000 })
   // A real agent calls its model here.
   const { title } = card.value

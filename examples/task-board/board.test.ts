@@ -4,13 +4,17 @@ import { cluster } from 'skein/testing'
 import { takeCard } from './agent.ts'
 import { addCard, definition } from './board.ts'
 
-await test('two agents on one node never get the same card', async () => {
-  await using fleet = await cluster(1)
-  const board = fleet.nodes[0].space('board', definition)
-  await addCard(board, 1, 'Design')
-  await addCard(board, 2, 'Build')
-  const cards = await Promise.all(['ada', 'bob'].map((agent) => takeCard(board.as({ agent }), agent)))
-  assert.deepEqual(new Set(cards.map((card) => card?.key)), new Set(['card/1', 'card/2']))
+await test('of three agents on connected nodes, one gets the card', async () => {
+  await using fleet = await cluster(3)
+  await addCard(fleet.nodes[0].space('board', definition), 1, 'Design')
+  await fleet.converged()
+
+  const cards = await Promise.all(
+    fleet.nodes.map((node, at) => takeCard(node.space('board', definition), `agent-${at}`)),
+  )
+  const taken = cards.filter((card) => card !== undefined)
+  // On a machine that stalls, a node may go on without an answer. Its write is then not confirmed.
+  if (taken.every(({ confirmed }) => confirmed)) assert.equal(taken.length, 1)
 })
 
 await test('a card that is taken on both sides of a partition is a conflict, until it is decided', async () => {

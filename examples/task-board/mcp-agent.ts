@@ -26,25 +26,36 @@ async function takeCard() {
   const next = { prefix: 'card/', where: { status: 'todo' }, orderBy: ['priority'], limit: 1 }
   while (true) {
     const [card] = (await call<{ rows: { key: string; value: { title: string } }[] }>('query_records', next)).rows
+    if (card === undefined) return undefined
     try {
-      // The server bases the write on what this agent has read.
-      if (card) await call('set_record', { key: card.key, fields: { status: 'doing', owner: me } })
-      return card
+      // The server bases the write on what this agent has read. Its result has `confirmed` only if that is false.
+      const fields = { status: 'doing', owner: me }
+      const { confirmed = true } = await call<{ confirmed?: false }>('set_record', { key: card.key, fields })
+      return { ...card, confirmed }
     } catch (error) {
       if ((error as Error).cause !== 'version_mismatch') throw error
     }
   }
 }
 
+/** The wait ends for every agent when a card is added, and one of them gets it. */
+async function waitForCard() {
+  let { token } = await call<{ token: string }>('wait_for_changes', { prefix: 'card/', waitMs: 0 })
+  while (true) {
+    const card = await takeCard()
+    if (card !== undefined) return card
+    token = (await call<{ token: string }>('wait_for_changes', { prefix: 'card/', since: token })).token
+  }
+}
+
 const { items } = await call<{ items: string[] }>('read_log', { key: 'messages', limit: 1 })
 console.log(`   ${me} (MCP) reads "${items[0]}"`)
 
-const card = await takeCard()
-if (card) {
-  await call('spend_budget', { budget: 'tokens', amount: 100 })
-  const { title } = card.value
-  await call('edit_document', { key: 'plan', find: `${title}: open`, replace: `${title}: done by ${me}` })
-  await call('set_record', { key: card.key, fields: { status: 'done' } })
-  await call('append_log', { key: 'messages', item: `${me}: ${card.key} is ready for review` })
-}
+const card = await waitForCard()
+console.log(`   ${me} takes ${card.key}${card.confirmed ? '' : ', unconfirmed'}`)
+await call('spend_budget', { budget: 'tokens', amount: 100 })
+const { title } = card.value
+await call('edit_document', { key: 'plan', find: `${title}: open`, replace: `${title}: done by ${me}` })
+await call('set_record', { key: card.key, fields: { status: 'done' } })
+await call('append_log', { key: 'messages', item: `${me}: ${card.key} is ready for review` })
 await client.close()

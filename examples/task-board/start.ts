@@ -6,34 +6,43 @@ import { cluster } from 'skein/testing'
 import { work } from './agent.ts'
 import { addCard, definition } from './board.ts'
 
-console.log('1. Three nodes start. A planner adds four cards, a plan and a budget.')
+console.log('1. Three nodes start. A planner adds a budget and a message. An agent starts on each node.')
 await using fleet = await cluster(3, { processes: true })
 const planner = fleet.nodes[1]
 const board = planner.space('board', definition).as({ agent: 'planner' })
-for (const [at, title] of ['Design', 'Build', 'Test', 'Release'].entries()) await addCard(board, at + 1, title)
 await board.budget('tokens').grantOnce(10_000)
 await board.log('messages').append('planner: take one card each')
 await fleet.converged()
 
-await using finished = board.watch({ prefix: 'card/', where: { status: 'done' } })
-void showFinishedCards()
-
 const ada = () => work(fleet.nodes[0].space('board', definition).as({ agent: 'ada' }), 'ada')
-const bob = () => run('python3', 'agent.py', fleet.url(1))
-const cyd = () => run(process.execPath, 'mcp-agent.ts', fleet.url(2))
+const bob = () => start('python3', 'agent.py', fleet.url(1))
+const cyd = () => start(process.execPath, 'mcp-agent.ts', fleet.url(2))
 const hasPython = spawnSync('python3', ['-c', 'import sys; assert sys.version_info >= (3, 10)']).status === 0
-
-console.log('\n2. Each agent takes a card on its own node. The planner follows with a live query.')
 if (!hasPython) console.log('   There is no python3 (3.10 or newer) here, so bob stays away. Skein does not need it.')
-for (const agent of hasPython ? [ada, bob, cyd] : [ada, cyd]) {
-  await agent()
+const waiting = new Set([ada()])
+for (const agent of hasPython ? [bob, cyd] : [cyd]) waiting.add((await agent()).finished)
+for (const agent of waiting) void agent.then(() => waiting.delete(agent))
+
+const titles = ['Design', 'Build', 'Test', 'Release']
+let cards = 0
+async function addNextCard(): Promise<void> {
+  const title = titles[cards++] as string
+  console.log(`   planner adds card/${cards}`)
+  await addCard(board, cards, title)
+}
+
+console.log('\n2. The nodes can talk. Each new card wakes all waiting agents, and exactly one takes it.')
+while (waiting.size > 0) {
+  await Promise.all([Promise.race(waiting), addNextCard()])
   await fleet.converged()
 }
 
-console.log("\n3. A partition cuts off ada's node. ada and cyd both take the next card.")
+console.log("\n3. A partition cuts off ada's node. The nodes cannot talk, so ada and cyd both take the next card.")
+await addNextCard()
+await fleet.converged()
 await fleet.partition([0], [1, 2])
 await ada()
-await cyd()
+await cyd().then(({ finished }) => finished)
 await fleet.converged({ nodes: [1, 2] })
 
 console.log('\n4. The partition heals. The planner decides the conflicts for ada.')
@@ -52,16 +61,14 @@ const { spent, granted } = (await board.budget('tokens').get()).value
 console.log(`   plan: ${(await board.text('plan').get()).value.trim().replaceAll('\n', '. ')}`)
 console.log(`   tokens: ${spent} of ${granted} spent`)
 
-async function showFinishedCards(): Promise<void> {
-  for await (const event of finished) {
-    if ('value' in event) console.log(`   planner sees ${event.key} done by ${event.value.owner}`)
-  }
-}
-
-/** Runs an agent as a process of its own, which knows only the address of its node. */
-async function run(program: string, file: string, node: string): Promise<void> {
+/** Starts an agent as a process of its own, which knows only the address of its node. Resolves at its first line. */
+async function start(program: string, file: string, node: string): Promise<{ readonly finished: Promise<void> }> {
   const env = { ...process.env, SKEIN_NODE: node, PYTHONPATH: join(import.meta.dirname, '../../clients/python') }
-  const agent = spawn(program, [join(import.meta.dirname, file)], { env, stdio: 'inherit' })
-  await once(agent, 'exit')
-  if (agent.exitCode !== 0) throw new Error(`${file} failed`)
+  const agent = spawn(program, [join(import.meta.dirname, file)], { env, stdio: ['ignore', 'pipe', 'inherit'] })
+  agent.stdout.pipe(process.stdout)
+  const finished = once(agent, 'close').then(() => {
+    if (agent.exitCode !== 0) throw new Error(`${file} failed`)
+  })
+  await Promise.race([once(agent.stdout, 'data'), finished])
+  return { finished }
 }

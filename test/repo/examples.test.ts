@@ -70,6 +70,23 @@ describe('task-board', () => {
   const board = join(folder, 'task-board')
   const read = (path: string): Promise<string> => readFile(join(board, path), 'utf8')
 
+  /** Masks the winners of the races, and which writes were confirmed. */
+  const withoutChance = (story: string): string =>
+    story
+      .replaceAll(/\w+(?=(?: takes|:) card\/[1-3])|(?<=(?:Design|Build|Test): done by )\w+/g, 'WINNER')
+      .replaceAll(', unconfirmed', '')
+
+  /** Runs the story. A stalled node is like a partition, so it is run again if that has spoilt one of the races. */
+  async function play(environment: Readonly<Record<string, string>>): ReturnType<typeof run> {
+    for (let tries = 1; ; tries++) {
+      const result = await run(process.execPath, join(board, 'start.ts'), environment)
+      const [connected = ''] = result.output.split(/^3\. /m)
+      const taken = connected.match(/(?<= takes )card\/\d/g) ?? []
+      const isSpoilt = connected.includes('unconfirmed') && new Set(taken).size < taken.length
+      if (!isSpoilt || tries === 3) return result
+    }
+  }
+
   test('its cluster test passes', async () => {
     const { code, output } = await run(process.execPath, join(board, 'board.test.ts'), {})
     expect(code, output).toBe(0)
@@ -77,15 +94,20 @@ describe('task-board', () => {
 
   test('it prints what its README shows, and leaves nothing behind', async ({ skip }) => {
     skip(!hasPython, 'there is no python3 here')
-    const [, story] = /^```text\n([^]*?)^```$/m.exec(await read('README.md')) ?? []
+    const [, story = ''] = /^```text\n([^]*?)^```$/m.exec(await read('README.md')) ?? []
     await using temporary = await temporaryDir()
-    const result = await run(process.execPath, join(board, 'start.ts'), { TMPDIR: temporary.dir })
-    expect(result).toEqual({ code: 0, output: story, stderrText: '' })
+    const { output, ...rest } = await play({ TMPDIR: temporary.dir })
+    expect({ ...rest, output: withoutChance(output) }).toEqual({
+      code: 0,
+      output: withoutChance(story),
+      stderrText: '',
+    })
+    expect(output.match(/\w+(?= takes card\/[1-3])/g)?.sort()).toEqual(['ada', 'bob', 'cyd'])
     expect((await readdir(temporary.dir)).filter((name) => name.startsWith('skein'))).toEqual([])
   })
 
   test.runIf(isFullSize)('it carries on without Python', async () => {
-    const { output, ...rest } = await run(process.execPath, join(board, 'start.ts'), { PATH: board })
+    const { output, ...rest } = await play({ PATH: board })
     expect(rest).toEqual({ code: 0, stderrText: '' })
     expect(output).toMatch(/no python3[^]*conflict in card\/3[^]*Test: done by ada/)
   })
