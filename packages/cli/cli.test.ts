@@ -776,7 +776,14 @@ describe.runIf(isFullSize)('demo', () => {
     await mkdir(tempDir)
     const { code, out, err } = await run(['demo', '--fast'], { environment: { TMPDIR: tempDir } })
     expect({ code, err }).toEqual({ code: 0, err: '' })
-    expect(out.match(/^\d\. [\w-]+/gm)).toEqual(['1. Gossip', '2. Partition', '3. Anti-entropy', '4. Conflict'])
+    expect(out.match(/^\d\. [\w -]+/gm)).toEqual([
+      '1. Gossip',
+      '2. One winner',
+      '3. Partition',
+      '4. Anti-entropy',
+      '5. Conflict',
+    ])
+    expect(out).toMatch(/ wins$|goes on unconfirmed/m)
     expect(out).toMatch(/^ {3}cairo +received .*by anti-entropy/m)
     expect(out).toMatch(/^ {3}The conflict is closed, and every replica has owner = ada/m)
     expect(out).not.toContain('UNEXPECTED')

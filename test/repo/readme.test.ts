@@ -125,7 +125,9 @@ test('the set-up commands, the programs and the demo of the README work in a fre
   await using terminals = new Terminals(clone, environment())
   const [, command = 'false'] = /^Run it in the clone with `(.*)`/m.exec(page) ?? []
   expect(await terminals.run(`${command} && echo succeeded`)).toContain(`${promisedBy(programs[0])}succeeded`)
-  expect(await terminals.run('skein demo --fast && echo succeeded')).toMatch(/^4\. Conflict[^]*^succeeded$/m)
+  expect(await terminals.run('skein demo --fast && echo succeeded')).toMatch(
+    /^2\. One winner[^]*^5\. Conflict[^]*^succeeded$/m,
+  )
 }, 900_000)
 
 test.each([
@@ -142,7 +144,7 @@ test.each([
   await mkdir(project.path('node_modules'))
   await symlink(checkout, project.path('node_modules/skein'), 'junction')
 
-  const text = (await read(path)).replace(/^## Two replicas[^]*?^## 1\./m, '')
+  const text = (await read(path)).replace(/^## One winner[^]*?^## 1\./m, '')
   const programs = blocksOf(text).filter(([kind]) => kind === 'ts')
   const instructions = [...text.matchAll(/save this as `(\S+)`, and run `(.*?)`/gi)]
   expect(instructions).toHaveLength(count)

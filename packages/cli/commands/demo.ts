@@ -7,8 +7,8 @@ const nodes =
 export const demoCommands: readonly Command[] = [
   {
     name: 'demo',
-    summary: 'watch gossip, a partition, repair by anti-entropy, and a conflict that is flagged and resolved',
-    description: `Takes 15 seconds. ${nodes} Exits with 1 if any check fails.`,
+    summary: 'watch gossip, a race with one winner, a partition, anti-entropy, and a conflict that is resolved',
+    description: `Takes about 15 seconds. ${nodes} Exits with 1 if any check fails.`,
     options: { fast: { help: 'Do not pause for reading.' } },
     examples: ['skein demo', 'skein demo --fast'],
     local: true,

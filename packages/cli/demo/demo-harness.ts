@@ -33,6 +33,11 @@ export type DemoNodeName = keyof typeof cast
 export type DemoNodes = Readonly<Record<DemoNodeName, SkeinNode>>
 export const nodeNames: readonly DemoNodeName[] = Object.keys(cast) as DemoNodeName[]
 
+/** Names a node's agent, as the first column of a line. */
+export function actorAt(name: DemoNodeName): string {
+  return `${cast[name]} at ${name}`.padEnd(13)
+}
+
 export interface DemoResult {
   /** Whether every check passed. */
   readonly ok: boolean
@@ -172,7 +177,7 @@ export class DemoStage {
     description: string,
     make: () => { readonly durable: Promise<unknown> },
   ): Promise<void> {
-    const who = `${cast[name]} at ${name}`.padEnd(13)
+    const who = actorAt(name)
     try {
       await make().durable
       await this.line(`${who} ${description}`)

@@ -1,8 +1,9 @@
-/** The main demo: gossip, a partition, repair by anti-entropy, and a conflict that is flagged and resolved. */
-import { countText, durationText, valueText } from '@skein/core/base'
+/** The main demo: gossip, one winner, a partition, repair by anti-entropy, and a conflict that is flagged and resolved. */
+import { countText, durationText, SkeinError } from '@skein/core/base'
+import type { SkeinNode } from '@skein/core'
 import type { CommandResult, Call } from '../command.ts'
 import { short } from '../terminal.ts'
-import { isolateCairo, nodeNames, runDemo, sceneTimeoutMs, waitUntilSynced } from './demo-harness.ts'
+import { actorAt, isolateCairo, nodeNames, runDemo, sceneTimeoutMs, waitUntilSynced } from './demo-harness.ts'
 import type { DemoNodeName, DemoResult, DemoFleet, DemoStage } from './demo-harness.ts'
 
 const spaceName = 'demo'
@@ -20,10 +21,11 @@ interface MainDemoResult extends DemoResult {
 
 async function play(stage: DemoStage, fleet: DemoFleet): Promise<MainDemoResult> {
   await gossip(stage, fleet)
+  await race(stage, fleet)
   await diverge(stage, fleet)
   const healedMs = await repair(stage, fleet)
   await resolve(stage, fleet)
-  const task = fleet.nodes.cairo.space(spaceName).record('t-1').get().value
+  const task = fleet.nodes.cairo.space(spaceName).record('t-2').get().value
   return { ok: stage.allPassed, root: rootAt(fleet, 'oslo'), healedMs: Math.round(healedMs), task }
 }
 
@@ -31,25 +33,53 @@ async function gossip(stage: DemoStage, { nodes, received }: DemoFleet): Promise
   await stage.scene('Gossip. Three nodes each hold a replica. A write is local, and its delta is pushed to the peers.')
   // Deltas are pushed only to peers that are known to replicate the space.
   const space = nodes.oslo.space(spaceName)
-  await space.counter('runs').incr(1).durable
+  await space.transact((tx) => {
+    tx.counter('runs').incr(1)
+    tx.record('t-2').set({ title: 'translate report 7', owner: 'nobody' })
+  })
   await waitUntilSynced(stage, nodes)
   received.length = 0
   const receipt = space.record('t-1').set({ title: 'summarise report 7', owner: 'nobody' })
   const tookMs = await stage.measure(async () => void (await receipt.reached({ timeoutMs: sceneTimeoutMs })))
   await stage.write('oslo', 'record t-1: title = summarise report 7, owner = nobody', () => receipt)
-  for (const { node, by } of received) await stage.line(`${node.padEnd(13)} received it by ${by}`)
+  await stage.line(received.map(({ node, by }) => `${node} received it by ${by}`).join(', '))
   await stage.check(received.length === 2, `The write was on all three disks after ${durationText(tookMs)}.`)
 }
 
+async function race(stage: DemoStage, { nodes }: DemoFleet): Promise<void> {
+  await stage.scene('One winner. Three agents take t-1 at the same moment. The nodes can talk, so they take turns.')
+  await waitUntilSynced(stage, nodes)
+  const takes = await Promise.allSettled(nodeNames.map((name) => take(nodes[name], 't-1')))
+  let confirmedWinners = 0
+  for (const [at, outcome] of takes.entries()) {
+    const name = nodeNames[at] as DemoNodeName
+    let text: string
+    if (outcome.status === 'fulfilled') {
+      if (outcome.value) confirmedWinners++
+      text = outcome.value ? 'wins' : 'goes on unconfirmed, because a node did not answer in time'
+    } else if (outcome.reason instanceof SkeinError && outcome.reason.code === 'version_mismatch') {
+      text = `is rejected: ${(outcome.reason.details['value'] as { readonly owner: string }).owner} has taken it`
+    } else throw outcome.reason
+    await stage.check(confirmedWinners <= 1, `${actorAt(name)} ${text}`)
+  }
+  await waitUntilSynced(stage, nodes)
+}
+
+/** Reads a task, and makes the node's agent its owner on that basis. Returns whether the write was confirmed. */
+async function take(node: SkeinNode, key: string): Promise<boolean> {
+  const task = node.space(spaceName).record(key).get()
+  await task.update({ owner: node.settings.agent })
+  return task.confirmed === true
+}
+
 async function diverge(stage: DemoStage, fleet: DemoFleet): Promise<void> {
-  await stage.scene('Partition. cairo is cut off from oslo and lima. Agents on both sides keep writing.')
+  await stage.scene('Partition. cairo is cut off from oslo and lima. The nodes cannot talk, so both sides go on.')
   await isolateCairo(stage, fleet)
   const [oslo, cairo] = [fleet.nodes.oslo.space(spaceName), fleet.nodes.cairo.space(spaceName)]
   await stage.write('oslo', 'counter runs: add 2', () => oslo.counter('runs').incr(2))
   await stage.write('cairo', 'counter runs: add 4', () => cairo.counter('runs').incr(4))
-  await stage.write('cairo', 'record t-1: priority = high', () => cairo.record('t-1').set({ priority: 'high' }))
-  await stage.write('oslo', 'record t-1: owner = ada', () => oslo.record('t-1').set({ owner: 'ada' }))
-  await stage.write('cairo', 'record t-1: owner = cyd', () => cairo.record('t-1').set({ owner: 'cyd' }))
+  await stage.write('oslo', 'takes t-2', () => ({ durable: take(fleet.nodes.oslo, 't-2') }))
+  await stage.write('cairo', 'takes t-2 as well', () => ({ durable: take(fleet.nodes.cairo, 't-2') }))
   await waitUntilSynced(stage, { oslo: fleet.nodes.oslo, lima: fleet.nodes.lima })
   await stage.check(countRoots(fleet) === 2, `The replicas have diverged. Merkle roots: ${describeRoots(fleet)}`)
 }
@@ -70,17 +100,16 @@ async function repair(stage: DemoStage, fleet: DemoFleet): Promise<number> {
     await stage.line(`${name.padEnd(13)} received ${parts.join(' and ')}`)
   }
   await stage.line(`The replicas converged after ${durationText(healedMs)}. Merkle roots: ${describeRoots(fleet)}`)
-  const space = nodes.lima.space(spaceName)
-  const [runs, task] = [space.counter('runs').get().value, space.record('t-1').get().value]
+  const runs = nodes.lima.space(spaceName).counter('runs').get().value
   await stage.check(runs === 7, `The CRDTs have merged: runs = 1 + 2 + 4 = ${runs}`)
-  await stage.check(task?.['priority'] === 'high', `t-1 = ${valueText(task)}`)
   return healedMs
 }
 
 async function resolve(stage: DemoStage, fleet: DemoFleet): Promise<void> {
   const { nodes } = fleet
-  const listAt = (name: DemoNodeName) => Array.fromAsync(nodes[name].conflicts.list({ space: spaceName }))
-  await stage.scene('Conflict. Two agents took t-1 concurrently. A merge can only pick one, so Skein flags it.')
+  const listAt = async (name: DemoNodeName) =>
+    (await Array.fromAsync(nodes[name].conflicts.list({ space: spaceName }))).filter(({ keys }) => keys.includes('t-2'))
+  await stage.scene('Conflict. Two agents took t-2 during the partition. A merge can only pick one, so Skein flags it.')
   await stage.until(async () => (await listAt('lima')).length > 0)
   await waitUntilSynced(stage, nodes)
   const all = (await Promise.all(nodeNames.map(listAt))).flat()
@@ -101,7 +130,7 @@ async function resolve(stage: DemoStage, fleet: DemoFleet): Promise<void> {
   )
   await waitUntilSynced(stage, nodes)
   const isResolvedAt = (name: DemoNodeName): boolean =>
-    nodes[name].space(spaceName).record('t-1').get().value?.['owner'] === 'ada' &&
+    nodes[name].space(spaceName).record('t-2').get().value?.['owner'] === 'ada' &&
     nodes[name].conflicts.get(id)?.state === 'closed'
   await stage.check(nodeNames.every(isResolvedAt), 'The conflict is closed, and every replica has owner = ada.')
 }
