@@ -110,7 +110,7 @@ class PartitionedFleet implements AsyncDisposable {
   /** The space as the first or second agent of a trial sees it. */
   spaceOf({ space, firstSide }: Trial, agent: Agent): SpaceHandle {
     const side = agent === 'first' ? firstSide : 1 - firstSide
-    return this.nodes[2 * side]!.space(space).as({ agent })
+    return this.nodes[2 * side]!.space(space).as({ agent, local: true })
   }
 
   async close(): Promise<void> {
