@@ -5,32 +5,26 @@ await using node = await openNode({ memory: true })
 const seven = node.space('tasks').as({ agent: 'agent-7' }).claim('t-1')
 const eight = node.space('tasks').as({ agent: 'agent-8' }).claim('t-1')
 
-const held = seven.acquire(60_000).result
+const held = await seven.acquire(60_000)
 console.log('agent-7 holds it under fence', held.fence)
 
-function attempt(action: () => unknown): string {
+async function attempt(action: () => PromiseLike<unknown>): Promise<string> {
   try {
-    action()
+    await action()
     return 'done'
   } catch (error) {
     return error instanceof SkeinError ? `${error.code} (retry later: ${error.retryable})` : String(error)
   }
 }
-console.log(
-  'agent-8 acquires:',
-  attempt(() => eight.acquire(60_000)),
-)
+console.log('agent-8 acquires:', await attempt(() => eight.acquire(60_000)))
 
 // Pass the fence to the resource that the work changes, which must reject a fence lower than the highest that it has
 // seen. A holder that was paused and lost its claim then cannot do harm.
-console.log('agent-7 renews under the same fence:', seven.renew(held.fence, 60_000).result.fence)
+console.log('agent-7 renews under the same fence:', (await seven.renew(held.fence, 60_000)).fence)
 
 seven.release(held.fence)
-console.log('agent-8 holds it under fence', eight.acquire(60_000).result.fence)
-console.log(
-  'agent-7 renews its old one:',
-  attempt(() => seven.renew(held.fence, 60_000)),
-)
+console.log('agent-8 holds it under fence', (await eight.acquire(60_000)).fence)
+console.log('agent-7 renews its old one:', await attempt(() => seven.renew(held.fence, 60_000)))
 
 // Deleting a claim forcibly releases it. The fence is retained, so that the next holder gets a higher one.
 eight.delete()

@@ -4,7 +4,7 @@ import { exportLines, importLines, openNode } from 'skein'
 await using from = await openNode({ memory: true, agent: 'agent-7' })
 from.space('tasks').record('t-1').set({ status: 'todo' })
 from.space('tasks').counter('seen').incr(3)
-from.space('tasks').claim('t-1/claim').acquire(60_000)
+await from.space('tasks').claim('t-1/claim').acquire(60_000)
 
 const lines: string[] = []
 for await (const line of exportLines(from)) lines.push(line)

@@ -1,20 +1,27 @@
-import { openNode } from 'skein'
+import { cluster } from 'skein/testing'
 
-await using a = await openNode({ memory: true, agent: 'ada', listen: 'ws://127.0.0.1:0' })
-await using b = await openNode({ memory: true, agent: 'bob', join: a.status().addresses })
-const [atA, atB] = [a.space('work'), b.space('work')]
+await using fleet = await cluster(2, { node: (index) => ({ agent: index === 0 ? 'ada' : 'bob' }) })
 
-// Writes are local. These are concurrent, because neither replica has seen the other's yet.
-atA.counter('tokens').incr(120)
-atB.counter('tokens').incr(80)
-atA.record('task-1').set({ owner: 'ada' })
-atB.record('task-1').set({ owner: 'bob' })
+/** Each agent reads the task at its own node, and both take it at the same moment. */
+async function race(key: string): Promise<number> {
+  const takes = fleet.nodes.map((node) => node.space('work').record(key).get().update({ owner: node.settings.agent }))
+  return (await Promise.allSettled(takes)).filter(({ status }) => status === 'fulfilled').length
+}
 
-await b.synced()
-console.log(atA.counter('tokens').get().value, atB.counter('tokens').get().value)
-for await (const { keys, sides } of b.conflicts.list())
+console.log('winners while connected:', await race('task-1'))
+
+await fleet.partition([0], [1])
+console.log('winners in a partition:', await race('task-2'))
+for (const node of fleet.nodes) await node.space('work').counter('tokens').incr(100)
+
+await fleet.heal()
+await fleet.converged()
+console.log('tokens:', fleet.nodes[0].space('work').counter('tokens').get().value)
+for await (const { keys, sides } of fleet.nodes[0].conflicts.list())
   console.log('conflict:', keys, sides.map(({ name }) => name).sort())
 
 // prints:
-// 200 200
-// conflict: [ 'task-1' ] [ 'ada', 'bob' ]
+// winners while connected: 1
+// winners in a partition: 2
+// tokens: 200
+// conflict: [ 'task-2' ] [ 'ada', 'bob' ]
