@@ -1,6 +1,6 @@
 import { cluster } from 'skein/testing'
 
-await using fleet = await cluster(2, { node: (index) => ({ agent: index === 0 ? 'ada' : 'bob' }) })
+await using fleet = await cluster(2, { node: (index) => ({ memory: true, agent: index === 0 ? 'ada' : 'bob' }) })
 
 /** Each agent reads the task at its own node, and both take it at the same moment. */
 async function race(key: string): Promise<number> {
