@@ -40,6 +40,8 @@ interface Ticket {
   state: TicketState
   /** Since when the ticket has been in progress without a turn. */
   waitingSinceMs: number | undefined
+  /** The same, but it restarts when all calls have been rejected. A long queue that advances is no fault. */
+  blockedSinceMs: number | undefined
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
   /** Until when the ticket is kept although no call waits. */
@@ -112,6 +114,7 @@ export class Tickets {
   rejected(keys: TurnKeys): void {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind === 'noted') this.#enqueue(ticket)
+    if (ticket?.sleepers.length === 0) ticket.blockedSinceMs = undefined
     this.#keep(ticket ?? this.#add(keys), lingerMs)
   }
 
@@ -219,7 +222,8 @@ export class Tickets {
       if (!state.isUsed && nowMs - state.sinceMs < maxHoldMs) return
       this.#requeue(ticket)
     }
-    if (nowMs - (ticket.waitingSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, false, nowMs)
+    ticket.waitingSinceMs ??= nowMs
+    if (nowMs - (ticket.blockedSinceMs ??= nowMs) >= maxWaitMs) return this.#open(ticket, false, nowMs)
     if (state.kind === 'granted') return this.#openIfCaughtUp(ticket, state, nowMs)
     if (state.kind === 'asked') return
     const { node: self, replicaSets, liveness } = this.#context
@@ -247,6 +251,7 @@ export class Tickets {
 
   #open(ticket: Ticket, isConfirmed: boolean, nowMs: number): void {
     ticket.waitingSinceMs = undefined
+    ticket.blockedSinceMs = undefined
     ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, isUsed: false }
     this.#granted.delete(ticket)
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
@@ -302,6 +307,7 @@ export class Tickets {
       id: undefined,
       state,
       waitingSinceMs: undefined,
+      blockedSinceMs: undefined,
       sleepers: [],
       keepUntilMs: 0,
       keepForMs: undefined,
