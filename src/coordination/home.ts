@@ -20,6 +20,8 @@ import { TurnQueue } from './turn-queue.ts'
 const rememberMs = 5_000
 /** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
 const maxKeysPerNode = 100_000
+/** The origins that are remembered for one premise, besides the latest. Untuned. */
+const maxDependents = 64
 
 interface Request extends TurnKeys {
   readonly node: NodeId
@@ -48,6 +50,11 @@ export class Home {
   readonly #askers = new Map<NodeId, Asker>()
   /** By key, oldest first. */
   readonly #lastTurns = new Map<string, LastTurn>()
+  /**
+   * The newest write of each origin that had the key as a premise, oldest key first. The key's next writer must have them
+   * first. If its clock is behind, its write would otherwise seem the earlier one, and their premise stale.
+   */
+  readonly #dependents = new Map<string, Omit<LastTurn, 'isDoubtful'>>()
   /** The links on which the peer has been asked what it wrote under other homes. */
   #polled = new WeakSet<Peer>()
   /** The peers whose answer every grant waits for, and since when. */
@@ -89,7 +96,11 @@ export class Home {
   release(node: NodeId, { id, dots }: MessageOf<'release'>, nowMs: number): void {
     const request = this.#askers.get(node)?.requests.get(id)
     if (request === undefined) return
-    if (dots.length > 0) this.#remember(request, { dots: dots.slice(0, 1), isDoubtful: false, endedMs: nowMs })
+    const [dot] = dots
+    if (dot !== undefined) {
+      this.#remember(request, { dots: [dot], isDoubtful: false, endedMs: nowMs })
+      this.#rememberDependent(request, dot, nowMs)
+    }
     this.#remove(request)
   }
 
@@ -152,10 +163,12 @@ export class Home {
     const require = ({ origin, seq }: Dot): void => void required.set(origin, Math.max(seq, required.get(origin) ?? 0))
     let isDoubtful = false
     this.#missingDots().forEach(require)
+    for (const memory of [this.#lastTurns, this.#dependents]) forgetOld(memory, nowMs)
+    for (const key of request.written) this.#dependents.get(key)?.dots.forEach(require)
     for (const key of [...request.written, ...request.read]) {
       this.#headsOf(key).forEach(require)
       const last = this.#lastTurns.get(key)
-      if (last === undefined || nowMs - last.endedMs > rememberMs) continue
+      if (last === undefined) continue
       last.dots.forEach(require)
       isDoubtful ||= last.isDoubtful
     }
@@ -188,14 +201,19 @@ export class Home {
   }
 
   #remember({ written }: Request, turn: LastTurn): void {
-    for (const [key, { endedMs }] of this.#lastTurns) {
-      if (turn.endedMs - endedMs <= rememberMs) break
-      this.#lastTurns.delete(key)
-    }
     for (const key of written) {
       const dots = turn.isDoubtful ? (this.#lastTurns.get(key)?.dots ?? []) : turn.dots
       this.#lastTurns.delete(key)
       this.#lastTurns.set(key, { ...turn, dots })
+    }
+  }
+
+  #rememberDependent({ written, read }: Request, dot: Dot, nowMs: number): void {
+    for (const key of written) this.#dependents.delete(key)
+    for (const key of read) {
+      const others = this.#dependents.get(key)?.dots.filter(({ origin }) => origin !== dot.origin) ?? []
+      this.#dependents.delete(key)
+      this.#dependents.set(key, { dots: [...others.slice(-maxDependents), dot], endedMs: nowMs })
     }
   }
 
@@ -222,5 +240,12 @@ export class Home {
     asker.keyCount -= 1 + request.written.length + request.read.length
     if (asker.requests.size === 0) this.#askers.delete(request.node)
     this.#queue.remove(request)
+  }
+}
+
+function forgetOld(byKey: Map<string, Pick<LastTurn, 'endedMs'>>, nowMs: number): void {
+  for (const [key, { endedMs }] of byKey) {
+    if (nowMs - endedMs <= rememberMs) break
+    byKey.delete(key)
   }
 }
