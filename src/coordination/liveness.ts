@@ -84,7 +84,10 @@ export class Liveness {
 
   #dueMs(node: NodeId, { sentMs, isAnswered }: Probe): number {
     if (isAnswered) return sentMs + probeAfterMs
-    return sentMs + (this.#silent.has(node) ? repeatMs : probeTimeoutMs)
+    if (!this.#silent.has(node)) return sentMs + probeTimeoutMs
+    // A node that was never heard of, or has been forgotten, has no address.
+    const { links, membership } = this.#context
+    return (links.peer(node) ?? membership.member(node)) === undefined ? Infinity : sentMs + repeatMs
   }
 
   #isKnownGone(node: NodeId): boolean {
