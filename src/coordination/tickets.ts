@@ -8,7 +8,7 @@ import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
-import type { MessageOf, TurnKeys } from './messages.ts'
+import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
 import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, timeoutMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
@@ -19,7 +19,10 @@ const maxSkippedHomes = 3
  * timeouts took it for a fault. Untuned.
  */
 const maxInProgress = 256
-/** After writes of an origin were late, no turn waits for that origin for this long. Untuned. */
+/**
+ * After a write was late, no turn waits for its origin until it has arrived. If the origin was also late shortly before,
+ * its link is taken to be slow, and no turn waits for it for this long. Untuned.
+ */
 const overdueMs = 5_000
 
 type TicketState =
@@ -50,6 +53,12 @@ interface Ticket {
   keepForMs: number | undefined
 }
 
+interface LateWrite {
+  readonly dot: Dot
+  readonly sinceMs: number
+  readonly isRepeated: boolean
+}
+
 interface ChosenHome {
   readonly node: NodeId
   /** Undefined for this node, and until a link is up. */
@@ -75,7 +84,7 @@ export class Tickets {
   /** The peers that were taken for holders of this new space, and have said that they are not. */
   readonly #nonHolders = new Set<NodeId>()
   /** The write for which a turn has waited in vain, by origin. */
-  readonly #overdue = new Map<OriginId, { readonly dot: Dot; readonly sinceMs: number }>()
+  readonly #overdue = new Map<OriginId, LateWrite>()
   #lastOwnWrite: Dot | undefined
 
   constructor(context: TurnContext, space: Space) {
@@ -244,7 +253,7 @@ export class Tickets {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
     const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
     if (awaited.length > 0 && nowMs - sinceMs < timeoutMs) return
-    for (const dot of awaited) this.#overdue.set(dot.origin, { dot, sinceMs: nowMs })
+    for (const dot of awaited) this.#markOverdue(dot, nowMs)
     const isSound = missing.length === 0 && !grant.isDoubtful && !this.#isStandIn
     this.#open(ticket, isSound && this.#context.ranking.reachesMajority(this.#space), nowMs)
   }
@@ -261,9 +270,13 @@ export class Tickets {
   #isOverdue(origin: OriginId, nowMs: number): boolean {
     const late = this.#overdue.get(origin)
     if (late === undefined) return false
-    if (nowMs - late.sinceMs < overdueMs || !covers(this.#space.vector, late.dot)) return true
-    this.#overdue.delete(origin)
-    return false
+    return !covers(this.#space.vector, late.dot) || (late.isRepeated && nowMs - late.sinceMs < overdueMs)
+  }
+
+  #markOverdue(dot: Dot, nowMs: number): void {
+    const isRepeated = nowMs - (this.#overdue.get(dot.origin)?.sinceMs ?? -Infinity) < 2 * overdueMs
+    if (this.#overdue.size >= maxDots) this.#overdue.clear()
+    this.#overdue.set(dot.origin, { dot, sinceMs: nowMs, isRepeated })
   }
 
   #wake(ticket: Ticket, keepForMs: number): void {
