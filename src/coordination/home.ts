@@ -121,7 +121,8 @@ export class Home {
       else this.#dropIfUnlinked(node, nowMs)
     }
     for (const [node, sinceMs] of this.#awaited) {
-      if (nowMs - sinceMs >= probeAfterMs) liveness.check(node, nowMs)
+      // The askers may have waited for another home already, so the check begins at once.
+      liveness.check(node, nowMs)
       const peer = links.peer(node)
       const isExpected = peer === undefined ? ranking.isUnheard(node) : this.#polled.has(peer) || !peer.spaces
       if (isExpected && !liveness.isSilent(node) && nowMs - sinceMs < maxWaitMs) continue
