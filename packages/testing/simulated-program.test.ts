@@ -41,6 +41,19 @@ test("a simulated fleet runs a user's program with its schema and rules, and a s
   expect(runScenario(scenario, { program: refunds }).trace).toBe(trace)
 })
 
+test("[OW1] a program's claims wait for their turns, so one of three simultaneous agents gets each", () => {
+  const takers = program({
+    write: (space, { node, monotonicMs }) => {
+      // A write may run some milliseconds after its action.
+      space.run(`card-${Math.floor(monotonicMs / 1_000)}`, 'claim', 'acquire', { ttlMs: 60_000, owner: `on-${node}` })
+    },
+  })
+  const actions = [3_000, 4_000, 5_000].flatMap((at) => [0, 1, 2].map((node) => ({ kind: 'write', at, node }) as const))
+  const { counts, violations } = runScenario({ nodes: 3, actions }, { program: takers })
+  expect(violations).toEqual([])
+  expect([counts.get('write: made'), counts.get('write: claim_held')]).toEqual([3, 6])
+})
+
 test("a violation from a user's checker keeps its name, and the failing run is shrunk", () => {
   const noRefund = (context: CheckerContext): Checker => ({
     applied: (host, _, { delta: { writes } }) => {

@@ -1,17 +1,19 @@
 /** Runs application code in a simulated fleet, with the same handles as on a real node. */
 import { SkeinError } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
-import { budgetExtension, shortfallsOf } from '@skein/core/budgets/node'
+import { shortfallsOf } from '@skein/core/budgets/node'
 import {
   checkAll,
   checkDefinition,
   EntryAccess,
   NodeHandles,
   stage,
+  type PlannedOperation,
   type Space,
   type TypeExtension,
 } from '@skein/core/simulator'
 import type { SpaceDefinition, SpaceSchemas, Transaction } from '@skein/core'
+import { extensionOf } from './sim/conditional-writes.ts'
 import type { Host } from './sim/node-driver.ts'
 import type { Program, Writer } from './sim/program-interface.ts'
 
@@ -20,16 +22,10 @@ export interface ProgramOptions<Schemas extends SpaceSchemas> {
   readonly space?: SpaceDefinition<Schemas>
   /**
    * Called in a transaction for each write of the scenario. It may throw the rejections that applications must expect,
-   * such as `claim_held`; the run then continues without that write.
+   * such as `claim_held`; the run then continues without that write. If it takes a claim or creates a budget, it is
+   * called again in its turn, as on a real node.
    */
   readonly write: (space: Transaction<Schemas>, writer: Writer) => void
-}
-
-const budgets = budgetExtension()
-
-/** The type extensions of a simulated node. */
-export function extensionOf(type: number): TypeExtension | undefined {
-  return type === budgets.type.id ? budgets : undefined
 }
 
 /** Creates a program for `runScenario(scenario, { program })`. */
@@ -42,12 +38,14 @@ export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: Pr
     schemas: definition.jsonSchemas,
     write(change, space, writer, requestRights) {
       const rejections: unknown[] = []
+      const operations: PlannedOperation[] = []
       try {
         stage<void, Schemas>(
           {
             space,
             change,
             rejections,
+            plan: { isBased: false, operations },
             extensionOf,
             checkRecord: (key, args, entry) => definition.jsonSchemas?.checkUnset(key, args, entry),
           },
@@ -57,6 +55,7 @@ export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: Pr
         for (const key of shortfallsOf(rejections).keys()) requestRights(key)
       }
       if (definition.schemas !== undefined) checkAll(change, definition.schemas)
+      return operations
     },
   }
 }

@@ -39,7 +39,7 @@ const maxUnsentBytes = 2 * 1024 * 1024
  * How long a dial to an unresponsive host takes to fail, and how long unacknowledged data takes to close a link. These
  * model the TCP timeouts of Linux, but are shorter.
  */
-const dialTimeoutMs = 3_000
+export const dialTimeoutMs = 3_000
 const ackTimeoutMs = 15_000
 class LinkEnd {
   readonly party: NetworkHost

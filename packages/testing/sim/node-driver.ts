@@ -9,6 +9,7 @@ import {
   type Conflicts,
   type ConflictWorkEvent,
 } from '@skein/core/conflicts/node'
+import { TurnProtocol } from '@skein/core/coordination/node'
 import {
   entryKeyOf,
   metaKey,
@@ -78,7 +79,7 @@ const nodeKey = metaKey('node')
 const replayOrigin = '0'.repeat(32) as OriginId
 
 export type DrivenMachine = Pick<Machine, 'replica' | 'wakeAt' | 'handle' | 'attach'> &
-  Partial<Pick<Machine, 'membership' | 'present' | 'replicaSets' | 'announcements' | 'links'>> &
+  Partial<Pick<Machine, 'membership' | 'present' | 'replicaSets' | 'announcements' | 'links' | 'hasPeers'>> &
   Partial<Pick<Machine, 'retired' | 'successors' | 'departure' | 'awaitsDisk' | 'awaitsStore' | 'isReportPending'>>
 
 export interface NodeRun {
@@ -86,6 +87,7 @@ export interface NodeRun {
   readonly machine: DrivenMachine
   readonly conflicts: Conflicts
   readonly rights: BudgetRights
+  readonly turns: TurnProtocol
   /** The last of the replica's changes that a caller waits for, and the last that has reached the node's durability. */
   requested: number
   acknowledged: number
@@ -230,6 +232,7 @@ export class Host implements NetworkHost {
     const capabilities = options.rules && options.notifies ? notifierCapabilities : undefined
     const rights = machine.attach((core) => new BudgetRights(core))
     const conflicts = machine.attach((core) => new ConflictProtocol(core, { capabilities })).manager
+    const turns = machine.attach((core) => new TurnProtocol(core))
     const commits = {
       requested: 0,
       acknowledged: 0,
@@ -237,7 +240,7 @@ export class Host implements NetworkHost {
       isCheckpointing: false,
       checkpointAt: Infinity,
     }
-    const run = (this.current = { number, machine, conflicts, rights, ...commits })
+    const run = (this.current = { number, machine, conflicts, rights, turns, ...commits })
     this.#scans.clear()
     this.#queue = []
     this.#wakeAt = Infinity
@@ -355,7 +358,7 @@ export class Host implements NetworkHost {
     this.disk.slowUntil = 0
     const { number } = this.current ?? { number: 0 }
     const wasFrozen = this.frozenUntil > this.#context.now
-    this.frozenUntil = 0
+    this.frozenUntil = Math.min(this.frozenUntil, this.#context.now)
     if (wasFrozen) this.#thaw(number, 0)
   }
 

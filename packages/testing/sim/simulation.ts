@@ -26,6 +26,7 @@ import {
 import type { ConflictJob } from '@skein/core/conflicts/node'
 import { binaryString, decodeValue, toHex } from '@skein/core/primitives'
 import type { Checker, CheckerContext, Violation } from './checker-interface.ts'
+import { simulateTurn } from './conditional-writes.ts'
 import type { StoredVectors } from './disk.ts'
 import { Host, type DrivenMachine, type NodeRun } from './node-driver.ts'
 import { Ledger } from './acknowledged-writes.ts'
@@ -378,7 +379,7 @@ export class Simulation implements CheckerContext {
     const host = this.hosts['node' in action ? action.node : 0] as Host
     switch (action.kind) {
       case 'write':
-        return this.#write(action, host)
+        return void this.#write(action, host, false)
       case 'show':
         return this.#publishPresence(action, host)
       case 'crash': {
@@ -432,13 +433,22 @@ export class Simulation implements CheckerContext {
     }
   }
 
-  #write(action: ActionOf<'write'>, host: Host): void {
+  /** Returns whether the write has changed the state by now. */
+  #write(action: ActionOf<'write'>, host: Host, hasTurn: boolean): boolean {
+    const before = this.#writes
+    this.#attemptWrite(action, host, hasTurn)
+    return this.#writes > before
+  }
+
+  #attemptWrite(action: ActionOf<'write'>, host: Host, hasTurn: boolean): void {
     if (!host.up || this.now < host.frozenUntil) return this.count('write: nobody there')
     if (this.now < host.disk.fullUntil) return this.count('write: rejected, the disk is full')
     if ((host.current?.machine.departure ?? 'none') !== 'none')
       return this.count('write: rejected, the node is leaving')
-    const attempt = makeWrite(action, host, this.spaceName(action.space), this.options, this.#settings.program)
+    const attempt = makeWrite(action, host, this.spaceName(action.space), this.options, this.#settings.program, hasTurn)
     if (attempt === undefined) return
+    if ('needsTurn' in attempt)
+      return simulateTurn(this, host, attempt.space, attempt.needsTurn, () => this.#write(action, host, true))
     // A write that is rejected or changes nothing may still have created the space and declared its rules.
     if ('refused' in attempt || attempt.dot === undefined) host.wrote()
     if ('refused' in attempt) {

@@ -13,6 +13,7 @@ import {
   type Chain,
   type ChangeSet,
   type Committed,
+  type ConditionalWrite,
   type CrdtType,
   type Prng,
   type Space,
@@ -50,7 +51,13 @@ export interface IssuedWrite {
   readonly at: number
 }
 
-type WriteOutcome = IssuedWrite | { readonly refused: string; readonly key: unknown }
+type WriteOutcome =
+  | IssuedWrite
+  | { readonly refused: string; readonly key: unknown }
+  | { readonly needsTurn: ConditionalWrite; readonly space: Space }
+
+/** A `SkeinError`, because a host reports any other exception as a violation. */
+const abandoned = new SkeinError('busy', 'the write is abandoned until its turn')
 
 export const agents: readonly string[] = ['ann', 'bob', 'cyd']
 /** The error codes with which a correct caller's write may be rejected. Any other error indicates a bug. */
@@ -71,19 +78,24 @@ const expectedRejections: ReadonlySet<string> = new Set([
   'schema_violation',
 ])
 
-/** Performs the write of an action. Returns undefined if the node is down or its disk is corrupt. */
+/**
+ * Performs the write of an action. Returns undefined if the node is down or its disk is corrupt. Only the writes of a
+ * program take turns: the default workload is meant to collide, and acts as with the setting `local`.
+ */
 export function makeWrite(
   action: ActionOf<'write'>,
   host: Host,
   name: string,
   options: SimOptions,
-  program?: Program,
+  program: Program | undefined,
+  hasTurn: boolean,
 ): WriteOutcome | undefined {
   const chance = prng(action.chance)
   const agent = chance.pick(agents)
   const summary: string[] = []
   const fences: IssuedFence[] = []
   let exhaustedBudget: string | undefined
+  let postponed: WriteOutcome | undefined
   try {
     return host.transact((nodeRun) => {
       const { replica } = nodeRun.machine
@@ -102,7 +114,11 @@ export function makeWrite(
           : program.decide?.(conflicts, space, writer)
       const write = (change: ChangeSet): void => {
         if (program !== undefined) {
-          program.write(change, space, writer, (key) => (exhaustedBudget = key))
+          const operations = program.write(change, space, writer, (key) => (exhaustedBudget = key)) ?? []
+          if (!hasTurn && operations.length > 0) {
+            postponed = { needsTurn: { operations, versions: undefined, agent }, space }
+            throw abandoned
+          }
           for (const { entry } of change.touched()) summary.push(entry.key)
         } else {
           for (let remaining = action.operations; remaining > 0; remaining--) {
@@ -117,6 +133,7 @@ export function makeWrite(
       return { host, nodeRun, space, dot, fences: issuedFences, summary: summary.join('; '), chain, at: host.at }
     })
   } catch (error) {
+    if (error === abandoned) return postponed
     // `invalid_argument` is expected from the default workload, which deliberately tries invalid arguments. From a
     // user's program it is a bug, and must be reported.
     const isProgramError = program !== undefined && error instanceof SkeinError && error.code === 'invalid_argument'

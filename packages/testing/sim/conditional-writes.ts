@@ -1,0 +1,59 @@
+/** Makes simulated conditional writes wait for their turns, as src/coordination/driver/write-turns.ts does on a node. */
+import { budgetExtension } from '@skein/core/budgets/node'
+import { ConditionalCall, type LocalHandle } from '@skein/core/coordination/node'
+import { stage, type ConditionalWrite, type Space, type TypeExtension } from '@skein/core/simulator'
+import type { NetworkContext } from './network.ts'
+import type { Host, NodeRun } from './node-driver.ts'
+
+type Context = Pick<NetworkContext, 'now' | 'plan'>
+
+const budgets = budgetExtension()
+
+/** The type extensions of a simulated node. */
+export function extensionOf(type: number): TypeExtension | undefined {
+  return type === budgets.type.id ? budgets : undefined
+}
+
+/**
+ * Calls `write` in its turn, unless the process ends first. It returns whether it has changed the state.
+ */
+export function simulateTurn(
+  context: Context,
+  host: Host,
+  space: Space,
+  planned: ConditionalWrite,
+  write: (isConfirmed: boolean) => boolean,
+): void {
+  const run = host.current as NodeRun
+  const call = new ConditionalCall(run.turns, space, planned)
+  const handle = localHandle(host, run, space, planned.agent)
+  const attempt = (): void => {
+    let isWaiting = true
+    const resume = (): void => {
+      if (!isWaiting || host.current !== run) return
+      if (context.now < host.frozenUntil) return context.plan(host.frozenUntil, resume)
+      isWaiting = false
+      attempt()
+    }
+    const needsTurn = !space.deleted && run.machine.hasPeers === true
+    const wake = (): void => context.plan(context.now, resume)
+    const leftMs = needsTurn ? host.transact(() => call.wait(handle, context.now, wake)) : undefined
+    if (host.current !== run) return
+    if (leftMs === undefined) call.end(write(call.isConfirmed))
+    else context.plan(context.now + leftMs, resume)
+    host.wrote()
+  }
+  attempt()
+}
+
+function localHandle(host: Host, { machine: { replica } }: NodeRun, space: Space, agent: string): LocalHandle {
+  const nowMs = (): number => replica.wall.now(host.nowMs)
+  return {
+    nowMs,
+    entry: (key) => replica.read(space).visibleEntry(key, nowMs()),
+    transact: (work) =>
+      replica.transact(space, { nowMs: host.nowMs, agent, reason: undefined }, (change) =>
+        stage({ space, change, rejections: [], extensionOf }, work),
+      ),
+  }
+}
