@@ -21,6 +21,8 @@ import { crc32c, maskCrc } from '../../src/store/crc32c.ts'
 import { catchRejection } from '../../src/base/encoding/bounded-reader.ts'
 import { readLevelLog, snappyDecode } from '../../src/store/level-files.ts'
 import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from '../../src/wire/compact-delta.ts'
+import { decodeMessage, encodeMessage } from '../../src/wire/channels.ts'
+import { turnsChannel, type TurnMessage } from '../../src/coordination/messages.ts'
 import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
 import type { Frame } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
@@ -308,6 +310,33 @@ const bounds: Target = {
   },
 }
 
+const turns: Target = {
+  name: 'turns',
+  corpus() {
+    const name = { space: spaceIdOf('tasks', 1), id: 300 }
+    const dots = origins.map((origin) => ({ origin, seq: deltaSeq }))
+    const messages: TurnMessage[] = [
+      { kind: 'ask', ...name, written: ['k', '😀'], read: ['task-1'], hasMoved: true },
+      { kind: 'grant', ...name, dots, isDoubtful: false },
+      { kind: 'release', ...name, dots: dots.slice(0, 1) },
+      { kind: 'refuse', ...name, lacksSpace: true },
+      { kind: 'poll', space: name.space },
+      { kind: 'vector', space: name.space, dots },
+      { kind: 'ping', id: 1 },
+      { kind: 'pong', id: 70_000 },
+    ]
+    return messages.map((message) => encodeMessage(turnsChannel, message).body)
+  },
+  run(bytes) {
+    const decoded = decodeMessage(turnsChannel, bytes)
+    if ('error' in decoded) return rejection(decoded.error, 'malformed', 'too_large')
+    if (decoded.message === undefined) return 'unknown kind'
+    const again = decodeMessage(turnsChannel, encodeMessage(turnsChannel, decoded.message).body)
+    hold(isDeepStrictEqual(again, decoded), 'a message that was taken comes back as it was')
+    return taken
+  },
+}
+
 export const targets: readonly Target[] = [
   packet,
   delta,
@@ -324,4 +353,5 @@ export const targets: readonly Target[] = [
   snappy,
   admission,
   machine,
+  turns,
 ]
