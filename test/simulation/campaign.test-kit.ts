@@ -9,6 +9,8 @@ import { disputes, lastingConflicts } from './disputes.ts'
 import { simulatedEffects } from './effects.ts'
 import { program } from './jobs.ts'
 import { tickets, withCopies } from './tickets.ts'
+import { racingAgents } from './turns/racing-agents.ts'
+import { turnsScenario } from './turns/scenarios.ts'
 import { runScenario, type RunSettings } from '../../packages/testing/sim/simulation.ts'
 
 export interface SeedReport {
@@ -29,9 +31,9 @@ const twiceEvery = 50
 
 /**
  * The work of the agents: a mix of all writes, tasks, or tasks that only one side of a partition may do. With `tickets`, nodes also shut down cleanly and continue
- * under their last origin. With `conflicts`, agents share a few records under changing rules and policies.
+ * under their last origin. With `conflicts`, agents share a few records under changing rules and policies. With `turns`, they race with conditional writes.
  */
-export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets' | 'conflicts'
+export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets' | 'conflicts' | 'turns'
 
 export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   mixed: { checkers: allCheckers },
@@ -39,9 +41,11 @@ export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   exclusive: { program, checkers: [...allCheckers, simulatedEffects(true)] },
   tickets: { checkers: [...allCheckers, tickets] },
   conflicts: { program: disputes, checkers: [...allCheckers, lastingConflicts] },
+  turns: { checkers: [...allCheckers, racingAgents] },
 }
 
 export function scenarioFor(work: Work, seed: number, corruptionRate: number = 0): Scenario {
+  if (work === 'turns') return turnsScenario(seed)
   const scenario = generateScenario(seed, corruptionRate)
   return work === 'tickets' ? withCopies(scenario) : scenario
 }

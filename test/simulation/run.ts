@@ -33,6 +33,7 @@ const help = `npm run test:suite -- simulation [options]
   --exclusive   they do effects that only one side of a partition may do
   --tickets     nodes shut down cleanly and resume their origin, while directories are copied and restored
   --conflicts   the agents share a few records, and decide their conflicts under changing rules and policies
+  --turns       the agents race with conditional writes, in healthy fleets and under faults
   --corruption  rows are also corrupted, in some of the seeds
   --first       ends at the first seed that fails, and looks for no shorter scenario
   --workers N   processes side by side (2)
@@ -81,6 +82,7 @@ async function main(args: readonly string[]): Promise<number> {
       exclusive: flag,
       tickets: flag,
       conflicts: flag,
+      turns: flag,
       first: flag,
       help: flag,
     }
@@ -100,7 +102,7 @@ async function main(args: readonly string[]): Promise<number> {
     return Number(given)
   }
   const work =
-    (['exclusive', 'tasks', 'tickets', 'conflicts'] as const).find((name) => values[name] === true) ?? 'mixed'
+    (['exclusive', 'tasks', 'tickets', 'conflicts', 'turns'] as const).find((name) => values[name] === true) ?? 'mixed'
   const corruptionRate = values['corruption'] === true ? defaultCorruptionRate : 0
   if (values['seed'] !== undefined) return one(whole('seed', 1), corruptionRate, work)
   if (values['shrink'] !== undefined) {

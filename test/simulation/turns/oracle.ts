@@ -1,0 +1,252 @@
+/** The promises of conditional writes (OW1 to OW5 in docs/internals/spec.md), judged from what the callers observe. */
+import { isDeepStrictEqual } from 'node:util'
+import { covers, type Dot } from '../../../src/crdt/version-vector.ts'
+import type { AppliedDelta } from '../../../src/replica/replica.ts'
+import type { Space } from '../../../src/replica/space.ts'
+import { decodePacket } from '../../../src/wire/codec.ts'
+import type { CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
+import type { Host } from '../../../packages/testing/sim/node-driver.ts'
+import { spaceOf } from '../../../packages/testing/simulated-program.ts'
+import { openConflicts } from '../checkers/conflicts.ts'
+import type { EndedCall } from './calls.ts'
+import { faultsEndMs, type Climate } from './scenarios.ts'
+
+export const hotKey = 'hot'
+export const probePrefix = 'probe/'
+
+/** The longest wait under any faults, and under a single one. */
+const maxWaitMs = 2_100
+const maxWaitForOneFaultMs = 1_000
+/** An uncontended write that takes longer has paid for a fault. A node may pay when it begins, and when it ends. */
+const slowMs = 450
+const maxSlowCalls = 2
+/** How soon after a single fault there is one winner again. */
+const recoveryMs = 1_500
+/** The least share of the increments that a node gets, as a fraction of an equal share. */
+const minShare = 1 / 2
+const incrementsPerNode = 8
+/** How long after the last conditional write a healthy fleet may still use the channel. */
+const quietAfterMs = 500
+
+type Winner = EndedCall & { readonly dot: Dot }
+
+export function readRecord(host: Host, space: Space, key: string): { n: number | undefined; version: string } {
+  const { value, version = '' } = spaceOf(host, space.name)?.record(key).get() ?? {}
+  return { n: value?.['n'] as number | undefined, version }
+}
+
+export class TurnOracle {
+  readonly #context: CheckerContext
+  readonly #climate: Climate
+  /** By key: the successful calls that wrote or read it, and all deltas that changed it. */
+  readonly #winners = new Map<string, Winner[]>()
+  readonly #changes = new Map<string, Dot[]>()
+  #totalIncrements = 0
+  /** By node index. Until every node has made one increment, no node's further ones are counted. */
+  readonly #increments = new Map<number, number>()
+  readonly #slowCalls = new Map<number, number>()
+  /** The nodes that have had no confirmed write since the faults ended. */
+  readonly #unconfirmed = new Set<Host>()
+  /** From this time on, every race must have one winner. */
+  readonly #healthyFromMs: number
+  #openCalls = 0
+  #lastCallMs = -Infinity
+
+  constructor(context: CheckerContext, climate: Climate) {
+    this.#context = context
+    this.#climate = climate
+    if (climate === 'one fault') this.#healthyFromMs = faultsEndMs(context.options.seed) + recoveryMs
+    else this.#healthyFromMs = ['calm', 'bystander', 'old peer'].includes(climate) ? 0 : Infinity
+  }
+
+  /** The agents of a node have started. */
+  started(host: Host): void {
+    this.#increments.set(host.index, this.#increments.get(host.index) ?? 0)
+    // An old peer that ranks first is never the home, and chaos may leave no majority.
+    const canConfirm = this.#climate !== 'chaos' && this.#climate !== 'old peer'
+    if (canConfirm) this.#unconfirmed.add(host)
+  }
+
+  get hasMeasuredShares(): boolean {
+    return this.#climate === 'calm' && sum(this.#increments.values()) >= incrementsPerNode * this.#increments.size
+  }
+
+  awaitsConfirmation(host: Host): boolean {
+    return this.#unconfirmed.has(host)
+  }
+
+  began(): void {
+    this.#openCalls++
+  }
+
+  applied({ delta, own }: AppliedDelta): void {
+    if (!own) return
+    const dot = { origin: delta.origin, seq: delta.seq }
+    for (const { key } of [...delta.writes, ...delta.clears]) listOf(this.#changes, key).push(dot)
+  }
+
+  ended(call: EndedCall): void {
+    const { host, dot, error, isConfirmed } = call
+    this.#openCalls--
+    this.#lastCallMs = call.endedMs
+    this.#count(error?.code ?? (dot === undefined ? 'changed nothing' : isConfirmed ? 'confirmed' : 'unconfirmed'))
+    this.#checkWait(call)
+    if (this.#climate === 'chaos' && !this.#isSound(call)) return
+    if (error !== undefined) this.#checkRejection(call)
+    if (dot === undefined) return
+    this.#checkWinner({ ...call, dot })
+    if (writes(call, hotKey)) this.#incremented(host)
+    if (isConfirmed && this.#context.healed) this.#unconfirmed.delete(host)
+    if (!isConfirmed && this.#climate === 'calm' && !this.#context.healed)
+      this.#context.violate('one winner', `${describe(call)} is unconfirmed in a healthy fleet`)
+  }
+
+  /** [OW5] */
+  sent(host: Host, bytes: Uint8Array): void {
+    const { now } = this.#context
+    const isIdle = this.#openCalls === 0 && now > this.#lastCallMs + quietAfterMs
+    if (this.#climate !== 'calm' || !isIdle) return
+    if (decodePacket(bytes).frames.some((frame) => frame.kind === 'channel' && frame.channel === 'turns'))
+      this.#context.violate('idle turns', `node ${host.index} uses the channel without a conditional write`)
+  }
+
+  pendingWork(): string | undefined {
+    const [host] = this.#unconfirmed
+    return host && `the conditional writes of node ${host.index} are still unconfirmed`
+  }
+
+  quiescent(): void {
+    const context = this.#context
+    // A node keeps pinging a peer that is a member and does not answer.
+    const hasSilentPeer = this.#climate === 'old peer' || context.options.lost.length > 0
+    for (const { index, current } of context.hosts) {
+      if (!hasSilentPeer && current !== undefined && current.turns.wakeAt !== Infinity)
+        context.violate('idle turns', `node ${index} still has a request or a timer`)
+    }
+    if (this.#climate === 'calm') this.#checkHealthyOutcome()
+  }
+
+  #incremented({ index }: Host): void {
+    this.#totalIncrements++
+    if (![...this.#increments.values()].includes(0)) return void addOne(this.#increments, index)
+    this.#increments.set(index, 1)
+    // The home's agents run unopposed until the first requests of the others arrive.
+    const headStart = 100 + 5 * this.#context.options.latencyMs[1]
+    if (this.#climate === 'calm' && this.#totalIncrements > headStart)
+      this.#context.violate('fair turns', `a node has made none of the first ${headStart} increments`)
+  }
+
+  /** [OW1] Every increment is kept, no node has starved, and there is no conflict. */
+  #checkHealthyOutcome(): void {
+    const context = this.#context
+    const name = context.spaceNames[0] as string
+    const counts = [...this.#increments.values()]
+    const total = this.#totalIncrements
+    if (Math.min(...counts) < Math.max(1, Math.floor((minShare * sum(counts)) / counts.length)))
+      context.violate('fair turns', `the nodes made ${counts.join(', ')} increments`)
+    for (const host of context.holders(name)) {
+      const { n } = readRecord(host, host.replica?.find(name) as Space, hotKey)
+      if (n !== total) context.violate('one winner', `node ${host.index} has kept ${n} of ${total} increments`)
+      const conflict = openConflicts(host, name).find(({ keys }) => keys.some((key) => this.#winners.has(key)))
+      if (conflict !== undefined)
+        context.violate('one winner', `node ${host.index} has a conflict (${conflict.kind}) on ${conflict.keys.join()}`)
+    }
+  }
+
+  /** [OW1] Two calls have both won if the earlier wrote an entry on which the later depends, without having seen it. */
+  #checkWinner(call: Winner): void {
+    const rivals = new Set<Winner>()
+    for (const key of keysOf(call)) {
+      const earlier = listOf(this.#winners, key)
+      for (const other of earlier) {
+        if (covers(call.vector, other.dot) || !writes(other, key)) continue
+        const isSameVersion = call.versions[key] === other.versions[key]
+        const areConfirmed = isSameVersion && call.isConfirmed && other.isConfirmed
+        if (other.endedMs >= this.#healthyFromMs || (this.#climate === 'stalls' && areConfirmed))
+          this.#context.violate('one winner', `both ${describe(other)} and ${describe(call)} have won ${key}`)
+        if (isSameVersion) rivals.add(other)
+      }
+      earlier.push(call)
+    }
+    if (rivals.size > 0 && process.env['DUP'])
+      console.log(
+        '   dup',
+        describe(call),
+        call.isConfirmed,
+        [...rivals].map((r) => describe(r) + r.isConfirmed),
+      )
+    if (rivals.size > 0) this.#count('a second winner')
+    if (call.isConfirmed && [...rivals].some(({ isConfirmed }) => isConfirmed)) this.#count('a second confirmed winner')
+  }
+
+  /** [OW2] The time for which the caller's own process was frozen is not a wait. */
+  #checkWait(call: EndedCall): void {
+    const { host, startedMs, endedMs } = call
+    if (host.frozenUntil >= startedMs) return
+    const context = this.#context
+    const waitedMs = endedMs - startedMs
+    const isOneFault = !['calm', 'stalls', 'chaos'].includes(this.#climate)
+    if (waitedMs > (isOneFault ? maxWaitForOneFaultMs : maxWaitMs))
+      context.violate('bounded waits', `${describe(call)} has waited for ${waitedMs} ms`)
+    if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
+    this.#count('an uncontended write paid for a fault')
+    if (addOne(this.#slowCalls, host.index) > maxSlowCalls && this.#climate !== 'restarts')
+      context.violate('bounded waits', `node ${host.index} has paid for one fault more than ${maxSlowCalls} times`)
+  }
+
+  /** [OW2] and [OW4] A call fails only because its node has received another write to the entry. */
+  #checkRejection(call: EndedCall): void {
+    const { host, space, error, vector, readVector } = call
+    const context = this.#context
+    // In chaos, a conflict may hold the entry.
+    if (error?.code === 'entry_held' && this.#climate === 'chaos') return
+    if (error?.code !== 'version_mismatch' && error?.code !== 'claim_held')
+      return context.violate('bounded waits', `${describe(call)} has failed: ${error?.message}`)
+    const isClaim = error.code === 'claim_held'
+    const key = (isClaim ? keysOf(call)[0] : error.details['key']) as string
+    const isCause = (dot: Dot): boolean => covers(vector, dot) && (isClaim || !covers(readVector, dot))
+    if (!listOf(this.#changes, key).some(isCause))
+      return context.violate('true rejections', `${describe(call)} was rejected, although ${key} is unchanged`)
+    if (isClaim) return
+    const { n, version } = readRecord(host, space, key)
+    const reported = [error.details['version'], error.details['value']]
+    if (n !== undefined && !isDeepStrictEqual(reported, [version, { n }]))
+      context.violate('true rejections', `${describe(call)} was told ${JSON.stringify(reported)}, but ${key} is ${n}`)
+  }
+
+  /** A dot identifies one write, and the caller's own node and space are intact. */
+  #isSound({ space }: EndedCall): boolean {
+    return !space.deleted && !this.#context.rolledBack && !this.#context.cloned
+  }
+
+  #count(event: string): void {
+    this.#context.count(`turns, ${this.#climate}: ${event}`)
+  }
+}
+
+function keysOf({ operations, versions }: EndedCall): string[] {
+  return [...new Set([...operations.map(({ key }) => key), ...Object.keys(versions)])]
+}
+
+function writes({ operations }: EndedCall, key: string): boolean {
+  return operations.some((operation) => operation.key === key)
+}
+
+function describe(call: EndedCall): string {
+  return `the call of node ${call.host.index} on ${keysOf(call).join()} from ${call.startedMs} to ${call.endedMs} ms`
+}
+
+function sum(counts: Iterable<number>): number {
+  return [...counts].reduce((total, count) => total + count, 0)
+}
+
+function listOf<T>(lists: Map<string, T[]>, key: string): T[] {
+  if (!lists.has(key)) lists.set(key, [])
+  return lists.get(key) as T[]
+}
+
+function addOne(counts: Map<number, number>, index: number): number {
+  const count = (counts.get(index) ?? 0) + 1
+  counts.set(index, count)
+  return count
+}
