@@ -170,8 +170,8 @@ const sharedCalls: readonly Activity[] = [
 export async function holdClaim(caller: Caller): Promise<void> {
   const [key, owner] = [caller.random.pick(claims), caller.unique()]
   const held = await caller.do({ f: 'acquire', key, owner }, async (space) => {
-    const { fence } = await space.as({ agent: owner }).claim(key).acquire(claimMs)
-    return { fence, ttlMs: claimMs, owner }
+    const receipt = space.as({ agent: owner }).claim(key).acquire(claimMs)
+    return { fence: (await receipt).fence, ttlMs: claimMs, owner, confirmed: await receipt.confirmed }
   })
   const fence = held?.fence
   if (fence === undefined || !(await caller.think())) return

@@ -15,7 +15,34 @@ export interface Alteration {
   readonly suite?: 'editors'
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
+  /** The kind of run that has that check, if it is not a campaign. */
+  readonly only?: 'linearizability' | 'outages'
+  /** Two winners may both be confirmed at any time. A campaign must pass all other checks, except `check`. */
+  readonly breaksTurns?: true
   readonly edits: readonly Edit[]
+}
+
+/** What a node with the alteration `logged-turns` logs for each message about turns that it sends. */
+export const turnMessageLine = 'a message about turns'
+
+const failingTurns: readonly Edit[] = [
+  {
+    file: 'src/coordination/turn-protocol.ts',
+    from: '.map((message) => encodeMessage(turnsChannel, message))',
+    to: '.flatMap(garble).map((message) => encodeMessage(turnsChannel, message))',
+  },
+  {
+    file: 'src/coordination/turn-protocol.ts',
+    from: "import { Home } from './home.ts'",
+    to: "import { garble } from '../../test/cluster/failing-turns.ts'\nimport { Home } from './home.ts'",
+  },
+]
+
+/** Throws an error with this code, before or after a write is made. */
+function throwing(when: 'before' | 'after', condition: string, code: string): Edit {
+  const from = when === 'before' ? 'let written: readonly [Receipt<unknown>, Result]' : 'const applied = request.turn'
+  const to = `if (${condition}) throw new SkeinError('${code}', 'injected')\n${from}`
+  return { file: 'src/service/entries/writes.ts', from, to }
 }
 
 export const alterations: Readonly<Record<string, Alteration>> = {
@@ -33,6 +60,21 @@ export const alterations: Readonly<Record<string, Alteration>> = {
         to: "import { withUnknownFrame } from '../../../packages/testing/sim/describe-packets.ts'\nimport type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'",
       },
     ],
+  },
+  'logged-turns': {
+    description: 'logs each message about turns that it sends',
+    edits: [
+      {
+        file: 'src/wire/channels.ts',
+        from: 'channel.write(bodies, message)',
+        to: `if (channel.name === 'turns') console.error('${turnMessageLine}')\nchannel.write(bodies, message)`,
+      },
+    ],
+  },
+  'failing-turns': {
+    description: 'loses, repeats and falsifies messages about turns',
+    breaksTurns: true,
+    edits: failingTurns,
   },
   'early-ack': {
     description: 'acknowledges writes before they are stored, with a slow store',
@@ -262,6 +304,61 @@ export const alterations: Readonly<Record<string, Alteration>> = {
         from: 'const quietMs = 250\nconst maxPostponeMs = 2_000',
         to: 'const quietMs = 20_000\nconst maxPostponeMs = Infinity',
       },
+    ],
+  },
+  'shared-turn': {
+    description: 'gives a turn to every node that asks',
+    check: 'one winner',
+    only: 'outages',
+    edits: [{ file: 'src/coordination/turn-queue.ts', from: 'return queue.writers === 0 ||', to: 'return true ||' }],
+  },
+  'early-turn': {
+    description: "begins a turn before the previous winner's write has arrived",
+    check: 'linearizable',
+    only: 'linearizability',
+    edits: [{ file: 'src/coordination/tickets.ts', from: 'const missing = grant.dots', to: 'const missing = []' }],
+  },
+  'required-turn': {
+    description: 'fails a write that did not get its turn',
+    check: 'no failure',
+    edits: [throwing('before', 'request.turn?.isConfirmed === false', 'peer_unreachable')],
+  },
+  'patient-turn': {
+    description: 'waits six seconds for a home that does not answer',
+    check: 'bounded wait',
+    only: 'outages',
+    edits: [
+      { file: 'src/coordination/timing.ts', from: 'const probeTimeoutMs = ', to: 'const probeTimeoutMs = 15 * ' },
+      { file: 'src/coordination/timing.ts', from: 'const maxWaitMs = ', to: 'const maxWaitMs = 3 * ' },
+    ],
+  },
+  'forgotten-silence': {
+    description: 'waits for a silent home again and again',
+    check: 'one delay',
+    only: 'outages',
+    edits: [
+      { file: 'src/coordination/liveness.ts', from: 'const repeatMs = 1_000', to: 'const repeatMs = 450' },
+      { file: 'src/coordination/liveness.ts', from: 'if (this.#isKnownGone(node))', to: 'if (true)' },
+    ],
+  },
+  'late-rejection': {
+    description: 'as failing-turns, and rejects a write that did not get its turn after making it',
+    check: 'private entry',
+    breaksTurns: true,
+    edits: [...failingTurns, throwing('after', 'request.turn?.isConfirmed === false', 'version_mismatch')],
+  },
+  'false-rejection': {
+    description: 'sometimes rejects a conditional write although nothing has changed',
+    check: 'true rejection',
+    edits: [throwing('before', 'request.turn && /^race/.test(keys[0]) && Math.random() < 0.05', 'version_mismatch')],
+  },
+  'turn-for-all': {
+    description: 'makes plain writes wait for a turn',
+    check: 'plain calls',
+    only: 'linearizability',
+    edits: [
+      { file: 'src/service/entries/request-turn.ts', from: 'if (basedOn === undefined &&', to: 'if (false &&' },
+      { file: 'src/coordination/driver/write-turns.ts', from: 'based.has(operation.key) ||', to: 'true ||' },
     ],
   },
   'early-saved': {

@@ -1,15 +1,18 @@
 /**
  * Loaded into a node before its own code (`--import`). It changes the text of one source file while the node reads it,
  * and nothing on disk. So a fleet can contain nodes of a later version, or with an injected bug, without a second copy
- * of the code. TEST_ALTERATION names the change.
+ * of the code. TEST_ALTERATION names the changes, separated by commas.
  */
 import { registerHooks } from 'node:module'
 import { alterations } from './alterations.ts'
 
-const name = process.env['TEST_ALTERATION'] ?? ''
+const names = process.env['TEST_ALTERATION'] ?? ''
 delete process.env['TEST_ALTERATION']
-const edits = alterations[name]?.edits
-if (edits === undefined) throw new Error(`no alteration is called ${name}`)
+const edits = names.split(',').flatMap((name) => {
+  const alteration = alterations[name]
+  if (alteration === undefined) throw new Error(`no alteration is called ${name}`)
+  return alteration.edits
+})
 
 registerHooks({
   load(url, context, next) {
@@ -19,7 +22,7 @@ registerHooks({
     let text = typeof loaded.source === 'string' ? loaded.source : new TextDecoder().decode(loaded.source)
     for (const edit of mine) {
       if (text.split(edit.from).length !== 2) {
-        throw new Error(`the alteration ${name} no longer fits ${edit.file}: ${edit.from}`)
+        throw new Error(`the alteration ${names} no longer fits ${edit.file}: ${edit.from}`)
       }
       text = text.replace(edit.from, () => edit.to)
     }

@@ -8,6 +8,7 @@ import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { prng } from '../../src/base/prng.ts'
 import { advanceJob, holdClaim, listAll, usePrivateEntry, useSharedEntries } from './activities.ts'
 import { Agent, type AgentSettings } from './agent.ts'
+import { alterations } from './alterations.ts'
 import { cardRules, HotCards, reviewCard, writeCard } from './cards.ts'
 import { check } from './checker.ts'
 import type { Anomaly } from './checks/operations.ts'
@@ -16,6 +17,7 @@ import { awaitEscalations, Endpoints } from './escalations.ts'
 import { Nemesis, maxSkewMs, plan } from './faults.ts'
 import { History, type Work } from './history.ts'
 import { fillArchive, Newcomer } from './newcomer.ts'
+import { Racer } from './racer.ts'
 import { Client, budgets, counters, readAll, sets, space, type SharedKeys } from './workload.ts'
 
 export interface CampaignSettings {
@@ -42,6 +44,7 @@ const propagationMs = 30_000
 const convergenceTimeoutMs = 60_000
 /** Shorter than many faults. */
 const impatientTimeoutMs = 3_000
+const raceIntervalMs = 200
 /** A run in which one of these never succeeds proves too little to pass. */
 const requiredWork: readonly Work['f'][] = [
   'add',
@@ -52,6 +55,7 @@ const requiredWork: readonly Work['f'][] = [
   'ready',
   'review',
   'set',
+  'swap',
   'transfer',
   'update',
 ]
@@ -94,6 +98,7 @@ export async function campaign({
   const reader = new Client(clients.length, cluster, history, random.fork(99), shared)
   const agents = team.map((settings) => new Agent(settings, cluster, history, random.fork(200 + settings.number)))
   const newcomer = new Newcomer(cluster.member(nodes), history, random.fork(4))
+  const racers = cluster.hosts.map((host) => new Racer(host, history, raceIntervalMs))
   const nemesis = new Nemesis(cluster, history)
   const stats: Record<string, number> = {}
   let isStopped = false
@@ -108,7 +113,7 @@ export async function campaign({
     }
     await cluster.converged({ timeoutMs: convergenceTimeoutMs })
     await Promise.all(agents.map((agent) => agent.start()))
-    work = [...clients, newcomer].map((caller) => caller.run(() => isStopped))
+    work = [...clients, ...racers, newcomer].map((caller) => caller.run(() => isStopped))
     await nemesis.run(planned)
     history.fault('everything is healed')
     const healedMs = performance.now()
@@ -116,6 +121,8 @@ export async function campaign({
     const escalated = awaitEscalations(handle, history, endpoints, hotCards)
     problems.push(...(await readWhileBusy(cluster, history, reader)))
     stats['ms to sync under load'] = Math.round(performance.now() - healedMs)
+    await cluster.awaitFullMesh()
+    if (alterations[alteration ?? '']?.breaksTurns !== true) history.connected(true)
     await escalated
     stats['ms to escalate under load'] = Math.round(performance.now() - healedMs)
     // A policy that decided between the final listings would make them differ.
@@ -155,10 +162,11 @@ export async function campaign({
   if (cluster.network instanceof Proxies) {
     for (const [name, count] of Object.entries<number>({ ...cluster.network.stats })) stats[`network: ${name}`] = count
   }
-  const faults = history.events.flatMap((event) =>
-    event.type === 'fault' ? [`${event.ms.toFixed(0)} ms: ${event.message}`] : [],
-  )
-  return { anomalies: verdict.anomalies, problems, stats: { ...verdict.stats, ...stats }, faults }
+  return { anomalies: verdict.anomalies, problems, stats: { ...verdict.stats, ...stats }, faults: faultsOf(history) }
+}
+
+export function faultsOf({ events }: History): string[] {
+  return events.flatMap((event) => (event.type === 'fault' ? [`${event.ms.toFixed(0)} ms: ${event.message}`] : []))
 }
 
 /** One agent stays with each host, where it also decides conflicts and writes the hot cards. Two more may use any host. */

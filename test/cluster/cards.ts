@@ -147,7 +147,7 @@ async function decide(caller: Caller, key: string, conflict: Conflict): Promise<
   return (await caller.do({ f: 'decide', key, shown, choice }, send)) !== undefined
 }
 
-/** Cards that never stop changing, as a plan that all agents share. Their writes collide without any fault. */
+/** Cards that never stop changing, as a plan that all agents share. Their writes are local, and collide without any fault. */
 export class HotCards {
   readonly #keys = ['hot/plan.']
 
@@ -163,7 +163,7 @@ export class HotCards {
     const untilTick = (offsetMs: number): Promise<void> =>
       sleep(hotIntervalMs - ((caller.nowMs + offsetMs) % hotIntervalMs))
     const update = async (key: string): Promise<void> => {
-      const card = await ifAnswered(caller.client.space(spaceName).record(key).get())
+      const card = await ifAnswered(caller.client.space(spaceName).as({ local: true }).record(key).get())
       await untilTick(0)
       if (card === undefined) return
       const fields = { status: caller.unique() }

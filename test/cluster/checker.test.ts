@@ -52,6 +52,8 @@ const found = (lines: readonly Line[], faults: readonly Event[] = []): string[] 
 ]
 
 const calm: readonly Event[] = [{ type: 'fault', ms: 0, message: 'the run begins', calm: true }]
+const connected: readonly Event[] = [{ type: 'fault', ms: 0, message: 'all nodes are linked', connected: true }]
+const separated: readonly Event[] = [...connected, { type: 'fault', ms: 12, message: 'a partition', connected: false }]
 const final = { final: true } as const
 const add = (element: string): Work => ({ f: 'add', key: 's', element })
 const readSet: Work = { f: 'read-set', key: 's' }
@@ -62,6 +64,14 @@ const read = (session = 'w'): Work => ({ f: 'read', key: 'r', session })
 const acquire = (owner: string): Work => ({ f: 'acquire', key: 'l', owner })
 const release = (owner: string, fence: number): Work => ({ f: 'release', key: 'l', owner, fence })
 const readClaim: Work = { f: 'read-claim', key: 'l' }
+const swap = (from: string | null, to: string): Work => ({
+  f: 'swap',
+  via: 'basedOn',
+  key: 'r',
+  from,
+  to,
+  version: from ?? '',
+})
 const grant = (amount: number): Work => ({ f: 'grant', key: 'b', amount })
 const spend = (amount: number): Work => ({ f: 'spend', key: 'b', amount })
 const readBudget: Work = { f: 'read-budget', key: 'b' }
@@ -246,6 +256,58 @@ test('finds a fence that was used twice, and one that is missing at the end', ()
   const ends = (fence: number): Line[] => [0, 1].map((node) => [9_000, 5, node, 'ok', readClaim, { fence }, final])
   expect(found([first, ...ends(1)])).toEqual([])
   expect(found([first, ...ends(0)])).toEqual(['fence'])
+})
+
+test('two confirmed holders are accepted only across a partition or a crash, however close together', () => {
+  const take = (node: number, owner: string, confirmed: boolean): Line => [
+    10,
+    5,
+    node,
+    'ok',
+    acquire(owner),
+    { ...held(1), confirmed },
+  ]
+  const both = [take(0, 'x', true), take(1, 'y', true)]
+  expect(found(both, connected)).toEqual(['two holders', 'one fence'])
+  expect(found(both, separated)).toEqual([])
+  expect(found([take(0, 'x', true), take(1, 'y', false)], connected)).toEqual([])
+  // An unconfirmed holder won over the first, and released the claim.
+  const later: Line = [600, 5, 1, 'ok', acquire('z'), { ...held(2), confirmed: true }]
+  expect(found([take(0, 'x', true), later], connected)).toEqual(['two holders'])
+  expect(found([take(0, 'x', true), take(1, 'y', false), later], connected)).toEqual([])
+})
+
+test('finds two winners on one version that are on one node, both confirmed, or no conflict', () => {
+  const win = (node: number, to: string, confirmed: boolean): Line => [10, 5, node, 'ok', swap(null, to), { confirmed }]
+  const inConflict = endsWith({}, { r: disputed('a', 'b') })
+  const confirmed = [win(0, 'a', true), win(1, 'b', true), ...inConflict]
+  expect(found(confirmed, connected)).toEqual(['one winner'])
+  expect(found(confirmed, separated)).toEqual([])
+  expect(found([win(0, 'a', true), win(1, 'b', false), ...inConflict], connected)).toEqual([])
+  expect(found([win(0, 'a', true), win(0, 'b', false), ...inConflict], separated)).toEqual(['one winner'])
+  expect(found([win(0, 'a', true), win(1, 'b', false), ...endsWith({})], separated)).toEqual(['one winner'])
+})
+
+test('finds a rejection that names the value that was read, an older one, or one that was not written', () => {
+  const written = [swap(null, 'a'), swap('a', 'b'), swap('b', 'c')].map((work, at): Line => [10 * at, 5, 0, 'ok', work])
+  const judge = (named: string | null, ms = 30, ...more: readonly Line[]): string[] =>
+    found([...written, ...more, [ms, 1, 1, 'fail', swap('b', 'x'), { found: named }, { reason: 'version_mismatch' }]])
+  expect(judge('c')).toEqual([])
+  for (const named of ['b', 'a', 'z', null]) expect(judge(named)).toEqual(['true rejection'])
+  expect(judge('c', 16)).toEqual(['true rejection'])
+  // The node may have merged a value that `b` hides.
+  expect(judge('b', 30, [10, 5, 2, 'info', swap('a', 'd')])).toEqual([])
+})
+
+test('finds a conditional write that a working node fails, or keeps waiting', () => {
+  const judge = (outcome: Outcome, result: Result, reason = ''): string[] =>
+    found([[10, 9_000, 0, outcome, swap(null, 'a'), result, { reason }]])
+  expect(judge('ok', { waitedMs: 2_000 })).toEqual([])
+  expect(judge('ok', { waitedMs: 3_000 })).toEqual(['bounded wait'])
+  expect(judge('info', { waitedMs: 3_000 })).toEqual(['bounded wait'])
+  expect(judge('info', {})).toEqual([])
+  expect(judge('fail', {}, 'closed')).toEqual([])
+  expect(judge('fail', {}, 'peer_unreachable')).toEqual(['no failure'])
 })
 
 test('finds an overspent budget, and one that lost a grant or a spending', () => {

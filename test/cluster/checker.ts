@@ -12,6 +12,7 @@ import { equalListings, finalReads } from './checks/convergence.ts'
 import { undoneLaterWrites, staleDecisions } from './checks/decisions.ts'
 import { counters, setReads, sets } from './checks/durability.ts'
 import { operationsOf, type Anomaly, type CheckerSettings, type Count } from './checks/operations.ts'
+import { availability, rejections, winners } from './checks/winners.ts'
 import type { Event } from './history.ts'
 
 export interface Verdict {
@@ -41,6 +42,9 @@ export function check(events: readonly Event[], settings: CheckerSettings): Verd
     ...registers(operations),
     ...fences(operations),
     ...holders(operations, events, settings, count),
+    ...winners(operations, events, count),
+    ...rejections(operations),
+    ...availability(operations, count),
     ...newNodes(operations),
     ...lostWrites(operations, count),
     ...endedConflicts(operations, count),

@@ -24,8 +24,17 @@ export const guarantees = {
     'own writes': "After a change of node, a client's earlier write does not silently win over its later one.",
     register: 'A read with a token returns the value of that token, or a newer one.',
     fence: 'On one node fences never decrease, and a new holder gets a higher one.',
+  },
+  'Of several [conditional writes]': {
+    'one winner': 'Two winners on one version are a conflict, and both confirmed only across a partition or a crash.',
     'two holders': 'Two agents hold a claim at once only during a fault between their nodes.',
     'one fence': 'Two agents get the same fence only during a fault between their nodes.',
+    linearizable: 'Without faults, the confirmed writes to an entry are linearizable, and cause no conflict.',
+    'true rejection': 'A conditional write is rejected only if its entry has changed, and the error has the new value.',
+    'no failure': 'No fault of another node fails a conditional write.',
+    'bounded wait': 'No fault of another node delays a conditional write by more than two seconds.',
+    'one delay': 'A fault of another node delays about one write of a caller.',
+    'plain calls': 'Plain writes, reads and writes with `local` cause no message about turns.',
   },
   'A new node is not ready': {
     'new node': "A new node has the fleet's data before it is ready, answers that an entry is absent, or creates one.",

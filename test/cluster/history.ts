@@ -8,7 +8,7 @@ import type { Call, Entry } from './checks/entry-model.ts'
 
 export type Fields = Readonly<Record<string, unknown>>
 
-export type Work = SharedWork | AgentWork | CardWork | NewcomerWork
+export type Work = SharedWork | AgentWork | CardWork | NewcomerWork | Swap
 
 /** Work on the sets, counters, registers, claims and budgets that all callers share. */
 export type SharedWork =
@@ -110,6 +110,20 @@ export type NewcomerWork =
   | { readonly f: 'ready'; readonly key: string; readonly entries: number }
   | { readonly f: 'read-archive' | 'create'; readonly key: string }
 
+/**
+ * A write that replaces `from` by `to`, on the condition that the entry has not changed. Each value is written once. Null
+ * stands for an absent record, or a free claim.
+ */
+export interface Swap {
+  readonly f: 'swap'
+  readonly via: 'basedOn' | 'create' | 'delete' | 'transact' | 'update' | 'update(fn)' | 'acquire' | 'release'
+  readonly key: string
+  readonly from: string | null
+  readonly to: string | null
+  /** The version that a racer has read. Its records are never deleted, so no version recurs. */
+  readonly version?: string
+}
+
 export interface ListedEntry {
   readonly type: string
   readonly value: unknown
@@ -146,6 +160,12 @@ export interface Result {
   readonly granted?: number
   readonly spent?: number
   readonly overspent?: number
+  /** Whether a conditional write says that it had its turn. */
+  readonly confirmed?: boolean | undefined
+  /** The value or holder that the rejection of a swap names. */
+  readonly found?: string | null
+  /** A lower bound for the time that a swap took while its node acknowledged plain writes. */
+  readonly waitedMs?: number
 }
 
 export type Outcome = 'ok' | 'fail' | 'info'
@@ -190,6 +210,8 @@ export interface Fault {
   readonly message: string
   /** True if no fault is active from here on, false if one is. */
   readonly calm?: boolean
+  /** True if all nodes are linked from here on, false if a partition or a crash may separate some. */
+  readonly connected?: boolean
   /** The node whose clock is being set. */
   readonly clockOf?: number
 }
@@ -230,6 +252,11 @@ export class History {
 
   fault(message: string, calm?: boolean): void {
     this.#add({ type: 'fault', ms: this.nowMs, message, ...(calm !== undefined && { calm }) })
+  }
+
+  connected(connected: boolean): void {
+    const message = connected ? 'all nodes are linked' : 'nodes may be separated'
+    this.#add({ type: 'fault', ms: this.nowMs, message, connected })
   }
 
   clockSet(node: number): void {

@@ -1,27 +1,37 @@
 /**
- * npm run test:suite -- cluster: real nodes, a network under the test's control, and black-box checkers. Two kinds of
- * runs alternate until the time is up: the operations scenario, and campaigns of random faults. It exits with 1 after
- * any finding, and prints the seed, the faults and the few operations that demonstrate it. The directories with
- * histories and logs are kept.
+ * npm run test:suite -- cluster: real nodes, a network under the test's control, and black-box checkers. After the
+ * operations scenario and two runs on conditional writes, campaigns of random faults follow until the time is up. It
+ * exits with 1 after any finding, and prints the seed, the faults and the few operations that demonstrate it. The
+ * directories with histories and logs are kept.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { alterations } from './alterations.ts'
-import { campaign } from './campaign.ts'
+import { campaign, type Campaign } from './campaign.ts'
 import type { Anomaly, Operation } from './checks/operations.ts'
 import type { TransportKind, NetworkKind } from './cluster.ts'
 import { checks } from './guarantees.ts'
+import { checkLinearizability } from './linearizability.ts'
 import { namespacesUnavailableReason } from './namespaces.ts'
+import { runOutages } from './outages.ts'
+import { porcupineUnavailableReason } from './porcupine.ts'
 import { runOperationsScenario } from './scenario.ts'
 
-const injectableBugs = Object.keys(alterations).filter((name) => alterations[name]?.check !== undefined)
+const kinds = ['scenario', 'linearizability', 'outages', 'campaign'] as const
+const injectable = Object.entries(alterations).filter(([, { check, breaksTurns }]) => check ?? breaksTurns)
+const injectableBugs = injectable.map(([name]) => name)
+
+function describeBug([name, { description, check, only }]: (typeof injectable)[number]): string {
+  const detector = check === undefined ? 'none may fail' : `"${check}"${only === undefined ? '' : `, in ${only}`}`
+  return `  ${name.padEnd(17)} ${description}: ${detector}`
+}
 
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M    the approximate duration (default 2)
-  --only KIND    scenario (the operations scenario) or campaign
+  --only KIND    scenario, linearizability (needs Go), outages (otherwise from 5 minutes on) or campaign
   --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns)
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
   --network N    proxies or namespaces, for campaigns (default: every third in namespaces, if they are available)
@@ -31,14 +41,14 @@ const help = `npm run test:suite -- cluster [options]
   --help
 
 Bugs, and the check that must detect each:
-${injectableBugs.map((name) => `  ${name.padEnd(17)} ${alterations[name]?.description}: "${alterations[name]?.check}"`).join('\n')}
+${injectable.map(describeBug).join('\n')}
 
-Exits with 0 if all checks pass, 1 if one fails, and 2 for invalid options.
+Exits with 0 if all checks pass, 1 if one fails, 2 for invalid options, and 77 if nothing could run.
 `
 
 interface Settings {
   readonly minutes: number
-  readonly only: 'scenario' | 'campaign' | undefined
+  readonly only: (typeof kinds)[number] | undefined
   readonly nodes: number | undefined
   readonly seed: number
   readonly network: NetworkKind | undefined
@@ -83,11 +93,12 @@ function settingsOf(args: readonly string[]): Settings {
     if (!(parsed >= min && parsed <= max)) usage(`--${name} must be a number from ${min} to ${max}`)
     return parsed
   }
-  const { only, inject, transport, network } = values
+  const { inject, transport, network } = values
+  const only = kinds.find((kind) => kind === values['only'])
   if (transport !== undefined && transport !== 'ws' && transport !== 'libp2p') usage('--transport must be ws or libp2p')
   if (network !== undefined && network !== 'proxies' && network !== 'namespaces')
     usage('--network must be proxies or namespaces')
-  if (only !== undefined && only !== 'scenario' && only !== 'campaign') usage('--only must be scenario or campaign')
+  if (only !== values['only']) usage(`--only must be one of ${kinds.join(', ')}`)
   if (typeof inject === 'string' && !injectableBugs.includes(inject))
     usage(`--inject must be one of ${injectableBugs.join(', ')}`)
   return {
@@ -111,6 +122,8 @@ const shortestCampaignMs = 15_000
 const firstCampaignMs = 20_000
 /** The time to start, converge and read everything, in addition to the faults. Untuned. */
 const overheadMs = 10_000
+/** The histories that Porcupine must accept, for each minute of `--minutes`. */
+const historiesPerMinute = 16
 /** Of each check. */
 const maxShownAnomalies = 3
 
@@ -173,6 +186,25 @@ class Runs {
     this.#end(home, problems, `--only scenario --transport ${transport} --nodes ${nodes} --seed ${seed}`)
   }
 
+  async linearizability(seed: number): Promise<void> {
+    const reason = porcupineUnavailableReason()
+    if (reason !== undefined) return void this.skipped.add(`linearizability: ${reason}`)
+    const home = join(this.#dir, `linearizability-${seed}`)
+    const { inject, minutes, transport = 'ws' } = this.#settings
+    print(`\nlinearizability, over ${transport}, seed ${seed}`)
+    const histories = Math.ceil(minutes * historiesPerMinute)
+    const result = await checkLinearizability({ seed, histories, home, alteration: inject, transport })
+    this.#report(home, result, `--only linearizability --transport ${transport} --seed ${seed} --minutes ${minutes}`)
+  }
+
+  async outages(nodes: number, seed: number): Promise<void> {
+    const home = join(this.#dir, `outages-${seed}`)
+    const { inject, transport = 'ws' } = this.#settings
+    print(`\noutages, ${nodes} nodes over ${transport}, seed ${seed}`)
+    const result = await runOutages({ seed, nodes, home, alteration: inject, transport })
+    this.#report(home, result, `--only outages --transport ${transport} --nodes ${nodes} --seed ${seed}`)
+  }
+
   async campaign(
     nodes: number,
     seed: number,
@@ -185,7 +217,7 @@ class Runs {
       `\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${network}, ${transport}`,
     )
     const { inject } = this.#settings
-    const { anomalies, problems, stats, faults } = await campaign({
+    const result = await campaign({
       seed,
       nodes,
       lengthMs,
@@ -194,19 +226,24 @@ class Runs {
       network,
       transport,
     })
-    accumulate(this.stats, stats)
+    const { stats } = result
     const { 'operations ok': ok = 0, 'operations fail': failed = 0, 'operations info': unknown = 0 } = stats
     print(
       `  ${ok} operations ok, ${failed} rejected, ${unknown} unknown; converged after ${stats['ms to converge'] ?? 0} ms`,
     )
+    const minutes = (lengthMs + overheadMs) / 60_000
+    const rerunArgs = `--only campaign --network ${network} --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes.toFixed(2)}`
+    this.#report(home, result, rerunArgs)
+  }
+
+  #report(home: string, { anomalies, problems, stats, faults }: Campaign, rerunArgs: string): void {
+    accumulate(this.stats, stats)
     printAnomalies(anomalies)
-    if (anomalies.length + problems.length > 0) {
+    if (anomalies.length + problems.length > 0 && faults.length > 0) {
       print('\n  faults:')
       for (const fault of faults) print(`    ${fault}`)
     }
     this.found += anomalies.length
-    const minutes = (lengthMs + overheadMs) / 60_000
-    const rerunArgs = `--only campaign --network ${network} --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes.toFixed(2)}`
     this.#end(home, problems, rerunArgs, anomalies.length > 0)
   }
 
@@ -236,13 +273,15 @@ async function main(): Promise<number> {
     runs.skipped.add(`campaigns in namespaces: ${noNamespacesReason}`)
   }
   let next = seed
-  if (only !== 'campaign') {
+  if (only === undefined || only === 'scenario') {
     for (const size of minutes >= largeFromMinutes && nodes === undefined ? [3, 8] : [nodes ?? 3]) {
       await runs.scenario(size, next++)
       leftMs -= size * scenarioMsPerNode
     }
   }
-  for (let turn = 0, hasTime = only !== 'scenario'; hasTime; turn++) {
+  if (only === undefined || only === 'linearizability') await runs.linearizability(seed)
+  if (only === undefined ? minutes >= largeFromMinutes : only === 'outages') await runs.outages(nodes ?? 3, seed)
+  for (let turn = 0, hasTime = only === undefined || only === 'campaign'; hasTime; turn++) {
     const transport = settings.transport ?? (turn % 4 === 0 ? 'libp2p' : 'ws')
     const isFirst = turn === 0 && settings.transport === undefined
     const lengthMs = Math.min(isFirst ? firstCampaignMs : campaignMs, leftMs - overheadMs)
@@ -261,6 +300,7 @@ async function main(): Promise<number> {
   print(`${'seconds'.padEnd(34)} ${((performance.now() - startMs) / 1000).toFixed(1).padStart(10)}`)
   print(`${'found'.padEnd(34)} ${String(runs.found).padStart(10)}`)
   if (runs.kept === 0) rmSync(dir, { recursive: true, force: true })
+  if (runs.runs === 0) return 77
   return runs.found === 0 ? 0 : 1
 }
 

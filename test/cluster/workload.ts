@@ -247,7 +247,7 @@ function outcomeOf(response: RequestOutcome, work: SharedWork): Completion {
     return { outcome: 'ok', result: readResult(work, body['value']), version }
   }
   if (status === 200 && body['durable'] === true) {
-    return { outcome: 'ok', result: writeResult(work, body['result']), version }
+    return { outcome: 'ok', result: writeResult(work, body), version }
   }
   // The problem document says whether anything was changed.
   const outcome = status >= 400 && body['state'] === 'unchanged' ? 'fail' : 'info'
@@ -281,10 +281,10 @@ function readResult(work: SharedWork, value: unknown): Result {
   return { granted: granted ?? Number.NaN, spent: spent ?? Number.NaN, overspent: overspent ?? Number.NaN }
 }
 
-function writeResult(work: SharedWork, result: unknown): Result {
+function writeResult(work: SharedWork, { result, confirmed }: Readonly<Record<string, unknown>>): Result {
   if (work.f !== 'acquire' && work.f !== 'renew') return {}
   const { fence, until } = result as { readonly fence: number; readonly until: number }
-  return { fence, ttlMs: claimMs, until, owner: work.owner }
+  return { fence, ttlMs: claimMs, until, owner: work.owner, confirmed: confirmed === true }
 }
 
 /** Reads everything on every node. */

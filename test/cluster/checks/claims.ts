@@ -3,12 +3,15 @@ import type { Event } from '../history.ts'
 import {
   byKey,
   isOk,
+  isWithin,
   mayBeDone,
   of,
+  spansOf,
   type Anomaly,
   type CheckerSettings,
   type Count,
   type Operation,
+  type Span,
 } from './operations.ts'
 
 export function fences(operations: readonly Operation[]): Anomaly[] {
@@ -61,26 +64,6 @@ export function fences(operations: readonly Operation[]): Anomaly[] {
   return found
 }
 
-interface Span {
-  readonly fromMs: number
-  readonly toMs: number
-}
-
-function faultFreeSpans(events: readonly Event[]): Span[] {
-  const spans: Span[] = []
-  let fromMs: number | undefined
-  for (const event of events) {
-    if (event.type !== 'fault') continue
-    if (event.calm === true) fromMs ??= event.ms
-    else if (event.calm === false && fromMs !== undefined) {
-      spans.push({ fromMs, toMs: event.ms })
-      fromMs = undefined
-    }
-  }
-  if (fromMs !== undefined) spans.push({ fromMs, toMs: Infinity })
-  return spans
-}
-
 /** The interval in which an owner certainly held a claim: from the response until the claim expires or is released. */
 interface Tenure {
   readonly op: Operation
@@ -112,8 +95,9 @@ function tenuresOf(operations: readonly Operation[], key: string, maxClockSkewMs
 }
 
 /**
- * A claim is not a lock during a partition. So two holders, or a fence that was used twice, are accepted unless both
- * requests were within one time without faults, with enough time between them for the first to spread.
+ * Two holders, or a fence that was used twice, are never accepted if both acquisitions were confirmed while all nodes
+ * were linked. Otherwise a claim is not a lock. They are then accepted unless both requests were within one time without
+ * faults, with enough time between them for the first to spread.
  */
 export function holders(
   operations: readonly Operation[],
@@ -122,7 +106,8 @@ export function holders(
   count: Count,
 ): Anomaly[] {
   const found: Anomaly[] = []
-  const calm = faultFreeSpans(events)
+  const calm = spansOf(events, 'calm')
+  const connected = spansOf(events, 'connected')
   const isKnown = (first: Operation, second: Operation): boolean =>
     isOk(first) &&
     (first.node === second.node
@@ -146,11 +131,24 @@ export function holders(
           !isKnown(first.op, other) &&
           !isKnown(other, first.op),
       )
+    /** A renewal takes no turn. Any other taker that had none may have superseded the first holder. */
+    const areInTurn = (first: Tenure, second: Tenure, span: Span): boolean => {
+      const hadTurn = ({ op, isNew }: Tenure): boolean =>
+        isNew && op.work.f === 'acquire' && op.result.confirmed === true && isWithin(span, op)
+      const isRival = (other: Operation): boolean => {
+        const tenure = tenures.find(({ op }) => op === other)
+        if (tenure === undefined) return other.endMs > span.fromMs
+        return tenure.owner !== first.owner && tenure.fence >= first.fence && !hadTurn(tenure)
+      }
+      return hadTurn(first) && hadTurn(second) && !takers.some((other) => other.ms < second.op.endMs && isRival(other))
+    }
     for (const first of tenures) {
       for (const second of tenures) {
         // A holder that acquires its own claim again renews it, and takes it from no other holder.
         if (second.owner === first.owner || !second.isNew || second.op.ms < first.op.ms) continue
-        const isExcused = !isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs)
+        const isInTurn = connected.some((span) => areInTurn(first, second, span))
+        if (isInTurn) count('pairs of confirmed holders')
+        const isExcused = !isInTurn && (!isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs))
         if (second.op.endMs < first.toMs) {
           count(isExcused ? 'two holders, excused' : 'two holders')
           if (!isExcused) {

@@ -87,3 +87,28 @@ export function finalListing(operations: readonly Operation[]): (Listing & { rea
   const op = of(operations, 'read-all').find(isOk)
   return op?.result.listing && { ...op.result.listing, op }
 }
+
+export interface Span {
+  readonly fromMs: number
+  readonly toMs: number
+}
+
+/** Returns the times in which the hosts had no fault, or in which all nodes were linked. */
+export function spansOf(events: readonly Event[], state: 'calm' | 'connected'): Span[] {
+  const spans: Span[] = []
+  let fromMs: number | undefined
+  for (const event of events) {
+    if (event.type !== 'fault') continue
+    if (event[state] === true) fromMs ??= event.ms
+    else if (event[state] === false && fromMs !== undefined) {
+      spans.push({ fromMs, toMs: event.ms })
+      fromMs = undefined
+    }
+  }
+  if (fromMs !== undefined) spans.push({ fromMs, toMs: Infinity })
+  return spans
+}
+
+export function isWithin({ fromMs, toMs }: Span, { ms, endMs }: Operation): boolean {
+  return fromMs <= ms && endMs <= toMs
+}
