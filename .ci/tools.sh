@@ -17,6 +17,7 @@ install_tools() {
     opentofu=1.11.5 terraform-provider-dns=3.5.0 terraform-provider-docker=4.2.0
   install_conda_packages helm helm kubernetes-helm=4.2.0
   install_go_tool stripe-mock github.com/stripe/stripe-mock@v0.203.0
+  prepare_go_module test/cluster/porcupine
 }
 
 # What the scheduled suites `kubernetes` and `compose` need in addition.
@@ -47,5 +48,12 @@ install_conda_packages() {
 install_go_tool() {
   if command -v go >/dev/null && ! command -v "$1" >/dev/null; then
     GOBIN=$tools/go go install "$2" >/dev/null 2>&1 || echo "could not install $1"
+  fi
+}
+
+# Fetches and compiles the pinned dependencies of a program in this repository, so that its test builds it at once.
+prepare_go_module() {
+  if command -v go >/dev/null; then
+    go build -C "$(dirname "${BASH_SOURCE[0]}")/../$1" -buildvcs=false -o /dev/null >/dev/null 2>&1 || echo "could not build $1"
   fi
 }

@@ -27,6 +27,7 @@ jobs:
           - test:suite -- model-check
           - test:suite -- fuzz --seconds 600
           - test:suite -- cluster --minutes 20
+          - test:suite -- cluster --only campaign --minutes 5 --inject failing-turns
           - test:suite -- crash
           - test:suite -- editors --seeds 50
           - test:suite -- abuse
