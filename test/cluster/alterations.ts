@@ -358,7 +358,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     only: 'linearizability',
     edits: [
       { file: 'src/service/entries/request-turn.ts', from: 'if (basedOn === undefined &&', to: 'if (false &&' },
-      { file: 'src/coordination/driver/write-turns.ts', from: 'based.has(operation.key) ||', to: 'true ||' },
+      { file: 'src/coordination/conditional-call.ts', from: 'based.has(operation.key) ||', to: 'true ||' },
     ],
   },
   'early-saved': {

@@ -186,7 +186,7 @@ class Rounds {
 
 /**
  * A node rejects a creation or an acquisition from its own replica, which may lack a deletion or a release. Such a
- * rejection is a stale read. It is left out if the value that it names was being removed, or had been, by its end.
+ * rejection is a stale read. It is left out if the value that it names may have been removed by its end.
  */
 function mustBeLinearizable(op: Of<'swap'>, _at: number, swaps: readonly Of<'swap'>[]): boolean {
   if (!isRejection(op) || op.work.from !== null) return true
