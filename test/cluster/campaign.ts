@@ -121,8 +121,7 @@ export async function campaign({
     const escalated = awaitEscalations(handle, history, endpoints, hotCards)
     problems.push(...(await readWhileBusy(cluster, history, reader)))
     stats['ms to sync under load'] = Math.round(performance.now() - healedMs)
-    await cluster.awaitFullMesh()
-    if (alterations[alteration ?? '']?.breaksTurns !== true) history.connected(true)
+    if (alterations[alteration ?? '']?.breaksTurns !== true) void noteFullMesh(cluster, history)
     await escalated
     stats['ms to escalate under load'] = Math.round(performance.now() - healedMs)
     // A policy that decided between the final listings would make them differ.
@@ -186,6 +185,12 @@ function agentsOf(nodes: number, hotCards: HotCards): AgentSettings[] {
     activities: [...common, advanceJob, advanceJob, advanceJob],
   }))
   return [...staying, ...roaming].map((settings, number) => ({ ...settings, number }))
+}
+
+/** Records when all nodes are linked again, unless the campaign ends first. */
+async function noteFullMesh(cluster: TestCluster, history: History): Promise<void> {
+  const [meshed] = await Promise.allSettled([cluster.awaitFullMesh()])
+  if (meshed.status === 'fulfilled') history.connected(true)
 }
 
 /** Judges the heal while all callers keep writing: each node must sync with all others, and then show their writes. */

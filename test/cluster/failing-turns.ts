@@ -19,7 +19,7 @@ export function garble(message: TurnMessage): TurnMessage[] {
   }
 }
 
-/** Names no writes, writes that nobody has made, or no keys. */
+/** Names no writes, writes that do not exist, or no keys. */
 function falsified(message: TurnMessage): TurnMessage {
   if (message.kind === 'ask') return { ...message, written: [], read: message.written }
   if (!('dots' in message)) return message

@@ -164,7 +164,7 @@ export interface Result {
   readonly confirmed?: boolean | undefined
   /** The value or holder that the rejection of a swap names. */
   readonly found?: string | null
-  /** A lower bound for the time that a swap took while its node acknowledged plain writes. */
+  /** A lower bound for the time that a swap took while its node answered reads promptly. */
   readonly waitedMs?: number
 }
 

@@ -19,7 +19,7 @@ const raceIntervalMs = 30
 /** An outage lasts until each racer on another node has made this many writes. */
 const writesPerOutage = 30
 /** A write that waits this long has waited for the failed node. */
-const delayedMs = 300
+const delayedMs = 200
 /** Of the writes of one racer in one outage. One is expected, and the rest is a margin for a busy machine. */
 const maxDelayedWrites = 3
 const convergenceTimeoutMs = 60_000

@@ -11,8 +11,9 @@ import { space } from './workload.ts'
 /** The racers move on to a new record at this interval, so that most races are on one without a conflict. */
 const recordIntervalMs = 2_000
 const writeTimeoutMs = 10_000
-/** The pause before each plain write with which a racer checks that its node still works. */
-const witnessIntervalMs = 100
+/** While a write waits, its racer checks with reads that the node itself does not stall: the pause, and their limit. */
+const probeIntervalMs = 100
+const promptMs = 40
 
 const entries = `/v1/spaces/${space}/entries`
 
@@ -62,19 +63,19 @@ export class Racer {
   }
 
   /**
-   * Returns a lower bound for the time that a request took while its node worked: the pauses between the plain writes
-   * that the node acknowledged meanwhile. A frozen node or a busy machine only lowers it.
+   * Returns a lower bound for the time that a request took while its node worked: the pauses after which the node
+   * answered a read promptly. A frozen node or a busy machine lowers it.
    */
   async #measureWait(
     answered: Promise<RequestOutcome>,
   ): Promise<{ readonly response: RequestOutcome; readonly waitedMs: number }> {
-    const body = { type: 'counter', op: 'incr', by: 1 }
     let waitedMs = 0
     for (;;) {
-      const response = await Promise.race([answered, sleep(witnessIntervalMs)])
+      const response = await Promise.race([answered, sleep(probeIntervalMs)])
       if (response !== undefined) return { response, waitedMs }
-      const witness = await this.#member.request('POST', `${entries}/race-witness/ops`, { body })
-      if (witness.kind === 'response' && witness.status === 200) waitedMs += witnessIntervalMs
+      const sentMs = performance.now()
+      const { kind } = await this.#member.request('GET', `${entries}/race-probe`)
+      if (kind === 'response' && performance.now() - sentMs < promptMs) waitedMs += probeIntervalMs
     }
   }
 

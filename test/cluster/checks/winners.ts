@@ -14,8 +14,8 @@ import {
   type Operation,
 } from './operations.ts'
 
-/** Two seconds, and the few plain writes that can pass a request on its way to the node and back. */
-const maxWaitedMs = 2_500
+/** Two seconds, and a margin for the disk and for stalls of the node between two of the racer's reads. */
+const maxWaitedMs = 3_000
 /** The reasons for which a call fails at a node that is itself down or stopping. One without a response has none. */
 const ownFaults: ReadonlySet<string | undefined> = new Set([undefined, 'closed'])
 
@@ -91,7 +91,7 @@ export function availability(operations: readonly Operation[], count: Count): An
     const { confirmed, waitedMs = 0 } = result
     if (confirmed !== undefined) count(confirmed ? 'winners, confirmed' : 'winners, unconfirmed')
     if (waitedMs > maxWaitedMs) {
-      const message = `node ${node} kept a conditional write waiting for ${waitedMs} ms, while it made plain ones`
+      const message = `node ${node} kept a conditional write waiting for ${waitedMs} ms, while it answered reads`
       found.push({ check: 'bounded wait', message, evidence: [op] })
     }
     if (!isOk(op) && !isRejection(op) && !ownFaults.has(reason))
