@@ -283,6 +283,8 @@ test('finds two winners on one version that are on one node, both confirmed, or 
   const confirmed = [win(0, 'a', true), win(1, 'b', true), ...inConflict]
   expect(found(confirmed, connected)).toEqual(['one winner'])
   expect(found(confirmed, separated)).toEqual([])
+  const stalled: Line = [10, 9_000, 1, 'ok', swap(null, 'b'), { confirmed: true }]
+  expect(found([win(0, 'a', true), stalled, ...inConflict], connected)).toEqual([])
   expect(found([win(0, 'a', true), win(1, 'b', false), ...inConflict], connected)).toEqual([])
   expect(found([win(0, 'a', true), win(0, 'b', false), ...inConflict], separated)).toEqual(['one winner'])
   expect(found([win(0, 'a', true), win(1, 'b', false), ...endsWith({})], separated)).toEqual(['one winner'])

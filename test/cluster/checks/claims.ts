@@ -1,6 +1,7 @@
 /** Checks the answers to claims: their fences, and who holds them. */
 import type { Event } from '../history.ts'
 import {
+  areClose,
   byKey,
   isOk,
   isWithin,
@@ -146,7 +147,7 @@ export function holders(
       for (const second of tenures) {
         // A holder that acquires its own claim again renews it, and takes it from no other holder.
         if (second.owner === first.owner || !second.isNew || second.op.ms < first.op.ms) continue
-        const isInTurn = connected.some((span) => areInTurn(first, second, span))
+        const isInTurn = areClose(first.op, second.op) && connected.some((span) => areInTurn(first, second, span))
         if (isInTurn) count('pairs of confirmed holders')
         const isExcused = !isInTurn && (!isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs))
         if (second.op.endMs < first.toMs) {

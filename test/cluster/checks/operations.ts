@@ -112,3 +112,11 @@ export function spansOf(events: readonly Event[], state: 'calm' | 'connected'): 
 export function isWithin({ fromMs, toMs }: Span, { ms, endMs }: Operation): boolean {
   return fromMs <= ms && endMs <= toMs
 }
+
+/** A node that stalls for longer may be declared dead, which counts as a crash. */
+const maxStallMs = 3_000
+
+/** Whether two operations, in the order of their invocations, leave no time for such a stall. */
+export function areClose(first: Operation, second: Operation): boolean {
+  return Math.max(first.endMs, second.endMs) - first.ms <= maxStallMs
+}

@@ -1,6 +1,7 @@
 /** Checks that one of several conditional writes wins, that the others are told the truth, and that none waits for long. */
 import type { Event } from '../history.ts'
 import {
+  areClose,
   byKey,
   finalListing,
   isOk,
@@ -23,7 +24,7 @@ export const isRejection = ({ reason }: Operation): boolean => reason === 'versi
 
 /**
  * Two writes on one version may both succeed only on different nodes, and must then end as a conflict. One of them must
- * say that it is unconfirmed, unless a partition or a crash came between them.
+ * say that it is unconfirmed, unless a partition, a crash or a long stall may have come between them.
  */
 export function winners(operations: readonly Operation[], events: readonly Event[], count: Count): Anomaly[] {
   const found: Anomaly[] = []
@@ -40,8 +41,9 @@ export function winners(operations: readonly Operation[], events: readonly Event
         const report = (why: string): void =>
           void found.push({ check: 'one winner', message: `${key} has two winners ${why}`, evidence: [first, second] })
         const areConfirmed = first.result.confirmed === true && second.result.confirmed === true
+        const areLinked = connected.some((span) => isWithin(span, first) && isWithin(span, second))
         if (first.node === second.node) report('on one node')
-        else if (areConfirmed && connected.some((span) => isWithin(span, first) && isWithin(span, second)))
+        else if (areConfirmed && areLinked && areClose(first, second))
           report('that are both confirmed, without a partition or a crash')
         else if (conflicts !== undefined && conflicts[key]?.isOpen !== true) report('and no conflict')
         else if (areConfirmed) count('two confirmed winners, excused')
