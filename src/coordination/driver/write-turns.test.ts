@@ -88,7 +88,7 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     expect(await conflicts()).toEqual([])
   })
 
-  test('[OW1] update keeps every increment, and [OW8] says that it was confirmed', async () => {
+  test('[OW1] update keeps every increment, and says that it was confirmed', async () => {
     const { spaces, conflicts } = await racers()
     const increment = async (space: SpaceHandle): Promise<void> => {
       for (let count = 0; count < 10; count++) {
@@ -154,7 +154,7 @@ test('[OW4] a loser gets the value of the winner', async () => {
   expect(losers.map(({ details }) => details['value'])).toEqual([winner, winner])
 })
 
-test('[OW2] [OW8] nodes that are cut off all win, unconfirmed but for the home, and that is a conflict', async () => {
+test('[OW8] [OW2] nodes that are cut off all win, unconfirmed but for the home, and that is a conflict', async () => {
   const { fleet, spaces, conflicts } = await threeNodes()
   await fleet.partition([0], [1], [2])
   const confirmed = await Promise.all(spaces.map((space) => space.claim('c').hold((_signal, _fence, it) => it)))
