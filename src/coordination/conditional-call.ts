@@ -75,7 +75,12 @@ function keysOf(
   { operations, versions = {} }: ConditionalWrite,
 ): { readonly keys: TurnKeys; readonly isComplete: boolean } {
   const based = new Set(Object.keys(versions).filter((key) => versions[key] !== anyVersion))
-  const racing = operations.filter((operation) => based.has(operation.key) || canRace(handle, operation))
+  const byKey = Map.groupBy(operations, ({ key }) => key)
+  // An operation that follows another on its entry cannot be tried alone.
+  const isRacing = (operation: PlannedOperation): boolean =>
+    isConditionalOperation(operation.type, operation.op) &&
+    (byKey.get(operation.key)?.length !== 1 || canRace(handle, operation))
+  const racing = operations.filter((operation) => based.has(operation.key) || isRacing(operation))
   const written = new Set(racing.map(({ key }) => key))
   const read = operations.length === 0 ? [] : [...based].filter((key) => !written.has(key))
   let freeBytes = maxKeyBytes
@@ -100,9 +105,8 @@ function isStale(handle: LocalHandle, { vector }: Space, { versions = {} }: Cond
 
 const rollback = new Error('the trial is rolled back')
 
-/** Tries the operation, and writes nothing. One that fails here needs no turn. */
+/** Tries the operation, and writes nothing. One that fails here needs no turn, unless it is about to succeed. */
 function canRace(handle: LocalHandle, operation: PlannedOperation): boolean {
-  if (!isConditionalOperation(operation.type, operation.op)) return false
   let isRace = false
   try {
     handle.transact((tx) => {
@@ -110,7 +114,10 @@ function canRace(handle: LocalHandle, operation: PlannedOperation): boolean {
       throw rollback
     })
   } catch (error) {
-    if (error !== rollback && !(error instanceof SkeinError)) throw error
+    if (error === rollback) return isRace
+    if (!(error instanceof SkeinError)) throw error
+    // The write itself reads the clock again, and may find the claim expired.
+    return error.code === 'claim_held' && Number(error.details['until']) - handle.nowMs() < timeoutMs
   }
   return isRace
 }

@@ -139,6 +139,38 @@ test('[OW1] a burst of writes has one winner for each key, however long it keeps
   expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
 })
 
+test('[OW1] a transaction that turns to another claim takes its turn on that', async () => {
+  const { spaces, conflicts } = await threeNodes()
+  const takeFreeSlot = (space: SpaceHandle) =>
+    space.transact((tx) => {
+      const slot = ['a', 'b', 'c'].find((key) => tx.claim(key).get().value.holder === null) as string
+      tx.claim(slot).acquire(60_000)
+      return slot
+    })
+  expect((await Promise.all(spaces.map(takeFreeSlot))).sort()).toEqual(['a', 'b', 'c'])
+  expect(await conflicts()).toEqual([])
+})
+
+test('[OW1] transactions that take over a claim get different fences', async () => {
+  const { fleet, spaces } = await threeNodes()
+  await spaces[0]!.as({ agent: 'holder' }).claim('c').acquire(60_000)
+  await fleet.converged()
+  const takeOver = (space: SpaceHandle) =>
+    space.transact((tx) => {
+      tx.delete('c')
+      return tx.claim('c').acquire(60_000).result.fence
+    })
+  expect((await Promise.all(spaces.map(takeOver))).sort()).toEqual([2, 3, 4])
+})
+
+test('[OW1] a claim that is about to expire is acquired only in a turn', async () => {
+  const { spaces } = await threeNodes()
+  using enter = vi.spyOn(Tickets.prototype, 'enter')
+  spaces[0]!.as({ agent: 'holder', local: true }).claim('c').acquire(400)
+  await race([spaces[0]!], (space) => space.claim('c').acquire(60_000))
+  expect(enter).toHaveBeenCalled()
+})
+
 test('[OW4] a loser gets the value of the winner', async () => {
   const { spaces } = await threeNodes()
   const results = await Promise.allSettled(

@@ -7,34 +7,56 @@ import type { ReachOptions } from '../fleet/replication-progress.ts'
 import type { Turn } from '../hooks.ts'
 import type { Receipt } from './receipt.ts'
 
+/** Rolls back a write that must run again in this turn. */
+export class NeedsTurn extends Error {
+  readonly turn: Turn
+
+  constructor(turn: Turn) {
+    super('the write must wait for its turn')
+    this.turn = turn
+  }
+}
+
+/** A write that has asked for another turn this often goes on without. It may choose its entries at random. Untuned. */
+const maxTurns = 32
+
 /**
- * Runs `write` in its turn. Throws at once if this node already knows that it must reject the write. `keepArguments` is
- * called before the write waits, because the caller may then change what it passed.
+ * Runs `write` in its turn. Throws at once if this node already knows that it must reject the write. With `mayWait`,
+ * `write` may throw `NeedsTurn`. `keepArguments` is called before the write waits, because the caller may then change
+ * what it passed.
  */
 export function writeInTurn<Result>(
-  turn: Turn | undefined,
-  write: () => Receipt<Result>,
+  firstTurn: Turn | undefined,
+  write: (mayWait: boolean) => Receipt<Result>,
   keepArguments?: () => void,
 ): Receipt<Result> {
-  const writeNow = (): Receipt<Result> => {
-    let receipt: Receipt<Result> | undefined
+  let turn = firstTurn
+  let turns = 1
+  const attempt = (): Applied<Result> | Promise<void> => {
+    const pause = turn?.wait()
+    if (pause !== undefined) return pause
+    const mayWait = turns < maxTurns
     try {
-      return (receipt = write())
-    } finally {
-      turn?.end(receipt?.changed === true)
+      const receipt = write(mayWait)
+      turn?.end(receipt.changed)
+      return { receipt, confirmed: mayWait && (turn?.isConfirmed ?? true) }
+    } catch (error) {
+      turn?.end(false)
+      if (!(error instanceof NeedsTurn)) throw error
+      ;({ turn } = error)
+      turns++
+      return attempt()
     }
   }
-  const writeLater = async (first: Promise<void>): Promise<Applied<Result>> => {
-    for (let pause: Promise<void> | undefined = first; pause !== undefined; pause = turn?.wait()) await pause
-    return { receipt: writeNow() }
+  const finish = async (first: Applied<Result> | Promise<void>): Promise<Applied<Result>> => {
+    let step = first
+    for (; step instanceof Promise; step = attempt()) await step
+    return step
   }
-  const pause = turn?.wait()
-  if (pause !== undefined) keepArguments?.()
-  const applied = pause === undefined ? Promise.resolve({ receipt: writeNow() }) : writeLater(pause)
-  return new ConditionalReceipt(applied, turn) satisfies Pick<
-    Receipt<Result>,
-    PublicMember
-  > as unknown as Receipt<Result>
+  const first = attempt()
+  if (first instanceof Promise) keepArguments?.()
+  const receipt: Pick<Receipt<Result>, PublicMember> = new ConditionalReceipt(finish(first))
+  return receipt as Receipt<Result>
 }
 
 type PublicMember = Exclude<keyof Receipt, 'dot'>
@@ -42,6 +64,7 @@ type PublicMember = Exclude<keyof Receipt, 'dot'>
 /** A promise must not resolve with the receipt itself, which it would await. */
 interface Applied<Result> {
   readonly receipt: Receipt<Result>
+  readonly confirmed: boolean
 }
 
 /**
@@ -50,35 +73,32 @@ interface Applied<Result> {
  */
 class ConditionalReceipt<Result> extends AwaitableWrite<Result> {
   readonly #applied: Promise<Applied<Result>>
-  readonly #turn: Turn | undefined
-  #receipt: Receipt<Result> | undefined
+  #observed: Applied<Result> | undefined
   #durable: Promise<void> | undefined
 
-  constructor(applied: Promise<Applied<Result>>, turn: Turn | undefined) {
+  constructor(applied: Promise<Applied<Result>>) {
     super()
     this.#applied = applied
-    this.#turn = turn
   }
 
   get result(): Result {
-    return this.#require('result').result
+    return this.#require('result').receipt.result
   }
 
   get changed(): boolean {
-    return this.#require('changed').changed
+    return this.#require('changed').receipt.changed
   }
 
   get version(): string {
-    return this.#require('version').version
+    return this.#require('version').receipt.version
   }
 
   get confirmed(): boolean {
-    this.#require('confirmed')
-    return this.#turn?.isConfirmed ?? true
+    return this.#require('confirmed').confirmed
   }
 
   get durable(): Promise<void> {
-    return (this.#durable ??= this.#applied.then(({ receipt }) => (this.#receipt = receipt).durable))
+    return (this.#durable ??= this.#applied.then((applied) => (this.#observed = applied).receipt.durable))
   }
 
   protected outcome(): Promise<Result> {
@@ -86,12 +106,12 @@ class ConditionalReceipt<Result> extends AwaitableWrite<Result> {
   }
 
   async reached(options?: ReachOptions): Promise<readonly string[]> {
-    this.#receipt = (await this.#applied).receipt
-    return this.#receipt.reached(options)
+    this.#observed = await this.#applied
+    return this.#observed.receipt.reached(options)
   }
 
-  #require(property: string): Receipt<Result> {
-    if (this.#receipt !== undefined) return this.#receipt
+  #require(property: string): Applied<Result> {
+    if (this.#observed !== undefined) return this.#observed
     throw invalidOption(
       `await this write before reading its ${property}: a conditional write waits for its turn, unless it has the setting local`,
     )
