@@ -57,6 +57,13 @@ export class ConditionalCall {
     return isConfirmed !== undefined || leftMs <= 0 ? undefined : leftMs
   }
 
+  /** Asks for the turn without waiting for it. */
+  prepare(handle: LocalHandle): void {
+    const { keys } = keysOf(handle, this.#write)
+    if (keys.written.length + keys.read.length > 0 && !isStale(handle, this.#space, this.#write))
+      this.#protocol.ticketsOf(this.#space).expect(keys)
+  }
+
   /** Gives the turn back. Returns whether the call needed one. Further calls are ignored. */
   end(hasWritten: boolean): boolean {
     const keys = this.#keys

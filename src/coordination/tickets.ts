@@ -111,6 +111,13 @@ export class Tickets {
     return undefined
   }
 
+  /** A call is likely to follow soon. */
+  expect(keys: TurnKeys): void {
+    const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
+    if (ticket.state.kind === 'noted') this.#enqueue(ticket)
+    this.#keep(ticket, timeoutMs)
+  }
+
   /** A call has used the turn, which therefore ends. */
   wrote(keys: TurnKeys): void {
     const ticket = this.#byName.get(nameOf(keys))

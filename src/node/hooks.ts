@@ -90,6 +90,8 @@ export interface Turn {
    * then write synchronously. It never fails a write, and a caller may abandon it.
    */
   wait(): Promise<void> | undefined
+  /** Asks for the turn in advance. The request lapses shortly, unless a call of `wait` follows. */
+  prepare(): void
   /** False if the write goes on although another node may win too. Valid once `wait` has returned undefined. */
   readonly isConfirmed: boolean
   /** Called after the write, whether or not it succeeded. Further calls are ignored. */

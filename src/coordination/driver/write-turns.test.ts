@@ -121,6 +121,9 @@ test('[OW1] one request creates an entry in a new space over HTTP, and a rejecte
     'version_mismatch',
   ])
   expect((await create(servers[0]!, 'other', 'unknown')).body['code']).toBe('invalid_argument')
+  const late = { body: { type: 'register', op: 'set', value: 1 }, headers: { 'Skein-Deadline': '1' } }
+  const { body } = await servers[0]!.request('POST', '/v1/spaces/other/entries/k/ops?basedOn=', late)
+  expect(body['code']).toBe('deadline_exceeded')
   expect(await fleet.nodes[0].spaceNames()).not.toContain('other')
 })
 
@@ -251,16 +254,13 @@ test('[OW7] pipelined writes ask for their turns together, and clients that writ
   const clients = await Promise.all(fleet.nodes.map((node, at) => clientOf(node, `agent-${at}`)))
   const create = (at: number, order: readonly string[]) =>
     race(order, (key) => clients[at]!.as({ basedOn: '' }).register(key).set(at))
-  using enter = vi.spyOn(Tickets.prototype, 'enter')
+  using expected = vi.spyOn(Tickets.prototype, 'expect')
   using wrote = vi.spyOn(Tickets.prototype, 'wrote')
   await create(
     0,
     keys.map((key) => `early/${key}`),
   )
-  const beforeFirstWrite = enter.mock.calls.filter(
-    (_, at) => enter.mock.invocationCallOrder[at]! < wrote.mock.invocationCallOrder[0]!,
-  )
-  expect(new Set(beforeFirstWrite.map(([{ written }]) => written[0])).size).toBe(keys.length)
+  expect(expected.mock.invocationCallOrder[keys.length - 2]).toBeLessThan(wrote.mock.invocationCallOrder[0]!)
   const outcomes = await Promise.all([create(0, keys), create(1, keys.toReversed()), create(2, keys)])
   expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
 })

@@ -98,6 +98,13 @@ class WriteTurn implements Turn {
     return pause
   }
 
+  prepare(): void {
+    const { host } = this.#turns
+    if (!host.isOpen() || this.#space.deleted) return
+    host.planStep()
+    this.#call.prepare(host.handleOf(this.#space, this.#agent))
+  }
+
   end(hasWritten: boolean): void {
     const { host, counts } = this.#turns
     if (!host.isOpen() || !this.#call.end(hasWritten)) return

@@ -14,6 +14,8 @@ interface TurnArguments {
   readonly basedOn?: BasedOn
   readonly agent?: string
   readonly local?: boolean
+  readonly allowReserved?: boolean
+  readonly deadline?: number
 }
 
 /** Returns undefined if the request is not conditional, or asks for the local state. */
@@ -21,12 +23,13 @@ export function turnOf(
   node: SkeinNode,
   caller: Caller,
   operations: readonly KeyedOperation[],
-  { space, key, basedOn, agent, local }: TurnArguments,
+  request: TurnArguments,
 ): Turn | undefined {
+  const { key, basedOn, agent, local } = request
   if (local === true) return undefined
   if (basedOn === undefined && !operations.some(({ type, op }) => isConditionalOperation(type, op))) return undefined
   const versions = basedOn === undefined ? undefined : versionsOf(basedOn, key)
-  return new RequestTurn(node, space, { operations, versions, agent: agentOf(caller, agent) ?? node.settings.agent })
+  return new RequestTurn(node, request, { operations, versions, agent: agentOf(caller, agent) ?? node.settings.agent })
 }
 
 const rollback = new Error('the trial is rolled back')
@@ -34,27 +37,33 @@ const rollback = new Error('the trial is rolled back')
 /** Stands for the node's turn, which can be asked for only once the space exists. */
 class RequestTurn implements Turn {
   readonly #node: SkeinNode
-  readonly #name: string
+  readonly #request: TurnArguments
   readonly #write: ConditionalWrite
   #space: Space | undefined
   #turn: Turn | undefined
 
-  constructor(node: SkeinNode, name: string, write: ConditionalWrite) {
+  constructor(node: SkeinNode, request: TurnArguments, write: ConditionalWrite) {
     this.#node = node
-    this.#name = name
+    this.#request = request
     this.#write = write
   }
 
   get isConfirmed(): boolean {
-    return this.#turn?.isConfirmed ?? true
+    return this.#turn?.isConfirmed ?? !this.#node.machine.hasPeers
   }
 
   wait(): Promise<void> | undefined {
     if (!this.#node.machine.hasPeers) return undefined
-    const space = this.#node.replica.find(this.#name) ?? this.#createSpace()
+    const space = this.#node.replica.find(this.#request.space) ?? this.#createSpace()
     if (space !== this.#space) this.#turn = space && this.#node.turnFor(space, this.#write)
     this.#space = space
     return this.#turn?.wait()
+  }
+
+  /** A request that may never run creates no space. */
+  prepare(): void {
+    const space = this.#node.replica.find(this.#request.space)
+    if (space !== undefined) this.#node.turnFor(space, this.#write)?.prepare()
   }
 
   end(hasWritten: boolean): void {
@@ -65,17 +74,21 @@ class RequestTurn implements Turn {
   #createSpace(): Space | undefined {
     const { replica } = this.#node
     const { operations, versions = {}, agent } = this.#write
+    const { allowReserved = false, deadline = Infinity } = this.#request
+    if (this.#node.now() > deadline) return undefined
     try {
-      const handle = this.#node.space(this.#name).withOnly({ agent, basedOn: versions, skipsTurn: true })
+      const handle = this.#node
+        .space(this.#request.space)
+        .withOnly({ agent, basedOn: versions, allowReserved, skipsTurn: true })
       handle.transact((tx) => {
         runInTransaction(tx, operations)
         throw rollback
       })
     } catch (error) {
-      if (error === rollback) return replica.find(this.#name)
+      if (error === rollback) return replica.find(this.#request.space)
       if (!(error instanceof SkeinError)) throw error
     }
-    const space = replica.find(this.#name)
+    const space = replica.find(this.#request.space)
     if (space !== undefined) replica.discardSpace(space)
     return undefined
   }

@@ -289,7 +289,7 @@ export class StreamConnection {
     const { service, registry } = this.#host
     this.#lookahead ??= new Lookahead(parseFrame)
     for (const message of this.#lookahead.after(this.#frames, this.#gated)) {
-      const { id: _id, do: name, ownWrites: _ownWrites, ...args } = Object(message) as Arguments
+      const { id: _id, do: name, ownWrites: _ownWrites, ...args } = message
       const operation = registry.operationsByName.get(name)
       if (operation !== undefined) anticipate(operation, { service, caller: this.#caller }, args)
     }

@@ -1,8 +1,9 @@
 /** Finds the requests that a stream has received behind one that is waiting. */
+import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 
-/** How far a stream looks ahead, in requests and in bytes of further frames. Untuned. */
-const maxRequests = 256
+/** How far a stream looks ahead, in entries that the requests name and in bytes of further frames. Untuned. */
+const maxEntries = 256
 const maxBytes = 1 << 20
 /** After this time a request is returned again, because an unused turn lasts only a little longer. */
 const repeatAfterMs = 200
@@ -12,6 +13,8 @@ export interface StreamPosition {
   readonly frame: number
   readonly message: number
 }
+
+type Message = Readonly<Record<string, unknown>>
 
 export class Lookahead {
   readonly #parse: (frame: Buffer) => readonly unknown[]
@@ -24,22 +27,29 @@ export class Lookahead {
   }
 
   /** Returns the next messages, except those that it has returned recently. */
-  after(frames: readonly Buffer[], position: StreamPosition): unknown[] {
+  after(frames: readonly Buffer[], position: StreamPosition): Message[] {
     if (performance.now() - this.#sinceMs > repeatAfterMs) {
       this.#returned.clear()
       this.#sinceMs = performance.now()
     }
     for (const at of this.#parsed.keys()) if (at < position.frame) this.#parsed.delete(at)
-    const start = position.message + 1
-    const next = this.#messagesOf(frames, position.frame).slice(start, start + maxRequests)
-    for (let at = position.frame + 1, bytes = 0; at < frames.length && next.length < maxRequests; at++) {
-      bytes += (frames[at] as Buffer).length
-      if (bytes > maxBytes || at - position.frame > maxRequests) break
-      next.push(...this.#messagesOf(frames, at).slice(0, maxRequests - next.length))
+    const unseen: Message[] = []
+    let entries = 0
+    for (const message of this.#following(frames, position)) {
+      entries += countEntries(message)
+      if (entries > maxEntries) break
+      if (isObject(message) && !this.#returned.has(message)) unseen.push(message)
+      this.#returned.add(message)
     }
-    const unseen = next.filter((message) => !this.#returned.has(message))
-    for (const message of unseen) this.#returned.add(message)
     return unseen
+  }
+
+  *#following(frames: readonly Buffer[], position: StreamPosition): Generator {
+    for (let at = position.frame, bytes = 0; at < frames.length && at - position.frame <= maxEntries; at++) {
+      if (at > position.frame && (bytes += (frames[at] as Buffer).length) > maxBytes) return
+      const start = at === position.frame ? position.message + 1 : 0
+      yield* this.#messagesOf(frames, at).slice(start, start + maxEntries)
+    }
   }
 
   /** An invalid frame has no messages here. It ends the stream when it is reached. */
@@ -52,4 +62,15 @@ export class Lookahead {
     }
     return this.#parsed.get(at) as readonly unknown[]
   }
+}
+
+/** Estimates the work of checking a message that has not been validated. */
+function countEntries(message: unknown): number {
+  if (!isObject(message)) return 1
+  const { operations, basedOn } = message
+  return Math.max(
+    1,
+    Array.isArray(operations) ? operations.length : 0,
+    isObject(basedOn) ? Object.keys(basedOn).length : 0,
+  )
 }
