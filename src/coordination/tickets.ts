@@ -43,7 +43,7 @@ interface Ticket {
   state: TicketState
   /** Since when the ticket has been in progress without a turn. */
   waitingSinceMs: number | undefined
-  /** The same, but it restarts when all calls have been rejected. A long queue that advances is no fault. */
+  /** Since when its calls have neither written nor been rejected. A long queue that advances is no fault. */
   blockedSinceMs: number | undefined
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
@@ -116,6 +116,7 @@ export class Tickets {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind !== 'open') return
     ticket.state.isUsed = true
+    ticket.blockedSinceMs = undefined
     this.#keep(ticket, 0)
   }
 
@@ -229,6 +230,7 @@ export class Tickets {
     if (state.kind === 'noted' || state.kind === 'backlog') return
     if (state.kind === 'open') {
       if (!state.isUsed && nowMs - state.sinceMs < maxHoldMs) return
+      ticket.blockedSinceMs = undefined
       this.#requeue(ticket)
     }
     ticket.waitingSinceMs ??= nowMs
@@ -260,7 +262,6 @@ export class Tickets {
 
   #open(ticket: Ticket, isConfirmed: boolean, nowMs: number): void {
     ticket.waitingSinceMs = undefined
-    ticket.blockedSinceMs = undefined
     ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, isUsed: false }
     this.#granted.delete(ticket)
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
