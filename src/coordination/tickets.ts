@@ -254,7 +254,9 @@ export class Tickets {
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
     const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
-    if (awaited.length > 0 && nowMs - sinceMs < timeoutMs) return
+    // Before a doubtful grant, the home has already waited for a node that failed.
+    const patienceMs = grant.isDoubtful ? timeoutMs / 2 : timeoutMs
+    if (awaited.length > 0 && nowMs - sinceMs < patienceMs) return
     for (const dot of awaited) this.#markOverdue(dot, nowMs)
     const isSound = missing.length === 0 && !grant.isDoubtful && !this.#isStandIn
     this.#open(ticket, isSound && this.#context.ranking.reachesMajority(this.#space), nowMs)
