@@ -9,7 +9,7 @@ import type { Host } from '../../../packages/testing/sim/node-driver.ts'
 import { spaceOf } from '../../../packages/testing/simulated-program.ts'
 import { openConflicts } from '../checkers/conflicts.ts'
 import type { EndedCall } from './calls.ts'
-import { faultsEndMs, type Climate } from './scenarios.ts'
+import { faultsEndMs, hasSlowLink, type Climate } from './scenarios.ts'
 
 export const hotKey = 'hot'
 export const probePrefix = 'probe/'
@@ -190,7 +190,9 @@ export class TurnOracle {
       context.violate('bounded waits', `${describe(call)} has waited for ${waitedMs} ms`)
     if (!isOneFault || waitedMs <= slowMs || keysOf(call)[0]?.startsWith(probePrefix) !== true) return
     this.#count('an uncontended write paid for a fault')
-    if (addOne(this.#slowCalls, host.index) > maxSlowCalls && this.#climate !== 'restarts')
+    // Each restart is a fault, and so is each time that a slow link falls behind again.
+    if (this.#climate === 'restarts' || hasSlowLink(context.options.seed)) return
+    if (addOne(this.#slowCalls, host.index) > maxSlowCalls)
       context.violate('bounded waits', `node ${host.index} has paid for one fault more than ${maxSlowCalls} times`)
   }
 

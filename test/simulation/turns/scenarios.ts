@@ -82,6 +82,10 @@ export function faultsEndMs(seed: number): number {
   return Math.max(...turnsScenario(seed).actions.map(endOf))
 }
 
+export function hasSlowLink(seed: number): boolean {
+  return turnsScenario(seed).actions.some(({ kind }) => kind === 'slow-link')
+}
+
 function faultsOf(climate: Climate, all: readonly number[], chance: Prng): ActionSpec[] {
   const spanMs = racesUntilMs - racesFromMs
   if (climate === 'one fault') return [oneFault(all, chance)]
