@@ -43,7 +43,7 @@ interface Ticket {
   state: TicketState
   /** Since when the ticket has been in progress without a turn. */
   waitingSinceMs: number | undefined
-  /** The same, but it restarts when all calls have been rejected. A long queue that advances is no fault. */
+  /** Since when its calls have neither written nor been rejected. A long queue that advances is no fault. */
   blockedSinceMs: number | undefined
   /** Wake the calls that wait. */
   sleepers: (() => void)[]
@@ -123,6 +123,7 @@ export class Tickets {
     const ticket = this.#byName.get(nameOf(keys))
     if (ticket?.state.kind !== 'open') return
     ticket.state.isUsed = true
+    ticket.blockedSinceMs = undefined
     this.#keep(ticket, 0)
   }
 
@@ -236,6 +237,7 @@ export class Tickets {
     if (state.kind === 'noted' || state.kind === 'backlog') return
     if (state.kind === 'open') {
       if (!state.isUsed && nowMs - state.sinceMs < maxHoldMs) return
+      ticket.blockedSinceMs = undefined
       this.#requeue(ticket)
     }
     ticket.waitingSinceMs ??= nowMs
@@ -259,7 +261,9 @@ export class Tickets {
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
     const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
-    if (awaited.length > 0 && nowMs - sinceMs < timeoutMs) return
+    // Before a doubtful grant, the home has already waited for a node that failed.
+    const patienceMs = grant.isDoubtful ? timeoutMs / 2 : timeoutMs
+    if (awaited.length > 0 && nowMs - sinceMs < patienceMs) return
     for (const dot of awaited) this.#markOverdue(dot, nowMs)
     const isSound = missing.length === 0 && !grant.isDoubtful && !this.#isStandIn
     this.#open(ticket, isSound && this.#context.ranking.reachesMajority(this.#space), nowMs)
@@ -267,7 +271,6 @@ export class Tickets {
 
   #open(ticket: Ticket, isConfirmed: boolean, nowMs: number): void {
     ticket.waitingSinceMs = undefined
-    ticket.blockedSinceMs = undefined
     ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, isUsed: false }
     this.#granted.delete(ticket)
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
