@@ -224,7 +224,7 @@ export abstract class EntryAccess implements Access<Embedded> {
   }
 
   update(_key: string, _args: Arguments, _version: string): Promise<Updated> {
-    throw unsupportedInTransaction('update')
+    throw invalidOption('update cannot be used in a transaction: use set, and give transact the setting basedOn')
   }
 
   history(_key: string): Promise<readonly HistoryItem[]> {
