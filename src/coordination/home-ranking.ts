@@ -57,8 +57,10 @@ export class HomeRanking {
   /** The link to a node that returns is up before membership revises its verdict, and that to a frozen one outlasts it. */
   #isGone(node: NodeId): boolean {
     const member = this.#context.membership.member(node)
-    if (member !== undefined && isActive(member)) return false
-    return this.#liveness.isSilent(node) || (member !== undefined && this.#context.links.peer(node) === undefined)
+    const isLinked = this.#context.links.peer(node) !== undefined
+    // A member without an address and without a link cannot be asked.
+    if (member !== undefined && isActive(member)) return member.address === '' && !isLinked
+    return this.#liveness.isSilent(node) || (member !== undefined && !isLinked)
   }
 
   #tierOf(node: NodeId): number {

@@ -5,6 +5,7 @@
 import { SkeinError } from '../base/errors.ts'
 import { summarizeEntry } from '../crdt/entry-summary.ts'
 import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
+import { lanBroadcast } from '../gossip/plumtree.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
@@ -57,6 +58,8 @@ export class Home {
   readonly #dependents = new Map<string, Omit<LastTurn, 'isDoubtful'>>()
   /** The links on which the peer has been asked what it wrote under other homes. */
   #polled = new WeakSet<Peer>()
+  /** The candidates that have been polled on some link, and so know of this node. */
+  #informed = new Set<NodeId>()
   /** The peers whose answer every grant waits for, and since when. */
   readonly #awaited = new Map<NodeId, number>()
   /** The writes that polled peers had, and this node lacks. They may concern any entry. */
@@ -112,7 +115,7 @@ export class Home {
 
   /** Ends the turns of nodes that have failed, and stops waiting for their answers. */
   timer(nowMs: number): void {
-    const { liveness, ranking, links } = this.#context
+    const { liveness, links } = this.#context
     for (const [node, { requests }] of this.#askers) {
       let heldMs = 0
       for (const { grantedMs = nowMs } of requests.values()) heldMs = Math.max(heldMs, nowMs - grantedMs)
@@ -124,7 +127,7 @@ export class Home {
       // The askers may have waited for another home already, so the check begins at once.
       liveness.check(node, nowMs)
       const peer = links.peer(node)
-      const isExpected = peer === undefined ? ranking.isUnheard(node) : this.#polled.has(peer) || !peer.spaces
+      const isExpected = peer === undefined ? !this.#informed.has(node) : this.#polled.has(peer) || !peer.spaces
       if (isExpected && !liveness.isSilent(node) && nowMs - sinceMs < maxWaitMs) continue
       this.#awaited.delete(node)
       this.#isPollDue = true
@@ -146,13 +149,18 @@ export class Home {
     const { node: self, liveness, ranking, links, send } = this.#context
     this.#isPollDue = false
     const candidates = ranking.candidates(this.#space)
+    this.#informed = new Set(candidates.filter((node) => this.#informed.has(node)))
+    const isMesh = candidates.length <= lanBroadcast.meshMembers
     for (const node of candidates.slice(candidates.indexOf(self) + 1)) {
       if (liveness.isSilent(node) || this.#awaited.has(node)) continue
       const peer = links.peer(node)
       if (peer?.spaces === undefined) {
-        if (peer !== undefined || ranking.isUnheard(node)) this.#awaited.set(node, nowMs)
+        // A node that has no link yet may be using another home. In a large space, most never get a link.
+        const isAwaited = peer !== undefined || ((isMesh || ranking.isUnheard(node)) && !this.#informed.has(node))
+        if (isAwaited) this.#awaited.set(node, nowMs)
       } else if (peer.spaces.has(this.#space.id) && !this.#polled.has(peer)) {
         this.#polled.add(peer)
+        this.#informed.add(node)
         this.#awaited.set(node, nowMs)
         send(node, { kind: 'poll', space: this.#space.id })
       }

@@ -3,13 +3,14 @@
  * all local calls on those keys share it. It outlasts a rejected call, so that the retry finds the turn at hand.
  * Otherwise the home's own agents, which need no round trip, would win every race.
  */
+import { wireLimits } from '../base/wire-limits.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
 import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
-import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, timeoutMs } from './timing.ts'
+import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, timeoutMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
@@ -86,6 +87,7 @@ export class Tickets {
   /** The write for which a turn has waited in vain, by origin. */
   readonly #overdue = new Map<OriginId, LateWrite>()
   #lastOwnWrite: Dot | undefined
+  #pulledMs = -Infinity
 
   constructor(context: TurnContext, space: Space) {
     this.#context = context
@@ -165,6 +167,11 @@ export class Tickets {
     if (from !== this.#home?.node || ticket === undefined) return
     if (lacksSpace) this.#nonHolders.add(from)
     this.#requeue(ticket)
+  }
+
+  /** A node acts as the home, and will know only the writes made so far. So no turn from another home may be used. */
+  polledBy(node: NodeId): void {
+    if (node !== this.#home?.node) this.requeueAll()
   }
 
   /** Gives up every turn and asks again, because the home may have passed the turns on. */
@@ -263,10 +270,25 @@ export class Tickets {
     const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
     // Before a doubtful grant, the home has already waited for a node that failed.
     const patienceMs = grant.isDoubtful ? timeoutMs / 2 : timeoutMs
-    if (awaited.length > 0 && nowMs - sinceMs < patienceMs) return
+    if (awaited.length > 0 && nowMs - sinceMs < patienceMs) {
+      if (nowMs - Math.max(sinceMs, this.#pulledMs) >= pullAfterMs) this.#pull(awaited, nowMs)
+      return
+    }
     for (const dot of awaited) this.#markOverdue(dot, nowMs)
     const isSound = missing.length === 0 && !grant.isDoubtful && !this.#isStandIn
     this.#open(ticket, isSound && this.#context.ranking.reachesMajority(this.#space), nowMs)
+  }
+
+  /**
+   * Asks the home for writes that broadcast is slow to bring, as it is between two nodes without a link. The writes that
+   * they depend on may be missing too.
+   */
+  #pull(awaited: readonly Dot[], nowMs: number): void {
+    const { id, vector } = this.#space
+    const origins = [...new Set([...awaited.map(({ origin }) => origin), ...vector.keys()])]
+    const after = origins.slice(0, wireLimits.ihaveDots).map((origin) => ({ origin, seq: vector.get(origin) ?? 0 }))
+    this.#pulledMs = nowMs
+    if (this.#home?.link) this.#context.links.send(this.#home.node, { kind: 'pull', space: id, after, graft: false })
   }
 
   #open(ticket: Ticket, isConfirmed: boolean, nowMs: number): void {

@@ -127,9 +127,8 @@ export class TurnProtocol implements Protocol<TurnMessage | undefined> {
       case 'refuse':
         return space && this.#tickets.get(space)?.refused(from, message)
       case 'poll': {
-        // The sender is back. If it is the better home, this step gives up the turns that another home has granted.
         liveness.reset(from)
-        if (space !== undefined) this.#tickets.get(space)?.timer()
+        if (space !== undefined) this.#tickets.get(space)?.polledBy(from)
         const dots = Array.from(space?.vector ?? [], ([origin, seq]) => ({ origin, seq }))
         return send(from, { kind: 'vector', space: message.space, dots: dots.slice(-maxDots) })
       }

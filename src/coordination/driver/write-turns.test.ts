@@ -6,6 +6,7 @@ import { serveNode } from '../../../test/support/service/http/server.test-kit.ts
 import type { SkeinError } from '../../base/errors.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SkeinNode } from '../../node/node.ts'
+import { newJoinToken } from '../../node/security/join-token.ts'
 import { openNode } from '../../open/open.ts'
 import { Tickets } from '../tickets.ts'
 import { WriteTurns } from './write-turns.ts'
@@ -172,6 +173,21 @@ test('[OW1] a claim that is about to expire is acquired only in a turn', async (
   spaces[0]!.as({ agent: 'holder', local: true }).claim('c').acquire(400)
   await race([spaces[0]!], (space) => space.claim('c').acquire(60_000))
   expect(enter).toHaveBeenCalled()
+})
+
+test('[OW1] nodes that have no link to each other take turns through a common peer', async () => {
+  const options = { memory: true, joinToken: newJoinToken() }
+  await using hub = await openNode({ ...options, listen: 'ws://127.0.0.1:0' })
+  await hub.space('s').record('k').set({ n: 0 })
+  await using a = await openNode({ ...options, join: hub.status().addresses })
+  await using b = await openNode({ ...options, join: hub.status().addresses })
+  for (let round = 0; round < 4; round++)
+    for (const node of [a, b])
+      await node
+        .space('s')
+        .record<{ n: number }>('k')
+        .update((record) => ({ n: record!.n + 1 }))
+  expect(b.space('s').record('k').get()).toMatchObject({ value: { n: 8 }, concurrent: [] })
 })
 
 test('[OW4] a loser gets the value of the winner', async () => {
