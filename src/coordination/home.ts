@@ -27,6 +27,7 @@ const maxDependents = 64
 interface Request extends TurnKeys {
   readonly node: NodeId
   readonly id: number
+  readonly askedMs: number
   grantedMs: number | undefined
 }
 
@@ -80,7 +81,7 @@ export class Home {
     const asker = this.#askers.get(node) ?? { link: this.#context.links.peer(node), requests: new Map(), keyCount: 0 }
     const keyCount = 1 + written.length + read.length
     if (asker.requests.has(id) || asker.keyCount + keyCount > maxKeysPerNode) return
-    const request = { node, id, written, read, grantedMs: undefined }
+    const request = { node, id, written, read, askedMs: nowMs, grantedMs: undefined }
     this.#askers.set(node, asker)
     asker.requests.set(id, request)
     asker.keyCount += keyCount
@@ -117,10 +118,14 @@ export class Home {
   timer(nowMs: number): void {
     const { liveness, links } = this.#context
     for (const [node, { requests }] of this.#askers) {
-      let heldMs = 0
-      for (const { grantedMs = nowMs } of requests.values()) heldMs = Math.max(heldMs, nowMs - grantedMs)
-      if (heldMs >= probeAfterMs) liveness.check(node, nowMs)
-      if (heldMs >= (liveness.isSilent(node) ? timeoutMs : maxWaitMs)) this.#drop(node, nowMs)
+      let [ageMs, heldMs] = [0, 0]
+      for (const { askedMs, grantedMs = nowMs } of requests.values()) {
+        ageMs = Math.max(ageMs, nowMs - askedMs)
+        heldMs = Math.max(heldMs, nowMs - grantedMs)
+      }
+      // The nodes in the queue are checked too, so that those that one partition has cut off are dropped together.
+      if (ageMs >= probeAfterMs) liveness.check(node, nowMs)
+      if (heldMs >= maxWaitMs || (ageMs >= timeoutMs && liveness.isSilent(node))) this.#drop(node, nowMs)
       else this.#dropIfUnlinked(node, nowMs)
     }
     for (const [node, sinceMs] of this.#awaited) {
