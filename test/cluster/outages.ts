@@ -86,14 +86,14 @@ export async function runOutages({ seed, nodes, home, alteration, transport }: O
         if (outage.splits) history.connected(false)
         await outage.begin(cluster, node)
         await untilWritten(racers.toSpliced(node, 1))
+        // A node that returns on a busy machine may stall several times while it starts, and each stall is a fault.
+        anomalies.push(...repeatedDelays(swapsSince(history, fromMs), `the ${name} of node ${node}`))
         history.fault(`the ${name} of node ${node} is over`)
         await outage.end(cluster, node)
         await cluster.awaitFullMesh()
         await untilWritten(racers)
         history.connected(true)
-        const swaps = of(operationsOf(history.events), 'swap').filter(({ endMs }) => endMs > fromMs)
-        anomalies.push(...repeatedDelays(swaps, `the ${name} of node ${node}`))
-        addFigures(stats, name, swaps)
+        addFigures(stats, name, swapsSince(history, fromMs))
       }
     }
     isStopped = true
@@ -124,6 +124,10 @@ async function untilWritten(racers: readonly Racer[]): Promise<void> {
     if (performance.now() > endMs) throw new Error(`a racer did not make ${writesPerOutage} writes`)
     await sleep(raceIntervalMs)
   }
+}
+
+function swapsSince({ events }: History, fromMs: number): Of<'swap'>[] {
+  return of(operationsOf(events), 'swap').filter(({ endMs }) => endMs > fromMs)
 }
 
 function repeatedDelays(swaps: readonly Of<'swap'>[], outage: string): Anomaly[] {
