@@ -121,6 +121,9 @@ test('[OW1] one request creates an entry in a new space over HTTP, and a rejecte
     'version_mismatch',
   ])
   expect((await create(servers[0]!, 'other', 'unknown')).body['code']).toBe('invalid_argument')
+  const late = { body: { type: 'register', op: 'set', value: 1 }, headers: { 'Skein-Deadline': '1' } }
+  const { body } = await servers[0]!.request('POST', '/v1/spaces/other/entries/k/ops?basedOn=', late)
+  expect(body['code']).toBe('deadline_exceeded')
   expect(await fleet.nodes[0].spaceNames()).not.toContain('other')
 })
 
@@ -137,6 +140,38 @@ test('[OW1] a burst of writes has one winner for each key, however long it keeps
     )
   const outcomes = await Promise.all(spaces.map((space) => race(keys, (key) => create(space, key))))
   expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
+})
+
+test('[OW1] a transaction that turns to another claim takes its turn on that', async () => {
+  const { spaces, conflicts } = await threeNodes()
+  const takeFreeSlot = (space: SpaceHandle) =>
+    space.transact((tx) => {
+      const slot = ['a', 'b', 'c'].find((key) => tx.claim(key).get().value.holder === null) as string
+      tx.claim(slot).acquire(60_000)
+      return slot
+    })
+  expect((await Promise.all(spaces.map(takeFreeSlot))).sort()).toEqual(['a', 'b', 'c'])
+  expect(await conflicts()).toEqual([])
+})
+
+test('[OW1] transactions that take over a claim get different fences', async () => {
+  const { fleet, spaces } = await threeNodes()
+  await spaces[0]!.as({ agent: 'holder' }).claim('c').acquire(60_000)
+  await fleet.converged()
+  const takeOver = (space: SpaceHandle) =>
+    space.transact((tx) => {
+      tx.delete('c')
+      return tx.claim('c').acquire(60_000).result.fence
+    })
+  expect((await Promise.all(spaces.map(takeOver))).sort()).toEqual([2, 3, 4])
+})
+
+test('[OW1] a claim that is about to expire is acquired only in a turn', async () => {
+  const { spaces } = await threeNodes()
+  using enter = vi.spyOn(Tickets.prototype, 'enter')
+  spaces[0]!.as({ agent: 'holder', local: true }).claim('c').acquire(400)
+  await race([spaces[0]!], (space) => space.claim('c').acquire(60_000))
+  expect(enter).toHaveBeenCalled()
 })
 
 test('[OW4] a loser gets the value of the winner', async () => {
@@ -219,16 +254,13 @@ test('[OW7] pipelined writes ask for their turns together, and clients that writ
   const clients = await Promise.all(fleet.nodes.map((node, at) => clientOf(node, `agent-${at}`)))
   const create = (at: number, order: readonly string[]) =>
     race(order, (key) => clients[at]!.as({ basedOn: '' }).register(key).set(at))
-  using enter = vi.spyOn(Tickets.prototype, 'enter')
+  using expected = vi.spyOn(Tickets.prototype, 'expect')
   using wrote = vi.spyOn(Tickets.prototype, 'wrote')
   await create(
     0,
     keys.map((key) => `early/${key}`),
   )
-  const beforeFirstWrite = enter.mock.calls.filter(
-    (_, at) => enter.mock.invocationCallOrder[at]! < wrote.mock.invocationCallOrder[0]!,
-  )
-  expect(new Set(beforeFirstWrite.map(([{ written }]) => written[0])).size).toBe(keys.length)
+  expect(expected.mock.invocationCallOrder[keys.length - 2]).toBeLessThan(wrote.mock.invocationCallOrder[0]!)
   const outcomes = await Promise.all([create(0, keys), create(1, keys.toReversed()), create(2, keys)])
   expect(outcomes.flat().filter((outcome) => outcome === 'won')).toHaveLength(keys.length)
 })
