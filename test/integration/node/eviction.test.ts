@@ -390,7 +390,9 @@ test('after mutual evictions, `status` and `health` on a follower give the refus
     ['b', 'g', a],
   ] as const) {
     await using author = await hosts.start(name)
-    await using _follower = await hosts.start(follower, author)
+    await using restarted = await hosts.start(follower, author)
+    // A host that has joined before does not wait for its seed, and an author that reaches no host refuses to evict.
+    await until(() => expect(isLinked(author, restarted.id)).toBe(true))
     await author.peers.evict(other.id, wait)
     await until(() => expect(names(author.joinToken.status().confirmed)).toEqual([name, follower]))
   }
