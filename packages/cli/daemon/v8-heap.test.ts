@@ -21,7 +21,8 @@ const program = `
 `
 
 test('the young generation of V8 stays bounded under load', async () => {
-  const { stdout } = await run(process.execPath, ['--input-type=module', '-e', program])
+  // While V8 marks the old generation, it lets the young one overflow, by more the longer its threads wait for a core.
+  const { stdout } = await run(process.execPath, ['--no-incremental-marking', '--input-type=module', '-e', program])
   // Without the limit, it reaches 67 or 134 MB on a machine with ample memory.
   expect(Number(stdout)).toBeLessThan(40)
 })

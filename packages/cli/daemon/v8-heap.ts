@@ -12,7 +12,8 @@ import { runInNewContext } from 'node:vm'
 
 /**
  * The young generation stops growing once its two semi-spaces together reach this size. The size is checked
- * asynchronously after garbage collections, so long synchronous work may double it once more first.
+ * asynchronously after garbage collections, so long synchronous work may double it once more first. V8 also exceeds
+ * the size for as long as it is marking the old generation.
  */
 const targetBytes = 16 * 2 ** 20
 
