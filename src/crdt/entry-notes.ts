@@ -21,7 +21,7 @@ import { bytesToWrite, type CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
 import { typeOf } from './types/all-types.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
-import { fromBinaryString } from '../base/encoding/bytes.ts'
+import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
 
 export const notesType: CrdtType<undefined> = {
   id: notesTypeId,
@@ -82,14 +82,19 @@ export function noteExistence(change: ChangeSet, entry: Entry): void {
 const inUsePath = notePath('inUse', 0)
 
 /** An update that has met the deletion of its entry. */
-type Update = Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'>
+interface Update extends Pick<Sibling, 'origin' | 'seq' | 'time' | 'agent'> {
+  /** One of the cells that it wrote. */
+  readonly path: Path
+}
 
 /** Updates that a note names. Untuned. */
 const maxNotedUpdates = 16
 
 /** Notes the first write to an entry that this node knows to be deleted and updated, with the updates that it follows. */
 export function noteInUse(change: ChangeSet, entry: Entry, updates: readonly Update[]): void {
-  const noted = updates.slice(-maxNotedUpdates).map(({ origin, seq, time, agent }) => [origin, seq, time, agent])
+  const noted = updates
+    .slice(-maxNotedUpdates)
+    .map(({ origin, seq, time, agent, path }) => [origin, seq, time, agent, fromBinaryString(path)])
   if (readInUse(entry) === undefined) writeNote(change, entry, inUsePath, encodeValue(noted))
 }
 
@@ -102,9 +107,10 @@ export function readInUse(entry: Entry): { readonly time: number; readonly updat
   const [note] = entry.cells(notesTypeId).get(inUsePath)
   if (note === undefined) return undefined
   const updates = asList(tryDecodeValue(note.value)).flatMap((item) => {
-    const [origin, seq, time, agent] = asList(item)
+    const [origin, seq, time, agent, path] = asList(item)
     const dot = dotOf(origin, seq)
-    return dot !== undefined && isNonNegativeInteger(time) && typeof agent === 'string' ? [{ ...dot, time, agent }] : []
+    const isValid = isNonNegativeInteger(time) && typeof agent === 'string' && path instanceof Uint8Array
+    return dot !== undefined && isValid ? [{ ...dot, time, agent, path: binaryString(path) }] : []
   })
   return { time: note.time, updates }
 }
@@ -121,11 +127,12 @@ export function wasCreatedAfter(entry: Entry, time: number): boolean {
 
 /**
  * Reports whether the entry was deleted concurrently with an update: the update's values are live, but the note of the
- * entry's creation is gone. Values with a time to live do not count, because the note would have to expire with them.
+ * entry's creation is gone. Values with a time to live do not count, because the note would have to expire with them,
+ * unless they have replaced an update that was known to have met the deletion.
  */
 export function isDeletedAndUpdated(entry: Entry): boolean {
   if (isReservedKey(entry.key) || !entry.types().some(notesExistence) || hasExistenceNote(entry)) return false
-  return hasLastingValue(entry.types(), (type) => entry.cells(type))
+  return hasLastingValue(entry.types(), (type) => entry.cells(type)) || readInUse(entry) !== undefined
 }
 
 export function notesExistence(type: TypeId): boolean {
@@ -155,7 +162,7 @@ export function updateNotes(
     // A write that is merged with a deletion has removed the note on purpose; see `merge-write.ts`.
     if (change.wrote(entry, notesTypeId, rootPath)) return
     // An entry that had values from before a concurrent deletion stays without the note, even if all are replaced.
-    if (isCleared || !hasLastingValue(entry.types(), (type) => entry.cells(type))) noteExistence(change, entry)
+    if (isCleared || !isDeletedAndUpdated(entry)) noteExistence(change, entry)
   })
 }
 
@@ -196,6 +203,8 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
       .some(({ expires }) => expires === 0)
   const isObsolete = (path: Path): boolean => {
     if (types.length === 0) return true
+    // A write that was concurrent with the decision leaves this note behind.
+    if (path === inUsePath) return !isDeletedAndUpdated(entry)
     // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
     const isReplaced = path === rootPath && (isCleared || writes.some(replacesLastingValue))
     return isReplaced && !hasLastingValue(types, cellsOf) && !writes.some(isPick)

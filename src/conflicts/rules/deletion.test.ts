@@ -153,3 +153,44 @@ test('[M51] a deleted entry leaves no note behind', () => {
   history.heal()
   expect(left.keys()).toEqual([])
 })
+
+test('[M84] writes with a time to live leave the conflict open, until the entry has expired', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1, b: 1 }) })
+  remove('k')(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  for (const write of [setExpiring, set, setExpiring]) {
+    write('k', { a: 3 })(right)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'open', kind: 'delete', decisions: [] }])
+  }
+  expire(right)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'skein' }] }])
+  expect(left.keys()).not.toContain('k')
+})
+
+test('[M84] a write that was concurrent with the decision does not make a later expiring entry a conflict', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1, b: 1 }) })
+  remove('k')(left)
+  set('k', { a: 2 })(right)
+  history.heal()
+  left.pick('agent-b')
+  set('k', { a: 3 })(right)
+  history.heal()
+  setExpiring('k', { a: 4 })(right)
+  expect(right.open()).toEqual([])
+})
+
+test('[M84] an updater can still be picked after another has overwritten its field', () => {
+  const [history, left, right, third] = begin({ before: set('k', { a: 1, b: 1, c: 1 }) })
+  remove('k')(left)
+  set('k', { a: 2 })(right)
+  set('k', { b: 2 })(third)
+  history.heal()
+  const { id, revision } = third.only()
+  set('k', { a: 3 })(third)
+  const choice = { kind: 'pick', side: 'agent-b' } as const
+  third.layer.decisions.resolve(id, { choice, revision, agent: 'pia', reason: undefined }, ++history.nowMs)
+  expect([third.open(), third.read('k', record)]).toEqual([[], { a: 3, b: 2 }])
+})

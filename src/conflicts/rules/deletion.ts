@@ -31,13 +31,19 @@ export const deletion = defineRule({
   },
 })
 
-/** A write that came after the collision stays on the side of an update, unless its field has sides of its own. */
+/**
+ * A write that came after the collision stays on the side of an update, unless its field has sides of its own. Each
+ * update keeps the cell that is noted for it, so that no side vanishes while a decider thinks.
+ */
 function markLaterWrites(entry: Entry, values: readonly Witness[], disputes: readonly Dispute[]): readonly Witness[] {
   const inUse = readInUse(entry)
   if (inUse === undefined) return values
   return values.map((value) => {
     if (value.time < inUse.time) return value
-    const update = inUse.updates.find(({ agent }) => agent === value.agent) ?? inUse.updates.at(-1)
+    const update =
+      inUse.updates.find(({ path }) => overlaps({ type: value.type, path }, value)) ??
+      inUse.updates.find(({ agent }) => agent === value.agent) ??
+      inUse.updates.at(-1)
     const hasSide = update === undefined || disputes.some((dispute) => overlaps(dispute, value))
     return { ...value, isLater: true, ...(!hasSide && { original: witnessOf(value, { ...update, value: undefined }) }) }
   })
