@@ -67,6 +67,8 @@ interface Decision extends Write {
   readonly choice: Choice
   readonly keys: readonly string[]
   readonly removed: Reading
+  /** The rules under which the conflict was open, if an agent or a person decided it. */
+  readonly decidedRules: readonly string[]
   /** For a pick: the values of its side. */
   readonly kept: readonly CellValue[]
   /** For a policy: the rules on its node that required a person, and that it does not name. */
@@ -243,7 +245,8 @@ export class ConflictOracle {
     )
     const { keys } = conflict
     const kept = choice.kind === 'pick' ? valuesOfSide(conflict, choice.side) : []
-    const decision = { seen, choice, keys, removed, kept, reservedRules }
+    const decidedRules = isAutomatic ? [] : conflict.reasons.map(({ rule }) => rule)
+    const decision = { seen, choice, keys, removed, kept, reservedRules, decidedRules }
     this.#decisions.set(nameOf(committed.dot), { ...committed.dot, ...decision })
     this.#report.count(
       `${policy === undefined ? 'an agent' : `a policy to ${policy.resolution}`} decides: ${choice.kind}`,
@@ -282,7 +285,13 @@ export class ConflictOracle {
         if (value.type === claim.id || (typeOf(value.type)?.isDocument === true && choice.side !== 'deletion'))
           return true
         const inCell = (values: Reading): Reading => values.filter((other) => overlap(other, value))
-        return hasSameValues(inCell(readAt(basis)), inCell(before))
+        const [read, found] = [inCell(readAt(basis)), inCell(before)]
+        // The decider may have read the conflict on a node that is ahead of this one.
+        const { vector = new Map() } = this.#revisions.get(id + basis.revision) ?? {}
+        return (
+          without(found, read).every((each) => covers(vector, each)) &&
+          without(read, found).every((each) => !covers(seen, each))
+        )
       })
     if (!bases.some(isCoveredBy))
       this.#report.violate('later writes', `${label} changes a cell that was written after its revision`)
@@ -321,9 +330,16 @@ export class ConflictOracle {
       (rule) => rule.decides === 'person' && decision.reservedRules.includes(rule.name) && !decidesPremise(rule),
     )
     const label = `${node.name} receives a policy's ${JSON.stringify(decision.choice)} on ${decision.keys.join()}, which`
+    // A person's decision is suspended while it is one of the last, and those differ. If the policy came after it, it is no
+    // longer one of them, and closes what the person had decided.
+    const resumed = [...this.#decisions.values()].filter((earlier) => {
+      const isRival = ({ contradictory, decisions }: Conflict): boolean =>
+        contradictory && decisions.some((each) => sameDot(each.dot, earlier))
+      return covers(decision.seen, earlier) && listed.some(isRival)
+    })
     this.#checkPersons(
       label,
-      reserved.map(({ name }) => name),
+      reserved.map(({ name }) => name).filter((name) => !resumed.some((each) => each.decidedRules.includes(name))),
       listed,
       this.list(node),
     )
@@ -567,7 +583,8 @@ export class ConflictOracle {
 }
 
 function showingOf(node: Observed, conflict: Conflict): Showing {
-  return { conflict, values: readEntries(node, conflict.keys), rules: node.layer.rules.set.bytes }
+  const { space, rules } = node.layer
+  return { conflict, values: readEntries(node, conflict.keys), vector: new Map(space.vector), rules: rules.set.bytes }
 }
 
 /** Whether the `field` rule is in force for a cell, and the last write is not declared to win there. */

@@ -48,6 +48,7 @@ import {
   readEntries,
   shownValues,
   touches,
+  valuesOf,
   valuesOfSide,
   without,
   type Cell,
@@ -72,6 +73,7 @@ export interface Operation {
 export interface Showing {
   readonly conflict: Conflict
   readonly values: Reading
+  readonly vector: ReadonlyVector
   readonly rules: Uint8Array
 }
 
@@ -159,6 +161,9 @@ export class InUseOracle {
     const keys = [...new Set(operations.map(({ key }) => key))]
     const listed = this.#known.list(node).filter((conflict) => conflict.keys.some((key) => keys.includes(key)))
     const [before, seen] = [readEntries(node, keys), new Map(node.layer.space.vector)]
+    const visible = keys.flatMap((key) =>
+      valuesOf(node.layer.space.visibleEntry(key, node.replica.wall.now(node.nowMs()))),
+    )
     this.#operations = operations
     let committed: Committed<void>
     try {
@@ -170,7 +175,7 @@ export class InUseOracle {
     const { origin } = node.replica
     const dot = committed.dot ?? { origin, seq: (seen.get(origin) ?? 0) + 1 }
     for (const operation of operations)
-      if (conditional.includes(operation.key)) this.#noteRepeats(operation, before, dot, seen)
+      if (conditional.includes(operation.key)) this.#noteRepeats(operation, visible, dot, seen)
     if (committed.dot === undefined) return committed
     this.#listedAtWrite.set(nameOf(dot), listed)
     if (listed.length > 0 && isListingFinal) this.#checkWrite(node, operations, dot, listed, before)
@@ -227,14 +232,15 @@ export class InUseOracle {
       this.#report.count('an ordinary write changes a disputed field')
       // A value that a pick has rejected is in no dispute, although a stale write may still show it.
       const wasPicked = (value: CellValue): boolean =>
-        conflict.reasons.some(({ kind }) => kind === 'stale') &&
         this.#decisions.some(
           ({ id, choice, seen }) => id === conflict.id && choice.kind === 'pick' && covers(seen, value),
         )
-      const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !wasPicked(value))
-      // A write that expires may take a value out of the entry, provided that the conflict still shows it.
+      const isStale = conflict.reasons.some(({ kind }) => kind === 'stale')
+      const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !(isStale && wasPicked(value)))
+      // A write may take a value out of the entry if it expires, or if a pick has rejected that value, provided that the
+      // conflict still shows it.
       const isExpiring = after.some((value) => sameDot(value, dot) && overlap(value, field) && value.expires > 0)
-      const moved = isExpiring ? still.flatMap(({ sides }) => shownValues(sides)) : []
+      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => isExpiring || wasPicked(value))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
@@ -447,7 +453,10 @@ export class InUseOracle {
       return this.#report.violate('discarded writes', `${label}, and discards the later write ${discarded[0]?.id}`)
     this.#report.count('an agent picks a side that discards a later write')
     const { discards = [] } = (shown ?? now).conflict.sides.find(({ name }) => name === choice.side) ?? {}
-    const [unseen] = without(discarded, discards.map(cellValueOf))
+    // The decider may have read the conflict on a node that is ahead of this one, where a value was already replaced.
+    const wasReplaced = (value: CellValue): boolean =>
+      shown !== undefined && covers(shown.vector, value) && !has(shown.values, value)
+    const unseen = without(discarded, discards.map(cellValueOf)).find((value) => !wasReplaced(value))
     if (unseen !== undefined)
       this.#report.violate('discarded writes', `${label}, and was not shown that this discards ${unseen.id}`)
   }
