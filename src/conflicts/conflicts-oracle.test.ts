@@ -3,6 +3,7 @@ import { History, begin, clash, set, unset, type Site } from '../../test/support
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { firstSeed, isFullSize, seeds, sized } from '../../test/support/random-runs.ts'
+import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
 
 const rareEvents = [
@@ -245,4 +246,70 @@ test('the record of an ending does not stand for a dispute that has arrived toge
   unset('k', 'a')(right)
   left.pullAll(right)
   expect(left.all()[0]?.sides.flatMap(({ values }) => values)).toMatchObject([{ value: 1 }, { value: 3 }])
+})
+
+test('accepting one dispute does not accept another that the decider saw as settled', () => {
+  const [history, left, right] = clash()
+  left.pick('agent-a')
+  set('k', { b: 1 })(left)
+  set('k', { b: 2 })(right)
+  left.pullAll(right)
+  left.resolve(left.only().id, { kind: 'dismiss' })
+  set('k', { a: 3 })(right)
+  history.heal()
+  expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 1 }], [{ value: 3 }]])
+})
+
+test('a later write leaves a conflict open that an opposite pick has opened again', () => {
+  const [history, left, right, third] = clash()
+  set('k', { a: 3 })(third)
+  left.pick('agent-a')
+  right.pick('agent-b')
+  left.pullAll(third)
+  right.pullAll(left)
+  expect(right.open()).toHaveLength(1)
+  set('k', { a: 4 })(left)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'open', sides: [{ name: 'agent-a' }, { name: 'agent-b' }] }])
+})
+
+test('the end of a violation is recorded while another index is being built', () => {
+  const [history, left, right] = begin({ rule: { rule: 'unique', field: 'a' } })
+  set('k', { a: 3 })(left)
+  set('twin', { a: 3 })(right)
+  history.heal()
+  left.only()
+  left.writeBasedOn(['premise'], 'other', { b: 1 })
+  expect(left.layer.index.isComplete).toBe(false)
+  left.remove('k')
+  expect(left.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
+})
+
+test('the end of a double claim is recorded if it was listed with the entry that it guards', () => {
+  const [, left, right, third] = begin()
+  for (const site of [left, right]) {
+    set('k', { a: site.number })(site)
+    site.write('lock/k', claim, 'acquire', { ttlMs: 60_000 })
+  }
+  for (const site of [left, right]) third.pullAll(site)
+  expect(third.only().reasons.map(({ rule }) => rule)).toEqual(['claim', 'field'])
+  left.write('lock/k', claim, 'release', { fence: 1 })
+  left.write('lock/k', claim, 'acquire', { ttlMs: 60_000 }, 'agent-b')
+  third.pullAll(left)
+  expect(third.all()).toContainEqual(expect.objectContaining({ rule: 'claim', state: 'closed' }))
+})
+
+test('the end of a dispute is recorded although a decision arrives while a snapshot is merged', () => {
+  const [history, left, right, third] = begin({ before: set('k', { name: 'x' }) })
+  set('k', { a: 1 })(left)
+  set('k', { a: 2, b: 2 })(right)
+  set('k', { b: 3 })(third)
+  left.pullAll(right)
+  third.pullAll(left)
+  left.only()
+  third.only()
+  unset('k', 'a', 'b')(left)
+  third.merge(right, () => third.pullAll(left))
+  history.heal()
+  expect(third.all()[0]?.decisions).toHaveLength(2)
 })

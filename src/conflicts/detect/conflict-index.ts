@@ -11,11 +11,12 @@ import { hiddenRejections, isSameFieldDot } from '../../crdt/field-notes.ts'
 import type { IndexDefinition, SecondaryIndex, TermsChange } from '../../replica/secondary-index.ts'
 import type { IndexObserver } from '../../replica/space-indexes.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Subject } from '../record/subject.ts'
-import type { Reason, Witness } from '../rules/finding.ts'
+import { conflictId, type Subject } from '../record/subject.ts'
+import { keysOf, type Reason, type Witness } from '../rules/finding.ts'
 import { DerivedConflict, escalationReasonOf } from '../record/derived-conflict.ts'
 import { ConflictRecord, type RecordedDecision } from '../record/conflict-record.ts'
 import type { RuleSet } from '../rule-set.ts'
+import { doubleClaim } from '../rules/double-claim.ts'
 import { doubleEffect } from '../rules/duplicate-effect.ts'
 import { keyOfSubject, type ConflictLabel, type ConflictRow, type ConflictRows } from './conflict-rows.ts'
 import { Dependents, premiseIndex } from './dependents.ts'
@@ -88,13 +89,12 @@ export class ConflictIndex implements IndexObserver {
 
   /** Whether every change has marked its rows, so that a listing misses nothing. */
   get isComplete(): boolean {
-    return this.dependents.size === 0 && this.#hasIndexes
+    const isMerged = this.#space.snapshotMerge === undefined
+    return this.dependents.size === 0 && isMerged && this.definitions.every((each) => this.#isBuilt(each))
   }
 
-  get #hasIndexes(): boolean {
-    const { indexes, snapshotMerge } = this.#space
-    const isBuilt = ({ signature }: IndexDefinition): boolean => indexes.find(signature)?.isBuilt === true
-    return snapshotMerge === undefined && this.definitions.every(isBuilt)
+  #isBuilt({ signature }: IndexDefinition): boolean {
+    return this.#space.indexes.find(signature)?.isBuilt === true
   }
 
   applied(delta: Delta): void {
@@ -172,6 +172,15 @@ export class ConflictIndex implements IndexObserver {
     return this.rows.dirty.has(row) ? this.#evaluate(row).conflict !== undefined : row.label !== undefined
   }
 
+  /** Notes that a caller is given an open conflict, and with it the double claims that are part of it. */
+  shown(conflict: DerivedConflict): void {
+    const claims = keysOf(conflict.reasonsOf(doubleClaim)).map((key) => conflictId(this.#space.id, ['claim', key]))
+    for (const id of [conflict.id, ...claims]) {
+      const row = this.rows.get(id)
+      if (row !== undefined) row.wasShown = true
+    }
+  }
+
   /** Returns an open conflict, or else a closed one as it was last decided. One that ended with its rule is gone. */
   read(id: string): DerivedConflict | undefined {
     return this.open(id) ?? this.asDecided(id, () => true)
@@ -238,22 +247,28 @@ export class ConflictIndex implements IndexObserver {
 
   #noteListed(row: ConflictRow, evaluation: Evaluation, delta: Delta | undefined): void {
     const { subject } = row
-    if (row.listed !== undefined && this.#space.snapshotMerge !== undefined) return
+    if (this.#awaitsSnapshot(row)) return
     this.rows.unchecked.delete(row)
     // Without its index, an invariant would seem to be repaired.
-    const ended = this.#listed
-      .replace(row, evaluation)
-      .filter(({ rule }) => rule.kind.invariant === undefined || this.#hasIndexes)
+    const lacksIndex = ({ rule: { name } }: Reason): boolean =>
+      this.invariants.active.some(({ rule, definition }) => rule.name === name && !this.#isBuilt(definition))
+    const ended = this.#listed.replace(row, evaluation).filter((reason) => !lacksIndex(reason))
     if (ended.length > 0) this.#host.ended(subject, ended, delta)
     if (evaluation.all.length - evaluation.unrecorded.length < limits.conflictWrites)
       for (const reason of evaluation.unrecorded) this.#host.found(subject, reason)
     if (ended.length + evaluation.unrecorded.length > 0) this.#host.wake()
   }
 
+  /** A snapshot that is partly merged may lack the decision that explains why a listed reason is gone. */
+  #awaitsSnapshot(row: ConflictRow): boolean {
+    return row.listed !== undefined && this.#space.snapshotMerge !== undefined
+  }
+
   /** Evaluates a marked row, and removes it unless it is contested. */
   refresh(row: ConflictRow, wallMs: number): Transition | undefined {
+    if (this.#awaitsSnapshot(row)) return undefined
     this.rows.dirty.delete(row)
-    const { conflict, isContested, keys, hasPremises: usesPremises } = this.#check(row)
+    const { conflict, own, isContested, keys, hasPremises: usesPremises } = this.#check(row)
     if (usesPremises && !this.#hasPremises) {
       this.#hasPremises = true
       this.#host.definitionsChanged()
@@ -261,7 +276,7 @@ export class ConflictIndex implements IndexObserver {
     if (this.#host.hasEnding(row.id)) return undefined
     const { id, label, sinceMs, signature } = row
     const named = namedKeys(row)
-    row.wasShown &&= conflict !== undefined
+    row.wasShown &&= own.length > 0
     row.label = conflict && this.#labelOf(conflict)
     row.signature = conflict === undefined ? 0 : Number.parseInt(conflict.signature.slice(0, 7), 16)
     row.keys =

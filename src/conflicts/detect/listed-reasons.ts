@@ -10,7 +10,8 @@ import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { isLaterWrite, overlaps } from '../../crdt/field-notes.ts'
+import { isNoteOf } from '../../crdt/entry-notes.ts'
+import { hasEffect, isLaterWrite, overlaps } from '../../crdt/field-notes.ts'
 import { parseReasons, reasonsValue } from '../record/reason-codec.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { field } from '../rules/field.ts'
@@ -48,7 +49,11 @@ export class ListedReasons {
     const hasOnlyFields = this.recent(row)?.own.every(
       ({ rule, dispute }) => rule.kind === field && dispute !== undefined,
     )
-    return puts.length > 0 && clears.length === 0 && isLater && hasOnlyFields === true
+    // Without one of two opposite picks, the other takes effect.
+    const changesPicks = own.some(
+      (write) => write.type === notesTypeId && isNoteOf('kept', write.path) && hasEffect(write),
+    )
+    return puts.length > 0 && clears.length === 0 && isLater && hasOnlyFields === true && !changesPicks
   }
 
   /** Remembers the reasons of an evaluation, and returns those that have ended since the last. */

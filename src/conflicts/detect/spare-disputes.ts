@@ -9,7 +9,15 @@ import { hasDot, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import { noteInUse } from '../../crdt/entry-notes.ts'
-import { clearFields, encloses, hasEffect, noteLaterWrite, overlaps } from '../../crdt/field-notes.ts'
+import {
+  clearFields,
+  encloses,
+  hasEffect,
+  isSameFieldDot,
+  noteLaterWrite,
+  overlaps,
+  readFieldNotes,
+} from '../../crdt/field-notes.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConflictRecordWriter } from '../record/conflict-record.ts'
@@ -134,12 +142,14 @@ function spare(
   for (const path of new Set([...byCell.keys(), ...shown.map((value) => value.path)]))
     change.spare(entry, type, path, byCell.get(path) ?? none)
   const own = writes.filter(hasEffect)
-  clearFields(
-    change,
-    entry,
-    own,
-    dispute.values.filter((value) => !dispute.hidden.includes(value) || hidden.includes(value)),
+  const spared = dispute.values.filter((value) => !dispute.hidden.includes(value) || hidden.includes(value))
+  // A pick that the visible side has voided stays, or an opposite pick would take effect.
+  const voided = readFieldNotes(entry).picks.flatMap(({ note, rejected }) =>
+    shown.flatMap((value) =>
+      rejected.some((each) => isSameFieldDot(each, collided(value))) ? { ...value, note } : none,
+    ),
   )
+  clearFields(change, entry, own, [...spared, ...voided])
   const note = { hidden: digestOfHidden(hidden), dropped: dispute.dropped + dispute.hidden.length - hidden.length }
   for (const write of own.filter(({ value }) => value !== undefined)) {
     const replaced = shown.find(({ path }) => path === write.path) ?? shown.at(-1)

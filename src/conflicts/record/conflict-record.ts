@@ -30,6 +30,7 @@ import {
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
+import { overlaps } from '../../crdt/field-notes.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
@@ -182,7 +183,7 @@ export class ConflictRecord {
     const accepts = (decision: RecordedDecision): boolean => {
       if (!decision.accepted.includes(name)) return false
       // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
-      if (decision.choice.kind === 'pick' && isShownDispute(reason)) return false
+      if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
       if (excess === undefined) return unseen.length === 0
       // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
@@ -204,6 +205,18 @@ export class ConflictRecord {
 /** Reports whether a rule has found rival values in the state, as opposed to a report about them. */
 export function isShownDispute({ rule, dispute, isKept }: Reason): boolean {
   return dispute !== undefined && rule.kind.inspect !== undefined && isKept !== true
+}
+
+/**
+ * Reports whether a decider was shown the field of a reason as disputed. It may have had the values and yet no dispute,
+ * because of a pick that a concurrent write has voided since. A decision of Skein 0.5 does not name its fields.
+ */
+function wasInDispute(reason: Reason, { accepted, reasons }: RecordedDecision): boolean {
+  return (
+    accepted.includes(acceptanceName({ ...reason, isKept: true })) ||
+    !accepted.some((name) => asString(name)?.startsWith('kept ') === true) ||
+    reasons.some(({ dispute }) => dispute && reason.dispute && overlaps(dispute, reason.dispute))
+  )
 }
 
 function newestValue(siblings: Siblings): Value | undefined {

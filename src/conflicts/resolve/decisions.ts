@@ -73,8 +73,7 @@ export class Decisions {
   }
 
   evidence(conflict: DerivedConflict, nowMs: number, options: EvidenceOptions = {}): Conflict {
-    const row = conflict.state === 'open' ? this.#index.rows.get(conflict.id) : undefined
-    if (row !== undefined) row.wasShown = true
+    if (conflict.state === 'open') this.#index.shown(conflict)
     const revision = this.revision(conflict)
     const triage = this.triage(conflict, nowMs, revision)
     const isBlocking = conflict.state === 'open' && conflict.safe === 'hold'

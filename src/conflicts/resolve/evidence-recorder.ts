@@ -23,6 +23,7 @@ import { DerivedConflict } from '../record/derived-conflict.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { recordIdOf, recordKey } from '../system-keys.ts'
+import { guardedKeys } from '../rules/double-claim.ts'
 import { collided, keysOf, type Reason, type Witness } from '../rules/finding.ts'
 import { ruleView } from '../rules/space-view.ts'
 import { tryWrite } from './conflict-jobs.ts'
@@ -183,7 +184,11 @@ export class EvidenceRecorder {
    * was no conflict, unless a caller has seen it.
    */
   #isTransient(id: string, write: EndingWrite | undefined, nowMs: number): boolean {
-    const { wasShown = true, sinceMs = 0 } = this.#index.rows.get(id) ?? {}
+    const { rows } = this.#index
+    const { wasShown = true, sinceMs: ownMs = 0, subject } = rows.get(id) ?? {}
+    // A double claim may have been open as a part of the conflict of the entry that it guards.
+    const guarded = subject?.[0] === 'claim' ? guardedKeys(subject[1]) : none
+    const sinceMs = ownMs || Math.max(0, ...guarded.map((key) => rows.ofEntry(key)?.sinceMs ?? 0))
     const wasUnderWay = timeToMs(write?.time ?? 0) <= sinceMs && Math.abs(nowMs - sinceMs) < maxTransientMs
     return !wasShown && (sinceMs === 0 || wasUnderWay)
   }

@@ -318,8 +318,8 @@ export class Site {
     for (const origin of other.space.vector.keys()) this.pullFrom(other, origin, Infinity)
   }
 
-  /** Merges the other site's snapshot, as when its log has been pruned. */
-  merge(other: Site): void {
+  /** Merges the other site's snapshot, as when its log has been pruned. `meanwhile` runs before the merge finishes. */
+  merge(other: Site, meanwhile?: () => void): void {
     const mine = new Map(this.space.vector)
     const { positions, vector } = other.space.state()
     // Convert through the wire form, because origin numbers are local to each replica.
@@ -341,8 +341,9 @@ export class Site {
       )
       space.snapshotMerge?.feed([...localKeys], true)
       space.snapshotMerge?.advance(Infinity)
-      space.finishSnapshotMerge()
     })
+    meanwhile?.()
+    space.finishSnapshotMerge()
     this.conflicts.merged(this.space, this.#history.nowMs)
     this.step()
   }
