@@ -134,8 +134,10 @@ export class Conflicts {
     // Delete a row whose space no longer exists. Such a row is left behind if the node stops between deleting a space
     // and deleting its rows.
     if (space === undefined) this.#config.replica.putLocal(key.slice(), undefined)
-    else if (kind === conflictRowsName) this.#rowsOf(space).load(name, value)
-    else this.of(space).groups.load(new Reader(value))
+    else if (kind === conflictRowsName) {
+      const unrecorded = this.#rowsOf(space).load(name, value)
+      if (unrecorded !== undefined) this.of(space).resumeEndings(unrecorded)
+    } else this.of(space).groups.load(new Reader(value))
   }
 
   /**

@@ -22,7 +22,7 @@ import { conflictId } from './record/subject.ts'
 import { keysOf, type Reason } from './rules/finding.ts'
 import { type DerivedConflict, escalationReasonOf } from './record/derived-conflict.ts'
 import { ConflictIndex, type Transition } from './detect/conflict-index.ts'
-import type { ConflictRows } from './detect/conflict-rows.ts'
+import type { ConflictRow, ConflictRows } from './detect/conflict-rows.ts'
 import { EditCollisions } from './detect/edit-collisions.ts'
 import { violationError, type Admission } from './detect/invariants.ts'
 import { markRecord } from './detect/mark-changes.ts'
@@ -117,6 +117,11 @@ export class SpaceConflicts {
   get pending(): number {
     const { rows, isComplete } = this.index
     return rows.dirty.size + this.#recorder.size + Number(!isComplete)
+  }
+
+  /** Call this at startup for a row with endings that were not recorded. */
+  resumeEndings(row: ConflictRow): void {
+    this.#recorder.resume(row)
   }
 
   /** Returns the highest sequence number of `origin` that the writer of a delta had seen, as far as the log shows. */

@@ -61,7 +61,7 @@ test('[M4] a conflict that ended just before a crash leaves no row', () => {
   left.remove('k')
   left.restart()
   left.isPaused = false
-  expect([left.ids(), storedRows(left)]).toEqual([[], 0])
+  expect([left.all(), storedRows(left)]).toMatchObject([[{ state: 'closed' }], 0])
 })
 
 test('[M8] a storm is evaluated in bounded steps, and every conflict can be read meanwhile', () => {

@@ -59,7 +59,7 @@ export class ConflictIndex implements IndexObserver {
   #evaluator!: Evaluator
   /** Whether the space keeps an index of premises. It does from the first write that names one. */
   #hasPremises: boolean
-  readonly #listed = new ListedReasons()
+  #listed!: ListedReasons
   readonly #labels = new Map<string, ConflictLabel>()
 
   constructor(space: Space, rows: ConflictRows, rules: RuleSet, host: IndexHost) {
@@ -79,6 +79,7 @@ export class ConflictIndex implements IndexObserver {
       ({ signature }) => space.indexes.find(signature) as SecondaryIndex,
     )
     this.#evaluator = new Evaluator(space, this.rows, rules, this.invariants)
+    this.#listed = new ListedReasons(this.rows, rules)
     this.rows.rulesChanged()
   }
 
@@ -261,7 +262,7 @@ export class ConflictIndex implements IndexObserver {
 
   /** A snapshot that is partly merged may lack the decision that explains why a listed reason is gone. */
   #awaitsSnapshot(row: ConflictRow): boolean {
-    return row.listed !== undefined && this.#space.snapshotMerge !== undefined
+    return row.isListed && this.#space.snapshotMerge !== undefined
   }
 
   /** Evaluates a marked row, and removes it unless it is contested. */

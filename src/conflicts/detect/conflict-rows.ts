@@ -2,10 +2,12 @@
  * The local index of a space's conflicts. It has a row for each subject that is contested or may be: a change adds the
  * row in the batch that stores the change, and the evaluation that follows removes it if it finds nothing. The rows are
  * therefore complete after a crash. They do not depend on the rules, so new rules need only evaluate them again.
+ *
+ * A stored row is `[sinceMs, otherKeys, subject, listed, endings]`. The subject of an entry's row is in its key instead.
  */
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import { asList } from '../../base/encoding/value.ts'
+import { asList, type Value } from '../../base/encoding/value.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -42,11 +44,21 @@ export interface ConflictRow {
   keys: readonly string[] | undefined
   /** Part of the open conflict's signature, small enough to need no memory of its own. */
   signature: number
-  /** The reasons of the last evaluation, encoded; see `listed-reasons.ts`. */
-  listed: string | undefined
+  /** Whether the stored row has the reasons of the last evaluation. */
+  isListed: boolean
   /** Whether a caller, a target or a resolver may have been given the conflict since it opened. */
   wasShown: boolean
 }
+
+/** The parts of a stored row that are not kept in memory. Each is encoded, or null. */
+interface Evidence {
+  /** The reasons of the last evaluation; see `listed-reasons.ts`. */
+  readonly listed: Uint8Array | null
+  /** Those that have ended, and are not on record yet; see `evidence-recorder.ts`. */
+  readonly endings: Uint8Array | null
+}
+
+const noEvidence: Evidence = { listed: null, endings: null }
 
 export class ConflictRows {
   readonly #space: Space
@@ -102,7 +114,7 @@ export class ConflictRows {
     let row = this.#byId.get(id)
     if (row === undefined) {
       row = this.#add(id, subject, subject[0] === 'claim' ? guardedKeys(subject[1]) : none, 0)
-      this.#persist(row)
+      this.#replica.putLocal(this.#rowKey(row), encodeRow(row, noEvidence))
       for (const key of row.otherKeys) this.changed(key)
     }
     this.#setDirty(row)
@@ -115,17 +127,14 @@ export class ConflictRows {
     for (const row of this.on(key)) this.#setDirty(row)
   }
 
-  /** A reason that ends with its rule needs no record. */
   rulesChanged(): void {
-    for (const row of this.all()) {
-      row.listed = undefined
-      this.#setDirty(row)
-    }
+    for (const row of this.all()) this.dirty.add(row)
+    if (this.size > 0) this.#onDirty()
   }
 
   #setDirty(row: ConflictRow): void {
     this.dirty.add(row)
-    if (row.listed !== undefined && !this.unchecked.has(row)) {
+    if (row.isListed && !this.unchecked.has(row)) {
       this.unchecked.add(row)
       this.touched = appended(this.touched, row)
     }
@@ -144,7 +153,22 @@ export class ConflictRows {
       for (const key of otherKeys) this.#link(key, row)
     }
     row.sinceMs = sinceMs
-    this.#persist(row)
+    this.store(row, {})
+  }
+
+  evidenceOf(row: ConflictRow): Evidence {
+    return parseEvidence(asList(tryDecodeValue(this.#replica.getLocal(this.#rowKey(row)) ?? new Uint8Array())))
+  }
+
+  /**
+   * Stores a row in the batch of the latest change. `isDerivable` if a replay of the deltas would lead to the same
+   * evidence, so that they need not wait for a checkpoint.
+   */
+  store(row: ConflictRow, changed: Partial<Evidence>, isDerivable: boolean = false): void {
+    const evidence = { ...this.evidenceOf(row), ...changed }
+    row.isListed = evidence.listed !== null
+    if (isDerivable) this.#replica.deferLocal(this.#rowKey(row), encodeRow(row, evidence))
+    else this.#replica.putLocal(this.#rowKey(row), encodeRow(row, evidence))
   }
 
   remove(row: ConflictRow): void {
@@ -156,16 +180,25 @@ export class ConflictRows {
     this.#replica.putLocal(this.#rowKey(row), undefined)
   }
 
-  /** Loads one row when the node starts. `name` is the part of its key that follows the space. */
-  load(name: string, value: Uint8Array): void {
-    const [sinceMs = 0, keys, stored] = asList(tryDecodeValue(value))
+  /** Loads one row when the node starts. `name` is the part of its key that follows the space. Returns it if it has endings. */
+  load(name: string, value: Uint8Array): ConflictRow | undefined {
+    const items = asList(tryDecodeValue(value))
+    const [sinceMs = 0, keys, stored] = items
     const subject = parseSubject(name.startsWith(entryMark) ? ['entry', name.slice(1)] : stored)
-    if (subject === undefined) return
+    if (subject === undefined) return undefined
     const id = conflictId(this.#space.id, subject)
     const otherKeys = asList(keys).filter(isUserKey)
     const added = this.#byId.get(id)
-    if (added !== undefined) this.update(added, otherKeys, Number(sinceMs))
-    else this.#setDirty(this.#add(id, subject, otherKeys.length === 0 ? none : otherKeys, Number(sinceMs)))
+    const row = added ?? this.#add(id, subject, otherKeys.length === 0 ? none : otherKeys, Number(sinceMs))
+    const evidence = parseEvidence(items)
+    this.#setDirty(row)
+    row.isListed = evidence.listed !== null
+    row.wasShown = true
+    if (added !== undefined) {
+      this.store(row, evidence)
+      this.update(row, otherKeys, Number(sinceMs))
+    }
+    return evidence.endings === null ? undefined : row
   }
 
   #add(id: string, subject: Subject, otherKeys: readonly string[], sinceMs: number): ConflictRow {
@@ -177,8 +210,8 @@ export class ConflictRows {
       label: undefined,
       keys: undefined,
       signature: 0,
-      listed: undefined,
-      wasShown: sinceMs > 0,
+      isListed: false,
+      wasShown: false,
     }
     this.#byId.set(id, row)
     this.#sortedIds = undefined
@@ -197,15 +230,19 @@ export class ConflictRows {
     if (rows === row || (rows instanceof Set && rows.delete(row) && rows.size === 0)) this.#byKey.delete(key)
   }
 
-  #persist(row: ConflictRow): void {
-    this.#replica.putLocal(this.#rowKey(row), () => {
-      const { subject, otherKeys, sinceMs } = row
-      return encodeValue([Math.floor(sinceMs), otherKeys, ...(subject[0] === 'entry' ? none : [subject])])
-    })
-  }
-
   #rowKey({ id, subject }: ConflictRow): Uint8Array {
     return localKey(`${conflictRowsName}/${this.#space.number}/${subject[0] === 'entry' ? entryMark + subject[1] : id}`)
+  }
+}
+
+function encodeRow({ subject, otherKeys, sinceMs }: ConflictRow, { listed, endings }: Evidence): Uint8Array {
+  return encodeValue([Math.floor(sinceMs), otherKeys, subject[0] === 'entry' ? null : subject, listed, endings])
+}
+
+function parseEvidence([, , , listed, endings]: readonly Value[]): Evidence {
+  return {
+    listed: listed instanceof Uint8Array ? listed : null,
+    endings: endings instanceof Uint8Array ? endings : null,
   }
 }
 

@@ -1,41 +1,63 @@
 /**
  * Notices when a conflict loses a reason without a decision: because its entry was deleted, a value has expired, an
  * invariant was repaired, or a node that had not seen the collision has withdrawn its side. The state shows nothing
- * then, so each row remembers the reasons that were last found: as they are while it is in use, and then encoded.
+ * then, so each row stores the reasons that were last found.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { binaryString, fromBinaryString } from '../../base/encoding/bytes.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
 import { hasEffect, isLaterWrite, overlaps } from '../../crdt/field-notes.ts'
 import { parseReasons, reasonsValue } from '../record/reason-codec.ts'
+import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { field } from '../rules/field.ts'
 import type { Reason } from '../rules/finding.ts'
+import { isLastWriteWins } from '../rules/last-write-wins.ts'
+import type { ConflictRule } from '../rules/rule-interface.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
-import type { ConflictRow } from './conflict-rows.ts'
+import type { ConflictRow, ConflictRows } from './conflict-rows.ts'
 import type { Evaluation } from './evaluator.ts'
 
 /** Evaluations that are kept as they are. Each keeps pages of its entries in memory. Untuned. */
 const maxRecent = 32
-/** Bytes of a value that the row of any other conflict keeps. The log usually has a longer one. Untuned. */
+/** Bytes of a value that a row stores. The log usually has a longer one. Untuned. */
 const maxValueBytes = 256
+const digestDigits = 8
 
-/** Stands for the reasons of a row while its evaluation is kept. */
-const isRecent = ''
+interface Listing {
+  readonly decisionTimes: readonly Value[]
+  readonly reasons: readonly Reason[]
+  /** For each reason, a digest of the rules on which it rests. */
+  readonly bases: readonly Value[]
+  readonly encoded: Uint8Array
+}
 
+/** Belongs to one set of rules. */
 export class ListedReasons {
+  readonly #rows: ConflictRows
+  readonly #lastWriteWins: RuleSet['lastWriteWins']
+  readonly #digests: ReadonlyMap<ConflictRule, string>
+  readonly #digestOfAll: string
   /** The least recently used first. */
-  readonly #recent = new Map<ConflictRow, Evaluation>()
+  readonly #recent = new Map<ConflictRow, { readonly evaluation: Evaluation; readonly listing: Listing }>()
+
+  constructor(rows: ConflictRows, { rules, lastWriteWins }: RuleSet) {
+    this.#rows = rows
+    this.#lastWriteWins = lastWriteWins
+    this.#digests = new Map(rules.map((rule) => [rule, digestOfRule(rule)]))
+    this.#digestOfAll = digestOf([...this.#digests.values()]).slice(0, digestDigits)
+  }
 
   /** Returns the last evaluation of a row, if it is still kept. */
   recent(row: ConflictRow): Evaluation | undefined {
-    return row.listed === isRecent ? this.#recent.get(row) : undefined
+    return this.#recent.get(row)?.evaluation
   }
 
   /**
@@ -56,50 +78,68 @@ export class ListedReasons {
     return puts.length > 0 && clears.length === 0 && isLater && hasOnlyFields === true && !changesPicks
   }
 
-  /** Remembers the reasons of an evaluation, and returns those that have ended since the last. */
+  /** Remembers the reasons of an evaluation, and returns those that have ended since the last, unless with their rules. */
   replace(row: ConflictRow, evaluation: Evaluation): readonly Reason[] {
-    const [decisionsThen, listed] = this.#read(row)
     const { own, all, decisions } = evaluation
-    this.forget(row)
-    if (own.some(canEnd)) this.#remember(row, evaluation)
+    const before = this.#recent.get(row)?.listing ?? this.#read(row)
+    const reasons = own.filter(canEnd)
+    this.#recent.delete(row)
+    if (reasons.length > 0) this.#remember(row, evaluation, reasons, before)
+    else this.forget(row)
+    if (before === undefined) return none
     // A new decision explains only the end of the reasons that its author had seen.
-    const decided = decisions.flatMap(({ time, reasons }) => (decisionsThen.includes(time) ? none : reasons))
+    const decided = decisions.flatMap((each) => (before.decisionTimes.includes(each.time) ? none : each.reasons))
     const remaining = decided.length === 0 ? own : [...all, ...decided]
-    return listed.filter((reason) => !remaining.some((other) => continues(other, reason)))
+    return before.reasons.filter(
+      (reason, at) =>
+        !remaining.some((other) => continues(other, reason)) && this.#isInForce(row, reason, before.bases[at]),
+    )
   }
 
   forget(row: ConflictRow): void {
-    row.listed = undefined
     this.#recent.delete(row)
+    if (row.isListed) this.#rows.store(row, { listed: null })
   }
 
-  #read(row: ConflictRow): readonly [decisionTimes: readonly Value[], reasons: readonly Reason[]] {
-    const evaluation = this.recent(row)
-    if (evaluation !== undefined) return listedOf(evaluation)
-    const [times, reasons] = row.listed === undefined ? none : asList(tryDecodeValue(fromBinaryString(row.listed)))
-    return [asList(times), parseReasons(reasons)]
+  /** A value that only the record has may count because of any rule. */
+  #basisOf({ rule, witnesses }: Reason): string {
+    const isRecorded = witnesses.some(({ absence, note }) => absence === 'removed' && note === undefined)
+    return (isRecorded ? undefined : this.#digests.get(rule)) ?? this.#digestOfAll
   }
 
-  #remember(row: ConflictRow, evaluation: Evaluation): void {
-    row.listed = isRecent
-    this.#recent.set(row, evaluation)
-    for (const [oldest, last] of this.#recent) {
-      if (this.#recent.size <= maxRecent) return
-      this.#recent.delete(oldest)
-      // New rules have cleared the row.
-      if (oldest.listed !== isRecent) continue
-      const [times, reasons] = listedOf(last)
-      // A string takes less memory than a buffer.
-      oldest.listed = binaryString(encodeValue([times, reasonsValue(reasons, maxValueBytes)]))
-    }
+  #isInForce({ subject }: ConflictRow, { rule: { kind }, dispute }: Reason, basis: Value | undefined): boolean {
+    const mayBeDeclared = kind === field || kind.hasDeletionSide === true
+    if (mayBeDeclared && isLastWriteWins(this.#lastWriteWins, dispute ?? { key: subject[1] })) return false
+    return basis === this.#digestOfAll || [...this.#digests.values()].includes(basis as string)
+  }
+
+  #read(row: ConflictRow): Listing | undefined {
+    const encoded = row.isListed ? this.#rows.evidenceOf(row).listed : null
+    if (encoded === null) return undefined
+    const [times, bases, reasons] = asList(tryDecodeValue(encoded))
+    return { decisionTimes: asList(times), bases: asList(bases), reasons: parseReasons(reasons), encoded }
+  }
+
+  #remember(row: ConflictRow, evaluation: Evaluation, reasons: readonly Reason[], before: Listing | undefined): void {
+    const decisionTimes = evaluation.decisions.map(({ time }) => time)
+    const bases = reasons.map((reason) => this.#basisOf(reason))
+    const encoded = encodeValue([decisionTimes, bases, reasonsValue(reasons, maxValueBytes)])
+    // A replay evaluates a listed row after each of its deltas, but not for new rules.
+    if (before === undefined || !equalBytes(before.encoded, encoded))
+      this.#rows.store(
+        row,
+        { listed: encoded },
+        before !== undefined && bases.every((each) => before.bases.includes(each)),
+      )
+    this.#recent.set(row, { evaluation, listing: { decisionTimes, bases, reasons, encoded } })
+    const [oldest = row] = this.#recent.keys()
+    if (this.#recent.size > maxRecent) this.#recent.delete(oldest)
   }
 }
 
-function listedOf({
-  own,
-  decisions,
-}: Evaluation): readonly [decisionTimes: readonly Value[], reasons: readonly Reason[]] {
-  return [decisions.map(({ time }) => time), own.filter(canEnd)]
+/** Covers what decides whether a rule finds something, and whether a decision has accepted that. */
+function digestOfRule({ kind, name, prefix, except, settings, decides }: ConflictRule): string {
+  return digestOf([kind.name, name, prefix, except, settings, decides]).slice(0, digestDigits)
 }
 
 /** A task has its own record of how its escalation ended. The other exceptions are in the record of the conflict. */

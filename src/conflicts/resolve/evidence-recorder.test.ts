@@ -15,6 +15,7 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { beginPurge } from '../../replica/purge.ts'
+import { conflictRowRanges } from '../replica-conflict-manager.ts'
 import { recordKey } from '../system-keys.ts'
 import type { Conflict } from './evidence.ts'
 
@@ -160,4 +161,68 @@ test('[M85] the end of a conflict that has opened again after a pick is recorded
   remove('k')(third)
   history.heal()
   expect(history.agreed()[0]?.decisions.map(({ choice }) => choice.kind)).toEqual(['pick', 'write'])
+})
+
+describe('a node that crashes', () => {
+  const withdrawn = { state: 'closed', decisions: [{ agent: 'agent-b' }] }
+
+  test('[M85] after it has stored the write that ends a conflict still records that', () => {
+    const [, , right, third] = seenByThird()
+    unset('k', 'a')(right)
+    third.isPaused = true
+    third.pullAll(right)
+    third.restart()
+    third.prune()
+    third.restart()
+    third.isPaused = false
+    expect(third.all()).toMatchObject([withdrawn])
+    expect(valuesOf(third.all()[0] as Conflict)).toEqual([1, 2])
+    third.restart()
+    expect(third.all()).toMatchObject([withdrawn])
+  })
+
+  test('[M85] records a write that ends a conflict before it has evaluated that again', () => {
+    const [, , right, third] = seenByThird()
+    unset('k', 'a')(right)
+    third.isPaused = true
+    third.restart()
+    third.pullAll(right)
+    third.isPaused = false
+    expect(third.all()).toMatchObject([withdrawn])
+  })
+
+  test("[M85] after it has merged a snapshot keeps a person's conflict open", () => {
+    const [, , right, third] = seenByThird(forPerson)
+    unset('k', 'a')(right)
+    third.isPaused = true
+    third.merge(right)
+    third.isPaused = false
+    third.restart()
+    expect(valuesOf(third.only())).toEqual([1, 2])
+  })
+
+  test('[PU5] has not stored the listed values of a purged entry', () => {
+    const [history, , , third] = seenByThird({}, 'a secret')
+    const hasSecret = (): boolean => {
+      third.commit()
+      const rows = conflictRowRanges.flatMap((range) => third.rows.list(range))
+      return rows.some(([, value]) => Buffer.from(value).includes('a secret'))
+    }
+    expect(hasSecret()).toBe(true)
+    third.isPaused = true
+    third.restart()
+    beginPurge(third.replica, third.space, 'k', [], { nowMs: ++history.nowMs, agent: 'operator', reason: undefined })
+    expect(hasSecret()).toBe(false)
+  })
+})
+
+test.each([
+  ['another rule', [[{ rule: 'unique', field: 'mail' }], 1], [{ state: 'closed' }]],
+  ['that the last write wins', [[], 1, { lastWriteWins: ['a'] }], []],
+] as const)('[M85] a snapshot that ends a conflict, and declares %s', (_, [rules, version, options], recorded) => {
+  const [, , right, third] = seenByThird()
+  unset('k', 'a')(right)
+  right.declare(rules, version, options)
+  third.merge(right)
+  expect(third.all()).toMatchObject(recorded)
 })

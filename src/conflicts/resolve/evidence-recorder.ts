@@ -3,6 +3,9 @@
  * edits, stale premises, and reasons that have ended without a decision. Every node that sees the same writes the same cells.
  */
 import { firstItems, none } from '../../base/collections/short-lists.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asList, asString, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { systemAgent } from '../../base/reserved-keys.ts'
 import { listText } from '../../base/text/format.ts'
@@ -17,9 +20,11 @@ import type { Purge } from '../../replica/purge-record.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { ConflictIndex } from '../detect/conflict-index.ts'
+import type { ConflictRow } from '../detect/conflict-rows.ts'
 import { writtenValue } from '../meaning/load-written-values.ts'
 import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/conflict-record.ts'
 import { DerivedConflict } from '../record/derived-conflict.ts'
+import { parseReasons, reasonsValue } from '../record/reason-codec.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { recordIdOf, recordKey } from '../system-keys.ts'
@@ -29,12 +34,19 @@ import { ruleView } from '../rules/space-view.ts'
 import { tryWrite } from './conflict-jobs.ts'
 
 /** The write that ended a reason. It is unknown if a snapshot brought the change. */
-type EndingWrite = Pick<Delta, 'origin' | 'agent' | 'time' | 'reason'>
+interface EndingWrite extends Pick<Delta, 'agent' | 'time' | 'reason'> {
+  readonly origin: string
+}
+
+interface Ending {
+  readonly reasons: readonly Reason[]
+  readonly write: EndingWrite | undefined
+}
 
 interface Unrecorded {
   readonly subject: Subject
   readonly findings: Map<string, Reason>
-  readonly endings: { readonly reasons: readonly Reason[]; readonly write: EndingWrite | undefined }[]
+  readonly endings: Ending[]
 }
 
 /** Bytes of evidence after which a delta takes no further conflict. Untuned. */
@@ -79,7 +91,17 @@ export class EvidenceRecorder {
   }
 
   ended(subject: Subject, reasons: readonly Reason[], write: EndingWrite | undefined): void {
-    this.#of(subject).endings.push({ reasons, write })
+    const { endings } = this.#of(subject)
+    endings.push({ reasons, write })
+    // The row has forgotten these reasons, and the node may crash before it can write their record.
+    const row = this.#index.rows.get(conflictId(this.#space.id, subject))
+    if (row !== undefined) this.#index.rows.store(row, { endings: encodeValue(endings.map(endingValue)) })
+  }
+
+  /** Takes up the endings that an earlier run of the node has left in a row. */
+  resume(row: ConflictRow): void {
+    const stored = this.#index.rows.evidenceOf(row).endings
+    if (stored !== null) this.#of(row.subject).endings.push(...asList(tryDecodeValue(stored)).map(parseEnding))
   }
 
   #of(subject: Subject): Unrecorded {
@@ -103,7 +125,9 @@ export class EvidenceRecorder {
   #done(id: string): void {
     const row = this.#queue.get(id)?.endings.length === 0 ? undefined : this.#index.rows.get(id)
     this.#queue.delete(id)
-    if (row !== undefined) this.#index.rows.mark(row.subject)
+    if (row === undefined) return
+    this.#index.rows.store(row, { endings: null })
+    this.#index.rows.mark(row.subject)
   }
 
   /** Writes one delta. Returns false if that was rejected, in which case the evidence waits. */
@@ -214,5 +238,18 @@ export class EvidenceRecorder {
       return value === undefined ? witness : { ...witness, value, omittedBytes: 0 }
     }
     return { ...reason, witnesses: reason.witnesses.map(withValue) }
+  }
+}
+
+function endingValue({ reasons, write }: Ending): Value {
+  return [reasonsValue(reasons), ...(write ? [write.origin, write.agent, write.time, write.reason ?? null] : none)]
+}
+
+function parseEnding(value: Value): Ending {
+  const [reasons, origin, agent, time, reason] = asList(value)
+  const isKnown = typeof origin === 'string' && typeof agent === 'string' && typeof time === 'number'
+  return {
+    reasons: parseReasons(reasons),
+    write: isKnown ? { origin, agent, time, reason: asString(reason) } : undefined,
   }
 }

@@ -206,7 +206,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: an update undoes the evidence of a concurrent deletion',
     file: 'src/crdt/entry-notes.ts',
-    find: 'if (isCleared || !hasLastingValue(entry.types(), (type) => entry.cells(type))) noteExistence(change, entry)',
+    find: 'if (isCleared || !isDeletedAndUpdated(entry)) noteExistence(change, entry)',
     replace: 'noteExistence(change, entry)',
     tests,
   },

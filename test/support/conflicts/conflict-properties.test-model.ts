@@ -94,8 +94,9 @@ export class ConflictOracle {
     this.#inUse = new InUseOracle({ report, writes: this.#writes, list: (node) => this.list(node), isCompared })
   }
 
-  /** Observes the decisions and writes of a node from now on, whoever makes them. */
-  watch(node: Observed): void {
+  /** Observes the decisions and writes of a node from now on, whoever makes them. `earlier` is its last run, if that lost nothing. */
+  watch(node: Observed, earlier?: Observed): void {
+    if (earlier !== undefined) this.#inUse.restarted(earlier, node)
     const { replica, layer } = node
     const { decisions } = layer
     // The write that has opened the space came before this call.

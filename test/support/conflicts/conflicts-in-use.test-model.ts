@@ -21,6 +21,7 @@ import { DerivedConflict } from '../../../src/conflicts/record/derived-conflict.
 import { conflictId } from '../../../src/conflicts/record/subject.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
 import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
+import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { claim } from '../../../src/crdt/types/claim.ts'
@@ -104,6 +105,7 @@ interface Listing {
   readonly live: Reading
   readonly vector: ReadonlyVector
   readonly rules: Uint8Array
+  readonly ruleList: readonly ConflictRule[]
   readonly deltas: Delta[]
   hasMergedSnapshot: boolean
 }
@@ -264,6 +266,11 @@ export class InUseOracle {
     this.#listings.get(node)?.deltas.push(delta)
   }
 
+  restarted(earlier: Observed, node: Observed): void {
+    const listing = this.#listings.get(earlier)
+    if (listing !== undefined) this.#listings.set(node, listing)
+  }
+
   merged(node: Observed): void {
     const listing = this.#listings.get(node)
     if (listing !== undefined) listing.hasMergedSnapshot = true
@@ -280,6 +287,7 @@ export class InUseOracle {
       live: readEntries(node, [...new Set(listed.flatMap(({ keys }) => keys))]),
       vector: new Map(space.vector),
       rules: rules.set.bytes,
+      ruleList: rules.inForce.rules,
       deltas: [],
       hasMergedSnapshot: false,
     })
@@ -315,11 +323,13 @@ export class InUseOracle {
       [...writes, ...clears].some(({ key }) => conflict.keys.includes(key)),
     )
     if (rule === undefined || (field !== undefined && !this.#known.isCompared(node, field))) return
-    // A change of the rules records nothing, neither about the writes that arrive together with it, nor about values that
-    // were kept only for a person.
-    const wasKept = conflict.decides === 'person' && without(values, last.live).length > 0
-    const hasOtherCause = causes.length > 0 || last.hasMergedSnapshot || wasKept
-    if (hasOtherCause && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
+    // New rules may have withdrawn the one for which the record kept these values. Of several, the last may bring back a rule.
+    const wasKept = without(values, last.live).length > 0
+    const declarations = last.deltas.filter((delta) => delta.reason === 'rules').length + Number(last.hasMergedSnapshot)
+    if ((wasKept || declarations > 1) && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
+    // Two sets may give one name to different rules.
+    const listedUnder = last.ruleList.find((each) => each.name === reason.rule)
+    if (!isDeepStrictEqual(listedUnder, rule)) return
 
     const label = `${node.name}: the ${reason.rule} conflict "${conflict.summary}" has ended`
     const live = readEntries(node, conflict.keys)

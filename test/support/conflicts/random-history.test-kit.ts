@@ -43,9 +43,10 @@ class WatchedHistory {
 
   watch(site: Site): void {
     const { replica, layer } = site
+    const earlier = this.#observed.get(site)
     const keys = (): Set<string> => new Set([...site.keys(), ...layer.space.entries.unstored('')])
     this.#observed.set(site, { name: `site ${site.number}`, replica, layer, keys, nowMs: () => this.#history.nowMs })
-    this.oracle.watch(this.node(site))
+    this.oracle.watch(this.node(site), earlier)
   }
 
   check(site: Site, action: string, isAtRest: boolean = false): void {
