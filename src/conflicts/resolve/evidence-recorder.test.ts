@@ -191,6 +191,21 @@ describe('a node that crashes', () => {
     expect(third.all()).toMatchObject([withdrawn])
   })
 
+  test('[M85] finds again in the redo log what it has listed since its last checkpoint', () => {
+    const [, left, right, third] = seenByThird()
+    third.commit()
+    set('k', { b: 3 })(left)
+    set('k', { b: 4 })(right)
+    for (const site of [left, right]) third.pullAll(site)
+    expect(third.replica.redo.isBlocked).toBe(false)
+    third.isPaused = true
+    third.restart(third.replica.redo.take()?.slice())
+    unset('k', 'a', 'b')(right)
+    third.pullAll(right)
+    third.isPaused = false
+    expect(valuesOf(third.all()[0] as Conflict)).toEqual([1, 3, 2, 4])
+  })
+
   test("[M85] after it has merged a snapshot keeps a person's conflict open", () => {
     const [, , right, third] = seenByThird(forPerson)
     unset('k', 'a')(right)

@@ -226,14 +226,15 @@ export class Site {
     return done
   }
 
-  /** Restarts as if after a crash immediately following a commit. */
-  restart(): void {
-    commit(this.replica, this.rows)
+  /** Restarts as if after a crash immediately following a checkpoint, or else the append of this record to the redo log. */
+  restart(redoRecord?: Uint8Array): void {
+    if (redoRecord === undefined) commit(this.replica, this.rows)
     ;[this.replica, this.conflicts] = this.#open()
     this.space = this.replica.open('s')
     for (const range of conflictRowRanges)
       for (const [key, value] of this.rows.list(range)) this.conflicts.load(key, value)
     this.conflicts.start()
+    if (redoRecord !== undefined) this.replica.replay(redoRecord, this.#history.nowMs)
     this.step()
   }
 
