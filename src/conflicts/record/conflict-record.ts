@@ -42,6 +42,7 @@ import {
   distinctWitnesses,
   isUserKey,
   keysOf,
+  valueNameOf,
   witnessOf,
   type Reason,
   type Timed,
@@ -164,8 +165,7 @@ export class ConflictRecord {
   /** Oldest first. */
   get decisions(): readonly RecordedDecision[] {
     return (this.#decisions ??= this.list('decision')
-      // Each node that has seen a write end the conflict records that in the same cell.
-      .flatMap(([, siblings]) => siblings.flatMap(parseDecision).filter(({ isEnding }, at) => !isEnding || at === 0))
+      .flatMap(([, siblings]) => withoutRepeatedEndings(siblings.flatMap(parseDecision)))
       .sort(byTime))
   }
 
@@ -217,6 +217,23 @@ function wasInDispute(reason: Reason, { accepted, reasons }: RecordedDecision): 
     !accepted.some((name) => asString(name)?.startsWith('kept ') === true) ||
     reasons.some(({ dispute }) => dispute && reason.dispute && overlaps(dispute, reason.dispute))
   )
+}
+
+/** Each node that has seen a write end the conflict records that in the same cell, with the values that it had listed. */
+function withoutRepeatedEndings(decisions: readonly RecordedDecision[]): readonly RecordedDecision[] {
+  if (decisions.length < 2) return decisions
+  const namesOf = ({ reasons }: RecordedDecision): readonly string[] =>
+    reasons.flatMap(({ rule, witnesses }) => witnesses.map((value) => `${rule.name} ${valueNameOf(collided(value))}`))
+  const named = decisions.map((decision) => ({ decision, names: new Set(namesOf(decision)) }))
+  const known = new Set<string>()
+  return named
+    .sort((a, b) => b.names.size - a.names.size)
+    .flatMap(({ decision, names }) => {
+      if (!decision.isEnding) return [decision]
+      const knownBefore = known.size
+      for (const name of names) known.add(name)
+      return known.size > knownBefore || knownBefore === 0 ? [decision] : none
+    })
 }
 
 function newestValue(siblings: Siblings): Value | undefined {
@@ -279,21 +296,21 @@ export class ConflictRecordWriter {
     return new ConflictRecord(this.#id, this.change.cells(this.#entry, recordType))
   }
 
-  put(path: Path, value: Value): void {
+  put(path: Path, value: Value, replaced?: Siblings): void {
     const bytes = encodeValue(value)
     if (bytes.length > limits.valueBytes) {
       const message = `a decision or proposal must have at most ${limits.valueBytes} bytes, with its evidence`
       throw new SkeinError('too_large', message, { limit: limits.valueBytes })
     }
-    this.#write(path, bytes)
+    this.#write(path, bytes, replaced)
   }
 
   remove(path: Path): void {
     if (this.record.get(path).length > 0) this.#write(path, undefined)
   }
 
-  #write(path: Path, value: Uint8Array | undefined): void {
-    this.change.repair(this.#entry, cellKey(recordType.id, path), this.record.get(path), value, 0)
+  #write(path: Path, value: Uint8Array | undefined, replaced: Siblings = this.record.get(path)): void {
+    this.change.repair(this.#entry, cellKey(recordType.id, path), replaced, value, 0)
   }
 
   /** Records a finding that the state cannot show. Nodes that find the same thing write the same cell. */
@@ -345,14 +362,16 @@ export class ConflictRecordWriter {
       const isReceipt = found?.rule.kind.invariant !== undefined && found.isKept !== true
       if (!isReceipt && (found === undefined || names.includes(acceptanceName(found)))) this.remove(path)
     }
-    this.put(recordPath('decision', time), {
+    const value = {
       ...fields,
       ...(excess > 0n && { excess: String(excess) }),
       reasons: reasonsValue(conflict.reasons),
       marks: conflict.marks,
       accepted: names,
       seen: Array.from(seen, ([origin, seq]) => dotValue({ origin, seq })),
-    })
+    }
+    // What another node has recorded about the same ending stays.
+    this.put(recordPath('decision', time), value, noSiblings)
   }
 
   #endTriage(): void {

@@ -15,6 +15,7 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { beginPurge } from '../../replica/purge.ts'
+import { ConflictRecord } from '../record/conflict-record.ts'
 import { conflictRowRanges } from '../replica-conflict-manager.ts'
 import { recordKey } from '../system-keys.ts'
 import type { Conflict } from './evidence.ts'
@@ -240,4 +241,28 @@ test.each([
   right.declare(rules, version, options)
   third.merge(right)
   expect(third.all()).toMatchObject(recorded)
+})
+
+test.each([
+  ['concurrently', 1],
+  ['after the other', Infinity],
+])('[M85] of two nodes that have listed different fields, each records its own %s', (_, deltas) => {
+  const [history, left, right, third] = begin({ before: set('k', { title: 't' }) })
+  set('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  left.pullAll(right)
+  left.only()
+  set('k', { b: 3 })(left)
+  set('k', { b: 4 })(third)
+  third.pullAll(left)
+  third.only()
+  remove('k')(left)
+  third.isPaused = deltas > 1
+  third.pullFrom(left, left.replica.origin, deltas)
+  third.isPaused = false
+  third.step()
+  history.exchange()
+  const { decisions } = ConflictRecord.read(left.space, left.recordIds()[0] as string)
+  const values = decisions.flatMap(({ reasons }) => reasons.flatMap(({ witnesses }) => witnesses))
+  expect(new Set(values.map(({ value }) => value?.[0]))).toEqual(new Set([1, 2, 3, 4]))
 })

@@ -39,7 +39,7 @@ interface EndingWrite extends Pick<Delta, 'agent' | 'time' | 'reason'> {
 }
 
 interface Ending {
-  readonly reasons: readonly Reason[]
+  reasons: readonly Reason[]
   readonly write: EndingWrite | undefined
 }
 
@@ -92,7 +92,10 @@ export class EvidenceRecorder {
 
   ended(subject: Subject, reasons: readonly Reason[], write: EndingWrite | undefined): void {
     const { endings } = this.#of(subject)
-    endings.push({ reasons, write })
+    // Endings without a known write would take the same cell of the record.
+    const earlier = endings.find((each) => each.write?.time === write?.time)
+    if (earlier === undefined) endings.push({ reasons, write })
+    else earlier.reasons = [...earlier.reasons, ...reasons]
     // The row has forgotten these reasons, and the node may crash before it can write their record.
     const row = this.#index.rows.get(conflictId(this.#space.id, subject))
     if (row !== undefined) this.#index.rows.store(row, { endings: encodeValue(endings.map(endingValue)) })
