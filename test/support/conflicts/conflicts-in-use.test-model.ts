@@ -517,10 +517,11 @@ export class InUseOracle {
     const isDecided = this.#decisions.some(
       (decision) => covers(vector, decision) && decision.keys.includes(repeat.key) && covers(decision.seen, repeat),
     )
-    // A repeated value does not keep a deleted entry alive, so it does not meet what is written after the deletion.
+    // A repeated value does not keep a deleted or expired entry alive, so it does not meet what is written afterwards.
+    const endsEntry = ({ delta }: Write): boolean =>
+      delta.clears.some(({ key }) => key === repeat.key) || (delta.reason === 'expired' && touches({ delta }, repeat))
     const isDeleted = [...this.#known.writes.values()].some(
-      ({ delta, seen }) =>
-        covers(vector, delta) && covers(seen, repeat.present) && delta.clears.some(({ key }) => key === repeat.key),
+      (write) => covers(vector, write.delta) && covers(write.seen, repeat.present) && endsEntry(write),
     )
     if (isReplaced || isDecided || isDeleted || changed.isHidden) return
     this.#report.count('a repeat meets a concurrent change')
