@@ -350,7 +350,7 @@ test('conflicts: an accepted conflict stays open', () => {
 })
 
 test('equal conflicts: a restart forgets the rows of conflicts', () => {
-  vi.spyOn(ConflictRows.prototype, 'load').mockReturnValue()
+  vi.spyOn(ConflictRows.prototype, 'load').mockReturnValue(undefined)
   expect(broken('equal conflicts', 12, scenario, settingsFor.conflicts)).toContain('equal conflicts')
 })
 
