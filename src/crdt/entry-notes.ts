@@ -203,8 +203,8 @@ function removeObsoleteNotes(change: ChangeSet, entry: Entry, writes: readonly C
       .some(({ expires }) => expires === 0)
   const isObsolete = (path: Path): boolean => {
     if (types.length === 0) return true
-    // A write that was concurrent with the decision leaves this note behind.
-    if (path === inUsePath) return !isDeletedAndUpdated(entry)
+    // A write that was concurrent with the decision leaves this note behind. It must not outlast that of existence.
+    if (path === inUsePath) return !isDeletedAndUpdated(entry) && (entry.types().length === 0 || isObsolete(rootPath))
     // A pick of a value that expires deletes nothing, although it may remove the last lasting value.
     const isReplaced = path === rootPath && (isCleared || writes.some(replacesLastingValue))
     return isReplaced && !hasLastingValue(types, cellsOf) && !writes.some(isPick)
