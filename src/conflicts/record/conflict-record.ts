@@ -30,6 +30,7 @@ import {
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
+import { overlaps } from '../../crdt/field-notes.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
@@ -41,6 +42,7 @@ import {
   distinctWitnesses,
   isUserKey,
   keysOf,
+  valueNameOf,
   witnessOf,
   type Reason,
   type Timed,
@@ -163,8 +165,7 @@ export class ConflictRecord {
   /** Oldest first. */
   get decisions(): readonly RecordedDecision[] {
     return (this.#decisions ??= this.list('decision')
-      // Each node that has seen a write end the conflict records that in the same cell.
-      .flatMap(([, siblings]) => siblings.flatMap(parseDecision).filter(({ isEnding }, at) => !isEnding || at === 0))
+      .flatMap(([, siblings]) => withoutRepeatedEndings(siblings.flatMap(parseDecision)))
       .sort(byTime))
   }
 
@@ -182,7 +183,7 @@ export class ConflictRecord {
     const accepts = (decision: RecordedDecision): boolean => {
       if (!decision.accepted.includes(name)) return false
       // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
-      if (decision.choice.kind === 'pick' && isShownDispute(reason)) return false
+      if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
       if (excess === undefined) return unseen.length === 0
       // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
@@ -204,6 +205,35 @@ export class ConflictRecord {
 /** Reports whether a rule has found rival values in the state, as opposed to a report about them. */
 export function isShownDispute({ rule, dispute, isKept }: Reason): boolean {
   return dispute !== undefined && rule.kind.inspect !== undefined && isKept !== true
+}
+
+/**
+ * Reports whether a decider was shown the field of a reason as disputed. It may have had the values and yet no dispute,
+ * because of a pick that a concurrent write has voided since. A decision of Skein 0.5 does not name its fields.
+ */
+function wasInDispute(reason: Reason, { accepted, reasons }: RecordedDecision): boolean {
+  return (
+    accepted.includes(acceptanceName({ ...reason, isKept: true })) ||
+    !accepted.some((name) => asString(name)?.startsWith('kept ') === true) ||
+    reasons.some(({ dispute }) => dispute && reason.dispute && overlaps(dispute, reason.dispute))
+  )
+}
+
+/** Each node that has seen a write end the conflict records that in the same cell, with the values that it had listed. */
+function withoutRepeatedEndings(decisions: readonly RecordedDecision[]): readonly RecordedDecision[] {
+  if (decisions.length < 2) return decisions
+  const namesOf = ({ reasons }: RecordedDecision): readonly string[] =>
+    reasons.flatMap(({ rule, witnesses }) => witnesses.map((value) => `${rule.name} ${valueNameOf(collided(value))}`))
+  const named = decisions.map((decision) => ({ decision, names: new Set(namesOf(decision)) }))
+  const known = new Set<string>()
+  return named
+    .sort((a, b) => b.names.size - a.names.size)
+    .flatMap(({ decision, names }) => {
+      if (!decision.isEnding) return [decision]
+      const knownBefore = known.size
+      for (const name of names) known.add(name)
+      return known.size > knownBefore || knownBefore === 0 ? [decision] : none
+    })
 }
 
 function newestValue(siblings: Siblings): Value | undefined {
@@ -266,21 +296,21 @@ export class ConflictRecordWriter {
     return new ConflictRecord(this.#id, this.change.cells(this.#entry, recordType))
   }
 
-  put(path: Path, value: Value): void {
+  put(path: Path, value: Value, replaced?: Siblings): void {
     const bytes = encodeValue(value)
     if (bytes.length > limits.valueBytes) {
       const message = `a decision or proposal must have at most ${limits.valueBytes} bytes, with its evidence`
       throw new SkeinError('too_large', message, { limit: limits.valueBytes })
     }
-    this.#write(path, bytes)
+    this.#write(path, bytes, replaced)
   }
 
   remove(path: Path): void {
     if (this.record.get(path).length > 0) this.#write(path, undefined)
   }
 
-  #write(path: Path, value: Uint8Array | undefined): void {
-    this.change.repair(this.#entry, cellKey(recordType.id, path), this.record.get(path), value, 0)
+  #write(path: Path, value: Uint8Array | undefined, replaced: Siblings = this.record.get(path)): void {
+    this.change.repair(this.#entry, cellKey(recordType.id, path), replaced, value, 0)
   }
 
   /** Records a finding that the state cannot show. Nodes that find the same thing write the same cell. */
@@ -332,14 +362,16 @@ export class ConflictRecordWriter {
       const isReceipt = found?.rule.kind.invariant !== undefined && found.isKept !== true
       if (!isReceipt && (found === undefined || names.includes(acceptanceName(found)))) this.remove(path)
     }
-    this.put(recordPath('decision', time), {
+    const value = {
       ...fields,
       ...(excess > 0n && { excess: String(excess) }),
       reasons: reasonsValue(conflict.reasons),
       marks: conflict.marks,
       accepted: names,
       seen: Array.from(seen, ([origin, seq]) => dotValue({ origin, seq })),
-    })
+    }
+    // What another node has recorded about the same ending stays.
+    this.put(recordPath('decision', time), value, noSiblings)
   }
 
   #endTriage(): void {

@@ -15,6 +15,8 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { beginPurge } from '../../replica/purge.ts'
+import { ConflictRecord } from '../record/conflict-record.ts'
+import { conflictRowRanges } from '../replica-conflict-manager.ts'
 import { recordKey } from '../system-keys.ts'
 import type { Conflict } from './evidence.ts'
 
@@ -160,4 +162,107 @@ test('[M85] the end of a conflict that has opened again after a pick is recorded
   remove('k')(third)
   history.heal()
   expect(history.agreed()[0]?.decisions.map(({ choice }) => choice.kind)).toEqual(['pick', 'write'])
+})
+
+describe('a node that crashes', () => {
+  const withdrawn = { state: 'closed', decisions: [{ agent: 'agent-b' }] }
+
+  test('[M85] after it has stored the write that ends a conflict still records that', () => {
+    const [, , right, third] = seenByThird()
+    unset('k', 'a')(right)
+    third.isPaused = true
+    third.pullAll(right)
+    third.restart()
+    third.prune()
+    third.restart()
+    third.isPaused = false
+    expect(third.all()).toMatchObject([withdrawn])
+    expect(valuesOf(third.all()[0] as Conflict)).toEqual([1, 2])
+    third.restart()
+    expect(third.all()).toMatchObject([withdrawn])
+  })
+
+  test('[M85] records a write that ends a conflict before it has evaluated that again', () => {
+    const [, , right, third] = seenByThird()
+    unset('k', 'a')(right)
+    third.isPaused = true
+    third.restart()
+    third.pullAll(right)
+    third.isPaused = false
+    expect(third.all()).toMatchObject([withdrawn])
+  })
+
+  test('[M85] finds again in the redo log what it has listed since its last checkpoint', () => {
+    const [, left, right, third] = seenByThird()
+    third.commit()
+    set('k', { b: 3 })(left)
+    set('k', { b: 4 })(right)
+    for (const site of [left, right]) third.pullAll(site)
+    expect(third.replica.redo.isBlocked).toBe(false)
+    third.isPaused = true
+    third.restart(third.replica.redo.take()?.slice())
+    unset('k', 'a', 'b')(right)
+    third.pullAll(right)
+    third.isPaused = false
+    expect(valuesOf(third.all()[0] as Conflict)).toEqual([1, 3, 2, 4])
+  })
+
+  test("[M85] after it has merged a snapshot keeps a person's conflict open", () => {
+    const [, , right, third] = seenByThird(forPerson)
+    unset('k', 'a')(right)
+    third.isPaused = true
+    third.merge(right)
+    third.isPaused = false
+    third.restart()
+    expect(valuesOf(third.only())).toEqual([1, 2])
+  })
+
+  test('[PU5] has not stored the listed values of a purged entry', () => {
+    const [history, , , third] = seenByThird({}, 'a secret')
+    const hasSecret = (): boolean => {
+      third.commit()
+      const rows = conflictRowRanges.flatMap((range) => third.rows.list(range))
+      return rows.some(([, value]) => Buffer.from(value).includes('a secret'))
+    }
+    expect(hasSecret()).toBe(true)
+    third.isPaused = true
+    third.restart()
+    beginPurge(third.replica, third.space, 'k', [], { nowMs: ++history.nowMs, agent: 'operator', reason: undefined })
+    expect(hasSecret()).toBe(false)
+  })
+})
+
+test.each([
+  ['another rule', [[{ rule: 'unique', field: 'mail' }], 1], [{ state: 'closed' }]],
+  ['that the last write wins', [[], 1, { lastWriteWins: ['a'] }], []],
+] as const)('[M85] a snapshot that ends a conflict, and declares %s', (_, [rules, version, options], recorded) => {
+  const [, , right, third] = seenByThird()
+  unset('k', 'a')(right)
+  right.declare(rules, version, options)
+  third.merge(right)
+  expect(third.all()).toMatchObject(recorded)
+})
+
+test.each([
+  ['concurrently', 1],
+  ['after the other', Infinity],
+])('[M85] of two nodes that have listed different fields, each records its own %s', (_, deltas) => {
+  const [history, left, right, third] = begin({ before: set('k', { title: 't' }) })
+  set('k', { a: 1 })(left)
+  set('k', { a: 2 })(right)
+  left.pullAll(right)
+  left.only()
+  set('k', { b: 3 })(left)
+  set('k', { b: 4 })(third)
+  third.pullAll(left)
+  third.only()
+  remove('k')(left)
+  third.isPaused = deltas > 1
+  third.pullFrom(left, left.replica.origin, deltas)
+  third.isPaused = false
+  third.step()
+  history.exchange()
+  const { decisions } = ConflictRecord.read(left.space, left.recordIds()[0] as string)
+  const values = decisions.flatMap(({ reasons }) => reasons.flatMap(({ witnesses }) => witnesses))
+  expect(new Set(values.map(({ value }) => value?.[0]))).toEqual(new Set([1, 2, 3, 4]))
 })

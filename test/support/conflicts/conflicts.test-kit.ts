@@ -226,14 +226,15 @@ export class Site {
     return done
   }
 
-  /** Restarts as if after a crash immediately following a commit. */
-  restart(): void {
-    commit(this.replica, this.rows)
+  /** Restarts as if after a crash immediately following a checkpoint, or else the append of this record to the redo log. */
+  restart(redoRecord?: Uint8Array): void {
+    if (redoRecord === undefined) commit(this.replica, this.rows)
     ;[this.replica, this.conflicts] = this.#open()
     this.space = this.replica.open('s')
     for (const range of conflictRowRanges)
       for (const [key, value] of this.rows.list(range)) this.conflicts.load(key, value)
     this.conflicts.start()
+    if (redoRecord !== undefined) this.replica.replay(redoRecord, this.#history.nowMs)
     this.step()
   }
 
@@ -318,8 +319,8 @@ export class Site {
     for (const origin of other.space.vector.keys()) this.pullFrom(other, origin, Infinity)
   }
 
-  /** Merges the other site's snapshot, as when its log has been pruned. */
-  merge(other: Site): void {
+  /** Merges the other site's snapshot, as when its log has been pruned. `meanwhile` runs before the merge finishes. */
+  merge(other: Site, meanwhile?: () => void): void {
     const mine = new Map(this.space.vector)
     const { positions, vector } = other.space.state()
     // Convert through the wire form, because origin numbers are local to each replica.
@@ -341,8 +342,9 @@ export class Site {
       )
       space.snapshotMerge?.feed([...localKeys], true)
       space.snapshotMerge?.advance(Infinity)
-      space.finishSnapshotMerge()
     })
+    meanwhile?.()
+    space.finishSnapshotMerge()
     this.conflicts.merged(this.space, this.#history.nowMs)
     this.step()
   }
