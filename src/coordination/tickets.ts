@@ -268,9 +268,7 @@ export class Tickets {
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
     const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
-    // Before a doubtful grant, the home has already waited for a node that failed.
-    const patienceMs = grant.isDoubtful ? timeoutMs / 2 : timeoutMs
-    if (awaited.length > 0 && nowMs - sinceMs < patienceMs) {
+    if (awaited.length > 0 && nowMs - sinceMs < timeoutMs) {
       if (nowMs - Math.max(sinceMs, this.#pulledMs) >= pullAfterMs) this.#pull(awaited, nowMs)
       return
     }
