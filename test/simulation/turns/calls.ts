@@ -9,6 +9,9 @@ import type { Space } from '../../../src/replica/space.ts'
 import type { CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import { extensionOf, simulateTurn } from '../../../packages/testing/sim/conditional-writes.ts'
 import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts'
+import type { Committed } from '../../../src/replica/replica.ts'
+import type { Operation } from '../../support/conflicts/conflicts-in-use.test-model.ts'
+import { observers } from '../checkers/conflicts.ts'
 
 export interface Call {
   readonly host: Host
@@ -51,11 +54,24 @@ export function makeCall(context: CheckerContext, call: Call, then: (ended: Ende
     conflicts.of(space).admit(change)
     noteConditionalWrites(change, versions, (key) => space.entry(key))
   }
+  const commit = (): Committed<void> => replica.transact(space, { nowMs: host.nowMs, agent, reason: undefined }, write)
+  /** The oracle for conflicts must see each write, to know which hidden values it has dropped. */
+  const commitObserved = (): Committed<void> => {
+    const { oracle, node } = observers.get(space) ?? {}
+    if (oracle === undefined || node === undefined) return commit()
+    const observed = operations.map(({ key, type, op, ...args }) => ({ key, type, op, args }) as Operation)
+    return oracle.write(
+      node,
+      observed,
+      new Map(Object.keys(versions).map((key) => [key, oracle.read(node, key)])),
+      commit,
+    )
+  }
   simulateTurn(context, host, space, { operations, versions, agent }, (isConfirmed) => {
     let dot: Dot | undefined
     let error: SkeinError | undefined
     try {
-      dot = host.transact(() => replica.transact(space, { nowMs: host.nowMs, agent, reason: undefined }, write))?.dot
+      dot = host.transact(commitObserved)?.dot
     } catch (thrown) {
       if (!(thrown instanceof SkeinError)) throw thrown
       error = thrown

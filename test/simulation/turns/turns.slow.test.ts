@@ -67,7 +67,7 @@ describe('the simulation finds a planted fault', () => {
     const { isSilent } = Object.getOwnPropertyDescriptors(Liveness.prototype)
     let calls = 0
     vi.spyOn(Liveness.prototype, 'isSilent').mockImplementation(function (this: Liveness, node) {
-      if (++calls % 200 === 0) this.reset(node)
+      if (++calls % 100 === 0) this.reset(node)
       return isSilent.value?.call(this, node) === true
     })
     expect(brokenRule(oldPeerSeed)).toBe('bounded waits')
