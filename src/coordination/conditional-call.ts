@@ -8,10 +8,10 @@ import type { Held } from '../crdt/handles/with-claim.ts'
 import { isKey } from '../crdt/handles/write-settings.ts'
 import { isConditionalOperation } from '../crdt/types/all-types.ts'
 import type { Transaction } from '../node/api/transaction.ts'
-import type { ConditionalWrite, PlannedOperation } from '../node/hooks.ts'
+import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
 import { maxKeyBytes, type TurnKeys } from './messages.ts'
-import { maxCallMs, timeoutMs } from './timing.ts'
+import { maxCallMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
 
 /** The space as the calling agent sees it. Its transactions take no turn. */
@@ -27,12 +27,12 @@ export class ConditionalCall {
   isConfirmed = true
   readonly #protocol: TurnProtocol
   readonly #space: Space
-  readonly #write: ConditionalWrite
+  readonly #write: PlannedWrite
   /** The keys for which the call has last waited, or has the turn. */
   #keys: TurnKeys | undefined
   #giveUpAtMs: number | undefined
 
-  constructor(protocol: TurnProtocol, space: Space, write: ConditionalWrite) {
+  constructor(protocol: TurnProtocol, space: Space, write: PlannedWrite) {
     this.#protocol = protocol
     this.#space = space
     this.#write = write
@@ -79,7 +79,7 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {} }: ConditionalWrite,
+  { operations, versions = {} }: PlannedWrite,
 ): { readonly keys: TurnKeys; readonly isComplete: boolean } {
   const based = new Set(Object.keys(versions).filter((key) => versions[key] !== anyVersion))
   const byKey = Map.groupBy(operations, ({ key }) => key)
@@ -100,7 +100,7 @@ function keysOf(
 }
 
 /** Reports whether this node already knows that it must reject the write. */
-function isStale(handle: LocalHandle, { vector }: Space, { versions = {} }: ConditionalWrite): boolean {
+function isStale(handle: LocalHandle, { vector }: Space, { versions = {} }: PlannedWrite): boolean {
   try {
     for (const [key, version] of Object.entries(versions)) checkVersion(handle.entry(key), version, vector)
     return false
@@ -124,7 +124,7 @@ function canRace(handle: LocalHandle, operation: PlannedOperation): boolean {
     if (error === rollback) return isRace
     if (!(error instanceof SkeinError)) throw error
     // The write itself reads the clock again, and may find the claim expired.
-    return error.code === 'claim_held' && Number(error.details['until']) - handle.nowMs() < timeoutMs
+    return error.code === 'claim_held' && Number(error.details['until']) - handle.nowMs() < silenceMs
   }
   return isRace
 }
@@ -134,5 +134,5 @@ function takesSomething(tx: Transaction, { key, type = '', op, ...args }: Planne
   if (type !== 'claim') return tx.run(key, type, op, args).changed
   const before = tx.claim(key).get().value
   const { fence, until } = tx.run(key, type, op, args).result as Held
-  return fence !== before.fence || before.until - nowMs < Math.min(timeoutMs, (until - nowMs) / 4)
+  return fence !== before.fence || before.until - nowMs < Math.min(silenceMs, (until - nowMs) / 4)
 }

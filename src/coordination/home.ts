@@ -10,7 +10,7 @@ import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
-import { maxWaitMs, probeAfterMs, timeoutMs } from './timing.ts'
+import { maxWaitMs, probeAfterMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 import { TurnQueue } from './turn-queue.ts'
 
@@ -125,7 +125,7 @@ export class Home {
       }
       // The nodes in the queue are checked too, so that those that one partition has cut off are dropped together.
       if (ageMs >= probeAfterMs) liveness.check(node, nowMs)
-      if (heldMs >= maxWaitMs || (ageMs >= timeoutMs && liveness.isSilent(node))) this.#drop(node, nowMs)
+      if (heldMs >= maxWaitMs || (ageMs >= silenceMs && liveness.isSilent(node))) this.#drop(node, nowMs)
       else this.#dropIfUnlinked(node, nowMs)
     }
     for (const [node, sinceMs] of this.#awaited) {

@@ -10,7 +10,7 @@ import type { Peer } from '../node/machine/links.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
-import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, timeoutMs } from './timing.ts'
+import { lingerMs, maxHoldMs, maxWaitMs, probeAfterMs, pullAfterMs, silenceMs } from './timing.ts'
 import type { TurnContext } from './turn-context.ts'
 
 /** A node that finds this many candidates silent acts as its own home. */
@@ -117,7 +117,7 @@ export class Tickets {
   expect(keys: TurnKeys): void {
     const ticket = this.#byName.get(nameOf(keys)) ?? this.#add(keys)
     if (ticket.state.kind === 'noted') this.#enqueue(ticket)
-    this.#keep(ticket, timeoutMs)
+    this.#keep(ticket, silenceMs)
   }
 
   /** A call has used the turn, which therefore ends. */
@@ -268,7 +268,7 @@ export class Tickets {
   #openIfCaughtUp(ticket: Ticket, { grant, sinceMs }: TicketState & { kind: 'granted' }, nowMs: number): void {
     const missing = grant.dots.filter((dot) => !covers(this.#space.vector, dot))
     const awaited = missing.filter(({ origin }) => !this.#isOverdue(origin, nowMs))
-    if (awaited.length > 0 && nowMs - sinceMs < timeoutMs) {
+    if (awaited.length > 0 && nowMs - sinceMs < silenceMs) {
       if (nowMs - Math.max(sinceMs, this.#pulledMs) >= pullAfterMs) this.#pull(awaited, nowMs)
       return
     }

@@ -5,7 +5,7 @@ export const probeAfterMs = 100
 /** How long the peer then has to answer. Nodes whose round trip is longer do not coordinate. */
 export const probeTimeoutMs = 400
 /** The longest wait for a peer that has failed, or for a write that does not arrive. */
-export const timeoutMs: number = probeAfterMs + probeTimeoutMs
+export const silenceMs: number = probeAfterMs + probeTimeoutMs
 /** How long a node that has a turn waits for the writes before it, until it fetches them from the home. */
 export const pullAfterMs = 50
 /** How long a node keeps its place after a call was rejected, so that the caller's retry need not queue again. */

@@ -77,14 +77,14 @@ export interface OnceWrite {
 export type PlannedOperation = Arguments & { readonly key: string; readonly type?: string; readonly op: string }
 
 /** A write that has `basedOn`, or a conditional operation. It has not been validated yet. */
-export interface ConditionalWrite {
+export interface PlannedWrite {
   readonly operations: readonly PlannedOperation[]
   readonly versions: EntryVersions | undefined
   readonly agent: string
 }
 
 /** The time in which a conditional write may run without racing one on another node. */
-export interface Turn {
+export interface WriteTurn {
   /**
    * Returns a pause after which the caller must call it again, or undefined once the write may go on. The caller must
    * then write synchronously. It never fails a write, and a caller may abandon it.
@@ -139,7 +139,7 @@ export interface NodeHooks {
    * Returns the turn for which a write must wait on a node that has peers. It may be called within a transaction. At
    * most one component implements this.
    */
-  turnFor?(space: Space, write: ConditionalWrite): Turn
+  turnFor?(space: Space, write: PlannedWrite): WriteTurn
   /** A local write is about to be applied. The hook may amend it, or throw to reject it. */
   staged?(write: StagedWrite): void
   /** Reports whether `staged` could reject some write to this entry. */

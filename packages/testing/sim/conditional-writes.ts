@@ -1,7 +1,7 @@
 /** Makes simulated conditional writes wait for their turns, as src/coordination/driver/write-turns.ts does on a node. */
 import { budgetExtension } from '@skein/core/budgets/node'
 import { ConditionalCall, type LocalHandle } from '@skein/core/coordination/node'
-import { stage, type ConditionalWrite, type Space, type TypeExtension } from '@skein/core/simulator'
+import { stage, type PlannedWrite, type Space, type TypeExtension } from '@skein/core/simulator'
 import type { NetworkContext } from './network.ts'
 import type { Host, NodeRun } from './node-driver.ts'
 
@@ -21,7 +21,7 @@ export function simulateTurn(
   context: Context,
   host: Host,
   space: Space,
-  planned: ConditionalWrite,
+  planned: PlannedWrite,
   write: (isConfirmed: boolean) => boolean,
 ): void {
   const run = host.current as NodeRun

@@ -13,7 +13,7 @@ import {
   type Chain,
   type ChangeSet,
   type Committed,
-  type ConditionalWrite,
+  type PlannedWrite,
   type CrdtType,
   type Prng,
   type Space,
@@ -54,7 +54,7 @@ export interface IssuedWrite {
 type WriteOutcome =
   | IssuedWrite
   | { readonly refused: string; readonly key: unknown }
-  | { readonly needsTurn: ConditionalWrite; readonly space: Space }
+  | { readonly needsTurn: PlannedWrite; readonly space: Space }
 
 /** A `SkeinError`, because a host reports any other exception as a violation. */
 const abandoned = new SkeinError('busy', 'the write is abandoned until its turn')

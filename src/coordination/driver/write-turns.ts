@@ -1,7 +1,7 @@
 /** Makes a node's conditional writes wait for their turns. */
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { nextTurn } from '../../node/driver/group-commit.ts'
-import type { ConditionalWrite, NodeHooks, Turn } from '../../node/hooks.ts'
+import type { PlannedWrite, NodeHooks, WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConditionalCall } from '../conditional-call.ts'
@@ -38,8 +38,8 @@ export class WriteTurns implements NodeHooks {
     this.host = host
   }
 
-  turnFor(space: Space, write: ConditionalWrite): Turn {
-    return new WriteTurn(this, space, write)
+  turnFor(space: Space, write: PlannedWrite): WriteTurn {
+    return new CallTurn(this, space, write)
   }
 
   /**
@@ -63,13 +63,13 @@ export class WriteTurns implements NodeHooks {
   }
 }
 
-class WriteTurn implements Turn {
+class CallTurn implements WriteTurn {
   readonly #turns: WriteTurns
   readonly #space: Space
   readonly #agent: string
   readonly #call: ConditionalCall
 
-  constructor(turns: WriteTurns, space: Space, write: ConditionalWrite) {
+  constructor(turns: WriteTurns, space: Space, write: PlannedWrite) {
     this.#turns = turns
     this.#space = space
     this.#agent = write.agent

@@ -4,14 +4,14 @@ import { isFields } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { invalidOption } from '../../crdt/handles/write-settings.ts'
 import type { ReachOptions } from '../fleet/replication-progress.ts'
-import type { Turn } from '../hooks.ts'
+import type { WriteTurn } from '../hooks.ts'
 import type { Receipt } from './receipt.ts'
 
 /** Rolls back a write that must run again in this turn. */
 export class NeedsTurn extends Error {
-  readonly turn: Turn
+  readonly turn: WriteTurn
 
-  constructor(turn: Turn) {
+  constructor(turn: WriteTurn) {
     super('the write must wait for its turn')
     this.turn = turn
   }
@@ -26,7 +26,7 @@ const maxTurns = 32
  * what it passed.
  */
 export function writeInTurn<Result>(
-  firstTurn: Turn | undefined,
+  firstTurn: WriteTurn | undefined,
   write: (mayWait: boolean) => Receipt<Result>,
   keepArguments?: () => void,
 ): Receipt<Result> {

@@ -2,7 +2,7 @@
 import { versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
-import type { ConditionalWrite, Turn } from '../../node/hooks.ts'
+import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
 import { agentOf, type Caller } from '../auth/authorize.ts'
@@ -24,7 +24,7 @@ export function turnOf(
   caller: Caller,
   operations: readonly KeyedOperation[],
   request: TurnArguments,
-): Turn | undefined {
+): WriteTurn | undefined {
   const { key, basedOn, agent, local } = request
   if (local === true) return undefined
   if (basedOn === undefined && !operations.some(({ type, op }) => isConditionalOperation(type, op))) return undefined
@@ -35,14 +35,14 @@ export function turnOf(
 const rollback = new Error('the trial is rolled back')
 
 /** Stands for the node's turn, which can be asked for only once the space exists. */
-class RequestTurn implements Turn {
+class RequestTurn implements WriteTurn {
   readonly #node: SkeinNode
   readonly #request: TurnArguments
-  readonly #write: ConditionalWrite
+  readonly #write: PlannedWrite
   #space: Space | undefined
-  #turn: Turn | undefined
+  #turn: WriteTurn | undefined
 
-  constructor(node: SkeinNode, request: TurnArguments, write: ConditionalWrite) {
+  constructor(node: SkeinNode, request: TurnArguments, write: PlannedWrite) {
     this.#node = node
     this.#request = request
     this.#write = write

@@ -7,7 +7,7 @@ import type { Receipt } from '../../node/api/receipt.ts'
 import { checkKey, checkName, checkSettings, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
-import type { Turn } from '../../node/hooks.ts'
+import type { WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
@@ -54,7 +54,7 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn' | 'deadline'
 }
 
 /** `admit` adds the turn for which a conditional request has waited. */
-type BasedWriteRequest = WriteRequest & { readonly turn?: Turn } & Pick<WriteSettings, 'basedOn'>
+type BasedWriteRequest = WriteRequest & { readonly turn?: WriteTurn } & Pick<WriteSettings, 'basedOn'>
 
 export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
 
