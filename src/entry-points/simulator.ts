@@ -14,7 +14,7 @@ export type { ReadonlyVector } from '../crdt/version-vector.ts'
 export { EntryAccess, NodeHandles } from '../node/api/embedded-handles.ts'
 export { checkAll, stage } from '../node/api/transaction.ts'
 export { matchesSpacePattern } from '../node/fleet/space-patterns.ts'
-export type { ConditionalWrite, PlannedOperation, TypeExtension } from '../node/hooks.ts'
+export type { PlannedWrite, PlannedOperation, TypeExtension } from '../node/hooks.ts'
 export {
   firstRollCallSeq,
   type Input,
