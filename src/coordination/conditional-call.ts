@@ -48,8 +48,14 @@ export class ConditionalCall {
     const earlierKeys = this.#keys
     this.#keys = undefined
     this.isConfirmed = true
-    if (keys.written.length + keys.read.length === 0) return earlierKeys && void tickets.withdraw(earlierKeys)
-    if (isStale(handle, this.#space, this.#write)) return void tickets.rejected(keys)
+    if (keys.written.length + keys.read.length === 0) {
+      if (earlierKeys !== undefined) tickets.withdraw(earlierKeys)
+      return undefined
+    }
+    if (isStale(handle, this.#space, this.#write)) {
+      tickets.rejected(keys)
+      return undefined
+    }
     this.#keys = keys
     const isConfirmed = tickets.enter(keys, wake)
     const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs

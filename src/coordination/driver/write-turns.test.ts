@@ -52,8 +52,10 @@ async function race<T>(racers: readonly T[], call: (racer: T, at: number) => unk
 }
 
 type Call = (space: SpaceHandle, at: number, version: string) => unknown
+/** A client reads asynchronously. */
+const readOf = async (space: SpaceHandle) => space.record('k').get()
 const calls: readonly (readonly [name: string, code: string, call: Call])[] = [
-  ['update', 'version_mismatch', async (space, at) => (await space.record('k').get()).update({ n: at + 1 })],
+  ['update', 'version_mismatch', async (space, at) => (await readOf(space)).update({ n: at + 1 })],
   [
     'basedOn',
     'version_mismatch',
@@ -99,7 +101,7 @@ describe.for(['embedded', 'client'])('%s', (kind) => {
     }
     await Promise.all([...spaces, ...spaces].map(increment))
     expect(await conflicts()).toEqual([])
-    expect((await spaces[0]!.record('k').get()).value).toEqual({ n: 60 })
+    expect((await readOf(spaces[0]!)).value).toEqual({ n: 60 })
   })
 })
 
@@ -164,7 +166,7 @@ test('[OW1] transactions that take over a claim get different fences', async () 
       tx.delete('c')
       return tx.claim('c').acquire(60_000).result.fence
     })
-  expect((await Promise.all(spaces.map(takeOver))).sort()).toEqual([2, 3, 4])
+  expect((await Promise.all(spaces.map(takeOver))).sort((a, b) => a - b)).toEqual([2, 3, 4])
 })
 
 test('[OW1] a claim that is about to expire is acquired only in a turn', async () => {
