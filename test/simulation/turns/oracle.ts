@@ -20,6 +20,8 @@ const maxWaitForOneFaultMs = 1_000
 /** An uncontended write that takes longer has paid for a fault. A node may pay when it begins, and when it ends. */
 const slowMs = 450
 const maxSlowCalls = 2
+/** How often a node pings a silent peer. */
+const pingIntervalMs = 1_000
 /** How soon after a single fault there is one winner again. */
 const recoveryMs = 1_500
 /** The least share of the increments that a node gets, as a fraction of an equal share. */
@@ -44,6 +46,7 @@ export class TurnOracle {
   #totalIncrements = 0
   /** By node index. Until every node has made one increment, no node's further ones are counted. */
   readonly #increments = new Map<number, number>()
+  readonly #lastIdleSendMs = new Map<number, number>()
   readonly #slowCalls = new Map<number, number>()
   /** The nodes that have had no confirmed write since the faults ended. */
   readonly #unconfirmed = new Set<Host>()
@@ -104,9 +107,10 @@ export class TurnOracle {
   /** [OW5] */
   sent(host: Host, bytes: Uint8Array): void {
     const { now } = this.#context
-    const isIdle = this.#openCalls === 0 && now > this.#lastCallMs + quietAfterMs
-    if (this.#climate !== 'calm' || !isIdle) return
-    if (decodePacket(bytes).frames.some((frame) => frame.kind === 'channel' && frame.channel === 'turns'))
+    if (now <= this.#lastCallMs + quietAfterMs) return
+    if (!decodePacket(bytes).frames.some((frame) => frame.kind === 'channel' && frame.channel === 'turns')) return
+    this.#lastIdleSendMs.set(host.index, now)
+    if (this.#climate === 'calm' && this.#openCalls === 0)
       this.#context.violate('idle turns', `node ${host.index} uses the channel without a conditional write`)
   }
 
@@ -120,7 +124,10 @@ export class TurnOracle {
     // A node keeps pinging a peer that is a member and does not answer.
     const hasSilentPeer = this.#climate === 'old peer' || context.options.lost.length > 0
     for (const { index, current } of context.hosts) {
-      if (!hasSilentPeer && current !== undefined && current.turns.wakeAt !== Infinity)
+      // In chaos, a half-open link can outlast the run. The peer behind it is silent too.
+      const isPinging =
+        this.#climate === 'chaos' && context.now - (this.#lastIdleSendMs.get(index) ?? -Infinity) <= pingIntervalMs
+      if (!hasSilentPeer && !isPinging && current !== undefined && current.turns.wakeAt !== Infinity)
         context.violate('idle turns', `node ${index} still has a request or a timer`)
     }
     if (this.#climate === 'calm') this.#checkHealthyOutcome()
