@@ -25,7 +25,13 @@ test('the response timeout of a write exceeds the time that the node waits for p
     if (command === undefined) throw new Error(`there is no command ${name}`)
     const { args, options } = parse(command, ['space', 'key', ...more, '--wait', 'all', '--timeout', '60s'])
     const text = (option: string): string | undefined => options.get(option)?.at(-1)
-    const call: Partial<Call> = { args, text, texts: () => [], client: () => client as unknown as Client }
+    const call: Partial<Call> = {
+      args,
+      text,
+      texts: () => [],
+      has: () => false,
+      client: () => client as unknown as Client,
+    }
     await command.run(call as Call)
   }
   expect(asked.map(({ args }) => args.timeoutMs)).toEqual(writes.map(() => 60_000))

@@ -53,7 +53,7 @@ describe.each(['node', 'client'] as const)('the space of a %s', (host) => {
     async function agent(space: AnySpaceOfClient): Promise<unknown> {
       await using watch = space.watch({ prefix: 'job-', values: true })
       await watch.ready
-      const { fence } = await space.claim('lock').acquire(60_000).result
+      const { fence } = await space.claim('lock').acquire(60_000)
       const receipt = space.as({ reason: 'finished' }).transact((tx) => {
         tx.claim('lock').check(fence)
         tx.record('job-1').set({ status: 'done' })
