@@ -24,9 +24,11 @@ jobs:
           - test:suite -- simulation --exclusive --seeds 500
           - test:suite -- simulation --tickets --seeds 500
           - test:suite -- simulation --conflicts --seeds 500
+          - test:suite -- simulation --turns --seeds 500
           - test:suite -- model-check
           - test:suite -- fuzz --seconds 600
           - test:suite -- cluster --minutes 20
+          - test:suite -- cluster --only campaign --minutes 5 --inject failing-turns
           - test:suite -- crash
           - test:suite -- editors --seeds 50
           - test:suite -- abuse

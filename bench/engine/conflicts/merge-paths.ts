@@ -110,7 +110,7 @@ class PartitionedFleet implements AsyncDisposable {
   /** The space as the first or second agent of a trial sees it. */
   spaceOf({ space, firstSide }: Trial, agent: Agent): SpaceHandle {
     const side = agent === 'first' ? firstSide : 1 - firstSide
-    return this.nodes[2 * side]!.space(space).as({ agent })
+    return this.nodes[2 * side]!.space(space).as({ agent, local: true })
   }
 
   async close(): Promise<void> {
@@ -154,7 +154,12 @@ function perform(trial: Trial, agent: Agent, space: SpaceHandle, context: StepCo
     for (const { key: name, write, needsNoVersion } of trial.scenario[agent]) {
       const key = trial.prefix + name
       const namesVersion = isConditional && needsNoVersion === undefined && !written.has(key)
-      write(namesVersion ? space.as({ basedOn: { [key]: context.versions[key]! } }) : space, key, context)
+      // The agents stand for nodes that cannot reach each other, so neither waits for a turn.
+      write(
+        space.as({ local: true, ...(namesVersion && { basedOn: { [key]: context.versions[key]! } }) }),
+        key,
+        context,
+      )
       written.add(key)
     }
   } catch (error) {

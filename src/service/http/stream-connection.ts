@@ -17,7 +17,8 @@ import { authorize, type Caller } from '../auth/authorize.ts'
 import type { EventTiming } from './server-sent-events.ts'
 import { EventRows } from '../entries/encode-event-rows.ts'
 import { jsonOf, parseUntrustedJson } from '../../base/encoding/json.ts'
-import { admit, type Operation, type Registry, type SubscriptionSpec } from '../operation.ts'
+import { admit, anticipate, type Operation, type Registry, type SubscriptionSpec } from '../operation.ts'
+import { Lookahead, type StreamPosition } from './stream-lookahead.ts'
 import { Outbox } from './stream-outbox.ts'
 import { problemOf } from '../problem-details.ts'
 import { liveQueryParameters, selectsRecords } from '../common-parameters.ts'
@@ -92,6 +93,10 @@ interface Request {
   readonly begin: () => unknown
 }
 
+/** While a request waits at a gate, the stream reads on until it holds this many frames or bytes. Untuned. */
+const maxHeldFrames = 4096
+const maxHeldBytes = 1 << 20
+
 let connectionsAccepted = 0
 
 export class StreamConnection {
@@ -106,6 +111,10 @@ export class StreamConnection {
    * started.
    */
   readonly #frames: Buffer[] = []
+  #frameBytes = 0
+  /** While a request waits at a gate: its position among the frames and their messages. */
+  #gated: StreamPosition | undefined = undefined
+  #lookahead: Lookahead | undefined = undefined
   #inFlight = 0
   /** Resolves when an in-flight request completes. */
   #requestCompleted: PromiseWithResolvers<void> | undefined = undefined
@@ -180,7 +189,7 @@ export class StreamConnection {
     })
     const deadline = new Promise<void>((resolve) => setTimeout(resolve, graceMs).unref())
     await Promise.race([idle, deadline])
-    this.#send({ bye: 'closing' })
+    this.#send({ bye: 'closing', drained: this.#inFlight === 0 })
     this.#out.flush()
     if (this.#isEnded) return
     await new Promise<void>((resolve) => {
@@ -198,15 +207,28 @@ export class StreamConnection {
   #received(data: RawData, isBinary: boolean): void {
     // A client that ignores the close frame can keep sending until the closing handshake times out.
     if (this.#isClosing || this.#socket.readyState !== this.#socket.OPEN) return
-    if (this.#frames.push(isBinary ? Buffer.of() : (data as Buffer)) === 1) void this.#serve()
+    const frame = isBinary ? Buffer.of() : (data as Buffer)
+    this.#frameBytes += frame.length
+    if (this.#frames.push(frame) === 1) return void this.#serve()
+    this.#anticipate()
+    this.#applyBackpressure()
   }
 
-  /** Starts the requests of all received frames. The socket is paused while they have to wait. */
+  /** Pauses the socket while requests have to wait. Behind a gate it reads on, to ask for the turns of later requests. */
+  #applyBackpressure(): void {
+    const hasRoom = this.#frames.length < maxHeldFrames && this.#frameBytes < maxHeldBytes
+    const mustPause = this.#frames.length > 0 && !(this.#gated !== undefined && hasRoom)
+    if (mustPause === this.#isPaused) return
+    this.#isPaused = mustPause
+    if (mustPause) this.#socket.pause()
+    else this.#socket.resume()
+  }
+
+  /** Starts the requests of all received frames. */
   async #serve(): Promise<void> {
     try {
       for (const blocker of this.#startRequests()) {
-        this.#isPaused = true
-        this.#socket.pause()
+        this.#applyBackpressure()
         await blocker
         if (this.#isClosing || this.#isEnded) return
       }
@@ -215,8 +237,9 @@ export class StreamConnection {
       return this.#disconnect(error)
     }
     this.#frames.length = 0
-    if (this.#isPaused) this.#socket.resume()
-    this.#isPaused = false
+    this.#frameBytes = 0
+    this.#lookahead = undefined
+    this.#applyBackpressure()
   }
 
   /**
@@ -225,14 +248,15 @@ export class StreamConnection {
    */
   *#startRequests(): Generator<Promise<unknown>> {
     const { scheduler } = this.#host.service.node
-    for (const frame of this.#frames) {
+    for (let frameAt = 0; frameAt < this.#frames.length; frameAt++) {
       if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
-      const messages = parseFrame(frame)
+      const messages = parseFrame(this.#frames[frameAt] as Buffer)
       // Count each write in a group of writes as a request. Otherwise a client could evade the rate limit by grouping
       // its writes.
       const requests = messages.reduce<number>((sum, message) => sum + 1 + extraWritesOf(message), 0)
       for (let wait = this.#throttle(requests); wait !== undefined; wait = this.#throttle(requests)) yield wait
-      for (const message of messages) {
+      for (let at = 0; at < messages.length; at++) {
+        const message = messages[at]
         while (this.#out.isFull) yield this.#out.drained()
         while (this.#inFlight >= limits.streamRequests)
           yield (this.#requestCompleted = Promise.withResolvers<void>()).promise
@@ -245,7 +269,10 @@ export class StreamConnection {
           yield scheduler.enter(this.#caller.id)
         }
         for (let pause = request.gate?.(); pause !== undefined; pause = request.gate?.()) {
+          this.#gated = { frame: frameAt, message: at }
+          this.#anticipate()
           yield pause
+          this.#gated = undefined
           yield scheduler.enter(this.#caller.id)
         }
         this.#hasRequestPaused = false
@@ -253,6 +280,18 @@ export class StreamConnection {
         if (this.#isEnded) return
         if (this.#hasRequestPaused && completion !== undefined) yield completion
       }
+    }
+  }
+
+  /** Asks for the turns of the requests behind one that waits at a gate. */
+  #anticipate(): void {
+    if (this.#gated === undefined) return
+    const { service, registry } = this.#host
+    this.#lookahead ??= new Lookahead(parseFrame)
+    for (const message of this.#lookahead.after(this.#frames, this.#gated)) {
+      const { id: _id, do: name, ownWrites: _ownWrites, ...args } = message
+      const operation = registry.operationsByName.get(name)
+      if (operation !== undefined) anticipate(operation, { service, caller: this.#caller }, args)
     }
   }
 

@@ -21,6 +21,7 @@ import { DerivedConflict } from '../../../src/conflicts/record/derived-conflict.
 import { conflictId } from '../../../src/conflicts/record/subject.ts'
 import type { Resolution } from '../../../src/conflicts/resolve/decisions.ts'
 import type { Conflict, ConflictReason } from '../../../src/conflicts/resolve/evidence.ts'
+import type { ConflictRule } from '../../../src/conflicts/rules/rule-interface.ts'
 import { sameDot } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { claim } from '../../../src/crdt/types/claim.ts'
@@ -48,6 +49,7 @@ import {
   readEntries,
   shownValues,
   touches,
+  valuesOf,
   valuesOfSide,
   without,
   type Cell,
@@ -72,6 +74,7 @@ export interface Operation {
 export interface Showing {
   readonly conflict: Conflict
   readonly values: Reading
+  readonly vector: ReadonlyVector
   readonly rules: Uint8Array
 }
 
@@ -102,6 +105,7 @@ interface Listing {
   readonly live: Reading
   readonly vector: ReadonlyVector
   readonly rules: Uint8Array
+  readonly ruleList: readonly ConflictRule[]
   readonly deltas: Delta[]
   hasMergedSnapshot: boolean
 }
@@ -159,6 +163,9 @@ export class InUseOracle {
     const keys = [...new Set(operations.map(({ key }) => key))]
     const listed = this.#known.list(node).filter((conflict) => conflict.keys.some((key) => keys.includes(key)))
     const [before, seen] = [readEntries(node, keys), new Map(node.layer.space.vector)]
+    const visible = keys.flatMap((key) =>
+      valuesOf(node.layer.space.visibleEntry(key, node.replica.wall.now(node.nowMs()))),
+    )
     this.#operations = operations
     let committed: Committed<void>
     try {
@@ -170,7 +177,7 @@ export class InUseOracle {
     const { origin } = node.replica
     const dot = committed.dot ?? { origin, seq: (seen.get(origin) ?? 0) + 1 }
     for (const operation of operations)
-      if (conditional.includes(operation.key)) this.#noteRepeats(operation, before, dot, seen)
+      if (conditional.includes(operation.key)) this.#noteRepeats(operation, visible, dot, seen)
     if (committed.dot === undefined) return committed
     this.#listedAtWrite.set(nameOf(dot), listed)
     if (listed.length > 0 && isListingFinal) this.#checkWrite(node, operations, dot, listed, before)
@@ -227,14 +234,15 @@ export class InUseOracle {
       this.#report.count('an ordinary write changes a disputed field')
       // A value that a pick has rejected is in no dispute, although a stale write may still show it.
       const wasPicked = (value: CellValue): boolean =>
-        conflict.reasons.some(({ kind }) => kind === 'stale') &&
         this.#decisions.some(
           ({ id, choice, seen }) => id === conflict.id && choice.kind === 'pick' && covers(seen, value),
         )
-      const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !wasPicked(value))
-      // A write that expires may take a value out of the entry, provided that the conflict still shows it.
+      const isStale = conflict.reasons.some(({ kind }) => kind === 'stale')
+      const hidden = before.filter((value) => value.isHidden && overlap(value, field) && !(isStale && wasPicked(value)))
+      // A write may take a value out of the entry if it expires, or if a pick has rejected that value, provided that the
+      // conflict still shows it.
       const isExpiring = after.some((value) => sameDot(value, dot) && overlap(value, field) && value.expires > 0)
-      const moved = isExpiring ? still.flatMap(({ sides }) => shownValues(sides)) : []
+      const moved = still.flatMap(({ sides }) => shownValues(sides)).filter((value) => isExpiring || wasPicked(value))
       const lost = without(without(hidden, after), moved).filter((value) => has(values, value) || conflict.isTruncated)
       const left = after.filter((value) => value.isHidden && overlap(value, field))
       if (left.some(({ path }) => left.filter((value) => value.path === path).length > maxHiddenValues))
@@ -258,6 +266,11 @@ export class InUseOracle {
     this.#listings.get(node)?.deltas.push(delta)
   }
 
+  restarted(earlier: Observed, node: Observed): void {
+    const listing = this.#listings.get(earlier)
+    if (listing !== undefined) this.#listings.set(node, listing)
+  }
+
   merged(node: Observed): void {
     const listing = this.#listings.get(node)
     if (listing !== undefined) listing.hasMergedSnapshot = true
@@ -274,6 +287,7 @@ export class InUseOracle {
       live: readEntries(node, [...new Set(listed.flatMap(({ keys }) => keys))]),
       vector: new Map(space.vector),
       rules: rules.set.bytes,
+      ruleList: rules.inForce.rules,
       deltas: [],
       hasMergedSnapshot: false,
     })
@@ -309,11 +323,13 @@ export class InUseOracle {
       [...writes, ...clears].some(({ key }) => conflict.keys.includes(key)),
     )
     if (rule === undefined || (field !== undefined && !this.#known.isCompared(node, field))) return
-    // A change of the rules records nothing, neither about the writes that arrive together with it, nor about values that
-    // were kept only for a person.
-    const wasKept = conflict.decides === 'person' && without(values, last.live).length > 0
-    const hasOtherCause = causes.length > 0 || last.hasMergedSnapshot || wasKept
-    if (hasOtherCause && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
+    // New rules may have withdrawn the one for which the record kept these values. Of several, the last may bring back a rule.
+    const wasKept = without(values, last.live).length > 0
+    const declarations = last.deltas.filter((delta) => delta.reason === 'rules').length + Number(last.hasMergedSnapshot)
+    if ((wasKept || declarations > 1) && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
+    // Two sets may give one name to different rules.
+    const listedUnder = last.ruleList.find((each) => each.name === reason.rule)
+    if (!isDeepStrictEqual(listedUnder, rule)) return
 
     const label = `${node.name}: the ${reason.rule} conflict "${conflict.summary}" has ended`
     const live = readEntries(node, conflict.keys)
@@ -447,7 +463,10 @@ export class InUseOracle {
       return this.#report.violate('discarded writes', `${label}, and discards the later write ${discarded[0]?.id}`)
     this.#report.count('an agent picks a side that discards a later write')
     const { discards = [] } = (shown ?? now).conflict.sides.find(({ name }) => name === choice.side) ?? {}
-    const [unseen] = without(discarded, discards.map(cellValueOf))
+    // The decider may have read the conflict on a node that is ahead of this one, where a value was already replaced.
+    const wasReplaced = (value: CellValue): boolean =>
+      shown !== undefined && covers(shown.vector, value) && !has(shown.values, value)
+    const unseen = without(discarded, discards.map(cellValueOf)).find((value) => !wasReplaced(value))
     if (unseen !== undefined)
       this.#report.violate('discarded writes', `${label}, and was not shown that this discards ${unseen.id}`)
   }
@@ -498,10 +517,11 @@ export class InUseOracle {
     const isDecided = this.#decisions.some(
       (decision) => covers(vector, decision) && decision.keys.includes(repeat.key) && covers(decision.seen, repeat),
     )
-    // A repeated value does not keep a deleted entry alive, so it does not meet what is written after the deletion.
+    // A repeated value does not keep a deleted or expired entry alive, so it does not meet what is written afterwards.
+    const endsEntry = ({ delta }: Write): boolean =>
+      delta.clears.some(({ key }) => key === repeat.key) || (delta.reason === 'expired' && touches({ delta }, repeat))
     const isDeleted = [...this.#known.writes.values()].some(
-      ({ delta, seen }) =>
-        covers(vector, delta) && covers(seen, repeat.present) && delta.clears.some(({ key }) => key === repeat.key),
+      (write) => covers(vector, write.delta) && covers(write.seen, repeat.present) && endsEntry(write),
     )
     if (isReplaced || isDecided || isDeleted || changed.isHidden) return
     this.#report.count('a repeat meets a concurrent change')

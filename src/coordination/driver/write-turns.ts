@@ -1,0 +1,114 @@
+/** Makes a node's conditional writes wait for their turns. */
+import type { SpaceHandle } from '../../node/api/space-handle.ts'
+import { nextTurn } from '../../node/driver/group-commit.ts'
+import type { PlannedWrite, NodeHooks, WriteTurn } from '../../node/hooks.ts'
+import type { SkeinNode } from '../../node/node.ts'
+import type { Space } from '../../replica/space.ts'
+import { ConditionalCall } from '../conditional-call.ts'
+import { maxWaitMs } from '../timing.ts'
+import { TurnProtocol } from '../turn-protocol.ts'
+
+export function coordinationHooks(node: SkeinNode): WriteTurns {
+  return new WriteTurns({
+    protocol: node.machine.attach((context) => new TurnProtocol(context)),
+    isOpen: node.core.isOpen,
+    handleOf: (space, agent) =>
+      node.handleOf(space).withOnly({ agent, durability: 'memory', allowReserved: true, skipsTurn: true }),
+    planStep: () => node.driver.wrote(),
+  })
+}
+
+interface TurnHost {
+  readonly protocol: TurnProtocol
+  readonly isOpen: () => boolean
+  /** Returns a handle that writes without a turn. During a first catch-up it fails as the write will, so that does not wait. */
+  handleOf(space: Space, agent: string): SpaceHandle
+  /** Makes the machine take a step after the current synchronous work. */
+  planStep(): void
+}
+
+export class WriteTurns implements NodeHooks {
+  /** The conditional writes that have changed the state since the node started, while it had peers. */
+  readonly counts: { confirmed: number; unconfirmed: number } = { confirmed: 0, unconfirmed: 0 }
+  readonly pauses: Set<Promise<void>> = new Set()
+  readonly host: TurnHost
+  #batch: Promise<void> | undefined
+
+  constructor(host: TurnHost) {
+    this.host = host
+  }
+
+  turnFor(space: Space, write: PlannedWrite): WriteTurn {
+    return new CallTurn(this, space, write)
+  }
+
+  /**
+   * Resolves in the next iteration of the event loop. The calls that were woken together then share a step and a packet,
+   * and a home whose own turns need no I/O still answers its peers.
+   */
+  nextBatch(): Promise<void> {
+    return (this.#batch ??= nextTurn().then(() => (this.#batch = undefined)))
+  }
+
+  /** Lets the calls that have begun finish, as if they had not needed to wait. */
+  async closing(): Promise<void> {
+    for (const endMs = performance.now() + maxWaitMs; this.pauses.size > 0 && performance.now() < endMs;) {
+      await Promise.all(this.pauses)
+      await nextTurn()
+    }
+  }
+
+  stop(): void {
+    this.host.protocol.close()
+  }
+}
+
+class CallTurn implements WriteTurn {
+  readonly #turns: WriteTurns
+  readonly #space: Space
+  readonly #agent: string
+  readonly #call: ConditionalCall
+
+  constructor(turns: WriteTurns, space: Space, write: PlannedWrite) {
+    this.#turns = turns
+    this.#space = space
+    this.#agent = write.agent
+    this.#call = new ConditionalCall(turns.host.protocol, space, write)
+  }
+
+  get isConfirmed(): boolean {
+    return this.#call.isConfirmed
+  }
+
+  wait(): Promise<void> | undefined {
+    const { host, pauses } = this.#turns
+    if (!host.isOpen() || this.#space.deleted) return undefined
+    host.planStep()
+    const woken = Promise.withResolvers<void>()
+    const leftMs = this.#call.wait(host.handleOf(this.#space, this.#agent), performance.now(), woken.resolve)
+    if (leftMs === undefined) return undefined
+    // The timer also keeps the process running, which those of the machine do not.
+    const timer = setTimeout(woken.resolve, leftMs)
+    const pause = woken.promise.then(async () => {
+      clearTimeout(timer)
+      await this.#turns.nextBatch()
+      pauses.delete(pause)
+    })
+    pauses.add(pause)
+    return pause
+  }
+
+  prepare(): void {
+    const { host } = this.#turns
+    if (!host.isOpen() || this.#space.deleted) return
+    host.planStep()
+    this.#call.prepare(host.handleOf(this.#space, this.#agent))
+  }
+
+  end(hasWritten: boolean): void {
+    const { host, counts } = this.#turns
+    if (!host.isOpen() || !this.#call.end(hasWritten)) return
+    if (hasWritten) counts[this.isConfirmed ? 'confirmed' : 'unconfirmed']++
+    host.planStep()
+  }
+}

@@ -1,0 +1,265 @@
+/**
+ * The home of one space. It gives the nodes their turns in order, and tells each which writes it must have first. It
+ * judges no write, and stores nothing. Any node serves as the home for a peer that asks it.
+ */
+import { SkeinError } from '../base/errors.ts'
+import { summarizeEntry } from '../crdt/entry-summary.ts'
+import { covers, type Dot, type OriginId } from '../crdt/version-vector.ts'
+import { lanBroadcast } from '../gossip/plumtree.ts'
+import type { Peer } from '../node/machine/links.ts'
+import type { Space } from '../replica/space.ts'
+import type { NodeId } from '../wire/frame-types.ts'
+import { maxDots, type MessageOf, type TurnKeys } from './messages.ts'
+import { maxWaitMs, probeAfterMs, silenceMs } from './timing.ts'
+import type { TurnContext } from './turn-context.ts'
+import { TurnQueue } from './turn-queue.ts'
+
+/**
+ * How long the home remembers the last write to an entry. The entry itself shows neither a write that is still on its
+ * way, nor a deletion. Untuned: several rounds of anti-entropy.
+ */
+const rememberMs = 5_000
+/** The number of keys in the requests of one node, beyond which its requests are ignored. Untuned. */
+const maxKeysPerNode = 100_000
+/** The origins that are remembered for one premise, besides the latest. Untuned. */
+const maxDependents = 64
+
+interface Request extends TurnKeys {
+  readonly node: NodeId
+  readonly id: number
+  readonly askedMs: number
+  grantedMs: number | undefined
+}
+
+interface Asker {
+  /** Undefined for this node. */
+  readonly link: Peer | undefined
+  readonly requests: Map<number, Request>
+  keyCount: number
+}
+
+interface LastTurn {
+  readonly dots: readonly Dot[]
+  /** The node that had the turn fell silent, and may have written. */
+  readonly isDoubtful: boolean
+  readonly endedMs: number
+}
+
+export class Home {
+  readonly #context: TurnContext
+  readonly #space: Space
+  readonly #queue = new TurnQueue<Request>()
+  readonly #askers = new Map<NodeId, Asker>()
+  /** By key, oldest first. */
+  readonly #lastTurns = new Map<string, LastTurn>()
+  /**
+   * The newest write of each origin that had the key as a premise, oldest key first. The key's next writer must have them
+   * first. If its clock is behind, its write would otherwise seem the earlier one, and their premise stale.
+   */
+  readonly #dependents = new Map<string, Omit<LastTurn, 'isDoubtful'>>()
+  /** The links on which the peer has been asked what it wrote under other homes. */
+  #polled = new WeakSet<Peer>()
+  /** The candidates that have been polled on some link, and so know of this node. */
+  #informed = new Set<NodeId>()
+  /** The peers whose answer every grant waits for, and since when. */
+  readonly #awaited = new Map<NodeId, number>()
+  /** The writes that polled peers had, and this node lacks. They may concern any entry. */
+  readonly #missing = new Map<Peer, readonly Dot[]>()
+  #isPollDue = false
+
+  constructor(context: TurnContext, space: Space) {
+    this.#context = context
+    this.#space = space
+  }
+
+  get isIdle(): boolean {
+    return this.#askers.size === 0
+  }
+
+  ask(node: NodeId, { id, written, read, hasMoved }: MessageOf<'ask'>, nowMs: number): void {
+    this.#dropIfUnlinked(node, nowMs)
+    const asker = this.#askers.get(node) ?? { link: this.#context.links.peer(node), requests: new Map(), keyCount: 0 }
+    const keyCount = 1 + written.length + read.length
+    if (asker.requests.has(id) || asker.keyCount + keyCount > maxKeysPerNode) return
+    const request = { node, id, written, read, askedMs: nowMs, grantedMs: undefined }
+    this.#askers.set(node, asker)
+    asker.requests.set(id, request)
+    asker.keyCount += keyCount
+    this.#queue.add(request)
+    if (hasMoved) this.pollAgain()
+    this.#isPollDue = true
+  }
+
+  /** Some node may have written under another home since the last poll. */
+  pollAgain(): void {
+    this.#polled = new WeakSet()
+    this.#awaited.clear()
+    this.#isPollDue = true
+  }
+
+  release(node: NodeId, { id, dots }: MessageOf<'release'>, nowMs: number): void {
+    const request = this.#askers.get(node)?.requests.get(id)
+    if (request === undefined) return
+    const [dot] = dots
+    if (dot !== undefined) {
+      this.#remember(request, { dots: [dot], isDoubtful: false, endedMs: nowMs })
+      this.#rememberDependent(request, dot, nowMs)
+    }
+    this.#remove(request)
+  }
+
+  /** A peer has answered the poll. */
+  polled(peer: Peer, dots: readonly Dot[]): void {
+    this.#awaited.delete(peer.node)
+    this.#missing.set(peer, dots)
+  }
+
+  /** Ends the turns of nodes that have failed, and stops waiting for their answers. */
+  timer(nowMs: number): void {
+    const { liveness, links } = this.#context
+    for (const [node, { requests }] of this.#askers) {
+      let [ageMs, heldMs] = [0, 0]
+      for (const { askedMs, grantedMs = nowMs } of requests.values()) {
+        ageMs = Math.max(ageMs, nowMs - askedMs)
+        heldMs = Math.max(heldMs, nowMs - grantedMs)
+      }
+      // The nodes in the queue are checked too, so that those that one partition has cut off are dropped together.
+      if (ageMs >= probeAfterMs) liveness.check(node, nowMs)
+      if (heldMs >= maxWaitMs || (ageMs >= silenceMs && liveness.isSilent(node))) this.#drop(node, nowMs)
+      else this.#dropIfUnlinked(node, nowMs)
+    }
+    for (const [node, sinceMs] of this.#awaited) {
+      // The askers may have waited for another home already, so the check begins at once.
+      liveness.check(node, nowMs)
+      const peer = links.peer(node)
+      const isExpected = peer === undefined ? !this.#informed.has(node) : this.#polled.has(peer) || !peer.spaces
+      if (isExpected && !liveness.isSilent(node) && nowMs - sinceMs < maxWaitMs) continue
+      this.#awaited.delete(node)
+      this.#isPollDue = true
+    }
+  }
+
+  /** Grants every turn that can begin. */
+  step(nowMs: number): void {
+    if (this.#isPollDue) this.#poll(nowMs)
+    if (this.#awaited.size > 0) return
+    for (const request of this.#queue.takeUnblocked()) if (request.grantedMs === undefined) this.#grant(request, nowMs)
+  }
+
+  /**
+   * Asks each linked peer, once for each link, for its version vector. So a node that has just become the home, or has
+   * been away, learns of the writes made meanwhile. Better candidates are skipped: the askers cannot reach them.
+   */
+  #poll(nowMs: number): void {
+    const { node: self, liveness, ranking, links, send } = this.#context
+    this.#isPollDue = false
+    const candidates = ranking.candidates(this.#space)
+    this.#informed = new Set(candidates.filter((node) => this.#informed.has(node)))
+    const isMesh = candidates.length <= lanBroadcast.meshMembers
+    for (const node of candidates.slice(candidates.indexOf(self) + 1)) {
+      if (liveness.isSilent(node) || this.#awaited.has(node)) continue
+      const peer = links.peer(node)
+      if (peer?.spaces === undefined) {
+        // A node that has no link yet may be using another home. In a large space, most never get a link.
+        const isAwaited = peer !== undefined || ((isMesh || ranking.isUnheard(node)) && !this.#informed.has(node))
+        if (isAwaited) this.#awaited.set(node, nowMs)
+      } else if (peer.spaces.has(this.#space.id) && !this.#polled.has(peer)) {
+        this.#polled.add(peer)
+        this.#informed.add(node)
+        this.#awaited.set(node, nowMs)
+        send(node, { kind: 'poll', space: this.#space.id })
+      }
+    }
+  }
+
+  #grant(request: Request, nowMs: number): void {
+    const required = new Map<OriginId, number>()
+    const require = ({ origin, seq }: Dot): void => void required.set(origin, Math.max(seq, required.get(origin) ?? 0))
+    let isDoubtful = false
+    this.#missingDots().forEach(require)
+    for (const memory of [this.#lastTurns, this.#dependents]) forgetOld(memory, nowMs)
+    for (const key of request.written) this.#dependents.get(key)?.dots.forEach(require)
+    for (const key of [...request.written, ...request.read]) {
+      this.#headsOf(key).forEach(require)
+      const last = this.#lastTurns.get(key)
+      if (last === undefined) continue
+      last.dots.forEach(require)
+      isDoubtful ||= last.isDoubtful
+    }
+    const dots = Array.from(required, ([origin, seq]) => ({ origin, seq }))
+    isDoubtful ||= dots.splice(maxDots).length > 0
+    request.grantedMs = nowMs
+    this.#context.send(request.node, { kind: 'grant', space: this.#space.id, id: request.id, dots, isDoubtful })
+  }
+
+  /** The writes of a peer whose link has ended may never arrive. */
+  #missingDots(): Dot[] {
+    for (const [peer, dots] of this.#missing) {
+      const missing = dots.filter((dot) => !covers(this.#space.vector, dot))
+      if (missing.length > 0 && this.#context.links.peer(peer.node) === peer) this.#missing.set(peer, missing)
+      else this.#missing.delete(peer)
+    }
+    return [...this.#missing.values()].flat()
+  }
+
+  /** Returns the newest writes that this replica has in the entry, unless that would block the node or fail. */
+  #headsOf(key: string): Dot[] {
+    try {
+      const entry = this.#space.entry(key)
+      return entry.isLarge ? [] : Array.from(summarizeEntry(entry).heads, ([origin, seq]) => ({ origin, seq }) as Dot)
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.#context.failed(error)
+      return []
+    }
+  }
+
+  #remember({ written }: Request, turn: LastTurn): void {
+    for (const key of written) {
+      const dots = turn.isDoubtful ? (this.#lastTurns.get(key)?.dots ?? []) : turn.dots
+      this.#lastTurns.delete(key)
+      this.#lastTurns.set(key, { ...turn, dots })
+    }
+  }
+
+  #rememberDependent({ written, read }: Request, dot: Dot, nowMs: number): void {
+    for (const key of written) this.#dependents.delete(key)
+    for (const key of read) {
+      const others = this.#dependents.get(key)?.dots.filter(({ origin }) => origin !== dot.origin) ?? []
+      this.#dependents.delete(key)
+      this.#dependents.set(key, { dots: [...others.slice(-maxDependents), dot], endedMs: nowMs })
+    }
+  }
+
+  #dropIfUnlinked(node: NodeId, nowMs: number): void {
+    const asker = this.#askers.get(node)
+    if (asker !== undefined && asker.link !== this.#context.links.peer(node)) this.#drop(node, nowMs)
+  }
+
+  /** Drops all requests of a node, so that its failure delays the others only once. */
+  #drop(node: NodeId, nowMs: number): void {
+    const { link, requests } = this.#askers.get(node) as Asker
+    const isLinked = link === this.#context.links.peer(node)
+    for (const request of requests.values()) {
+      if (request.grantedMs !== undefined) this.#remember(request, { dots: [], isDoubtful: true, endedMs: nowMs })
+      this.#remove(request)
+      if (isLinked)
+        this.#context.send(node, { kind: 'refuse', space: this.#space.id, id: request.id, lacksSpace: false })
+    }
+  }
+
+  #remove(request: Request): void {
+    const asker = this.#askers.get(request.node) as Asker
+    asker.requests.delete(request.id)
+    asker.keyCount -= 1 + request.written.length + request.read.length
+    if (asker.requests.size === 0) this.#askers.delete(request.node)
+    this.#queue.remove(request)
+  }
+}
+
+function forgetOld(byKey: Map<string, Pick<LastTurn, 'endedMs'>>, nowMs: number): void {
+  for (const [key, { endedMs }] of byKey) {
+    if (nowMs - endedMs <= rememberMs) break
+    byKey.delete(key)
+  }
+}
