@@ -12,6 +12,7 @@ import { compare } from '../convergence/compare.ts'
 import { convergence } from '../convergence/run.ts'
 import { coordination } from '../coordination/suite.ts'
 import { editors } from '../editors/suite.ts'
+import { growth } from '../growth/suite.ts'
 import { headline } from '../convergence/headline.ts'
 import { machine } from './host-info.ts'
 import { meaning } from '../engine/meaning/run.ts'
@@ -40,6 +41,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [sync, 'decisions/catch-up.md, and the baseline'],
   [scale, 'decisions/broadcast.md and decisions/membership.md, and the baseline'],
   [spaces, 'the limit on spaces in docs/reference/limits.md, and decisions/many-spaces.md'],
+  [growth, 'the sizes in docs/guide/fleet.md, and decisions/catch-up.md'],
   [soak, 'the plot in docs/internals/benchmarks.md'],
   [tasks, 'decisions/tasks.md'],
   [checkpoints, 'the cost of a step in docs/reference/frameworks.md'],

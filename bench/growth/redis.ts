@@ -1,0 +1,33 @@
+/** A Redis server beside the daemons. It is driven by its own tools, so the benchmark needs no client library. */
+import { execFile } from 'node:child_process'
+import { mkdirSync } from 'node:fs'
+import { promisify } from 'node:util'
+import { freePort } from '../../test/cluster/ports.ts'
+import { programVersion, running } from '../convergence/competitors/program.ts'
+
+const host = '127.0.0.1'
+
+/** Undefined if Redis is not installed. */
+export const redisVersion: string | undefined = programVersion('redis-server')
+
+export interface Redis extends AsyncDisposable {
+  readonly port: number
+  /** Runs one command, and returns its reply as `redis-cli` prints it. */
+  call(...command: string[]): Promise<string>
+}
+
+/** Starts a server that takes no snapshots. `options` are further arguments of `redis-server`. */
+export async function startRedis(dir: string, ...options: string[]): Promise<Redis> {
+  mkdirSync(dir, { recursive: true })
+  const port = await freePort()
+  const place = ['--bind', host, '--port', String(port), '--dir', dir]
+  const server = await running('redis-server', [...place, '--save', '', ...options], { host, port })
+  return {
+    port,
+    async call(...command) {
+      const { stdout } = await promisify(execFile)('redis-cli', ['-h', host, '-p', String(port), ...command])
+      return stdout.trim()
+    },
+    [Symbol.asyncDispose]: () => server.close(),
+  }
+}
