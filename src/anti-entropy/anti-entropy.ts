@@ -37,6 +37,7 @@ import {
   type SyncContext,
   type SyncOutput,
 } from './outputs-and-limits.ts'
+import { CatchUpProgress } from './catch-up-progress.ts'
 import { PeerBackoff } from './peer-backoff.ts'
 import { Scans } from './row-scan.ts'
 
@@ -50,6 +51,7 @@ interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'rand
 export class AntiEntropy {
   /** Pending outputs, in order. The caller drains the list. */
   readonly outputs: SyncOutput[] = []
+  readonly progress: CatchUpProgress = new CatchUpProgress()
   readonly #context: SyncContext
   readonly #peers = new Map<NodeId, SyncPeer>()
   readonly durability: DurabilityReports
@@ -90,6 +92,7 @@ export class AntiEntropy {
       random,
       limits,
       backoff: new PeerBackoff(limits.maxBackoffMs),
+      progress: this.progress,
       outputs: this.outputs,
       activeExchanges: new Set(),
       undrained: new Map(),
@@ -406,6 +409,7 @@ export class AntiEntropy {
         const exchange = this.#exchange(peer, space, frame.space)
         if (frame.more && !this.#hasPendingRequest(frame.space, space, nowMs)) exchange.resume()
         const arrival = exchange.deltas(frame, nowMs)
+        if (arrival === 'progress' && frame.more) this.progress.advanced(space)
         if (arrival === 'done') this.#sendDigest(peer.node, space, frame.space)
         else if (arrival === 'pruned') this.#requestSnapshot(peer, space, nowMs)
         else if (arrival === 'forked') this.#exchange(peer, space, frame.space).startChains(nowMs)

@@ -4,6 +4,7 @@ import type { Dot, OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import type { Frame, NodeId } from '../wire/frame-types.ts'
+import type { CatchUpProgress } from './catch-up-progress.ts'
 import type { PeerBackoff } from './peer-backoff.ts'
 
 /**
@@ -114,6 +115,7 @@ export interface SyncContext {
   readonly random: Prng
   readonly limits: SyncLimits
   readonly backoff: PeerBackoff
+  readonly progress: CatchUpProgress
   readonly outputs: SyncOutput[]
   /** The delta exchanges in progress, with all peers. They are notified whenever a batch of rows is stored. */
   readonly activeExchanges: Set<{

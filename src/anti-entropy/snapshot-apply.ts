@@ -66,6 +66,7 @@ export class SnapshotApplier {
     }
     const isComplete = this.#merge.advance(limits.applyEntries)
     replica.read(space)
+    this.#context.progress.advanced(space)
     if (!isComplete) {
       if (replica.isStored(space)) this.step()
       else this.#batch = replica.requestBatch()

@@ -157,6 +157,12 @@ export class SnapshotReceiver {
   /** The peer sent a keepalive: it is still working on the snapshot. */
   keepalive(nowMs: number): void {
     this.#lastReceivedMs = nowMs
+    if (this.#cause !== 'repair') this.#context.progress.advanced(this.space)
+  }
+
+  #progressed(nowMs: number): void {
+    this.progressMs = nowMs
+    if (this.#cause !== 'repair') this.#context.progress.advanced(this.space)
   }
 
   /**
@@ -190,7 +196,7 @@ export class SnapshotReceiver {
           sums.add(leaf, siblings)
         },
         page: (done, nowMs) => {
-          this.progressMs = nowMs
+          this.#progressed(nowMs)
           if (done) this.#onSummed(stored, sums, entries, storedStates)
         },
         failed: (reason) => this.#failCorrupt(reason),
@@ -362,7 +368,7 @@ export class SnapshotReceiver {
     }
     this.#received = seq
     this.#lastReceivedMs = nowMs
-    if (cells.length > 0 || last) this.progressMs = nowMs
+    if (cells.length > 0 || last) this.#progressed(nowMs)
     if (cells.length > 0) this.#stageCells(cells.slice())
     if (last) this.#complete(nowMs)
     else this.#acknowledge()
@@ -509,6 +515,7 @@ export class SnapshotReceiver {
         positionsOf(space, this.#headsByFrame),
       )
     })
+    this.#context.progress.committed(space)
     this.#merge = space.snapshotMerge
     this.#staging = undefined
     this.#state = 'done'
@@ -599,6 +606,7 @@ export class SnapshotReceiver {
       this.space.target = undefined
       this.#scans.end(this.#scan)
       if (this.#staging !== undefined) this.space.abandonStaging()
+      if (this.#received > 0) this.#context.progress.failed(this.space)
       const isExpected = outcome === 'done' || outcome === 'lost' || outcome === 'stopped'
       if (!isExpected) this.#send({ kind: 'snapshot-ack', seq: 0, stop: true })
     }

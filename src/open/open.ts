@@ -96,9 +96,9 @@ export interface OpenOptions {
    */
   readonly join?: string | readonly string[]
   /**
-   * How long `openNode` waits until a node that has never joined its fleet has the fleet's data: 30,000 by default. It
-   * then closes the node, and rejects with `replication_timeout` and the reason. With 0, it returns a node that is still
-   * joining, whose requests fail with `catching_up` until it has joined.
+   * `openNode` waits until a node that has never joined its fleet has the fleet's data, however long that takes. After
+   * this time without progress, 30,000 by default, it closes the node, and rejects with `replication_timeout` and the
+   * reason. With 0, it returns a node that is still joining, whose requests fail with `catching_up` until it has joined.
    */
   readonly joinTimeoutMs?: number
   /** @internal The name of the fleet. Tests use it to make a peer reject a node. */
@@ -331,7 +331,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       ...(observer && { observer }),
     })
     whenOpened.resolve(opened)
-    if (joinTimeoutMs > 0) await opened.firstCatchUp.whenJoined(joinTimeoutMs)
+    if (joinTimeoutMs > 0) await opened.firstCatchUp.whenJoinedOrStalled(joinTimeoutMs)
     if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
     if (dir !== undefined) {
       const { writeOwner } = await import('../node/storage/data-dir-files.ts')

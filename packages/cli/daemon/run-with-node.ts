@@ -12,8 +12,8 @@ import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { start, stop, type RunningNode } from './up.ts'
 
 /**
- * Timeout for syncing with the other members, once before the command starts and once after it exits. A job that cannot
- * reach the other members should fail quickly. Untuned.
+ * How long syncing with the other members may go without progress, once before the command starts and once after it
+ * exits. A job that cannot reach the other members should fail quickly. Untuned.
  */
 const syncTimeoutMs = 60_000
 
@@ -47,9 +47,9 @@ export async function run(call: Call): Promise<undefined> {
     })
     try {
       // A node with a directory may have joined in an earlier run.
-      if (hasPeers && temporary === undefined) await running.node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
+      if (hasPeers && temporary === undefined) await sync(running)
       code = await runChild(call, childAddress(running, config.dir))
-      if (hasPeers) await running.node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
+      if (hasPeers) await sync(running)
     } finally {
       await stop(running)
     }
@@ -60,6 +60,20 @@ export async function run(call: Call): Promise<undefined> {
     if (temporary !== undefined) rmSync(temporary, { recursive: true, force: true })
   }
   process.exit(code)
+}
+
+/** Syncs with the live members, and keeps trying while the node is catching up. */
+async function sync({ node }: RunningNode): Promise<void> {
+  const progress = node.machine.catchUpProgress
+  for (;;) {
+    const before = progress.steps
+    try {
+      return await node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
+    } catch (error) {
+      const isTimeout = error instanceof SkeinError && error.code === 'replication_timeout'
+      if (!isTimeout || progress.steps === before) throw error
+    }
+  }
 }
 
 /** Returns the address that the command gets in `SKEIN_NODE`: the node's private socket, which needs no token. */

@@ -3,10 +3,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test, vi } from 'vitest'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
+import { CatchUpProgress } from '../../anti-entropy/catch-up-progress.ts'
 import { openNode, type OpenOptions } from '../../open/open.ts'
 import type { Connection, Transport } from '../../transport/transport-interface.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { Frame, NodeId } from '../../wire/frame-types.ts'
+import { Machine } from '../machine/machine.ts'
 import type { SkeinNode } from '../node.ts'
 
 const dataFrames: ReadonlySet<Frame['kind']> = new Set(['deltas', 'snapshot-begin', 'snapshot-chunk'])
@@ -141,4 +143,23 @@ describe.concurrent('[S12] a new node waits for the data', () => {
     fleet.release('new')
     await expectJoined(node)
   })
+})
+
+test('[AE30] openNode outlasts joinTimeoutMs while its catch-up advances, and fails once that stalls', async () => {
+  await using fleet = await createFleet()
+  const progress = new CatchUpProgress()
+  let isAdvancing = true
+  using _ = vi.spyOn(Machine.prototype, 'catchUpProgress', 'get').mockImplementation(() => {
+    if (isAdvancing) progress.steps++
+    return progress
+  })
+  const [slow, stalled] = ['slow', 'stalled'].map((name) => {
+    fleet.lost.set(name, ({ kind }) => dataFrames.has(kind))
+    return fleet.start(name, ['seed'], { joinTimeoutMs: 1 }).then(read, (error: Error) => error.message)
+  })
+  await until(() => expect(progress.steps).toBeGreaterThan(40))
+  fleet.release('slow')
+  expect(await slow).toBe('paid')
+  isAdvancing = false
+  expect(await stalled).toContain('could not join the fleet, after 1 ms without progress')
 })

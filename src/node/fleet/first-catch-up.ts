@@ -90,6 +90,7 @@ export class FirstCatchUp {
   /** The seeds that the peers were last told of. */
   #announcedSeeds: readonly NodeId[] = []
   readonly #incomplete = new Set<Space>()
+  #completedCount = 0
   /** The incomplete spaces for which a call of `Fleet.fetch` is running. */
   readonly #fetching = new Set<Space>()
 
@@ -163,12 +164,37 @@ export class FirstCatchUp {
 
   /** Waits until this node has joined. Rejects with `replication_timeout`, which says why it has not. */
   async whenJoined(timeoutMs: number, signal?: AbortSignal): Promise<void> {
+    await this.#waitUntil(() => this.#hasJoinedOrBroken, timeoutMs, signal)
+    this.#checkJoinedAfter(`could not join the fleet within ${timeoutMs} ms`)
+  }
+
+  /** Like `whenJoined`, but waits for as long as the join advances: only time without progress counts. */
+  async whenJoinedOrStalled(timeoutMs: number): Promise<void> {
+    let last = { steps: this.#steps, atMs: performance.now() }
+    const hasStalled = (): boolean => {
+      const now = { steps: this.#steps, atMs: performance.now() }
+      if (now.steps > last.steps) last = now
+      return now.atMs - last.atMs >= timeoutMs
+    }
+    await this.#waitUntil(() => this.#hasJoinedOrBroken || hasStalled(), Infinity, undefined)
+    this.#checkJoinedAfter(`could not join the fleet, after ${timeoutMs} ms without progress`)
+  }
+
+  get #hasJoinedOrBroken(): boolean {
+    return this.hasJoined || this.#node.replica.broken !== undefined
+  }
+
+  /** Grows whenever the join advances. A small space arrives in one piece, and counts when it is complete. */
+  get #steps(): number {
+    return this.#node.machine.catchUpProgress.steps + this.#completedCount
+  }
+
+  #checkJoinedAfter(failure: string): void {
     const { replica } = this.#node
-    await this.#waitUntil(() => this.hasJoined || replica.broken !== undefined, timeoutMs, signal)
     if (replica.broken !== undefined) throw replica.broken
     const { obstacle } = this
     if (obstacle === undefined) return
-    const message = `could not join the fleet within ${timeoutMs} ms: ${obstacle.reason}`
+    const message = `${failure}: ${obstacle.reason}`
     throw new SkeinError('replication_timeout', message, { nodes: [] }, this.#node.driver.lastConnectError)
   }
 
@@ -465,6 +491,7 @@ export class FirstCatchUp {
     const sources = this.#incomplete.has(space) ? this.#sourcesOf(space) : []
     if (sources.length === 0 || !sources.every(isInSync)) return
     this.#incomplete.delete(space)
+    this.#completedCount++
     this.#save()
   }
 

@@ -54,7 +54,7 @@ test('openNode waits until the node has the data of its peers, and closes it if 
   const dir = folder.path('data')
   await expect(openNode({ dir, join: nowhere, joinTimeoutMs: 300 })).rejects.toMatchObject({
     code: 'replication_timeout',
-    message: expect.stringContaining('could not join the fleet within 300 ms: cannot dial') as string,
+    message: expect.stringContaining('could not join the fleet, after 300 ms without progress: cannot dial') as string,
   })
   // The directory lock was released.
   await using again = await openNode({ dir, join: addresses, joinTimeoutMs: 10_000 })

@@ -7,6 +7,7 @@
  * of each other's changes.
  */
 import { AntiEntropy } from '../../anti-entropy/anti-entropy.ts'
+import type { CatchUpProgress } from '../../anti-entropy/catch-up-progress.ts'
 import { assert } from '../../base/assert.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { isBusy, SkeinError } from '../../base/errors.ts'
@@ -632,6 +633,10 @@ export class Machine {
   /** Whether a peer is waiting for the report that a batch has stored a delta. */
   get isReportPending(): boolean {
     return this.#sync.durability.isReportPending
+  }
+
+  get catchUpProgress(): CatchUpProgress {
+    return this.#sync.progress
   }
 
   /** Whether anti-entropy is blocked until a batch is stored. */

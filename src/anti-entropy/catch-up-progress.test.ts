@@ -1,0 +1,52 @@
+import { expect, test } from 'vitest'
+import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
+import { register } from '../crdt/types/register.ts'
+import type { SyncLimits } from './outputs-and-limits.ts'
+
+function pair(entries: number, limits: Partial<SyncLimits> = {}): [Fleet, Member, Member] {
+  const small = { cellBytes: 900, chunkBytes: 900, windowBytes: 3000, bootstrapLogBytes: 0, applyEntries: 10 }
+  const fleet = new Fleet({ members: 2, limits: { ...small, ...limits } })
+  const [a, b] = fleet.members as readonly [Member, Member]
+  for (let i = 0; i < entries; i++) a.write(`k${i}`, register, 'set', { value: 'x'.repeat(50) })
+  fleet.linkAll()
+  fleet.sendDigest(a, b)
+  return [fleet, a, b]
+}
+
+test("[AE30] the sender's scan, each chunk and each step of the merge count as progress", () => {
+  const [fleet, , b] = pair(200)
+  const { progress } = b.sync
+  fleet.commits = false
+  fleet.pass(3500)
+  expect([progress.steps, fleet.frames('snapshot-chunk')]).toEqual([3, []])
+  fleet.commits = true
+  while (b.space.snapshotMerge === undefined) fleet.step()
+  const beforeMerge = progress.steps
+  expect(beforeMerge).toBeGreaterThanOrEqual(3 + fleet.frames('snapshot-chunk').length)
+  fleet.settle()
+  expect(progress.steps - beforeMerge).toBeGreaterThan(10)
+  expect(differences(fleet)).toEqual([])
+})
+
+test('[AE30] a long delta exchange counts as progress, and live writes do not', () => {
+  const [fleet, a, b] = pair(200, { bootstrapLogBytes: Infinity })
+  fleet.settle()
+  const { steps } = b.sync.progress
+  expect(steps).toBeGreaterThan(10)
+  a.write('k1', register, 'set', { value: 'live' })
+  fleet.pass(5000)
+  expect([b.read('k1', register), b.sync.progress.steps]).toEqual(['live', steps])
+})
+
+test('[AE30] a snapshot that fails again and again stops counting as progress', () => {
+  const [fleet, , b] = pair(200)
+  fleet.filter = ({ frame }) => {
+    if (frame.kind === 'snapshot-begin') Object.assign(frame, { root: new Uint8Array(16) })
+    return true
+  }
+  fleet.pass(20_000)
+  const [{ steps }, failures] = [b.sync.progress, b.faults.length]
+  fleet.pass(20_000)
+  expect(b.faults.length).toBeGreaterThan(failures)
+  expect(b.sync.progress.steps).toBe(steps)
+})
