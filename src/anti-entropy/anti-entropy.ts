@@ -97,7 +97,7 @@ export class AntiEntropy {
       isHostOf: (peer) => config.isHostOf?.(peer) === true,
     }
     this.#changedSpaces = replica.trackSpaces()
-    this.#scans = new Scans(this.outputs)
+    this.#scans = new Scans(this.outputs, limits.stepCells)
     this.#storedStates = new StoredStates(replica)
     this.#forks = new Forks(this.#context)
     this.durability = new DurabilityReports(this.#context, (id) => replica.byId(id))

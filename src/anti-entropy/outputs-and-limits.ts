@@ -99,10 +99,10 @@ export type SyncOutput =
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: Frame }
   /**
    * Take a snapshot of the store now, to scan the entry rows of one space. `space` is the space's numeric id on this
-   * node. Each `more` output then requests one page of rows.
+   * node. Each `more` output then requests one page of rows, or only a pause if it is `withoutRows`.
    */
   | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' }
-  | { readonly kind: 'more'; readonly scan: number }
+  | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true }
   | { readonly kind: 'end-scan'; readonly scan: number }
   | { readonly kind: 'report'; readonly report: AntiEntropyReport }
   | { readonly kind: 'event'; readonly event: SyncEvent }
@@ -238,6 +238,8 @@ export const defaultSyncLimits = {
   disklessBootstrapLogBytes: 65_536,
   /** Snapshot entries applied per step, so that steps stay short. */
   applyEntries: 1000,
+  /** Cells that one step of a scan handles, so that steps stay short. See `stepCost`. */
+  stepCells: 2048,
   /** Maximum number of snapshots sent concurrently. */
   maxSnapshotSenders: 4,
   /** Minimum interval between snapshots of a space for one peer, since each scans the whole space. */

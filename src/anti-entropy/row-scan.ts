@@ -1,7 +1,8 @@
 /**
  * Reads all entries of a space from one store snapshot, page by page. Such a pass is called a scan. The code that
  * starts a scan supplies a visitor, which may compute Merkle digests, pack cells for a peer, or collect keys. The
- * node's driver does the actual reading, one page per request.
+ * node's driver does the actual reading, one page per request. A page is visited in steps of bounded size, which may
+ * end within a large entry.
  *
  * Entries are always decoded from the snapshot's rows, never taken from the cache, because a scan verifies what is on
  * disk.
@@ -11,6 +12,7 @@ import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { ReadonlyVector, Vector } from '../crdt/version-vector.ts'
 import { SnapshotWriter } from '../crdt/canonical-snapshot.ts'
 import type { LeafRanges } from '../replica/snapshot-merge.ts'
+import { stepCost } from '../replica/step-cost.ts'
 import { StoredEntry } from '../replica/entry.ts'
 import { entryKeyOf } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
@@ -19,12 +21,15 @@ import type { SyncOutput } from './outputs-and-limits.ts'
 
 /** Receives the entries of a scan in key order. */
 interface Visitor {
-  /** `siblings` are all live siblings of the entry, in snapshot order. */
-  entry(entry: StoredEntry, siblings: readonly EncodedSibling[]): void
-  /** Called after each page. `done` is true for the last one. */
+  /**
+   * Called for each part of an entry, with its live siblings in snapshot order. A small entry is one part, and a large
+   * one has a part for each of its chunks. No cell spans two parts.
+   */
+  entry(entry: StoredEntry, siblings: readonly EncodedSibling[], isFirstPart: boolean): void
+  /** Called after each step. `done` is true for the last one. */
   page(done: boolean, nowMs: number): void
   /**
-   * If set, the visitor requests each page itself by calling `Scans.more`. Otherwise the next page is requested
+   * If set, the visitor requests each step itself by calling `Scans.more`. Otherwise the next step is requested
    * automatically.
    */
   readonly isPaced?: true
@@ -35,54 +40,70 @@ interface Visitor {
 interface ActiveScan {
   readonly space: Space
   readonly visitor: Visitor
+  /** The page that is being visited, and the index of its first row that has not been visited completely. */
+  page: { readonly rows: readonly Row[]; readonly isLast: boolean; at: number } | undefined
+  /** If the entry of that row has been visited in part: the entry, and the cell name at which its next part begins. */
+  rest: { readonly entry: StoredEntry; readonly from: string } | undefined
 }
 
 export class Scans {
   readonly #outputs: SyncOutput[]
   readonly #running = new Map<number, ActiveScan>()
+  readonly #stepCells: number
   #next = 1
 
-  constructor(outputs: SyncOutput[]) {
+  constructor(outputs: SyncOutput[], stepCells: number) {
+    this.#stepCells = stepCells
     this.#outputs = outputs
   }
 
   /** Starts a scan on a snapshot of the store taken now, and returns its id. */
   start(space: Space, visitor: Visitor): number {
     const scan = this.#next++
-    this.#running.set(scan, { space, visitor })
+    this.#running.set(scan, { space, visitor, page: undefined, rest: undefined })
     this.#outputs.push({ kind: 'scan', scan, space: space.number, rows: 'entry' })
     if (visitor.isPaced !== true) this.more(scan)
     return scan
   }
 
   more(scan: number): void {
-    this.#outputs.push({ kind: 'more', scan })
+    const hasRows = this.#running.get(scan)?.page !== undefined
+    this.#outputs.push({ kind: 'more', scan, ...(hasRows && { withoutRows: true }) })
   }
 
   end(scan: number): void {
     if (this.#running.delete(scan)) this.#outputs.push({ kind: 'end-scan', scan })
   }
 
-  page(scan: number, rows: readonly Row[], done: boolean, snapshot: RowReader, nowMs: number): void {
+  page(scan: number, rows: readonly Row[], isLast: boolean, snapshot: RowReader, nowMs: number): void {
     const running = this.#running.get(scan)
     if (running === undefined) return
     const { space, visitor } = running
     const { number, origins, agents } = space
     const owner = { number, rows: snapshot, origins, agents, forget: () => {}, weigh: () => {} }
-    for (const [key, bytes] of rows) {
-      const name = entryKeyOf(key)
-      const entry = new StoredEntry(owner, name, keyHash(name))
+    const page = (running.page ??= { rows, isLast, at: 0 })
+    for (let left = this.#stepCells; left > 0 && page.at < page.rows.length;) {
+      const [key, bytes] = page.rows[page.at] as Row
+      const { rest } = running
+      const name = rest?.entry.key ?? entryKeyOf(key)
+      const entry = rest?.entry ?? new StoredEntry(owner, name, keyHash(name))
       const siblings: EncodedSibling[] = []
       try {
-        entry.decode(bytes)
-        // Decode all of the entry's siblings now, so that corrupt rows fail here rather than inside the visitor.
-        entry.eachEncoded((sibling) => siblings.push(sibling))
+        if (rest === undefined) entry.decode(bytes)
+        const { page: part, end } = entry.chunkAt(rest?.from ?? '')
+        // Decode all of the part's siblings now, so that corrupt rows fail here rather than inside the visitor.
+        part.eachSibling(name, owner, (sibling) => siblings.push(sibling))
+        left -= stepCost(siblings.length, part.sizeBytes)
+        running.rest = end === undefined ? undefined : { entry, from: end }
       } catch (error) {
         return this.fail(scan, `cannot read an entry: ${error instanceof Error ? error.message : String(error)}`)
       }
-      visitor.entry(entry, siblings)
+      if (running.rest === undefined) page.at++
+      visitor.entry(entry, siblings, rest === undefined)
       if (!this.#running.has(scan)) return
     }
+    if (page.at === page.rows.length) running.page = undefined
+    const done = page.isLast && running.page === undefined
     if (done) this.end(scan)
     visitor.page(done, nowMs)
     if (visitor.isPaced !== true && this.#running.has(scan)) this.more(scan)

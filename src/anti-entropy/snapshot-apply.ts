@@ -32,7 +32,9 @@ export class SnapshotApplier {
       this.#scan = this.#scans.start(this.space, {
         // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
         isPaced: true,
-        entry: ({ key }) => this.#merge.feed([key], false),
+        entry: ({ key }, _, isFirstPart) => {
+          if (isFirstPart) this.#merge.feed([key], false)
+        },
         page: (done) => {
           this.#isPageRequested = false
           this.#merge.feed([], done)

@@ -185,8 +185,8 @@ export class SnapshotReceiver {
       const sums = new MerkleSums()
       let entries = 0
       this.#scan = this.#scans.start(this.space, {
-        entry: ({ leaf }, siblings) => {
-          entries++
+        entry: ({ leaf }, siblings, isFirstPart) => {
+          if (isFirstPart) entries++
           sums.add(leaf, siblings)
         },
         page: (done, nowMs) => {

@@ -180,6 +180,11 @@ export class Chunks {
     }
   }
 
+  chunkAt(name: string): { readonly page: CellPage; readonly end: string | undefined } {
+    const at = this.#find(name)
+    return { page: this.#load(this.#list[at] as Chunk), end: this.#list[at + 1]?.first }
+  }
+
   eachSibling(visit: (sibling: EncodedSibling) => void): void {
     for (const chunk of this.#list) this.#load(chunk).eachSibling(this.#key, this.#owner, visit)
   }

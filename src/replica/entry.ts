@@ -292,6 +292,11 @@ export class StoredEntry extends CellPage implements Entry {
     return [...this.cellsFrom(name)].flat()
   }
 
+  /** Returns the cells of the chunk whose range holds `name`, and the name at which the next chunk begins. */
+  chunkAt(name: string): { readonly page: CellPage; readonly end: string | undefined } {
+    return this.#chunks?.chunkAt(name) ?? { page: this, end: undefined }
+  }
+
   /** Calls `visit` for every live sibling, in snapshot order. Throws if a row is corrupt. */
   eachEncoded(visit: (sibling: EncodedSibling) => void): void {
     if (this.#chunks === undefined) this.eachSibling(this.key, this.#owner, visit)

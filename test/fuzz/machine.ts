@@ -227,7 +227,7 @@ class Bench {
       case 'more': {
         const scan = node.scans.get(output.scan)
         if (scan === undefined) throw new Broken('more is asked for of no scan')
-        const rows = scan.rows.slice(scan.at, scan.at + pageRows)
+        const rows = output.withoutRows === true ? [] : scan.rows.slice(scan.at, scan.at + pageRows)
         scan.at += rows.length
         const done = scan.at >= scan.rows.length
         this.#post(node, { kind: 'page', scan: output.scan, rows, done, snapshot: scan.snapshot })

@@ -465,7 +465,7 @@ export class Host implements NetworkHost {
         return
       }
       case 'more':
-        return this.#page(run, output.scan)
+        return this.#page(run, output.scan, output.withoutRows === true ? 0 : context.options.pageRows)
       case 'end-scan':
         this.#scans.delete(output.scan)
         return
@@ -542,7 +542,7 @@ export class Host implements NetworkHost {
     this.#context.plan(this.#context.now + notifyMs, notify)
   }
 
-  #page(run: NodeRun, number: number): void {
+  #page(run: NodeRun, number: number, maxRows: number): void {
     const scan = this.#scans.get(number)
     if (scan === undefined)
       return this.#context.violate('contract', `node ${this.index} requested a page of an unknown scan`)
@@ -555,7 +555,7 @@ export class Host implements NetworkHost {
     this.#context.plan(this.#context.now + 1 + this.#slowMs, () => {
       if (this.current !== run || this.#scans.get(number) !== scan) return
       scan.isReading = false
-      const rows = scan.rows.slice(scan.at, scan.at + this.#context.options.pageRows)
+      const rows = scan.rows.slice(scan.at, scan.at + maxRows)
       scan.at += rows.length
       const done = scan.at >= scan.rows.length
       this.receive({ kind: 'page', scan: number, rows, done, snapshot: scan.snapshot })

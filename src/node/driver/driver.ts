@@ -198,7 +198,7 @@ export class Driver {
       case 'scan':
         return this.#startScan(output)
       case 'more':
-        return void this.#page(output.scan)
+        return output.withoutRows === true ? this.#pauseScan(output.scan) : void this.#page(output.scan)
       case 'end-scan':
         return this.#endScan(output.scan)
       case 'applied':
@@ -334,6 +334,13 @@ export class Driver {
     } catch (error) {
       if (this.#scans.get(number) === scan) this.#scanFailed(number, error)
     }
+  }
+
+  #pauseScan(number: number): void {
+    setImmediate(() => {
+      const snapshot = this.#scans.get(number)?.snapshot
+      if (snapshot !== undefined) this.feed({ kind: 'page', scan: number, rows: [], done: false, snapshot })
+    })
   }
 
   #scanFailed(scan: number, error: unknown): void {

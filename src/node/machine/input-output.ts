@@ -210,7 +210,11 @@ export type Output =
       readonly rows: 'entry' | 'expiry'
       readonly from?: Uint8Array
     }
-  | { readonly kind: 'more'; readonly scan: number }
+  /**
+   * Deliver the scan's next page. `withoutRows` means that the machine is still working on the last page, and only
+   * pauses: let other work run, and then deliver an empty page.
+   */
+  | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true }
   | { readonly kind: 'end-scan'; readonly scan: number }
   /** A peer sent keys of members. The machine leaves them to the driver, which can verify signatures. */
   | { readonly kind: 'member-keys'; readonly peer: Peer; readonly frame: MemberKeysFrame }

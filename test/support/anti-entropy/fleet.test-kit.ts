@@ -143,6 +143,7 @@ export interface FleetPlan {
 }
 
 interface PageRead {
+  readonly withoutRows: boolean
   readonly member: Member
   readonly sync: Member['sync']
   readonly scan: number
@@ -234,7 +235,7 @@ export class Fleet {
           // The driver would read the same page twice, and miss the next one.
           if (this.#pages.some((page) => page.sync === member.sync && page.scan === output.scan))
             throw new Error('a page was asked for while another one is read')
-          this.#pages.push({ member, sync: member.sync, scan: output.scan })
+          this.#pages.push({ member, sync: member.sync, scan: output.scan, withoutRows: output.withoutRows === true })
           break
         case 'end-scan':
           member.scans.delete(output.scan)
@@ -282,10 +283,10 @@ export class Fleet {
   }
 
   #page(): void {
-    const { member, sync, scan } = this.#pages.shift() as PageRead
+    const { member, sync, scan, withoutRows } = this.#pages.shift() as PageRead
     const running = member.scans.get(scan)
     if (running === undefined || sync !== member.sync) return
-    const rows = running.list.slice(running.at, running.at + this.pageRows)
+    const rows = withoutRows ? [] : running.list.slice(running.at, running.at + this.pageRows)
     running.at += rows.length
     member.sync.page(scan, rows, running.at >= running.list.length, running.rows, this.nowMs)
     this.collect(member)

@@ -224,7 +224,7 @@ export class TestCluster {
         case 'more': {
           const scan = this.#scans.get(`${at}/${output.scan}`)
           if (scan === undefined) break
-          const rows = scan.rows.list(scan.range)
+          const rows = output.withoutRows === true ? [] : scan.rows.list(scan.range)
           this.#queue.push({ at, input: { kind: 'page', scan: output.scan, rows, done: true, snapshot: scan.rows } })
           break
         }
