@@ -38,6 +38,7 @@ import {
   type SyncOutput,
 } from './outputs-and-limits.ts'
 import { CatchUpProgress } from './catch-up-progress.ts'
+import { decodeOffer } from './interrupted-snapshot.ts'
 import { PeerBackoff } from './peer-backoff.ts'
 import { Scans } from './row-scan.ts'
 
@@ -108,8 +109,10 @@ export class AntiEntropy {
 
   linkUp(node: NodeId, nowMs: number): void {
     if (!this.#peers.has(node)) this.#peers.set(node, new SyncPeer(node, nowMs))
+    this.#endDeleted(nowMs)
     for (const receiver of this.#receivers.values())
       if (receiver.peer === node && receiver.paused) receiver.resume(nowMs)
+    this.#reapSessions(nowMs)
   }
 
   /** Records the spaces that a peer replicates. The set is not copied, so the caller may update it in place. */
@@ -137,7 +140,7 @@ export class AntiEntropy {
     for (const exchange of peer.exchanges.values()) exchange.end('lost', nowMs)
     for (const receiver of this.#receivers.values()) {
       if (receiver.peer !== node) continue
-      receiver.paused = true
+      receiver.pause()
       // If the peer had not offered a snapshot yet, end the session instead of pausing it, so that another peer can be
       // asked.
       if (receiver.isWaiting && !receiver.hasTarget) receiver.end('lost', nowMs)
@@ -224,8 +227,29 @@ export class AntiEntropy {
       if (space.deleted) this.#forgetExchanges(space)
       // A space that was just loaded may have a snapshot to finish applying.
       else if (space.snapshotMerge !== undefined) this.#unsettled.add(space)
+      else if (space.staging !== undefined && !this.#receivers.has(space)) this.#reloadSnapshot(space, nowMs)
     }
     this.#changedSpaces.clear()
+  }
+
+  /** Takes up the snapshot transfer that a restart has interrupted. */
+  #reloadSnapshot(space: Space, nowMs: number): void {
+    const offer = decodeOffer(space.staging?.offer ?? new Uint8Array(0))
+    if (offer === undefined) return space.abandonStaging()
+    const { peer, session } = offer
+    const receiver = new SnapshotReceiver(
+      this.#context,
+      this.#scans,
+      this.#forks,
+      space,
+      peer,
+      nowMs,
+      'behind',
+      session,
+    )
+    this.#receivers.set(space, receiver)
+    receiver.reload(offer, nowMs)
+    if (!this.#peers.has(peer)) receiver.pause()
   }
 
   #forgetExchanges({ id }: Space): void {
@@ -279,6 +303,7 @@ export class AntiEntropy {
   get wakeAt(): number {
     let atMs = Math.min(this.#roundAt, this.#burstAt)
     for (const { keepaliveAt } of this.#senders) atMs = Math.min(atMs, keepaliveAt)
+    for (const { reloadAt } of this.#receivers.values()) atMs = Math.min(atMs, reloadAt)
     return atMs
   }
 
@@ -296,15 +321,18 @@ export class AntiEntropy {
     // Also advance sessions that are waiting for the store, in case a batch was stored without a notification.
     this.stored(nowMs)
     for (const sender of this.#senders) {
-      if (nowMs - sender.progressMs > limits.sessionTimeoutMs) sender.end('timeout', nowMs)
+      if (sender.hasTimedOut(nowMs)) sender.end('timeout', nowMs)
       else if (nowMs >= sender.keepaliveAt) sender.keepalive(nowMs)
     }
     for (const receiver of this.#receivers.values()) {
+      if (nowMs >= receiver.reloadAt) receiver.reloadChunks(nowMs)
+      if (receiver.isObsolete(nowMs)) receiver.end('timeout', nowMs)
       if (!receiver.hasTimedOut(nowMs)) continue
       const waitedMs = nowMs - receiver.progressMs
       const isLost = receiver.paused && waitedMs <= limits.scanTimeoutMs
       if (!isLost) backoff.failed(receiver.peer, receiver.space.id, waitedMs, nowMs)
-      receiver.end(isLost ? 'lost' : 'timeout', nowMs)
+      if (receiver.isResumable) receiver.pause()
+      else receiver.end(isLost ? 'lost' : 'timeout', nowMs)
     }
     this.#reapSessions(nowMs)
   }
@@ -351,7 +379,8 @@ export class AntiEntropy {
   /** Whether a delta exchange or snapshot transfer may be waiting for the next batch of rows to be stored. */
   get awaitsStore(): boolean {
     for (const { awaitsStore } of this.#context.activeExchanges) if (awaitsStore) return true
-    return this.#receivers.size + this.#appliers.size + this.#senders.length > 0
+    for (const { paused } of this.#receivers.values()) if (!paused) return true
+    return this.#appliers.size > 0 || this.#senders.some(({ paused }) => !paused)
   }
 
   /**
@@ -490,15 +519,25 @@ export class AntiEntropy {
    * this node lost a fork, and the snapshot replaces the local state instead of being merged.
    */
   #requestSnapshot(peer: SyncPeer, space: Space, nowMs: number, cause: SnapshotCause = 'behind'): void {
-    if (this.#receivers.has(space) || space.catchingUp || this.#isAvoided(peer, space, nowMs)) return
+    if (!this.#mayReceive(peer, space, nowMs) || space.catchingUp || this.#isAvoided(peer, space, nowMs)) return
     // If a fork is suspected, compare hash chains first. The receiver rejects any snapshot whose history has forked
     // from the local history, so requesting one now would be wasted.
     if (cause !== 'fork' && this.#forks.hasSuspects(space)) {
       return this.#exchange(peer, space, space.id).startChains(nowMs)
     }
+    this.#receivers.get(space)?.end('timeout', nowMs)
     const receiver = new SnapshotReceiver(this.#context, this.#scans, this.#forks, space, peer.node, nowMs, cause)
     this.#receivers.set(space, receiver)
     receiver.start(this.#storedStates)
+  }
+
+  /**
+   * Reports whether a snapshot from this peer may start. It may replace a transfer that was set aside, but not over a
+   * new link: when a partition heals, the sender of that transfer is probably about to return as well.
+   */
+  #mayReceive({ sinceMs }: SyncPeer, space: Space, nowMs: number): boolean {
+    const receiver = this.#receivers.get(space)
+    return receiver === undefined || (receiver.isSetAside && nowMs - sinceMs >= this.#context.limits.sessionTimeoutMs)
   }
 
   #onSnapshotRequest(peer: SyncPeer, space: Space, request: SnapshotRequest, nowMs: number): void {
@@ -511,7 +550,8 @@ export class AntiEntropy {
     current?.end('lost', nowMs)
     this.#reapSessions(nowMs)
     const since = nowMs - (peer.snapshotRequestedMs.get(space.id) ?? -Infinity)
-    const { maxSnapshotSenders, snapshotIntervalMs } = this.#context.limits
+    const { maxSnapshotSenders, maxInterruptedSenders, snapshotIntervalMs } = this.#context.limits
+    const interrupted = this.#senders.filter((sender) => sender.isInterrupted(nowMs))
     const ranges = request.sums.length / 8
     // Refuse the request if it is invalid, comes too soon, or would exceed the limit on concurrent transfers, since
     // each transfer scans the whole space. Also refuse it while this node is catching up, because its cells then do not
@@ -521,13 +561,15 @@ export class AntiEntropy {
       !isValid ||
       !this.#maySendSnapshot(peer, space, request, nowMs) ||
       since < snapshotIntervalMs ||
-      this.#senders.length >= maxSnapshotSenders ||
+      this.#senders.length - interrupted.length >= maxSnapshotSenders ||
       this.#isCatchingUp(space)
     ) {
       const frame = { kind: 'snapshot-ack', space: space.id, session: request.session, seq: 0, stop: true } as const
       this.outputs.push({ kind: 'send', to: peer.node, frame })
       return
     }
+    if (this.#senders.length >= maxSnapshotSenders + maxInterruptedSenders)
+      interrupted.sort((a, b) => a.progressMs - b.progressMs)[0]?.end('lost', nowMs)
     peer.snapshotRequestedMs.set(space.id, nowMs)
     const sender = new SnapshotSender(
       this.#context,
@@ -559,6 +601,7 @@ export class AntiEntropy {
   }
 
   #onDigest(peer: SyncPeer, space: Space, frame: SyncDigest, nowMs: number): void {
+    this.#receivers.get(space)?.digestArrived(peer.node, nowMs)
     if (frame.wantsReply) this.#sendDigest(peer.node, space, frame.space)
     // Record that the peer is responsive and can supply this space; `#isAvoided` uses this to find alternatives to a
     // peer that timed out. A peer that is itself catching up cannot supply the space, so remove its record.
@@ -614,7 +657,7 @@ export class AntiEntropy {
   }
 
   #compareDigest(space: Space, { context, root, count, catchingUp }: SyncDigest): Comparison {
-    if (catchingUp || space.catchingUp || this.#receivers.has(space)) return 'catching-up'
+    if (catchingUp || space.catchingUp || this.#receivers.get(space)?.isSetAside === false) return 'catching-up'
     if (!equalBytes(context, space.history.contextDigest())) return 'lagging'
     const localRoot = space.tree.root
     return count === localRoot[4] && equalBytes(root, rootBytes(localRoot)) ? 'equal' : 'unequal'

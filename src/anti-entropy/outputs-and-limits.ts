@@ -179,6 +179,11 @@ export const defaultSyncLimits = {
   /** Timeout of a session that makes no progress: several round trips of the worst link. */
   sessionTimeoutMs: 10_000,
   /**
+   * How long both sides keep a snapshot transfer that has stopped halfway. It outlasts a restart of a host. Meanwhile
+   * the sender cannot prune its log beyond the snapshot or compact its store, so a purge has to wait.
+   */
+  interruptedTimeoutMs: 300_000,
+  /**
    * How long a peer may scan a space before it responds, provided that it sends keepalives. Sized for ten million
    * cells.
    */
@@ -244,6 +249,10 @@ export const defaultSyncLimits = {
   stepCells: 2048,
   /** Maximum number of snapshots sent concurrently. */
   maxSnapshotSenders: 4,
+  /** Interrupted snapshots that a sender keeps besides those. Each holds a window of chunks and a snapshot of the store. */
+  maxInterruptedSenders: 8,
+  /** Staged chunks that are validated again per step, after a restart. */
+  reloadChunks: 4,
   /** Minimum interval between snapshots of a space for one peer, since each scans the whole space. */
   snapshotIntervalMs: 1000,
   /**

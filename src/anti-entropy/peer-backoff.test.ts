@@ -97,8 +97,11 @@ describe('an unresponsive peer', () => {
     const sign = { kind: 'snapshot-ack', space: a.space.id, session, seq: 0, stop: false } as const
     for (let second = 0; second < 25; second++) {
       a.sync.handle(silent.node, sign, fleet.nowMs)
+      fleet.sendDigest(honest, a)
       fleet.pass(1000)
     }
+    const [first] = a.reports.filter(({ step }) => step === 'snapshot-receive')
+    expect([first?.outcome, Math.floor((first?.tookMs ?? 0) / 2000)]).toEqual(['timeout', 10])
     honest.write('k', register, 'set', { value: 1 })
     fleet.pass(4000)
     expect(a.read('k', register)).toBe(1)

@@ -11,6 +11,7 @@
  * - `request`: send a digest of each leaf range. The peer answers with an offer, which gives the snapshot's version
  *   vector and the ranges that differ.
  * - `receive`: validate chunks as they arrive, and stage them as rows.
+ * - `reload`: after a restart, validate the chunks that are already staged, and then receive the rest.
  * - `store`: commit the snapshot once all rows are stored. It is then applied incrementally (see `SnapshotMerge`).
  *
  * The peer is not trusted, so the receiver validates cell order, ranges and dots. If the snapshot covers the local
@@ -21,22 +22,30 @@
  * deterministic rule gives both the same cells (`reconcileRule`).
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { compareSiblings } from '../crdt/cell-model-and-merge.ts'
 import { decodeDelta, chainHashBytes } from '../crdt/delta.ts'
 import { compareCells, type EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
 import { readSnapshot } from '../crdt/canonical-snapshot.ts'
-import { LeafRanges, SnapshotStaging, noCells, type SnapshotMerge, type SpaceState } from '../replica/snapshot-merge.ts'
+import {
+  LeafRanges,
+  SnapshotStaging,
+  chunkKey,
+  noCells,
+  type SnapshotMerge,
+  type SpaceState,
+} from '../replica/snapshot-merge.ts'
 import { compareHeads, chainHashesBefore } from '../replica/fork-detection.ts'
 import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/fork-recovery.ts'
 import type { LeafCorrection, Space } from '../replica/space.ts'
 import { positionsOf } from '../replica/origin-position-codec.ts'
 import { addDigest, digestEncoded, leafOf, type Sum } from '../replica/merkle-tree.ts'
 import type { Head, NodeId, SnapshotAck, SnapshotRequest, SnapshotChunk, SnapshotBegin } from '../wire/frame-types.ts'
-import { replaceInSum, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
+import { replaceInSum, rootBytes, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
 import type { Forks } from './fork-resolution.ts'
+import { encodeOffer, Interruption, type StoredOffer } from './interrupted-snapshot.ts'
 import type { StoredStates } from './await-stored-state.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { MerkleSums, leafRangeCount, type Scans } from './row-scan.ts'
@@ -48,7 +57,7 @@ import { wireLimits } from '../base/wire-limits.ts'
  */
 const maxDots = 16 * wireLimits.frameDots
 
-type State = 'sum' | 'request' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
+type State = 'sum' | 'request' | 'reload' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
 
 /**
  * The reason for a snapshot transfer: this node is far behind, it is on the losing side of a fork, or its cells differ
@@ -61,11 +70,6 @@ export class SnapshotReceiver {
   readonly peer: NodeId
   readonly session: number
   progressMs: number
-  /**
-   * Whether the link to the peer is down. The session waits, because the transfer may be able to resume after a
-   * reconnect.
-   */
-  paused: boolean = false
   outcome: SessionReport['outcome'] | 'committed' | undefined
   /**
    * Set if the peer's offer shows that this node is on the losing side of a fork. The snapshot cannot be merged then.
@@ -81,6 +85,9 @@ export class SnapshotReceiver {
   /** When the peer last sent anything about this session, even if only a keepalive. */
   #lastReceivedMs: number
   readonly #timeoutMs: number
+  #interruption: Interruption | undefined
+  /** When this node asked the peer to resume, if no new chunk has arrived since. */
+  #resumedMs: number | undefined
   #state: State = 'sum'
   #scan = 0
   #local:
@@ -138,6 +145,7 @@ export class SnapshotReceiver {
     peer: NodeId,
     nowMs: number,
     cause: SnapshotCause,
+    session: number = shared.random.uint32(),
   ) {
     this.#context = shared
     this.#scans = scans
@@ -146,7 +154,7 @@ export class SnapshotReceiver {
     this.isFromWinner = cause === 'fork'
     this.space = space
     this.peer = peer
-    this.session = shared.random.uint32()
+    this.session = session
     this.progressMs = nowMs
     this.#lastReceivedMs = nowMs
     const { idleTimeoutMs, maxIdleTimeoutMs } = shared.limits
@@ -170,9 +178,9 @@ export class SnapshotReceiver {
    * reconnect.
    */
   hasTimedOut(nowMs: number): boolean {
-    if (!this.isWaiting) return false
+    if (!this.isWaiting || (this.paused && this.isResumable)) return false
     const { sessionTimeoutMs, scanTimeoutMs } = this.#context.limits
-    if (nowMs - this.progressMs > scanTimeoutMs) return true
+    if (nowMs - (this.#resumedMs ?? this.progressMs) > scanTimeoutMs) return true
     if (this.paused) return nowMs - Math.max(this.progressMs, this.#lastReceivedMs) > sessionTimeoutMs
     // The peer's silence counts only if it owes this node a response or a chunk. If this node has not acknowledged all
     // chunks yet, flow control may be keeping the peer from sending.
@@ -245,17 +253,125 @@ export class SnapshotReceiver {
     this.#context.outputs.push({ kind: 'send', to: this.peer, frame })
   }
 
+  /** Whether the link to the peer is down, or the peer has gone silent. The session waits for it to return. */
+  get paused(): boolean {
+    return this.#interruption !== undefined
+  }
+
+  pause(): void {
+    this.#interruption ??= new Interruption(this.space, this.#vector, this.#context.limits)
+  }
+
+  /** Whether a part of the snapshot has arrived, and is kept through a long interruption. Repairs start over instead. */
+  get isResumable(): boolean {
+    const isHalfway = this.#state === 'reload' || (this.#state === 'receive' && this.#received > 0)
+    return isHalfway && this.#cause === 'behind' && !this.#isCorrupt
+  }
+
+  /** Whether the transfer is paused, and no longer keeps the space from syncing with other peers. */
+  get isSetAside(): boolean {
+    return this.isResumable && this.#interruption?.isSetAside === true
+  }
+
+  /** Reports whether the part that has arrived is no longer worth keeping. */
+  isObsolete(nowMs: number): boolean {
+    const isExpired = nowMs - this.progressMs > this.#context.limits.interruptedTimeoutMs
+    return this.isResumable && (isExpired || this.#interruption?.isOvertaken === true)
+  }
+
+  /** A digest from the sender of a paused transfer shows that it can be reached again. It gets one chance to resume. */
+  digestArrived(from: NodeId, nowMs: number): void {
+    if (!this.paused || !this.isResumable) return
+    if (from !== this.peer) this.#interruption?.otherHeard(nowMs)
+    else if (this.#resumedMs === undefined) this.resume(nowMs)
+    else this.end('timeout', nowMs)
+  }
+
+  /** Ends a pause. Returns false if the session has ended instead. */
+  #unpause(nowMs: number): boolean {
+    if (this.isObsolete(nowMs)) {
+      this.end('timeout', nowMs)
+      return false
+    }
+    if (this.isSetAside) this.space.target = this.#vector
+    this.#interruption = undefined
+    return true
+  }
+
+  /** Continues the transfer whose chunks an earlier run has staged. Call this instead of `start`. */
+  reload({ frames }: StoredOffer, nowMs: number): void {
+    this.#staging = this.space.staging
+    this.#state = 'request'
+    this.#unlessUnreadable(nowMs, () => {
+      for (const frame of frames) this.begin(frame, nowMs)
+    })
+    if (this.outcome === undefined) this.#state = 'reload'
+  }
+
+  get reloadAt(): number {
+    return this.#state === 'reload' ? this.progressMs + 1 : Infinity
+  }
+
+  /** Validates the next staged chunks as if they had just arrived. After the last one, asks the peer for the rest. */
+  reloadChunks(nowMs: number): void {
+    const { space } = this
+    this.#unlessUnreadable(nowMs, () => {
+      for (let left = this.#context.limits.reloadChunks; left > 0; left--) {
+        const cells = space.rows.get(chunkKey(space.number, this.#received))
+        if (cells === undefined) return this.#reloaded(nowMs)
+        this.#checkCells(cells)
+        this.#staging?.reloaded()
+        this.#acknowledged = ++this.#received
+        this.#progressed(nowMs)
+      }
+    })
+  }
+
+  /** Drops the transfer if `work` finds its stored part invalid. The peer is not to blame for that. */
+  #unlessUnreadable(nowMs: number, work: () => void): void {
+    try {
+      work()
+    } catch (error) {
+      if (!(error instanceof SkeinError) || isBusy(error)) throw error
+      this.end('rejected', nowMs)
+    }
+  }
+
+  #reloaded(nowMs: number): void {
+    this.#state = 'receive'
+    if (this.#sum[4] === this.#root?.[4]) {
+      if (this.#unpause(nowMs)) this.#complete(nowMs)
+    } else if (!this.paused) this.resume(nowMs)
+  }
+
+  /** Stores the offer with the chunks, if they are the whole space and so can be validated again from it alone. */
+  #storeOffer(): void {
+    const { space, peer, session } = this
+    const [root, staging] = [this.#root, this.#staging]
+    if (this.#cause !== 'behind' || this.#local !== undefined || root === undefined || staging === undefined) return
+    const proof = { ranges: this.#ranges.bits, count: root[4] as number, root: rootBytes(root, 16) }
+    const frames = this.#headsByFrame.map((heads): SnapshotBegin => ({
+      kind: 'snapshot-begin',
+      space: space.id,
+      session,
+      heads,
+      ...proof,
+    }))
+    staging.offer = encodeOffer({ peer, frames })
+  }
+
   /**
    * Called when the link to the peer is restored. If the peer had already offered a snapshot, the transfer resumes. If
    * the request was still unanswered, the session ends.
    */
   resume(nowMs: number): void {
-    this.paused = false
+    if (!this.#unpause(nowMs)) return
     this.#lastReceivedMs = nowMs
     // The snapshot request may have been lost with the link, so end the session. Nothing has been transferred yet, so
     // starting a new session is cheap.
     if (this.#state === 'request') return this.end('lost', nowMs)
     if (this.#state !== 'receive') return
+    this.#resumedMs = nowMs
     // Resend the last acknowledgement. It may have been lost with the link, and the peer may be waiting for it.
     if (this.#acknowledged > 0) this.#send({ kind: 'snapshot-ack', seq: this.#acknowledged, stop: false })
     const after = this.#last?.key ?? ' '
@@ -296,7 +412,7 @@ export class SnapshotReceiver {
     this.#root = decodeSum(offer.root, offer.count)
     this.#ranges = new LeafRanges(offer.ranges.slice())
     this.#state = 'receive'
-    this.#staging = space.staging = new SnapshotStaging(space.number)
+    this.#staging ??= space.staging = new SnapshotStaging(space.number)
     // Choose which remote deltas to defer during the transfer, by setting `space.target`. A node that is merely behind
     // defers only the deltas that the snapshot includes. A repair keeps deferring all deltas, as set in `start`. A node
     // that lost a fork defers none.
@@ -358,9 +474,14 @@ export class SnapshotReceiver {
   /** Handles a chunk of cells. Throws `malformed`. */
   cells({ seq, cells, last }: SnapshotChunk, nowMs: number): void {
     if (this.#state !== 'receive' || seq <= this.#received) return
+    // The acknowledgement that precedes a request to resume may release a new chunk before the lost ones are resent.
+    if (seq !== this.#received + 1 && this.#resumedMs !== undefined) return
     if (seq !== this.#received + 1) malformed('snapshot chunk out of order')
+    if (!this.#unpause(nowMs)) return
+    this.#resumedMs = undefined
     if (seq === 1) {
       this.#checkContexts()
+      this.#storeOffer()
       // A repair compares replicas with equal version vectors. If either side has applied more deltas in the meantime,
       // give up. A later digest will show whether the replicas still differ.
       if (this.#isRepair && !isEqual(this.#local?.vector ?? this.space.vector, this.#vector))
@@ -375,6 +496,13 @@ export class SnapshotReceiver {
   }
 
   #stageCells(cells: Uint8Array): void {
+    this.#checkCells(cells)
+    this.#stats.bytesIn += cells.length
+    this.#staging?.add(cells)
+    this.space.touch()
+  }
+
+  #checkCells(cells: Uint8Array): void {
     readSnapshot(cells, new Map(), (sibling) => {
       if (sibling.key !== this.#last?.key) this.#checkKey(sibling.key)
       if (!isAfter(this.#last, sibling)) malformed('snapshot cells out of order')
@@ -384,10 +512,7 @@ export class SnapshotReceiver {
       addDigest(this.#sum, 0, 1)
     })
     if ((this.#sum[4] as number) > (this.#root?.[4] ?? 0)) malformed('snapshot has more cells than announced')
-    this.#stats.bytesIn += cells.length
     this.#lastKeys.push(this.#last?.key ?? '')
-    this.#staging?.add(cells)
-    this.space.touch()
   }
 
   #checkKey(key: string): void {
@@ -412,6 +537,8 @@ export class SnapshotReceiver {
       // When an acknowledgement is sent, restart the timeout, because only then can the peer send its next chunk.
       if (this.#acknowledge()) this.#lastReceivedMs = nowMs
     } else if (this.#state === 'store' && this.#staging.storedCount === this.#lastKeys.length) {
+      // The last acknowledgement lets the sender forget the snapshot, so it also waits for the store.
+      this.#send({ kind: 'snapshot-ack', seq: this.#received, stop: false })
       if (this.isFromWinner) this.#findAtRisk(nowMs)
       else this.#finalize(nowMs)
     }
@@ -478,7 +605,6 @@ export class SnapshotReceiver {
       if (this.#root === undefined || !sameSum(root, this.#root))
         malformed('snapshot cells do not match the announced Merkle root')
     }
-    this.#send({ kind: 'snapshot-ack', seq: this.#received, stop: false })
     this.#state = 'store'
     this.stored(nowMs)
   }

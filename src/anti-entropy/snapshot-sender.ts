@@ -91,6 +91,17 @@ export class SnapshotSender {
     return this.ended || this.paused || !isReading ? Infinity : this.#sentMs + this.#context.limits.keepaliveMs
   }
 
+  /** Whether the peer is gone or silent. Such a transfer does no work, so it does not count toward `maxSnapshotSenders`. */
+  isInterrupted(nowMs: number): boolean {
+    return this.paused || nowMs - this.progressMs > this.#context.limits.sessionTimeoutMs
+  }
+
+  /** Once the peer may have a part of the snapshot, it gets much longer to return for the rest. */
+  hasTimedOut(nowMs: number): boolean {
+    const { interruptedTimeoutMs, sessionTimeoutMs } = this.#context.limits
+    return nowMs - this.progressMs > (this.#seq > 0 ? interruptedTimeoutMs : sessionTimeoutMs)
+  }
+
   keepalive(nowMs: number): void {
     this.#sentMs = nowMs
     this.#sendAck(false)

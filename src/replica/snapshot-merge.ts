@@ -450,7 +450,8 @@ export class SnapshotMerge {
 
 /**
  * Writes the chunks of an incoming snapshot to temporary rows, until the snapshot is committed. A header row stores an
- * upper bound on the number of chunks, so that they can be deleted if the transfer is abandoned.
+ * upper bound on the number of chunks, so that they can be deleted if the transfer is abandoned, and the offer with which
+ * the transfer can continue after a restart. Skein 0.5 ignores the offer, and abandons the transfer.
  */
 export class SnapshotStaging {
   readonly #space: number
@@ -460,6 +461,8 @@ export class SnapshotStaging {
   storedCount = 0
   #reserved = 0
   #abandoned = false
+  /** The sender's offer, if the transfer can continue after a restart. It must be set before the first chunk is added. */
+  offer: Uint8Array | undefined = undefined
 
   constructor(space: number, reserved: number = 0) {
     this.#space = space
@@ -468,6 +471,11 @@ export class SnapshotStaging {
 
   add(cells: Uint8Array): void {
     this.#pending.push(cells)
+  }
+
+  /** Counts a chunk that an earlier run has stored. */
+  reloaded(): void {
+    this.storedCount = ++this.#flushed
   }
 
   get count(): number {
@@ -498,6 +506,7 @@ export class SnapshotStaging {
       this.#reserved = this.count + 256
       row.rewind()
       row.number(this.#reserved)
+      if (this.offer !== undefined) row.bin(this.offer)
       sink.put(snapshotMergeKey(this.#space, part.staging), row.bytes.subarray(0, row.at))
     }
     for (const cells of this.#pending) sink.put(chunkKey(this.#space, this.#flushed++), cells)
@@ -506,7 +515,10 @@ export class SnapshotStaging {
   }
 
   static load(space: number, bytes: Uint8Array): SnapshotStaging {
-    return new SnapshotStaging(space, new Reader(bytes).uint())
+    const reader = new Reader(bytes)
+    const staging = new SnapshotStaging(space, reader.uint())
+    if (!reader.done) staging.offer = reader.bin().slice()
+    return staging
   }
 }
 

@@ -424,7 +424,7 @@ export class Space implements SpaceBase {
         return this.snapshotMerge?.resume(bytes)
       case 'staging':
         this.staging = SnapshotStaging.load(this.number, bytes)
-        return this.abandonStaging()
+        if (this.staging.offer === undefined) this.abandonStaging()
     }
   }
 
