@@ -326,7 +326,6 @@ export class AntiEntropy {
     }
     for (const receiver of this.#receivers.values()) {
       if (nowMs >= receiver.reloadAt) receiver.reloadChunks(nowMs)
-      if (receiver.isObsolete(nowMs)) receiver.end('timeout', nowMs)
       if (!receiver.hasTimedOut(nowMs)) continue
       const waitedMs = nowMs - receiver.progressMs
       const isLost = receiver.paused && waitedMs <= limits.scanTimeoutMs
@@ -356,6 +355,12 @@ export class AntiEntropy {
       const isDue = (peer: SyncPeer): boolean =>
         peer.spaces.has(id) && !peer.isQuiescent(id, state, nowMs - quiescentMs)
       for (const { node } of peers.filter(isDue).slice(0, roundPeers)) this.#sendDigest(node, space, id)
+    }
+    // An interrupted transfer is set aside only once other peers are heard, and a quiescent peer would stay silent.
+    for (const [space, { paused, isResumable, isSetAside, peer: sender }] of this.#receivers) {
+      if (!paused || !isResumable || isSetAside) continue
+      const other = peers.find(({ node, spaces: held }) => node !== sender && held.has(space.id))
+      if (other !== undefined) this.compare(other.node, space)
     }
     for (const peer of peers.slice(0, roundPeers)) this.durability.report(peer, spaces, nowMs)
   }

@@ -127,6 +127,16 @@ describe('[AE9] a transfer keeps what has arrived, while writes continue', () =>
   })
 })
 
+test('[AE31] an interrupted transfer is set aside although the other peer has nothing to say', () => {
+  const [fleet, sender, joiner, other] = fleetOf(3)
+  fleet.link(other, joiner)
+  fleet.pass(5000)
+  fetchPart(fleet, sender, joiner)
+  fleet.unlink(sender, joiner)
+  fleet.pass(13_000)
+  expect([joiner.space.catchingUp, joiner.space.staging?.count]).toEqual([false, 30])
+})
+
 describe('[AE31] an interrupted transfer starts over', () => {
   test('from another holder that has been linked for a few seconds', () => {
     const [fleet, sender, joiner, other] = fleetOf(3)

@@ -274,7 +274,7 @@ export class SnapshotReceiver {
   }
 
   /** Reports whether the part that has arrived is no longer worth keeping. */
-  isObsolete(nowMs: number): boolean {
+  #isObsolete(nowMs: number): boolean {
     const isExpired = nowMs - this.progressMs > this.#context.limits.interruptedTimeoutMs
     return this.isResumable && (isExpired || this.#interruption?.isOvertaken === true)
   }
@@ -289,7 +289,7 @@ export class SnapshotReceiver {
 
   /** Ends a pause. Returns false if the session has ended instead. */
   #unpause(nowMs: number): boolean {
-    if (this.isObsolete(nowMs)) {
+    if (this.#isObsolete(nowMs)) {
       this.end('timeout', nowMs)
       return false
     }
@@ -533,6 +533,7 @@ export class SnapshotReceiver {
 
   stored(nowMs: number): void {
     if (this.#staging === undefined) return
+    if (this.#isObsolete(nowMs)) return this.end('timeout', nowMs)
     if (this.#state === 'receive') {
       // When an acknowledgement is sent, restart the timeout, because only then can the peer send its next chunk.
       if (this.#acknowledge()) this.#lastReceivedMs = nowMs

@@ -171,6 +171,7 @@ export const required: readonly string[] = [
   'session: snapshot-receive, lost',
   'session: snapshot-receive, timeout',
   'snapshot: a committed snapshot is applied',
+  'snapshot: completed after a restart',
   'log: a part of it was pruned',
   'member: suspect',
   'member: dead',

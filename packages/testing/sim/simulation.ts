@@ -22,6 +22,7 @@ import {
   type MachineEvent,
   type NodeId,
   type Prng,
+  type Space,
 } from '@skein/core/simulator'
 import type { ConflictJob } from '@skein/core/conflicts/node'
 import { binaryString, decodeValue, toHex } from '@skein/core/primitives'
@@ -101,6 +102,7 @@ export class Simulation implements CheckerContext {
   readonly spaceNames: readonly string[]
   readonly violations: Violation[] = []
   readonly counts: Map<string, number> = new Map()
+  readonly #loadedStagings = new WeakMap<NodeRun, Set<Space>>()
   now = 0
   rolledBack = false
   cloned = false
@@ -652,7 +654,22 @@ export class Simulation implements CheckerContext {
   stepped(host: Host, run: NodeRun): void {
     this.#mix(host.index, this.now)
     for (const checker of this.#checkers) checker.stepped?.(host, run)
+    this.#countResumedSnapshots(run)
     this.#maybeCrashDuringSnapshot(host, run)
+  }
+
+  /** Counts the snapshots that are committed although they were partly staged before the node started. */
+  #countResumedSnapshots(run: NodeRun): void {
+    let loaded = this.#loadedStagings.get(run)
+    if (loaded === undefined) {
+      loaded = new Set(run.machine.replica.spaces.filter(({ staging }) => staging !== undefined))
+      this.#loadedStagings.set(run, loaded)
+    }
+    for (const space of loaded) {
+      if (space.staging !== undefined) continue
+      loaded.delete(space)
+      this.count(`snapshot: ${space.snapshotMerge === undefined ? 'dropped' : 'completed'} after a restart`)
+    }
   }
 
   /**

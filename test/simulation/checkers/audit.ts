@@ -128,7 +128,8 @@ export function audit(context: CheckerContext): Checker {
     if (disk.corrupt) return
     for (const space of replica?.spaces ?? []) {
       if (space.catchingUp) continue
-      const rows = disk.list(spaceRange(table.staged, space.number)).length
+      // A transfer whose sender is gone keeps exactly its own chunks for a while.
+      const rows = disk.list(spaceRange(table.staged, space.number)).length - (space.staging?.storedCount ?? 0)
       if (rows > 0) context.violate('rebuild', `node ${index}, ${space.name}: ${rows} rows of a snapshot lead nowhere`)
     }
   }
