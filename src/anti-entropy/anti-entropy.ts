@@ -190,7 +190,7 @@ export class AntiEntropy {
     this.#endDeleted(nowMs)
     this.#storedStates.stored()
     for (const receiver of this.#receivers.values()) receiver.stored(nowMs)
-    for (const applier of this.#appliers.values()) applier.step()
+    for (const applier of this.#appliers.values()) applier.step(nowMs)
     this.durability.stored()
     for (const exchange of this.#context.activeExchanges) exchange.stored(nowMs)
     this.#reapSessions(nowMs)

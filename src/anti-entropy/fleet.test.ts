@@ -26,7 +26,7 @@ function story(seed: number): void {
     windowBytes: 1500,
     chunkBytes: 400,
     bootstrapSiblings: 10,
-    ...(seed % 2 === 0 ? { applyEntries: 1 + (seed % 7) } : {}),
+    ...(seed % 2 === 0 ? { stepCells: 1 + (seed % 7) } : {}),
   }
   const fleet = new Fleet({ members: 3, limits, seed, pageRows: 1 + (seed % 9) })
   const { random, members } = fleet

@@ -133,7 +133,7 @@ describe('forks', () => {
 
   test.each([
     ['at once', {}],
-    ['by rows', { cellBytes: 100, applyEntries: 1 }],
+    ['by rows', { cellBytes: 100, stepCells: 1 }],
   ])('[F2] a peer with the same head also records the fork when it arrives with a snapshot: %s', (_, limits) => {
     const [fleet, a, twin, b, c] = cloned({ limits })
     const { origin } = a.replica
@@ -303,7 +303,7 @@ describe('forks', () => {
   test('[F6] replicas converge and leave no rows behind, in whatever order they meet, write and crash', () => {
     for (const seed of seeds(15, 60)) {
       const random = prng(seed)
-      const limits = random.chance(0.5) ? {} : { cellBytes: 100, applyEntries: 1, windowBytes: 300, chunkBytes: 60 }
+      const limits = random.chance(0.5) ? {} : { cellBytes: 100, stepCells: 1, windowBytes: 300, chunkBytes: 60 }
       const [fleet, a, twin, b, c] = cloned({ seed, limits })
       let notified = 0
       // Without crashes, and with one key for each write, nothing may be lost.
@@ -365,7 +365,7 @@ describe('forks', () => {
 
   test.each([
     ['at once', {}],
-    ['by rows', { cellBytes: 100, applyEntries: 1 }],
+    ['by rows', { cellBytes: 100, stepCells: 1 }],
   ])(
     "[F8] a node that took the winner's cells without its log detects the fork when the loser connects: %s",
     (_, limits) => {

@@ -58,7 +58,7 @@ function entryRow(member: Member, key: string): Uint8Array {
 
 describe('equal contexts and unequal roots', () => {
   test("[AE10] a node whose rows disagree with its root takes the peer's cells and reports it", () => {
-    for (const limits of [{}, { applyEntries: 3 }]) {
+    for (const limits of [{}, { stepCells: 3 }]) {
       const [fleet, a, b] = pair(limits)
       // Corruption that the store did not notice: one of the entries is overwritten later, the other is not.
       rot(b.rows, entryRow(b, 'k7'), -1, 0x21)

@@ -236,9 +236,7 @@ export const defaultSyncLimits = {
    * writes of all earlier jobs. A snapshot of a small space with a hundred origins is smaller than this.
    */
   disklessBootstrapLogBytes: 65_536,
-  /** Snapshot entries applied per step, so that steps stay short. */
-  applyEntries: 1000,
-  /** Cells that one step of a scan handles, so that steps stay short. See `stepCost`. */
+  /** Cells that one step of a scan or of a snapshot merge handles, so that steps stay short. See `stepCost`. */
   stepCells: 2048,
   /** Maximum number of snapshots sent concurrently. */
   maxSnapshotSenders: 4,

@@ -35,17 +35,17 @@ export class SnapshotApplier {
         entry: ({ key }, _, isFirstPart) => {
           if (isFirstPart) this.#merge.feed([key], false)
         },
-        page: (done) => {
+        page: (done, nowMs) => {
           this.#isPageRequested = false
           this.#merge.feed([], done)
-          this.step()
+          this.step(nowMs)
         },
         failed: (message) => {
           const event = { kind: 'integrity', space: this.space, peer: undefined, message, keys: [] } as const
           this.#context.outputs.push({ kind: 'event', event })
         },
       })
-      this.step()
+      this.#requestPage()
     })
   }
 
@@ -53,7 +53,7 @@ export class SnapshotApplier {
    * Applies the next entries once the previous ones are stored, so that memory use is bounded by the step size rather
    * than the snapshot size. It must not wait until the whole space is stored, which under steady writes it never is.
    */
-  step(): void {
+  step(nowMs: number): void {
     const { replica, limits } = this.#context
     const { space } = this
     if (space.deleted) {
@@ -61,15 +61,13 @@ export class SnapshotApplier {
       this.done = true
     }
     if (this.done || this.#scan === 0 || replica.storedBatch < this.#batch) return
-    if (this.#merge.wantsKeys) {
-      if (!this.#isPageRequested) this.#scans.more(this.#scan)
-      this.#isPageRequested = true
-      return
-    }
-    const isComplete = this.#merge.advance(limits.applyEntries)
+    if (this.#merge.wantsKeys) return this.#requestPage()
+    const isComplete = this.#merge.advance(limits.stepCells)
+    // Deltas may have been waiting for an entry that is now merged.
+    replica.vectorMoved(space, this.#context.wall(nowMs))
     replica.read(space)
     if (!isComplete) {
-      if (replica.isStored(space)) this.step()
+      if (replica.isStored(space)) this.step(nowMs)
       else this.#batch = replica.requestBatch()
       return
     }
@@ -82,5 +80,10 @@ export class SnapshotApplier {
       })
     }
     space.finishSnapshotMerge()
+  }
+
+  #requestPage(): void {
+    if (!this.#isPageRequested) this.#scans.more(this.#scan)
+    this.#isPageRequested = true
   }
 }

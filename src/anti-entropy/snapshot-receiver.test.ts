@@ -155,7 +155,7 @@ describe('snapshot transfer', () => {
   })
 
   test('[AE7] a snapshot is merged, one step for each batch, although a write arrives during every batch', () => {
-    const [fleet, a, b] = pair({ ...tiny, applyEntries: 10 })
+    const [fleet, a, b] = pair({ ...tiny, stepCells: 10 })
     fill(a, 0, 200)
     fleet.sendDigest(a, b)
     while (b.space.snapshotMerge === undefined && fleet.step());
@@ -220,7 +220,7 @@ describe('snapshot transfer', () => {
   })
 
   test('[AE7] a write made while the sums were taken, and superseded elsewhere, is removed', () => {
-    const [fleet, a, b] = pair({ applyEntries: 3 })
+    const [fleet, a, b] = pair({ stepCells: 3 })
     fill(a, 0, 100)
     fleet.sendDigest(a, b)
     fleet.settle()
@@ -249,7 +249,7 @@ describe('snapshot transfer', () => {
 
   test.each([
     ['in one step', {}],
-    ['in many steps', { applyEntries: 3 }],
+    ['in many steps', { stepCells: 3 }],
   ])(
     '[AE7] with writes and removals on both sides during the snapshot transfer, the result is the join of both, %s',
     (_, limits) => {
@@ -286,7 +286,7 @@ describe('snapshot transfer', () => {
   test('[AE8] a crash while cells are staged or merged loses nothing, and the merge resumes after the restart', () => {
     let resumed = 0
     for (const seed of seeds(6, 40)) {
-      const limits = { cellBytes: 600, windowBytes: 1800, applyEntries: 5, bootstrapSiblings: 20 }
+      const limits = { cellBytes: 600, windowBytes: 1800, stepCells: 5, bootstrapSiblings: 20 }
       const [fleet, a, b] = pair(limits, seed)
       const { random } = fleet
       for (let i = 0; i < 150; i++) change(random, a)

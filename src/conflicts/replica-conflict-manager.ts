@@ -3,13 +3,12 @@ import { none } from '../base/collections/short-lists.ts'
 import { Reader } from '../base/encoding/msgpack.ts'
 import type { SkeinError } from '../base/errors.ts'
 import type { RowRange } from '../base/row-interfaces.ts'
-import type { ReadonlyVector } from '../crdt/version-vector.ts'
 import type { StoredEntry } from '../replica/entry.ts'
 import type { AppliedDelta, Replica } from '../replica/replica.ts'
 import { localKey, prefixRange } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 import { ConflictRows, conflictRowsName, type ConflictLabel } from './detect/conflict-rows.ts'
-import { markMerged, markRecord } from './detect/mark-changes.ts'
+import { markMerged, markMergedCells, markRecord } from './detect/mark-changes.ts'
 import { pendingGroupPrefix } from './meaning/unexamined-entry-groups.ts'
 import type { ConflictEvent } from './record/conflict-events.ts'
 import { ConflictRecord, recordType } from './record/conflict-record.ts'
@@ -80,7 +79,11 @@ export class Conflicts {
       externalTasks: (space) => config.requestWork({ kind: 'external-tasks', space }),
     })
     replica.shared.declarationKeys.push(rulesKey, schemasKey)
-    replica.shared.entryMerged = (space, entry, seen) => this.#entryMerged(space, entry, seen)
+    replica.shared.cellsMerged = (space, entry, names, seen) => {
+      if (names !== undefined) markMergedCells(this.#rowsOf(space), entry, names)
+      if (seen !== undefined) this.#spaces.get(space)?.groups.merged(entry, names, seen)
+    }
+    replica.shared.entryMerged = (space, entry) => this.#entryMerged(space, entry)
   }
 
   get actions(): ReadonlySet<string> {
@@ -156,12 +159,12 @@ export class Conflicts {
     this.of(space).merged(nowMs)
   }
 
-  #entryMerged(space: Space, entry: StoredEntry, seen: ReadonlyVector | undefined): void {
+  #entryMerged(space: Space, entry: StoredEntry): void {
     const rows = this.#rowsOf(space)
     const id = recordIdOf(entry.key)
     if (id !== undefined) markRecord(rows, space, new ConflictRecord(id, entry.cells(recordType.id)))
     markMerged(rows, entry)
-    this.#spaces.get(space)?.entryMerged(entry, seen)
+    this.#spaces.get(space)?.index.valueArrived(entry.key, 0)
   }
 
   /** Evaluates recent changes. Call it at the end of each step of the state machine. `nowMs` is the monotonic clock. */

@@ -10,8 +10,7 @@ import type { ChangeSet, Entry } from '../crdt/change-set.ts'
 import type { CellWrite } from '../crdt/delta.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { valueOfPath } from '../crdt/types/cell-helpers.ts'
-import type { Dot, ReadonlyVector } from '../crdt/version-vector.ts'
-import type { StoredEntry } from '../replica/entry.ts'
+import type { Dot } from '../crdt/version-vector.ts'
 import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
@@ -268,12 +267,6 @@ export class SpaceConflicts {
     // A record also holds collisions that no longer count, such as those of a text that was deleted since.
     const open = this.index.open(stored.id)?.reasons ?? none
     return open.filter(({ rule }) => rule.kind.edits !== undefined).length >= room
-  }
-
-  /** Call this when a snapshot has changed an entry. `seen` is what this node had before, unless it repaired the entry. */
-  entryMerged(entry: StoredEntry, seen: ReadonlyVector | undefined): void {
-    this.index.valueArrived(entry.key, 0)
-    if (seen !== undefined) this.groups.merged(entry, seen)
   }
 
   /** Call this after a snapshot was merged. */

@@ -1,5 +1,5 @@
 /**
- * Merges a snapshot of another replica into a space, a few entries at a time. A snapshot consists of that replica's
+ * Merges a snapshot of another replica into a space, a few cells at a time. A snapshot consists of that replica's
  * version vector and its cells in some leaf ranges of the Merkle tree. A value is dropped if one side has seen it but
  * no longer holds it (see `mergeCell`).
  *
@@ -14,6 +14,10 @@
  * An entry that is absent from the snapshot needs no marker, except under the `reconcile` rule. Merging it twice is
  * harmless, because the merge removes only values that the snapshot's version vector covers, never later writes.
  *
+ * A large entry takes several steps, and its rows are stored in between. `Space.entry` never returns it in that state,
+ * but finishes its merge first. Callers that can wait ask `mustWait` to avoid so long a step. Nothing else therefore
+ * changes a partly merged entry, and after a crash its merge can start over: merging a cell twice changes nothing.
+ *
  * The Merkle tree is updated as entries are merged. Until the walk completes, the Merkle root does not match the
  * version vector, and the space reports `catchingUp`.
  */
@@ -21,17 +25,18 @@ import { compareBytes, compareUtf8, equalBytes } from '../base/encoding/bytes.ts
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
-import { appended, none } from '../base/collections/short-lists.ts'
 import { compareSiblings, mergeCell, sameDot, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
 import { covers, readOrigin, writeOrigin, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
 import { winningSibling } from '../crdt/types/all-types.ts'
 import { assertIntact } from './assert-intact.ts'
 import { BloomFilter } from './bloom-filter.ts'
 import type { StoredEntry } from './entry.ts'
+import { readMergeStep, type MergePosition, type StagedRows } from './entry-merge.ts'
 import type { Position } from './origin-delta-log.ts'
 import { KeyWriter, table } from './row-keys.ts'
-import { cellsOfRows, rowsOfChunk, type SnapshotRow } from './snapshot-rows.ts'
+import { rowsOfChunk, type SnapshotRow } from './snapshot-rows.ts'
 import type { Space } from './space.ts'
+import { stepCost } from './step-cost.ts'
 import { leafCount, leafOf, type Sum } from './merkle-tree.ts'
 
 export type EntryCells = ReadonlyMap<string, Siblings>
@@ -179,6 +184,14 @@ const rules = ['join', 'replace', 'reconcile'] as const
  */
 const maxReportedEntries = 1_000
 
+/** `take` merges this many cells at a time, so that it never holds a large entry in decoded form. Untuned. */
+const maxDecodedCells = 2048
+
+interface UnfinishedEntry extends MergePosition {
+  /** Whether an earlier step has changed the entry. */
+  readonly hasChanged: boolean
+}
+
 /** A committed snapshot that is being merged into the entries. */
 export class SnapshotMerge {
   readonly #owner: Space
@@ -207,7 +220,12 @@ export class SnapshotMerge {
    * Undefined after a restart, when any entry may have one.
    */
   readonly #marked: BloomFilter | undefined
-  #walking = false
+  /** The entries that are partly merged, or that a caller waits for, by key. `advance` merges them before all others. */
+  readonly #unfinished = new Map<string, UnfinishedEntry>()
+  /** The keys beyond `#cursor` that have left `#unfinished`. Even if one needs no marker, a second merge would be long. */
+  readonly #finished = new Set<string>()
+  /** The number of calls of `advance`, by which a waiting caller can tell that the merge makes progress. */
+  steps = 0
   /** Caches the last decoded chunk, because neighbouring keys are usually needed next. */
   #decoded: { readonly number: number; readonly rows: Map<string, SnapshotRow> } | undefined
   /** The snapshot chunk that `advance` has reached, its keys, and the position among them. */
@@ -229,50 +247,95 @@ export class SnapshotMerge {
 
   /** Merges the snapshot's cells into an entry, unless they are already merged. */
   take(entry: StoredEntry): void {
-    if (this.#isMerged(entry)) {
-      entry.snapshotMerge = this
-      return
+    while (!this.#isMerged(entry)) this.#mergeStep(entry, maxDecodedCells, false)
+    entry.snapshotMerge = this
+  }
+
+  isUnfinished(key: string): boolean {
+    return this.#unfinished.has(key)
+  }
+
+  /** Reports whether `take` would need long for this entry. If so, `advance` merges the entry ahead of its turn. */
+  mustWait(entry: StoredEntry): boolean {
+    const { key } = entry
+    if (this.#unfinished.has(key)) return true
+    if (this.#isMerged(entry)) return false
+    const chunk = this.#firstChunkOf(key)
+    const fillsChunk = this.#commit.lastKeys[chunk + 1] === key
+    if (!fillsChunk && !entry.isLarge) return false
+    this.#unfinished.set(key, { from: '', chunk, hasChanged: false })
+    return true
+  }
+
+  /**
+   * Merges up to about `maxCells` more cells of an entry, and returns their cost. If a row is corrupt, it throws before
+   * any change. `isWalking` means that the cursor moves to the entry if this step finishes it.
+   */
+  #mergeStep(entry: StoredEntry, maxCells: number, isWalking: boolean): number {
+    const owner = this.#owner
+    const { key } = entry
+    const { joins } = this.#merge
+    const unfinished = this.#unfinished.get(key)
+    const first = this.#firstChunkOf(key)
+    this.#rootBefore.set(owner.tree.root)
+    const copyable = unfinished === undefined && entry.isBlank ? this.#copyableRow(key, first) : undefined
+    if (joins !== undefined && copyable !== undefined) {
+      owner.copyEntry(entry, copyable.page, joins)
+      this.#noteChange()
+      this.#finishEntry(entry, true, isWalking)
+      return stepCost(1, copyable.page.sizeBytes)
     }
-    const theirs = this.#staged(entry.key)
+    const position = unfinished ?? { from: '', chunk: first }
+    const { cells, cost, next } = readMergeStep(entry, this.#staged(key, position.chunk), position, maxCells, owner)
+    const isChanged = owner.mergeCells(entry, cells, this.#merge)
+    if (isChanged) this.#noteChange()
+    const hasChanged = isChanged || unfinished?.hasChanged === true
+    if (next === undefined) this.#finishEntry(entry, hasChanged, isWalking)
+    else this.#unfinished.set(key, { ...next, hasChanged })
+    return cost
+  }
+
+  /** Accounts for the change of the Merkle root since `#rootBefore`. */
+  #noteChange(): void {
     const { root } = this.#owner.tree
     const before = this.#rootBefore
-    before.set(root)
-    const changed = this.#mergeRows(entry, theirs)
-    // Mark the entry as merged only now, because `mergeEntry` throws without merging if the entry's rows are corrupt.
-    entry.snapshotMerge = this
-    const { rule } = this.#commit
-    if (changed && rule === 'reconcile' && this.reconciled.length < maxReportedEntries) this.reconciled.push(entry.key)
-    // Decide whether the entry needs a marker row, which prevents merging it twice. No marker is needed if an ordinary
-    // join changed nothing. A marker is needed if the snapshot has cells for the entry under the `replace` rule,
-    // because a second merge could restore overwritten values. Under `reconcile`, a second merge could drop a newer
-    // concurrent value.
-    const mayRepeat = theirs.length === 0 && rule !== 'reconcile'
-    if (!changed && (rule === 'join' || mayRepeat)) return
     if (this.#remainingSum !== undefined) {
       for (let i = 0; i < before.length; i++) {
         this.#remainingSum[i] = (this.#remainingSum[i] as number) - ((root[i] as number) - (before[i] as number))
       }
     }
+    this.#touch()
+  }
+
+  #touch(): void {
     this.#isDirty = true
-    if (!mayRepeat && !this.#walking) {
-      this.#markersToWrite.add(entry.key)
-      this.#marked?.add(entry.hash)
-    }
     this.#owner.touch()
   }
 
-  /** Returns whether the entry changed. */
-  #mergeRows(entry: StoredEntry, rows: readonly SnapshotRow[]): boolean {
-    const { joins } = this.#merge
-    const only = rows.length === 1 ? rows[0] : undefined
-    if (joins === undefined || only?.isCopyable !== true || !entry.isBlank)
-      return this.#owner.mergeEntry(entry, cellsOfRows(rows, this.#owner), this.#merge)
-    this.#owner.copyEntry(entry, only.page, joins)
-    return true
+  #finishEntry(entry: StoredEntry, hasChanged: boolean, isWalking: boolean): void {
+    const { key } = entry
+    const { rule } = this.#commit
+    entry.snapshotMerge = this
+    if (this.#unfinished.delete(key)) {
+      this.#finished.add(key)
+      this.#touch()
+    }
+    if (hasChanged) this.#owner.reportMerged(entry)
+    if (hasChanged && rule === 'reconcile' && this.reconciled.length < maxReportedEntries) this.reconciled.push(key)
+    // Decide whether the entry needs a marker row, which prevents merging it twice. No marker is needed if an ordinary
+    // join changed nothing. A marker is needed if the snapshot has cells for the entry under the `replace` rule,
+    // because a second merge could restore overwritten values. Under `reconcile`, a second merge could drop a newer
+    // concurrent value.
+    if (isWalking || (rule === 'join' && !hasChanged)) return
+    if (rule !== 'reconcile' && this.#stagedRow(key, this.#firstChunkOf(key)) === undefined) return
+    this.#markersToWrite.add(key)
+    this.#marked?.add(entry.hash)
+    this.#touch()
   }
 
   #isMerged(entry: StoredEntry): boolean {
     const { key, leaf } = entry
+    if (entry.snapshotMerge === this || this.#finished.has(key)) return true
     if (compareUtf8(key, this.#cursor) <= 0 || !this.#commit.ranges.has(leaf)) return true
     if (!this.#mayHaveMarker(entry)) return false
     return this.#markersToWrite.has(key) || this.#owner.rows.get(markerKey(this.#owner.number, key)) !== undefined
@@ -282,21 +345,36 @@ export class SnapshotMerge {
     return this.#marked?.mayHave(hash) ?? true
   }
 
-  /** Returns the snapshot's rows for one entry: one from each chunk that has cells of it. */
-  #staged(key: string): readonly SnapshotRow[] {
+  /** Returns the number of the chunk in which the entry's cells begin, if the snapshot has any. */
+  #firstChunkOf(key: string): number {
     const { lastKeys } = this.#commit
     const isReached = (chunk: number): boolean => compareUtf8(lastKeys[chunk] as string, key) >= 0
     const first = this.#firstChunk
     // The walk finds its key in the first chunk that remains, so try that one before searching.
-    let at = first < lastKeys.length && isReached(first) ? first : firstIndex(lastKeys.length, isReached, first)
-    let rows: SnapshotRow[] = none
-    for (; at < lastKeys.length; at++) {
-      const found = this.#chunk(at).get(key)
-      if (found === undefined) break
-      rows = appended(rows, found)
-      if (lastKeys[at] !== key) break
+    return first < lastKeys.length && isReached(first) ? first : firstIndex(lastKeys.length, isReached, first)
+  }
+
+  #stagedRow(key: string, chunk: number): SnapshotRow | undefined {
+    return chunk < this.#commit.lastKeys.length ? this.#chunk(chunk).get(key) : undefined
+  }
+
+  /** Yields the snapshot's rows for one entry, from the given chunk on. */
+  *#staged(key: string, first: number): StagedRows {
+    for (let chunk = first; ; chunk++) {
+      const found = this.#stagedRow(key, chunk)
+      if (found !== undefined) yield [chunk, found]
+      if (this.#commit.lastKeys[chunk] !== key) return
     }
-    return rows
+  }
+
+  /** Returns the entry's row in the chunk, if it is copyable and the entry has no other. */
+  #copyableRow(key: string, chunk: number): SnapshotRow | undefined {
+    const found = this.#stagedRow(key, chunk)
+    if (found?.isCopyable !== true) return undefined
+    const { lastKeys } = this.#commit
+    const continues =
+      lastKeys[chunk] === key && (lastKeys[chunk + 1] === key || this.#stagedRow(key, chunk + 1) !== undefined)
+    return continues ? undefined : found
   }
 
   #chunk(number: number): Map<string, SnapshotRow> {
@@ -313,7 +391,7 @@ export class SnapshotMerge {
    * order, to `feed`.
    */
   get wantsKeys(): boolean {
-    return this.#local.length === 0 && !this.#localDone
+    return this.#local.length === 0 && !this.#localDone && this.#unfinished.size === 0
   }
 
   feed(localKeys: readonly string[], done: boolean): void {
@@ -323,33 +401,42 @@ export class SnapshotMerge {
     this.#localDone ||= done
   }
 
-  /** Merges up to `maxEntries` entries. Returns true when all are merged. */
-  advance(maxEntries: number): boolean {
+  /** Merges up to about `maxCells` cells (see `stepCost`). Returns true when all entries are merged. */
+  advance(maxCells: number): boolean {
     const { lastKeys } = this.#commit
+    const { entries } = this.#owner
+    this.steps++
+    let left = maxCells
+    for (const key of this.#unfinished.keys()) {
+      if (left <= 0) break
+      left -= 1 + this.#mergeStep(entries.get(key), left, false)
+      // Even a step that changes no cell must lead to a batch, because other work runs only between batches.
+      this.#touch()
+    }
     let localAt = 0
-    for (let left = maxEntries; left > 0; left--) {
+    for (; left > 0; left--) {
       if (localAt === this.#local.length && !this.#localDone) break
       const local = this.#local[localAt]
       const staged = this.#nextStaged()
       if (local === undefined && staged === undefined) break
       const isStagedFirst = staged !== undefined && (local === undefined || compareUtf8(staged, local) < 0)
       const key = isStagedFirst ? staged : (local as string)
-      if (!isStagedFirst) localAt++
-      this.#walking = true
-      try {
-        if (this.#mayHaveMarker(this.#owner.entry(key))) this.#dropMarker(key)
-      } finally {
-        this.#walking = false
-      }
-      this.#cursor = key
+      const entry = entries.get(key)
+      if (!this.#isMerged(entry)) left -= this.#mergeStep(entry, left, true)
       this.#isDirty = true
+      if (this.#unfinished.has(key)) break
+      if (!isStagedFirst) localAt++
+      if (this.#mayHaveMarker(entry)) this.#dropMarker(key)
+      this.#finished.delete(key)
+      this.#cursor = key
       while (this.#firstChunk < lastKeys.length && compareUtf8(lastKeys[this.#firstChunk] as string, key) <= 0) {
         this.#firstChunk++
       }
     }
     this.#local.splice(0, localAt)
     if (this.#isDirty) this.#owner.touch()
-    return this.#localDone && this.#local.length === 0 && this.#firstChunk >= lastKeys.length
+    const isWalked = this.#localDone && this.#local.length === 0 && this.#firstChunk >= lastKeys.length
+    return isWalked && this.#unfinished.size === 0
   }
 
   #dropMarker(key: string): void {
@@ -394,6 +481,10 @@ export class SnapshotMerge {
     row.number(this.#firstChunk)
     row.array(this.#remainingSum?.length ?? 0)
     for (const lane of this.#remainingSum ?? []) row.number(lane)
+    // A repeated merge cannot tell that it changed these entries before the restart.
+    const changed = [...this.#unfinished].filter(([, { hasChanged }]) => hasChanged)
+    row.array(changed.length)
+    for (const [key] of changed) row.string(key)
     sink.put(snapshotMergeKey(number, part.progress), row.bytes.subarray(0, row.at))
   }
 
@@ -445,6 +536,10 @@ export class SnapshotMerge {
     this.#firstChunk = this.#dropped = reader.uint()
     const lanes = reader.array()
     if (lanes > 0) this.#remainingSum = Uint32Array.from({ length: lanes }, () => reader.uint())
+    for (let left = reader.done ? 0 : reader.array(); left > 0; left--) {
+      const key = reader.string()
+      this.#unfinished.set(key, { from: '', chunk: this.#firstChunkOf(key), hasChanged: true })
+    }
   }
 }
 

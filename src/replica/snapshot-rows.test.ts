@@ -61,7 +61,7 @@ class Node {
       hasBacklog: false,
     }
     this.space.indexes.define(indexes, observer)
-    this.replica.shared.entryMerged = (_, entry, seen) => report(entry.key, entry.types(), seen)
+    this.replica.shared.entryMerged = (_, entry) => report(entry.key, entry.types())
   }
 
   commit(): void {

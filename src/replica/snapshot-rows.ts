@@ -5,11 +5,9 @@
  */
 import { Writer } from '../base/encoding/msgpack.ts'
 import { readSnapshot } from '../crdt/canonical-snapshot.ts'
-import type { Sibling } from '../crdt/cell-model-and-merge.ts'
 import { compareCells, type EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type ReadonlyVector } from '../crdt/version-vector.ts'
-import { CellPage, writeLoneSibling, type NameTables, type StoredSibling } from './cell-page.ts'
-import type { EntryCells } from './snapshot-merge.ts'
+import { CellPage, writeLoneSibling, type NameTables } from './cell-page.ts'
 import { chunkBytes } from './entry-chunks.ts'
 
 /** The siblings that one chunk has of one entry. */
@@ -47,18 +45,4 @@ export function rowsOfChunk(chunk: Uint8Array, numbers: NameTables, seen: Readon
   })
   if (last !== undefined) endRow(last.key)
   return rows
-}
-
-/** Decodes the rows of one entry, which come from consecutive chunks. */
-export function cellsOfRows(rows: readonly SnapshotRow[], numbers: NameTables): EntryCells {
-  const cells = new Map<string, Sibling[]>()
-  for (const { page } of rows) {
-    for (const [lone] of page.from('', numbers)) {
-      const sibling = lone as StoredSibling
-      const siblings = cells.get(sibling.name)
-      if (siblings === undefined) cells.set(sibling.name, [sibling])
-      else siblings.push(sibling)
-    }
-  }
-  return cells
 }

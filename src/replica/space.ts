@@ -1,4 +1,4 @@
-/** One space of a replica. `apply`, `mergeEntry` and `copyEntry` change it in memory; `flush` writes the rows. */
+/** One space of a replica. `apply`, `mergeCells` and `copyEntry` change it in memory; `flush` writes the rows. */
 import { assert } from '../base/assert.ts'
 import { toHex } from '../base/encoding/bytes.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
@@ -73,10 +73,18 @@ export interface SpaceDeps {
    */
   nextExpiry: number
   /**
-   * Called when a snapshot has changed an entry, in the middle of the change, so it must not ask the space for another.
-   * `seen` is the version vector from before the snapshot, and undefined for a repair.
+   * Called when a snapshot has changed cells of an entry, which may be only partly merged. It must not ask the space for
+   * an entry. `names` is undefined if all cells are new. `seen` is the version vector from before the snapshot, and
+   * undefined for a repair.
    */
-  entryMerged?(space: Space, entry: StoredEntry, seen: ReadonlyVector | undefined): void
+  cellsMerged?(
+    space: Space,
+    entry: StoredEntry,
+    names: readonly string[] | undefined,
+    seen: ReadonlyVector | undefined,
+  ): void
+  /** Called after the last `cellsMerged` for an entry, once it is fully merged. It must not ask the space for an entry. */
+  entryMerged?(space: Space, entry: StoredEntry): void
 }
 
 export interface LeafCorrection {
@@ -163,6 +171,14 @@ export class Space implements SpaceBase {
     const entry = this.entries.get(key)
     if (this.snapshotMerge !== undefined && entry.snapshotMerge !== this.snapshotMerge) this.snapshotMerge.take(entry)
     return entry
+  }
+
+  /**
+   * Reports whether `entry` would first have to merge a large entry with a snapshot. If so, the merge turns to that entry
+   * next, and a caller that can wait should ask again later.
+   */
+  mustAwaitMerge(key: string): boolean {
+    return this.snapshotMerge?.mustWait(this.entries.get(key)) === true
   }
 
   /**
@@ -323,29 +339,43 @@ export class Space implements SpaceBase {
 
   /** Merges an entry with another replica's copy. Does all reads before the first change. Returns whether anything changed. */
   mergeEntry(entry: StoredEntry, theirs: EntryCells, merge: MergeRule): boolean {
-    const names = new Set(entry.siblings().map(({ name }) => name))
-    for (const name of theirs.keys()) names.add(name)
-    this.tree.touch(entry.leaf)
-    const wasEmpty = entry.empty
-    let hasChanged = false
-    for (const name of names) {
-      const before: Siblings = entry.at(name)
-      const others = theirs.get(name) ?? noSiblings
-      const merged = merge(before, others, entry.key, name)
-      if (merged.length === before.length && merged.every((sibling, at) => sibling === before[at])) continue
-      hasChanged = true
-      for (const sibling of before) if (!merged.includes(sibling)) this.#remove(entry, name, sibling)
-      for (const sibling of merged) if (!before.includes(sibling)) this.#add(entry, name, sibling)
-      entry.set(name, merged)
-    }
-    if (hasChanged) this.entries.changed(entry, wasEmpty, this.#deps.batch)
-    this.indexes.update()
-    if (hasChanged) this.#deps.entryMerged?.(this, entry, merge.joins?.ownVector)
+    const cells = new Map(entry.siblings().map(({ name }) => [name, noSiblings]))
+    for (const [name, siblings] of theirs) cells.set(name, siblings)
+    const hasChanged = this.mergeCells(entry, cells, merge)
+    if (hasChanged) this.reportMerged(entry)
     return hasChanged
   }
 
   /**
-   * Does what `mergeEntry` does for a blank entry and a row that the join leaves unchanged (see `SnapshotRow`), but
+   * Merges only the cells that `theirs` names, which the caller must have read. Returns whether anything changed. If so,
+   * call `reportMerged` once the rest of the entry is merged too.
+   */
+  mergeCells(entry: StoredEntry, theirs: EntryCells, merge: MergeRule): boolean {
+    this.tree.touch(entry.leaf)
+    const wasEmpty = entry.empty
+    const changed: string[] = []
+    for (const [name, others] of theirs) {
+      const before: Siblings = entry.at(name)
+      const merged = merge(before, others, entry.key, name)
+      if (merged.length === before.length && merged.every((sibling, at) => sibling === before[at])) continue
+      changed.push(name)
+      for (const sibling of before) if (!merged.includes(sibling)) this.#remove(entry, name, sibling)
+      for (const sibling of merged) if (!before.includes(sibling)) this.#add(entry, name, sibling)
+      entry.set(name, merged)
+    }
+    if (changed.length === 0) return false
+    this.entries.changed(entry, wasEmpty, this.#deps.batch)
+    this.indexes.update()
+    this.#deps.cellsMerged?.(this, entry, changed, merge.joins?.ownVector)
+    return true
+  }
+
+  reportMerged(entry: StoredEntry): void {
+    this.#deps.entryMerged?.(this, entry)
+  }
+
+  /**
+   * Does what `mergeCells` does for a blank entry and a row that the join leaves unchanged (see `SnapshotRow`), but
    * without decoding the cells.
    */
   copyEntry(entry: StoredEntry, page: CellPage, joins: JoinVectors): void {
@@ -360,7 +390,7 @@ export class Space implements SpaceBase {
     })
     this.entries.changed(entry, true, this.#deps.batch)
     indexes.update()
-    this.#deps.entryMerged?.(this, entry, joins.ownVector)
+    this.#deps.cellsMerged?.(this, entry, undefined, joins.ownVector)
   }
 
   /**

@@ -164,7 +164,7 @@ export function randomOptions(seed: number, corruptionRate: number = 0): SimOpti
   }
   // Give a crash many chances to hit a snapshot transfer. These limits make nodes always use snapshots, stage them as
   // rows, split them into many chunks, and apply them one entry at a time.
-  const slowSnapshots = { bootstrapSiblings: 0, applyEntries: 1, cellBytes: 100 }
+  const slowSnapshots = { bootstrapSiblings: 0, stepCells: 1, cellBytes: 100 }
   return drawn.snapshotCrashes === 0 ? drawn : { ...drawn, syncLimits: { ...drawn.syncLimits, ...slowSnapshots } }
 }
 
@@ -211,7 +211,7 @@ function drawBounds(chance: Prng): Partial<SyncLimits> {
     ...maybe('bootstrapSiblings', 0, 5, 50),
     ...skipRemovedLimit(3),
     ...skipRemovedLimit(2),
-    ...maybe('applyEntries', 1, 3),
+    ...maybe('stepCells', 1, 3),
     ...maybe('maxSnapshotSenders', 1, 2),
     ...maybe('storedMs', 500),
   }

@@ -10,7 +10,7 @@ import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import type { CellWrite, Delta } from '../../crdt/delta.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
 import { claim } from '../../crdt/types/claim.ts'
-import { record } from '../../crdt/types/record.ts'
+import { isUncontested, record } from '../../crdt/types/record.ts'
 import { journalType, textKeyOf } from '../../crdt/types/text-journal.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
@@ -49,10 +49,20 @@ function markText(rows: ConflictRows, journal: Cells): void {
   if (isUserKey(key)) rows.mark(['entry', key])
 }
 
-/** Call this after a snapshot has changed an entry. It reads no other entry. */
+/** Call this after each step in which a snapshot has changed cells of an entry. It reads no other entry. */
+export function markMergedCells(rows: ConflictRows, entry: StoredEntry, names: readonly string[]): void {
+  if (isReservedKey(entry.key)) return
+  const fields = entry.cells(record.id)
+  const isContested = (name: string): boolean =>
+    name.charCodeAt(0) === record.id && !isUncontested(fields, name.slice(1))
+  if (names.some(isContested)) rows.mark(['entry', entry.key])
+}
+
+/** Call this after a snapshot has changed an entry, once all of it is merged. It reads no other entry. */
 export function markMerged(rows: ConflictRows, entry: StoredEntry): void {
   const { key } = entry
-  markCell(rows, entry, undefined)
+  // `markMergedCells` has examined the changed fields of a large record. Reading them all would take too long.
+  markCell(rows, entry, undefined, entry.isChunked)
   if (isSystemKey(key)) return markText(rows, entry.cells(journalType.id))
   for (const type of key.startsWith(taskPrefix) ? [record.id] : [claim.id, notesTypeId]) {
     const cells = entry.cells(type)
@@ -69,14 +79,14 @@ function markNotes(rows: ConflictRows, entry: StoredEntry, writes?: readonly Cel
     rows.mark(['entry', key])
 }
 
-function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined): void {
+function markCell(rows: ConflictRows, entry: StoredEntry, written: CellWrite | undefined, skipsFields = false): void {
   const { key } = entry
   const isReserved = isReservedKey(key)
   if (isReserved && isSystemKey(key)) return
   rows.changed(key)
   if (written !== undefined) markValue(rows, entry, written, isReserved)
   if (isReserved) return
-  if (mayBeContested(entry, written)) rows.mark(['entry', key])
+  if (mayBeContested(entry, written, skipsFields)) rows.mark(['entry', key])
   else if (written === undefined && entry.hasFieldNotes) markNotes(rows, entry)
 }
 

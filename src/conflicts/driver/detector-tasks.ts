@@ -171,6 +171,7 @@ export class Detection {
     const isFact = groups.isFact(group.key)
     let pairs: readonly CandidatePair[] | undefined
     try {
+      await node.scans.awaitMerge(space, [group.key])
       await node.scans.load(space, group.key, 'skein')
       pairs = isFact
         ? await this.#pairsWithNeighbours(space, rule, group.key)

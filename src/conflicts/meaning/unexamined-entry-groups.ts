@@ -109,10 +109,10 @@ export class PendingGroups {
     for (const write of writes) if (write.value !== undefined) this.#changed(write, time)
   }
 
-  /** `seen` is this node's version vector before the snapshot that changed the entry. */
-  merged(entry: StoredEntry, seen: ReadonlyVector): void {
+  /** A snapshot has changed these cells, or all of a small entry. `seen` is this node's version vector before it. */
+  merged(entry: StoredEntry, names: readonly string[] | undefined, seen: ReadonlyVector): void {
     if (this.rules.length === 0) return
-    for (const sibling of entry.siblings()) {
+    for (const sibling of names?.flatMap((name) => entry.at(name)) ?? entry.siblings()) {
       const { name, time } = sibling
       if (!covers(seen, sibling)) this.#changed({ key: entry.key, type: name.charCodeAt(0), path: name.slice(1) }, time)
     }

@@ -73,9 +73,9 @@ export function ifDisputed(journal: Entry): Cells | undefined {
 
 /**
  * A cheap test of whether a change may have given an entry rival values, or left it deleted and updated. `changed` is
- * the cell that was written; without it, all cells are examined.
+ * the cell that was written; without it, all cells are examined, except for the fields of a record if `skipsFields`.
  */
-export function mayBeContested(entry: StoredEntry, changed?: CellWrite): boolean {
+export function mayBeContested(entry: StoredEntry, changed?: CellWrite, skipsFields: boolean = false): boolean {
   const types = entry.types()
   const [type] = types
   if (type === undefined) return false
@@ -84,7 +84,7 @@ export function mayBeContested(entry: StoredEntry, changed?: CellWrite): boolean
   const mayLackNote = changed === undefined || changed.type === notesTypeId || isLastingWrite(changed)
   if (types.length > 1 || (mayLackNote && isDeletedAndUpdated(entry))) return true
   if (type === register.id) return entry.cells(type).get(rootPath).length > 1
-  if (type !== record.id) return false
+  if (type !== record.id || skipsFields) return false
   const cells = entry.cells(type)
   if (entry.hasSingleValues && !hasNestedFields(cells)) return false
   if (changed !== undefined) return changed.type === type && !isUncontested(cells, changed.path)

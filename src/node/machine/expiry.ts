@@ -149,9 +149,10 @@ export class Expiry {
       const { atMs, expiring } = decodeExpiryKey(key)
       isOver = atMs > correctedMs
       const turnMs = isOver ? atMs : atMs + graceMs * this.#rank(expiring.dot, replicas)
-      if (turnMs <= correctedMs) due.push(expiring)
+      const isDue = turnMs <= correctedMs
+      if (isDue && space.snapshotMerge?.isUnfinished(expiring.key) !== true) due.push(expiring)
       else {
-        scan.nextMs = Math.min(scan.nextMs, turnMs)
+        scan.nextMs = Math.min(scan.nextMs, isDue ? correctedMs + retryMs : turnMs)
         scan.floorMs = Math.min(scan.floorMs, atMs)
       }
       if (isOver) break

@@ -19,6 +19,8 @@ const maxReloads = 3
  * merge waits for the disk. Untuned.
  */
 const mergePollMs = 10
+/** A snapshot merge that makes no step for this long is taken to be stuck, as it is on a full disk. Untuned. */
+const mergeSilenceMs = 5000
 
 type ScanHost = Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'>
 
@@ -43,6 +45,18 @@ export class EntryScans {
 
   constructor(node: ScanHost) {
     this.#node = node
+  }
+
+  /** Waits until a snapshot is merged into the large entries among `keys`. If the merge is stuck, merges them at once. */
+  async awaitMerge(space: Space, keys: readonly string[]): Promise<void> {
+    let silentMs = 0
+    while (!space.deleted && keys.some((key) => space.mustAwaitMerge(key))) {
+      if (silentMs >= mergeSilenceMs) return keys.forEach((key) => space.entry(key))
+      const steps = space.snapshotMerge?.steps
+      await sleep(mergePollMs)
+      this.#node.checkReadable()
+      silentMs = space.snapshotMerge?.steps === steps ? silentMs + mergePollMs : 0
+    }
   }
 
   /** Loads a large entry into memory incrementally. It can then be read and written without waiting. */
