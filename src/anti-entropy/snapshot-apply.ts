@@ -66,6 +66,7 @@ export class SnapshotApplier {
     // Deltas may have been waiting for an entry that is now merged.
     replica.vectorMoved(space, this.#context.wall(nowMs))
     replica.read(space)
+    this.#context.progress.advanced(space)
     if (!isComplete) {
       if (replica.isStored(space)) this.step(nowMs)
       else this.#batch = replica.requestBatch()
