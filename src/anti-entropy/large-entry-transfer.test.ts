@@ -26,7 +26,7 @@ function largestStep(fleet: Fleet, count: () => number): number {
   return largest
 }
 
-test('[AE5] the sender reads a large entry in bounded steps', () => {
+test('[AE20] the sender reads a large entry in bounded steps', () => {
   const [fleet, a, b] = pair()
   a.write('large', set, 'add', { values: elements(0, 2000) })
   using packed = vi.spyOn(CellPacker.prototype, 'add')
@@ -63,7 +63,7 @@ function pairThatDiffers(miss: (a: Member) => void, seed = 1): [Fleet, Member, M
   return [fleet, a, b]
 }
 
-test('[AE13] the receiver merges a large entry in bounded steps, and reports it once, when it is whole', () => {
+test('[AE20] the receiver merges a large entry in bounded steps, and reports it once, when it is whole', () => {
   const [fleet, a, b] = pair()
   a.write('large', set, 'add', { values: elements(0, 2000) })
   const reported: unknown[] = []
@@ -75,14 +75,14 @@ test('[AE13] the receiver merges a large entry in bounded steps, and reports it 
   expect(b.events).toEqual([])
 })
 
-test('[AE13] a large entry that the snapshot lacks is removed in bounded steps', () => {
+test('[AE20] a large entry that the snapshot lacks is removed in bounded steps', () => {
   const [fleet, , b] = pairThatDiffers((a) => a.remove('large'))
   expect(largestStep(fleet, countChanges(b))).toBeLessThanOrEqual(limits.stepCells)
   expect(b.reports.at(-1)).toMatchObject({ step: 'snapshot-receive', outcome: 'done' })
   expect(differences(fleet)).toEqual([])
 })
 
-test('[AE13] a read of a half-merged entry sees all of it', () => {
+test('[AE21] a read of a half-merged entry sees all of it', () => {
   const [fleet, a, b] = pair()
   a.write('large', set, 'add', { values: elements(0, 600) })
   fleet.sendDigest(a, b)
@@ -90,7 +90,7 @@ test('[AE13] a read of a half-merged entry sees all of it', () => {
   expect(b.read('large', set)).toEqual(a.read('large', set))
 })
 
-test.each(['before', 'during'])('[AE13] a delta that arrives %s the merge of its large entry waits for it', (when) => {
+test.each(['before', 'during'])('[AE21] a delta that arrives %s the merge of its large entry waits for it', (when) => {
   const [fleet, a, b] = pair()
   a.write('large', set, 'add', { values: elements(0, 600) })
   fleet.sendDigest(a, b)

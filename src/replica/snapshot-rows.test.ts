@@ -129,7 +129,7 @@ class Node {
       if (space.snapshotMerge?.wantsKeys === true) space.snapshotMerge.feed(keys, true)
       if (random.chance(0.5)) space.entry(random.pick(keys))
       if (random.chance(0.5) && isWriting) this.writeRandomly(random)
-      isDone = space.snapshotMerge?.advance(1 + random.below(2)) === true
+      for (let left = 1 + random.below(2); left > 0; left--) isDone = mergeNextEntry(space)
       space.touch()
       if (random.chance(0.5)) this.commit()
       if (random.chance(0.1) && !isDone) this.restart()
@@ -143,6 +143,15 @@ class Node {
     const cells = cellsOf(this.rows, this.space)
     return new Map(cells.map(([key, type, path, siblings]) => [`${key} ${type} ${path}`, plain(siblings)]))
   }
+}
+
+/** Returns whether the merge is complete. A copy takes fewer steps than a merge by cell, so this hides the steps. */
+function mergeNextEntry({ snapshotMerge }: Space): boolean {
+  const isUnfinished = (): boolean => keys.some((key) => snapshotMerge?.isUnfinished(key))
+  const isDone = snapshotMerge?.advance(1) === true
+  if (!isUnfinished()) return isDone
+  while (isUnfinished()) snapshotMerge?.advance(1)
+  return snapshotMerge?.advance(1) === true
 }
 
 function plain(siblings: Siblings): Siblings {

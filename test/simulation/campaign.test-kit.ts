@@ -183,6 +183,7 @@ export const required: readonly string[] = [
   'write: claim_held',
   'write: stale_fence',
   'check: an agent is present',
+  'snapshot: a large entry is half merged',
 ]
 
 export function missingMarks(counts: ReadonlyMap<string, number>): string[] {

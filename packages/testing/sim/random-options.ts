@@ -58,6 +58,8 @@ export interface SimOptions {
    * hit that moment.
    */
   readonly snapshotCrashes: number
+  /** Some writes add so much to a log or a set that it is stored in chunks. */
+  readonly largeEntries: boolean
   /** Spaces have conflict rules, and agents resolve the conflicts that these detect. */
   readonly rules: boolean
   /**
@@ -160,6 +162,7 @@ export function randomOptions(seed: number, corruptionRate: number = 0): SimOpti
     // Draw from a separate random stream, so that this option does not change the scenarios of the seeds in regression
     // tests.
     presence: prng(seed).fork(27).chance(0.15),
+    largeEntries: prng(seed).fork(119).chance(0.2),
     diskless: [],
   }
   // Give a crash many chances to hit a snapshot transfer. These limits make nodes always use snapshots, stage them as

@@ -72,6 +72,7 @@ function defaultOptions(nodes: number, faultsMs: number): SimOptions {
     upgrades: false,
     lost: [],
     snapshotCrashes: 0,
+    largeEntries: false,
     rules: false,
     extendedRules: false,
     notifies: false,

@@ -130,5 +130,6 @@ const simplifications: readonly ((options: SimOptions) => Partial<SimOptions>)[]
   () => ({ upgrades: false }),
   () => ({ lost: [] }),
   () => ({ snapshotCrashes: 0 }),
+  () => ({ largeEntries: false }),
   ({ holders }) => ({ holders: holders.slice(0, 1) }),
 ]

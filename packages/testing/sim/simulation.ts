@@ -36,7 +36,7 @@ import type { SimOptions } from './random-options.ts'
 import type { Program } from './program-interface.ts'
 import { describe, type Action, type ActionOf, type Scenario } from './scenario.ts'
 import { completeScenario, type ScenarioSpec } from './scenario-defaults.ts'
-import { makeWrite } from './workload.ts'
+import { isMergingLargeEntry, makeWrite } from './workload.ts'
 import { encodeValue } from '@skein/core/codecs'
 
 /** How long a healed fleet may take to converge: redialling, rejoining, and about log2(nodes) rounds of gossip. */
@@ -652,6 +652,8 @@ export class Simulation implements CheckerContext {
   stepped(host: Host, run: NodeRun): void {
     this.#mix(host.index, this.now)
     for (const checker of this.#checkers) checker.stepped?.(host, run)
+    if (this.options.largeEntries && run.machine.replica.spaces.some(isMergingLargeEntry))
+      this.count('snapshot: a large entry is half merged')
     this.#maybeCrashDuringSnapshot(host, run)
   }
 

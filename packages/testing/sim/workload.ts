@@ -124,6 +124,7 @@ export function makeWrite(
           for (let remaining = action.operations; remaining > 0; remaining--) {
             operate(change, space, chance, options, agent, summary, fences)
           }
+          if (options.largeEntries) maybeEnlarge(change, space, prng(action.chance).fork(2), options, summary)
         }
         layer.admit(change)
       }
@@ -186,6 +187,25 @@ function decide(
   }
   summary.push(`decides ${id.slice(0, 8)}: ${JSON.stringify(choice)}`)
   return decisions.resolve(id, { choice, revision, agent, reason: 'by chance' }, nowMs)
+}
+
+/** Occasionally adds more than a chunk's worth of values to an entry that the other operations use too. */
+function maybeEnlarge(change: ChangeSet, space: Space, chance: Prng, options: SimOptions, summary: string[]): void {
+  const [typeName, operation] = chance.pick([
+    ['log', 'append'],
+    ['set', 'add'],
+  ] as const)
+  if (!options.types.includes(typeName) || !chance.chance(0.05)) return
+  const type = typeNamed(typeName) as CrdtType
+  const run = type.operations[operation]
+  if (run === undefined) throw new RangeError(`${typeName} has no operation ${operation}`)
+  const values = Array.from({ length: 8 }, () => String(chance.below(100)).padEnd(600, '.'))
+  summary.push(`${typeName}/0 ${operation} ${values.length} long values`)
+  change.run(space.entry(`${typeName}/0`), type, run, { values })
+}
+
+export function isMergingLargeEntry({ snapshotMerge, entries }: Space): boolean {
+  return ['log/0', 'set/0'].some((key) => snapshotMerge?.isUnfinished(key) === true && entries.cached(key)?.isChunked)
 }
 
 function operate(
