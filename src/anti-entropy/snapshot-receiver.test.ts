@@ -155,7 +155,7 @@ describe('snapshot transfer', () => {
   })
 
   test('[AE7] a snapshot is merged, one step for each batch, although a write arrives during every batch', () => {
-    const [fleet, a, b] = pair({ ...tiny, stepCells: 10 })
+    const [fleet, a, b] = pair({ ...tiny, stepCells: 20 })
     fill(a, 0, 200)
     fleet.sendDigest(a, b)
     while (b.space.snapshotMerge === undefined && fleet.step());

@@ -297,8 +297,8 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'invariants: a snapshot is not indexed',
     file: 'src/replica/space.ts',
-    find: '    this.indexes.update()\n    if (hasChanged',
-    replace: '    if (hasChanged',
+    find: '    this.indexes.update()\n    this.#deps.cellsMerged?.(this, entry, changed',
+    replace: '    this.#deps.cellsMerged?.(this, entry, changed',
     tests: ['src/conflicts/invariants'],
   },
   {

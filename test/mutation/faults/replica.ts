@@ -77,8 +77,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: a merged entry is not written',
     file: 'src/replica/space.ts',
-    find: 'if (hasChanged) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
-    replace: 'if (hasChanged && wasEmpty) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
+    find: 'this.entries.changed(entry, wasEmpty, this.#deps.batch)',
+    replace: 'if (wasEmpty) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
     sim: { seeds: 300 },
   },
   {
