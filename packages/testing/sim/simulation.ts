@@ -37,7 +37,7 @@ import type { SimOptions } from './random-options.ts'
 import type { Program } from './program-interface.ts'
 import { describe, type Action, type ActionOf, type Scenario } from './scenario.ts'
 import { completeScenario, type ScenarioSpec } from './scenario-defaults.ts'
-import { makeWrite } from './workload.ts'
+import { isMergingLargeEntry, makeWrite } from './workload.ts'
 import { encodeValue } from '@skein/core/codecs'
 
 /** How long a healed fleet may take to converge: redialling, rejoining, and about log2(nodes) rounds of gossip. */
@@ -655,6 +655,8 @@ export class Simulation implements CheckerContext {
     this.#mix(host.index, this.now)
     for (const checker of this.#checkers) checker.stepped?.(host, run)
     this.#countResumedSnapshots(run)
+    if (this.options.largeEntries && run.machine.replica.spaces.some(isMergingLargeEntry))
+      this.count('snapshot: a large entry is half merged')
     this.#maybeCrashDuringSnapshot(host, run)
   }
 
