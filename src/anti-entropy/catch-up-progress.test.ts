@@ -4,7 +4,7 @@ import { register } from '../crdt/types/register.ts'
 import type { SyncLimits } from './outputs-and-limits.ts'
 
 function pair(entries: number, limits: Partial<SyncLimits> = {}): [Fleet, Member, Member] {
-  const small = { cellBytes: 900, chunkBytes: 900, windowBytes: 3000, bootstrapLogBytes: 0, applyEntries: 10 }
+  const small = { cellBytes: 900, chunkBytes: 900, windowBytes: 3000, bootstrapLogBytes: 0, stepCells: 10 }
   const fleet = new Fleet({ members: 2, limits: { ...small, ...limits } })
   const [a, b] = fleet.members as readonly [Member, Member]
   for (let i = 0; i < entries; i++) a.write(`k${i}`, register, 'set', { value: 'x'.repeat(50) })
