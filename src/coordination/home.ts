@@ -202,11 +202,10 @@ export class Home {
     return [...this.#missing.values()].flat()
   }
 
-  /** Returns the newest writes that this replica has in the entry, unless that would block the node or fail. */
+  /** Returns the newest writes that this replica has in the entry, unless its rows are corrupt. */
   #headsOf(key: string): Dot[] {
     try {
-      const entry = this.#space.entry(key)
-      return entry.isLarge ? [] : Array.from(summarizeEntry(entry).heads, ([origin, seq]) => ({ origin, seq }) as Dot)
+      return Array.from(summarizeEntry(this.#space.entry(key)).heads, ([origin, seq]) => ({ origin, seq }) as Dot)
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
       this.#context.failed(error)

@@ -48,11 +48,14 @@ export interface Sibling {
 /** A sibling without its value. */
 export type Stamp = Omit<Sibling, 'value'>
 
+/** The write that created a sibling. */
+export type SiblingWrite = Omit<Stamp, 'expires'>
+
 export type Siblings = readonly Sibling[]
 export const noSiblings: Siblings = []
 
 /** Orders siblings from oldest to newest: by time, then by dot. A plain read shows the last sibling. */
-export function compareSiblings(a: Stamp, b: Stamp): number {
+export function compareSiblings(a: SiblingWrite, b: SiblingWrite): number {
   if (a.time !== b.time) return a.time - b.time
   if (a.origin !== b.origin) return a.origin < b.origin ? -1 : 1
   return a.seq - b.seq

@@ -183,10 +183,14 @@ class StagedEntry {
     return this.afterClears(type, this.entry.cells(type).get(path))
   }
 
+  /** Returns the dots that survive the transaction's clear of a type, or undefined if it has not cleared the type. */
+  keptByClear(type: TypeId): readonly Dot[] | undefined {
+    return this.cleared?.get(type) ?? this.cleared?.get(0)
+  }
+
   afterClears(type: TypeId, siblings: Siblings): Siblings {
-    if (this.cleared === undefined || siblings.length === 0) return siblings
-    const keep = this.cleared.get(type) ?? this.cleared.get(0)
-    if (keep === undefined) return siblings
+    const keep = this.keptByClear(type)
+    if (keep === undefined || siblings.length === 0) return siblings
     return keep.length === 0 ? noSiblings : siblings.filter((sibling) => hasDot(keep, sibling))
   }
 
@@ -311,7 +315,7 @@ class StagedCells implements Cells {
     const staged = this.#staged
     const added = staged.pending.between(cellKey(this.#type, from), cellKey(this.#type + 1, ''))
     let next = 0
-    for (const [path, siblings] of this.#base.all(from)) {
+    for (const [path, siblings] of staged.keptByClear(this.#type)?.length === 0 ? none : this.#base.all(from)) {
       let replaced = false
       for (; next < added.length && (added[next] as PendingWrite).path <= path; next++) {
         const cell = added[next] as PendingWrite

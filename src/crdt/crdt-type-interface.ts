@@ -8,7 +8,7 @@
  */
 import { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/encoding/value.ts'
-import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
+import type { Path, Sibling, Siblings, SiblingWrite, TypeId } from './cell-model-and-merge.ts'
 import { timeToMs } from './hybrid-clock.ts'
 import type { Dot, OriginId } from './version-vector.ts'
 import type { SiblingSummary } from './sibling-summary.ts'
@@ -312,7 +312,7 @@ export interface CrdtType<T = unknown> {
   delete?(cells: Cells, change: Change): void
 }
 
-export function written<T>(sibling: Sibling, value: T): Written<T> {
+export function written<T>(sibling: SiblingWrite, value: T): Written<T> {
   return {
     value,
     agent: sibling.agent,

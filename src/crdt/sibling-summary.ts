@@ -8,18 +8,19 @@
  */
 import { checksum32 } from '../base/encoding/murmur-hash.ts'
 import { utf8 } from '../base/encoding/bytes.ts'
-import { newest, type Sibling, type Siblings } from './cell-model-and-merge.ts'
+import { compareSiblings, type Siblings, type SiblingWrite } from './cell-model-and-merge.ts'
 import type { OriginId } from './version-vector.ts'
 
 export class SiblingSummary {
-  last: Sibling | undefined = undefined
+  last: SiblingWrite | undefined = undefined
   readonly heads: Map<OriginId, number> = new Map()
-  #sumA = 0
-  #sumB = 0
+  /** The two halves of the digest, as signed 32-bit integers. */
+  sumA = 0
+  sumB = 0
 
   add(siblings: Siblings): void {
     for (const sibling of siblings) {
-      this.last = this.last === undefined ? sibling : newest([this.last, sibling])
+      this.#raiseLast(sibling)
       this.#raise(sibling.origin, sibling.seq)
     }
   }
@@ -36,20 +37,39 @@ export class SiblingSummary {
       mixWord(Math.floor(seq / 2 ** 32))
     }
     mixWord(-1)
-    this.#sumA = (this.#sumA + laneA) | 0
-    this.#sumB = (this.#sumB + laneB) | 0
+    this.sumA = (this.sumA + laneA) | 0
+    this.sumB = (this.sumB + laneB) | 0
   }
 
   join(more: SiblingSummary): void {
-    if (more.last !== undefined) this.add([more.last])
+    if (more.last !== undefined) this.#raiseLast(more.last)
     for (const [origin, seq] of more.heads) this.#raise(origin, seq)
-    this.#sumA = (this.#sumA + more.#sumA) | 0
-    this.#sumB = (this.#sumB + more.#sumB) | 0
+    this.sumA = (this.sumA + more.sumA) | 0
+    this.sumB = (this.sumB + more.sumB) | 0
+  }
+
+  /**
+   * Takes out cells that were added before. `replacement` summarises what they hold now, and has been joined already.
+   * Returns false, and leaves this summary invalid, if they may have supplied the newest write or a head.
+   */
+  subtract(less: SiblingSummary, replacement: SiblingSummary | undefined): boolean {
+    const isLast = (write: SiblingWrite | undefined): boolean =>
+      write !== undefined && this.last !== undefined && compareSiblings(write, this.last) === 0
+    if (isLast(less.last) && !isLast(replacement?.last)) return false
+    for (const [origin, seq] of less.heads)
+      if (seq === this.heads.get(origin) && seq !== replacement?.heads.get(origin)) return false
+    this.sumA = (this.sumA - less.sumA) | 0
+    this.sumB = (this.sumB - less.sumB) | 0
+    return true
   }
 
   /** The digest of all cells that were added with `addCell`. */
   get digest(): string {
-    return lane(this.#sumA) + lane(this.#sumB)
+    return lane(this.sumA) + lane(this.sumB)
+  }
+
+  #raiseLast(write: SiblingWrite): void {
+    if (this.last === undefined || compareSiblings(this.last, write) < 0) this.last = write
   }
 
   #raise(origin: OriginId, seq: number): void {

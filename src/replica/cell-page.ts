@@ -242,6 +242,10 @@ export class CellPage {
     return first
   }
 
+  expiringSiblings(numbers: NameTables): readonly StoredSibling[] {
+    return this.from('', numbers).flatMap((siblings) => siblings.filter(({ expires }) => expires !== 0))
+  }
+
   /** Returns the cells that have a sibling whose expiry time has come. */
   expiredCells(nowMs: number, numbers: NameTables): readonly (readonly StoredSibling[])[] {
     if (this.firstExpiry() > nowMs) return none
@@ -383,6 +387,12 @@ export class CellPage {
       latest = type
     }
     return types
+  }
+
+  get cellCount(): number {
+    let count = 0
+    for (let at = this.#from; at < this.#to; at = cellEnd(this.#bytes, at)) count++
+    return count
   }
 
   names(): string[] {

@@ -1,11 +1,13 @@
 /**
- * Stores the cells of a large entry. Beyond `chunkBytes`, the entry's row becomes a directory, and the cells are
- * split, in name order, into chunks of about that size. A write to a large set therefore rewrites one chunk and the
- * directory, which grows with the entry (about 100 KB at 400,000 elements). Chunks are loaded on demand.
+ * Stores the cells of a large entry. Beyond `chunkBytes`, the cells are split, in name order, into chunks of about that
+ * size, and the entry's row becomes the root of a B-tree that lists them (chunk-directory.ts). Each node has a summary
+ * of the cells below it. An operation therefore reads and rewrites only the chunks that it touches and the branches
+ * above them. Nodes are loaded on demand, and unloaded again beyond `maxLoadedBytes`.
+ *
+ * See docs/internals/decisions/large-entries.md.
  */
 import { assert } from '../base/assert.ts'
-import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
-import { Reader, type Writer } from '../base/encoding/msgpack.ts'
+import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
 import type { Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
@@ -14,75 +16,67 @@ import { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { assertIntact } from './assert-intact.ts'
 import type { EntryOwner } from './entry.ts'
 import { CellPage, type StoredSibling } from './cell-page.ts'
-import { KeyWriter, table } from './row-keys.ts'
+import { DirectoryNode, countCells, nodeKey, readBranch, writeBranch } from './chunk-directory.ts'
+import { ChunkSummary } from './chunk-summary.ts'
 
 /** Encoded size at which the cells of an entry are split into chunks. From the design: about a page. */
 export const chunkBytes = 4096
-
-class Chunk extends CellPage {
-  /** Identifies the chunk's row on disk. 0 if the chunk has not been written yet. */
-  id: number
-  /** Inclusive lower bound of the chunk's cell names. The range ends at the next chunk's `first`. */
-  first: string
-  count: number
-  isRead: boolean
-  isDirty: boolean
-  hasShrunk = false
-  /**
-   * A cached `SiblingSummary` for each CRDT type in the chunk, from which the entry's version is computed. There is
-   * nearly always just one type. It is computed on demand, and reset when a cell changes.
-   */
-  latest: readonly (readonly [type: TypeId, latest: SiblingSummary])[] | undefined = undefined
-  /** The cached result of `firstExpiry`. It is reset with `latest`. */
-  expiryMs: number | undefined = undefined
-
-  constructor(id: number, first: string, count: number) {
-    super()
-    this.id = id
-    this.first = first
-    this.count = count
-    this.isRead = id === 0
-    this.isDirty = id === 0
-  }
-
-  override firstExpiry(): number {
-    return (this.expiryMs ??= super.firstExpiry())
-  }
-
-  copy(): Chunk {
-    const copy = new Chunk(this.id, this.first, this.count)
-    copy.isRead = this.isRead
-    copy.latest = this.latest
-    copy.expiryMs = this.expiryMs
-    if (this.isRead) copy.hold(this.bytes)
-    return copy
-  }
-}
-
-/** Memory overhead per chunk, including cached sibling metadata. Untuned. */
-const chunkWeight = 600
+/** The children of a branch, whose row is then about as large as a chunk. */
+const maxChildren = 64
+/** The memory that an entry keeps for nodes that it could read again from the store. Untuned. */
+export const maxLoadedBytes: number = 512 * 1024
 /** An entry with at most this many chunks is read in one step, which takes a few milliseconds. Untuned. */
 const maxQuickChunks = 50
 
-const keys = new KeyWriter()
+/** A chunk with the names that it covers: from `start`, and below `end` unless it is the last chunk. */
+interface ChunkRange {
+  readonly page: CellPage
+  readonly start: string
+  readonly end: string | undefined
+}
+
+interface ChunkPath extends ChunkRange {
+  /** From the root to the chunk. */
+  readonly nodes: readonly DirectoryNode[]
+}
+
+/** Reports whether a deletion removes all the summarised cells. */
+export type IsCovered = (summary: ChunkSummary) => boolean
+
+/** Receives what `Chunks.drop` has removed. It must not use the entry. */
+export interface DropObserver {
+  dropped(summary: ChunkSummary): void
+  /** Not called for the siblings that are left to `DroppedBranches`. */
+  droppedExpiring(sibling: StoredSibling): void
+}
+
+const branchRow = new Writer()
 
 export class Chunks {
   readonly #owner: EntryOwner
   readonly #key: string
   readonly #onGrow: () => void
-  readonly #list: Chunk[] = []
+  /** Always a loaded branch. */
+  #root: DirectoryNode
   #nextId = 1
   #types: readonly TypeId[] = []
   #typeCells: number[] = []
-  #loadedBytes = 0
-  /** Whether `preload` has loaded every chunk once. */
-  #isPreloaded = false
+  /** The memory of the loaded nodes. */
+  #weight = 0
+  /** The weight beyond which nodes are unloaded. */
+  #maxWeight = maxLoadedBytes
+  #flushes = 0
+  #storedFlushes = 0
+  /** Nodes that have left the tree, and whose rows the next flush removes. */
+  #obsolete: DirectoryNode[] = []
 
   /** `onGrow` is called whenever more of the entry has been loaded. */
-  private constructor(owner: EntryOwner, key: string, onGrow: () => void) {
+  private constructor(owner: EntryOwner, key: string, onGrow: () => void, root: DirectoryNode) {
     this.#owner = owner
     this.#key = key
     this.#onGrow = onGrow
+    this.#root = root
+    this.#weight = weightBelow(root)
   }
 
   /**
@@ -90,42 +84,45 @@ export class Chunks {
    * made it too large.
    */
   static of(owner: EntryOwner, key: string, onGrow: () => void, page: CellPage, written: string): Chunks {
-    const chunks = new Chunks(owner, key, onGrow)
-    const names = page.names()
-    const chunk = new Chunk(0, '', names.length)
-    chunk.hold(page.bytes)
-    chunks.#list.push(chunk)
-    chunks.#loadedBytes = chunk.sizeBytes
-    for (const name of names) chunks.#countType(name.charCodeAt(0), 1)
-    chunks.#split(0, written)
+    const chunk = DirectoryNode.chunk('', pageOf(page.bytes))
+    const chunks = new Chunks(owner, key, onGrow, DirectoryNode.branch([chunk]))
+    for (const name of page.names()) chunks.#countType(name.charCodeAt(0), 1)
+    chunks.#split([chunks.#root, chunk], written)
     return chunks
   }
 
   static read(owner: EntryOwner, key: string, onGrow: () => void, bytes: Uint8Array): Chunks {
-    const chunks = new Chunks(owner, key, onGrow)
     const reader = new Reader(bytes, 1)
-    chunks.#nextId = reader.uint()
+    const nextId = reader.uint()
     const types: TypeId[] = []
+    const typeCells: number[] = []
     for (let left = reader.array(); left > 0; left -= 2) {
       types.push(reader.uint())
-      chunks.#typeCells.push(reader.uint())
+      typeCells.push(reader.uint())
     }
+    const chunks = new Chunks(owner, key, onGrow, withBoundedBranches(readBranch(reader)))
+    chunks.#nextId = nextId
     chunks.#types = types
-    for (let left = reader.array(); left > 0; left -= 3) {
-      const first = binaryString(reader.bin())
-      const id = reader.uint()
-      chunks.#list.push(new Chunk(id, first, reader.uint()))
-    }
+    chunks.#typeCells = typeCells
     return chunks
   }
 
   /** Returns a copy of the current cells, for a read-only entry. */
   copy(owner: EntryOwner): Chunks {
-    const copy = new Chunks(owner, this.#key, () => undefined)
+    const copy = new Chunks(owner, this.#key, () => undefined, this.#copyOf(this.#root))
     copy.#types = this.#types
     copy.#typeCells = [...this.#typeCells]
-    copy.#loadedBytes = this.#loadedBytes
-    for (const chunk of this.#list) copy.#list.push(chunk.copy())
+    return copy
+  }
+
+  /** Leaves out the content of the nodes that the copy can read from the store. */
+  #copyOf(node: DirectoryNode): DirectoryNode {
+    const copy = new DirectoryNode(node.height, node.id, node.first, node.count)
+    copy.setSummary(node.encodedSummary(this.#owner))
+    copy.isDirty = !this.#isStored(node)
+    if (!copy.isDirty) return copy
+    copy.page = node.page && pageOf(node.page.bytes)
+    copy.children = node.children?.map((child) => this.#copyOf(child))
     return copy
   }
 
@@ -138,111 +135,127 @@ export class Chunks {
   }
 
   get weight(): number {
-    return chunkWeight * this.#list.length + this.#loadedBytes
+    return this.#weight
   }
 
-  get heldBytes(): number {
-    return this.#loadedBytes
+  /** The encoded size of all cells. */
+  get sizeBytes(): number {
+    return this.#summaryOf(this.#root).sizeBytes
   }
 
   get isLarge(): boolean {
-    return this.#list.length > maxQuickChunks
+    return this.#root.height > 1 || this.#childrenOf(this.#root).length > maxQuickChunks
   }
 
-  get isLoaded(): boolean {
-    return this.#isPreloaded || !this.isLarge
+  /** False for a large entry that version 0.5 has written, until all its chunks have been read once. */
+  get isSummarized(): boolean {
+    return !this.isLarge || canSummarize(this.#root)
   }
 
-  /** Loads chunks until `hasTime` returns false, at least one per call. Returns true once all have been loaded. */
-  preload(hasTime: () => boolean): boolean {
-    for (const chunk of this.#list) {
-      if (chunk.latest !== undefined) continue
-      this.#latestOf(chunk)
-      if (!hasTime()) return false
+  /** Summarises chunks until `hasTime` returns false, at least one per call. Returns true once `isSummarized`. */
+  summarize(hasTime: () => boolean, node: DirectoryNode = this.#root): boolean {
+    if (node.hasSummary) return true
+    if (node.height > 0) {
+      const children = this.#childrenOf(node)
+      node.isDirty = true
+      for (const child of children) {
+        if (child.hasSummary) continue
+        if (!this.summarize(hasTime, child) || !hasTime()) return false
+      }
     }
-    this.#isPreloaded = true
+    this.#summaryOf(node)
     return true
   }
 
-  /** Loads a cell's chunk, so that changing the cell needs no disk read. */
-  touch(name: string): void {
-    this.#load(this.#list[this.#find(name)] as Chunk)
+  #summaryOf(node: DirectoryNode): ChunkSummary {
+    let summary = node.summary(this.#owner)
+    if (summary !== undefined) return summary
+    if (node.height === 0) summary = ChunkSummary.ofPage(this.#key, this.#peek(node), this.#owner)
+    else {
+      summary = new ChunkSummary()
+      const children = this.#childrenOf(node)
+      // The branch's row lacks the summary, and maybe those of its children.
+      node.isDirty = true
+      for (const child of children) summary.join(this.#summaryOf(child))
+    }
+    node.setSummary(summary)
+    return summary
+  }
+
+  latest(type: TypeId): SiblingSummary {
+    const copy = new SiblingSummary()
+    const ofType = this.#summaryOf(this.#root).ofType(type)
+    if (ofType !== undefined) copy.join(ofType.latest)
+    return copy
+  }
+
+  /** Loads the chunk whose range holds `name`. Later writes to the entry may or may not change the returned page. */
+  chunkAt(name: string): ChunkRange {
+    return this.#descend(name)
   }
 
   cell(name: string): readonly StoredSibling[] {
-    return this.#load(this.#list[this.#find(name)] as Chunk).cell(name, this.#owner)
+    return this.#descend(name).page.cell(name, this.#owner)
   }
 
+  /** Finds each next chunk by name, so the entry may be read, or lose cells, between two steps. */
   *from(name: string): Generator<readonly StoredSibling[], void, void> {
-    for (const chunk of this.#list.slice(this.#find(name))) {
-      if (name !== '' && chunk.first.charCodeAt(0) > name.charCodeAt(0)) return
-      yield* this.#load(chunk).from(name, this.#owner)
+    const type = name.charCodeAt(0)
+    if (name !== '' && this.countOf(type) === 0) return
+    for (let at: string | undefined = name; at !== undefined;) {
+      if (name !== '' && at.charCodeAt(0) > type) return
+      const { page, end }: ChunkRange = this.#descend(at)
+      yield* page.from(name, this.#owner)
+      at = end
     }
   }
 
-  chunkAt(name: string): { readonly page: CellPage; readonly end: string | undefined } {
-    const at = this.#find(name)
-    return { page: this.#load(this.#list[at] as Chunk), end: this.#list[at + 1]?.first }
-  }
-
   eachSibling(visit: (sibling: EncodedSibling) => void): void {
-    for (const chunk of this.#list) this.#load(chunk).eachSibling(this.#key, this.#owner, visit)
+    for (let at: string | undefined = ''; at !== undefined;) {
+      const { page, end }: ChunkRange = this.#descend(at)
+      page.eachSibling(this.#key, this.#owner, visit)
+      at = end
+    }
   }
 
-  expiredCells(nowMs: number): readonly (readonly StoredSibling[])[] {
-    return this.#list.flatMap((chunk) => this.#load(chunk).expiredCells(nowMs, this.#owner))
+  expiredCells(nowMs: number, node: DirectoryNode = this.#root): readonly (readonly StoredSibling[])[] {
+    if (this.#summaryOf(node).expiryMs > nowMs) return []
+    if (node.height === 0) return this.#peek(node).expiredCells(nowMs, this.#owner)
+    return this.#childrenOf(node).flatMap((child) => this.expiredCells(nowMs, child))
   }
 
   last(type: TypeId, count: number): readonly (readonly StoredSibling[])[] {
     const pages: (readonly StoredSibling[])[][] = []
-    let left = count
-    for (let at = this.#list.length - 1; at >= 0 && left > 0; at--) {
-      const chunk = this.#list[at] as Chunk
-      if (chunk.first.charCodeAt(0) > type) continue
-      const cells = this.#load(chunk).from(String.fromCharCode(type), this.#owner)
+    const lowest = String.fromCharCode(type)
+    for (let left = count, below = String.fromCharCode(type + 1); left > 0 && below > lowest;) {
+      const { page, start } = this.#descend(below, true)
+      const cells = page.from(lowest, this.#owner)
       pages.push(cells)
       left -= cells.length
-      if (chunk.first.charCodeAt(0) < type) break
+      below = start
     }
     return pages.reverse().flat()
   }
 
-  latest(type: TypeId): SiblingSummary {
-    const all = new SiblingSummary()
-    for (const chunk of this.#list) {
-      for (const [other, latest] of this.#latestOf(chunk)) if (other === type) all.join(latest)
-    }
-    return all
-  }
-
-  #latestOf(chunk: Chunk): readonly (readonly [type: TypeId, latest: SiblingSummary])[] {
-    if (chunk.latest !== undefined) return chunk.latest
-    const latestByType: [TypeId, SiblingSummary][] = []
-    let last: [TypeId, SiblingSummary] | undefined
-    for (const siblings of this.#load(chunk).from('', this.#owner)) {
-      const { name } = siblings[0] as StoredSibling
-      const type = name.charCodeAt(0)
-      if (last?.[0] !== type) latestByType.push((last = [type, new SiblingSummary()]))
-      last[1].addCell(name, siblings)
-    }
-    return (chunk.latest = latestByType)
-  }
-
   set(name: string, siblings: Siblings): void {
-    const at = this.#find(name)
-    const chunk = this.#load(this.#list[at] as Chunk)
-    const by = (siblings.length > 0 ? 1 : 0) - (chunk.has(name) ? 1 : 0)
-    this.#loadedBytes -= chunk.sizeBytes
-    chunk.setCell(name, siblings, this.#owner)
-    this.#loadedBytes += chunk.sizeBytes
-    chunk.isDirty = true
-    chunk.latest = chunk.expiryMs = undefined
-    if (by !== 0) {
-      chunk.hasShrunk ||= by < 0
-      chunk.count += by
-      this.#countType(name.charCodeAt(0), by)
+    const { page, nodes } = this.#descend(name)
+    const replaced = page.cell(name, this.#owner)
+    const by = Math.sign(siblings.length) - Math.sign(replaced.length)
+    const before = new ChunkSummary().addCell(this.#key, name, replaced)
+    const after = new ChunkSummary().addCell(this.#key, name, siblings)
+    before.sizeBytes = page.sizeBytes
+    page.setCell(name, siblings, this.#owner)
+    after.sizeBytes = page.sizeBytes
+    this.#weight += after.sizeBytes - before.sizeBytes
+    for (const node of nodes) {
+      const summary = node.summary(this.#owner)
+      node.setSummary(summary?.replace(before, after) === true ? summary : undefined)
+      node.isDirty = true
+      node.hasShrunk ||= by < 0
+      node.count += by
     }
-    if (chunk.sizeBytes > chunkBytes) this.#split(at, name)
+    if (by !== 0) this.#countType(name.charCodeAt(0), by)
+    if (page.sizeBytes > chunkBytes) this.#split(nodes, name)
   }
 
   #countType(type: TypeId, by: number): void {
@@ -260,87 +273,260 @@ export class Chunks {
     this.#typeCells.splice(at, 1)
   }
 
-  #find(name: string): number {
-    return firstIndex(this.#list.length, (at) => (this.#list[at] as Chunk).first > name, 1) - 1
+  /** Reads the rows that `drop` needs, and those that it leaves. Throws if one is corrupt. */
+  prepareDrop(isCovered: IsCovered, node: DirectoryNode = this.#root): void {
+    const summary = this.#summaryOf(node)
+    const isDropped = isCovered(summary)
+    if (node.height === 0) {
+      if (!isDropped || summary.expiryMs < Infinity) this.#peek(node)
+    } else if (!isDropped || !this.#isStored(node)) {
+      for (const child of this.#childrenOf(node)) this.prepareDrop(isCovered, child)
+    }
   }
 
-  #load(chunk: Chunk): Chunk {
-    if (chunk.isRead) return chunk
-    const bytes = this.#owner.rows.get(this.#rowKey(chunk.id))
+  /** Removes the nodes that a deletion covers, without reading them. Returns whether there were any. */
+  drop(isCovered: IsCovered, observer: DropObserver): boolean {
+    const hasDropped = this.#dropBelow(this.#root, isCovered, observer)
+    if (this.#root.children?.length === 0) this.#root = DirectoryNode.branch([DirectoryNode.chunk('', new CellPage())])
+    this.#unload()
+    return hasDropped
+  }
+
+  #dropBelow(branch: DirectoryNode, isCovered: IsCovered, observer: DropObserver): boolean {
+    // This marks the branches whose rows lack summaries as dirty, from the top.
+    this.#summaryOf(branch)
+    const remaining: DirectoryNode[] = []
+    let hasDropped = false
+    for (const child of this.#childrenOf(branch)) {
+      const summary = this.#summaryOf(child)
+      if (isCovered(summary)) {
+        hasDropped = true
+        observer.dropped(summary)
+        for (const { type, cells } of summary.types) this.#countType(type, -cells)
+        this.#discard(child, observer)
+        continue
+      }
+      remaining.push(child)
+      if (child.height > 0 && this.#dropBelow(child, isCovered, observer)) hasDropped = true
+    }
+    if (!hasDropped) return false
+    branch.children = remaining
+    branch.count = countCells(remaining)
+    branch.isDirty = branch.hasShrunk = true
+    branch.setSummary(undefined)
+    return true
+  }
+
+  #discard(node: DirectoryNode, observer: DropObserver): void {
+    const { droppedBranches } = this.#owner
+    assert(droppedBranches !== undefined, 'only a cached entry is deleted')
+    if (node.height > 0 && this.#isStored(node)) return droppedBranches.add(this.#key, node, this.#nextId)
+    if (node.height > 0) for (const child of this.#childrenOf(node)) this.#discard(child, observer)
+    else if (this.#summaryOf(node).expiryMs < Infinity)
+      for (const sibling of this.#peek(node).expiringSiblings(this.#owner)) observer.droppedExpiring(sibling)
+    this.#obsolete.push(node)
+  }
+
+  /** Loads the nodes down to the chunk whose range holds `name` or, with `isBelow`, the names just below it. */
+  #descend(name: string, isBelow: boolean = false): ChunkPath {
+    // Unload only here, where no other method holds nodes.
+    if (this.#weight > this.#maxWeight) this.#unload()
+    let node = this.#root
+    const nodes = [node]
+    let start = ''
+    let end: string | undefined
+    while (node.height > 0) {
+      const children = this.#childrenOf(node)
+      const isBeyond = (at: number): boolean => {
+        const { first } = children[at] as DirectoryNode
+        return isBelow ? first >= name : first > name
+      }
+      const next = firstIndex(children.length, isBeyond, 1)
+      nodes.push((node = children[next - 1] as DirectoryNode))
+      if (next > 1) start = node.first
+      end = children[next]?.first ?? end
+    }
+    return { page: this.#pageOf(node), start, end, nodes }
+  }
+
+  #childrenOf(branch: DirectoryNode): DirectoryNode[] {
+    if (branch.children !== undefined) return branch.children
+    const { height, count, children } = readBranch(new Reader(this.#rowOf(branch)))
+    assertIntact(height === branch.height && count === branch.count, 'a branch does not match its directory')
+    branch.children = children as DirectoryNode[]
+    this.#loaded(branch)
+    return branch.children
+  }
+
+  #pageOf(chunk: DirectoryNode): CellPage {
+    if (chunk.page !== undefined) return chunk.page
+    chunk.page = this.#peek(chunk)
+    this.#loaded(chunk)
+    return chunk.page
+  }
+
+  /** Returns the cells of a chunk without keeping them in memory. */
+  #peek(chunk: DirectoryNode): CellPage {
+    if (chunk.page !== undefined) return chunk.page
+    const page = pageOf(this.#rowOf(chunk))
+    const sizeBytes = chunk.summary(this.#owner)?.sizeBytes ?? page.sizeBytes
+    const isMatch = page.cellCount === chunk.count && page.sizeBytes === sizeBytes
+    assertIntact(isMatch, 'a chunk does not match the counts in its directory')
+    return page
+  }
+
+  #rowOf(node: DirectoryNode): Uint8Array {
+    const bytes = this.#owner.rows.get(nodeKey(this.#owner.number, this.#key, node))
     assertIntact(bytes !== undefined, 'a chunk in a directory has no row')
-    chunk.hold(bytes)
-    assertIntact(chunk.names().length === chunk.count, 'a chunk does not match the counts in its directory')
-    chunk.isRead = true
-    this.#loadedBytes += chunk.sizeBytes
+    return bytes
+  }
+
+  #loaded(node: DirectoryNode): void {
+    this.#weight += node.weight
     this.#onGrow()
-    return chunk
   }
 
-  /** Splits a chunk that a write made too large, unless it holds only one cell. */
-  #split(at: number, written: string): void {
-    const chunk = this.#list[at] as Chunk
-    const first = chunk.middle(written)
+  /** Whether the store has the current rows of a node and of all below it. Never true of the root. */
+  #isStored(node: DirectoryNode): boolean {
+    return node !== this.#root && !node.isDirty && node.writtenIn <= this.#storedFlushes
+  }
+
+  /** Unloads all nodes that can be read again. The few that are in use come back at one read each. */
+  #unload(): void {
+    const visit = (node: DirectoryNode): void => {
+      if (this.#isStored(node)) node.page = node.children = undefined
+      else node.children?.forEach(visit)
+    }
+    visit(this.#root)
+    this.#weight = weightBelow(this.#root)
+    // Grow the limit with what remains, so that a large change does not pay for this pass again and again.
+    this.#maxWeight = 2 * this.#weight + maxLoadedBytes
+  }
+
+  /** Splits a chunk that a write made too large, unless it holds only one cell, and then the branches that are full. */
+  #split(nodes: readonly DirectoryNode[], written: string): void {
+    let node = nodes.at(-1) as DirectoryNode
+    const first = node.page?.middle(written)
     if (first === undefined) return
-    const next = new Chunk(0, first, 0)
-    chunk.giveFrom(first, next)
-    next.count = next.names().length
-    chunk.count -= next.count
-    this.#list.splice(at + 1, 0, next)
-  }
-
-  #rowKey(id: number): Uint8Array {
-    const length = new TextEncoder().encode(this.#key).length
-    return keys.start(table.chunk).short(this.#owner.number).ordered(length).text(this.#key).ordered(id).bytes
+    const page = new CellPage()
+    node.page?.giveFrom(first, page)
+    let next = DirectoryNode.chunk(first, page)
+    for (let depth = nodes.length - 2; ; depth--) {
+      node.count -= next.count
+      node.setSummary(undefined)
+      next.hasShrunk = node.hasShrunk
+      const parent = nodes[depth]
+      if (parent === undefined) return void (this.#root = DirectoryNode.branch([node, next]))
+      const children = this.#childrenOf(parent)
+      const at = children.indexOf(node) + 1
+      this.#weight -= parent.weight
+      children.splice(at, 0, next)
+      this.#weight += parent.weight
+      if (children.length <= maxChildren) return
+      // As with chunks, a branch that grows at its end stays full.
+      next = DirectoryNode.branch(children.splice(at === maxChildren ? at : maxChildren / 2))
+      node = parent
+    }
   }
 
   /**
-   * Writes the rows of the chunks that changed since the last flush. If only one chunk is left, deletes its row instead
-   * and returns its cells, which belong in the entry's own row.
+   * Writes the rows of the nodes that changed since the last flush, except the root. If only one chunk is left, deletes
+   * its row instead and returns its cells, which belong in the entry's own row.
    */
   flush(sink: RowSink): CellPage | undefined {
-    this.#merge(sink)
-    const [first] = this.#list
-    if (first !== undefined && this.#list.length === 1) {
-      this.#load(first)
-      this.#drop(first, sink)
-      return first
-    }
-    for (const chunk of this.#list) {
-      if (!chunk.isDirty) continue
-      chunk.isDirty = false
-      if (chunk.id === 0) chunk.id = this.#nextId++
-      sink.put(this.#rowKey(chunk.id), chunk.bytes)
-    }
+    this.#rebalance(this.#root)
+    const page = this.#shrinkRoot()
+    for (const node of this.#obsolete) if (node.id !== 0) sink.del(nodeKey(this.#owner.number, this.#key, node))
+    this.#obsolete = []
+    if (page !== undefined) return page
+    this.#flushes++
+    this.#nextId = Math.max(this.#nextId, this.#owner.droppedBranches?.firstFreeId(this.#key) ?? 1)
+    this.#flushBelow(this.#root, sink)
     return undefined
   }
 
-  /** Merges each chunk that shrank below a quarter of the chunk size with a neighbour, if the result fits. */
-  #merge(sink: RowSink): void {
-    const list = this.#list
-    for (let at = 0; at < list.length && list.length > 1; at++) {
-      const chunk = list[at] as Chunk
-      if (!chunk.hasShrunk) continue
-      chunk.hasShrunk = false
-      if (chunk.sizeBytes >= chunkBytes / 4) continue
-      // Move the later chunk's cells into the earlier.
+  #flushBelow(node: DirectoryNode, sink: RowSink): void {
+    for (const child of node.children ?? []) {
+      if (!child.isDirty) continue
+      this.#flushBelow(child, sink)
+      child.isDirty = false
+      child.writtenIn = this.#flushes
+      if (child.id === 0) child.id = this.#nextId++
+      sink.put(nodeKey(this.#owner.number, this.#key, child), child.page?.bytes ?? this.#encodeBranch(child))
+    }
+    if (canSummarize(node)) this.#summaryOf(node)
+  }
+
+  #encodeBranch(branch: DirectoryNode): Uint8Array {
+    branchRow.rewind()
+    writeBranch(branchRow, branch, this.#owner)
+    return branchRow.bytes.subarray(0, branchRow.at)
+  }
+
+  /** Reports that the batch of the last flush is stored. */
+  stored(): void {
+    this.#storedFlushes = this.#flushes
+    this.#weight = weightBelow(this.#root)
+    this.#maxWeight = maxLoadedBytes
+    if (this.#weight > this.#maxWeight) this.#unload()
+  }
+
+  /** Replaces a root that has only one child with that child. If that is a chunk, returns its cells. */
+  #shrinkRoot(): CellPage | undefined {
+    for (;;) {
+      const [only, second] = this.#childrenOf(this.#root)
+      if (only === undefined || second !== undefined) return undefined
+      if (only.height === 0) {
+        this.#obsolete.push(only)
+        return this.#pageOf(only)
+      }
+      this.#root = DirectoryNode.branch(this.#childrenOf(only))
+      this.#obsolete.push(only)
+    }
+  }
+
+  /** Merges each node that shrank below a quarter of its maximum with a neighbour, if the result fits. */
+  #rebalance(branch: DirectoryNode): void {
+    const children = this.#childrenOf(branch)
+    for (const child of children) if (child.height > 0 && child.hasShrunk) this.#rebalance(child)
+    for (let at = 0; at < children.length; at++) {
+      const child = children[at] as DirectoryNode
+      if (!child.hasShrunk) continue
+      child.hasShrunk = false
+      if (children.length === 1 || this.#fillOf(child) >= 1 / 4) continue
+      // Move the later node's content into the earlier.
       const later = Math.max(at, 1)
-      const into = this.#load(list[later - 1] as Chunk)
-      const from = this.#load(list[later] as Chunk)
-      if (chunk.sizeBytes > 0 && into.sizeBytes + from.sizeBytes > chunkBytes) continue
-      into.join(from)
-      into.count += from.count
-      into.isDirty = true
-      into.latest = into.expiryMs = undefined
-      into.hasShrunk = true
-      this.#drop(from, sink)
-      list.splice(later, 1)
-      // The merged chunk may still be small, so check it again.
+      const into = children[later - 1] as DirectoryNode
+      const from = children[later] as DirectoryNode
+      if (this.#fillOf(into) + this.#fillOf(from) > 1 && child.count > 0) continue
+      this.#merge(into, from)
+      children.splice(later, 1)
+      // The merged node may still be small, so check it again.
       at = later - 2
     }
   }
 
-  #drop({ id }: Chunk, sink: RowSink): void {
-    if (id !== 0) sink.del(this.#rowKey(id))
+  /** Loads a node, and returns its size as a fraction of the maximum. */
+  #fillOf(node: DirectoryNode): number {
+    return node.height === 0 ? this.#pageOf(node).sizeBytes / chunkBytes : this.#childrenOf(node).length / maxChildren
+  }
+
+  #merge(into: DirectoryNode, from: DirectoryNode): void {
+    into.count += from.count
+    into.isDirty = into.hasShrunk = true
+    into.setSummary(undefined)
+    this.#obsolete.push(from)
+    if (into.height === 0) return this.#pageOf(into).join(this.#pageOf(from))
+    const [earlier, later] = [this.#childrenOf(into), this.#childrenOf(from)]
+    const [left, right] = [earlier.at(-1), later[0]] as [DirectoryNode, DirectoryNode]
+    right.first = from.first
+    earlier.push(...later)
+    // These two have become neighbours. Merging below a node changes it, so it must be dirty.
+    for (const node of [left, right]) {
+      this.#fillOf(node)
+      node.isDirty = node.hasShrunk = true
+    }
+    this.#rebalance(into)
   }
 
   writeDirectory(into: Writer): void {
@@ -351,11 +537,33 @@ export class Chunks {
       into.number(type)
       into.number(this.#typeCells[at] as number)
     }
-    into.array(3 * this.#list.length)
-    for (const { first, id, count } of this.#list) {
-      into.bin(fromBinaryString(first))
-      into.number(id)
-      into.number(count)
-    }
+    writeBranch(into, this.#root, this.#owner)
   }
+}
+
+function pageOf(bytes: Uint8Array): CellPage {
+  const page = new CellPage()
+  page.hold(bytes)
+  return page
+}
+
+function weightBelow(node: DirectoryNode): number {
+  let weight = node.weight
+  if (node.children !== undefined) for (const child of node.children) weight += weightBelow(child)
+  return weight
+}
+
+/** Whether a node's summary is known, or follows from what is in memory. */
+function canSummarize(node: DirectoryNode): boolean {
+  return node.hasSummary || node.page !== undefined || node.children?.every(canSummarize) === true
+}
+
+/** Turns the single list of chunks that version 0.5 wrote into a tree. The next flush writes its branches. */
+function withBoundedBranches(root: DirectoryNode): DirectoryNode {
+  const children = root.children as DirectoryNode[]
+  if (children.length <= maxChildren) return root
+  const branches: DirectoryNode[] = []
+  for (let at = 0; at < children.length; at += maxChildren)
+    branches.push(DirectoryNode.branch(children.slice(at, at + maxChildren)))
+  return withBoundedBranches(DirectoryNode.branch(branches))
 }

@@ -89,6 +89,12 @@ export class Memos {
     this.#changes = this.#changes.slice(last + 1)
   }
 
+  /** Records a change of cells whose names are not known. */
+  changedUnknown(version: number): void {
+    this.#from = version
+    this.#changes = none
+  }
+
   /** The names of cells that changed after a version; undefined if those changes are no longer recorded. */
   since(version: number): readonly string[] | undefined {
     if (version < this.#from) return undefined

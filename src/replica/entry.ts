@@ -12,7 +12,8 @@ import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { notesTypeId, type Cells } from '../crdt/crdt-type-interface.ts'
 import { fieldNotePaths } from '../crdt/entry-notes.ts'
 import type { Ring } from './entry-cache.ts'
-import { Chunks, chunkBytes } from './entry-chunks.ts'
+import type { DroppedBranches } from './dropped-branches.ts'
+import { Chunks, chunkBytes, type DropObserver, type IsCovered } from './entry-chunks.ts'
 import { Memos } from './entry-memos.ts'
 import { CellPage, onlyType, type StoredSibling } from './cell-page.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
@@ -21,6 +22,8 @@ import type { SpaceBase } from './space-base.ts'
 export interface EntryOwner extends Pick<SpaceBase, 'number' | 'rows' | 'origins' | 'agents'> {
   /** See `Cells.documentBytes`. */
   readonly documentBytes?: number | undefined
+  /** Only the owner of cached entries has them. */
+  readonly droppedBranches?: DroppedBranches
   forget(entry: StoredEntry): void
   /** Called when the entry has loaded more data, so that the cache can count the additional memory. */
   weigh(entry: StoredEntry): void
@@ -204,7 +207,7 @@ export class StoredEntry extends CellPage implements Entry {
 
   /** Loads a cell, so that changing it needs no disk read. */
   touch(name: string): void {
-    this.#chunks?.touch(name)
+    this.#chunks?.chunkAt(name)
   }
 
   at(name: string): readonly StoredSibling[] {
@@ -269,27 +272,44 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   /**
-   * Whether the entry can be read or written without a long wait for the disk: it is either small or has been
-   * preloaded.
+   * Whether the entry's version and size are known without a long wait for the disk. They are, unless version 0.5 has
+   * written the entry and it is large.
    */
-  get isLoaded(): boolean {
-    return this.#chunks?.isLoaded ?? true
+  get isSummarized(): boolean {
+    return this.#chunks?.isSummarized ?? true
   }
 
-  preload(hasTime: () => boolean): boolean {
-    return this.#chunks?.preload(hasTime) ?? true
+  /** Reads chunks until `hasTime` returns false, at least one per call. Returns true once `isSummarized`. */
+  summarize(hasTime: () => boolean): boolean {
+    return this.#chunks?.summarize(hasTime) ?? true
   }
 
-  get heldBytes(): number {
-    return this.sizeBytes + (this.#chunks?.heldBytes ?? 0)
+  /** The encoded size of all cells, whether they are in memory or not. */
+  get cellBytes(): number {
+    return this.#chunks?.sizeBytes ?? this.sizeBytes
   }
 
-  /**
-   * Returns all live siblings, or only those in the cells that `cellsFrom(name)` yields. Used to apply a delta that
-   * clears an entry.
-   */
-  siblings(name: string = ''): StoredSibling[] {
-    return [...this.cellsFrom(name)].flat()
+  /** Whether a CRDT type keeps a value that it updates from the list of changed cells. */
+  get hasMemo(): boolean {
+    return (this.#memos?.weight ?? 0) > 0
+  }
+
+  /** Reads the rows that `dropChunks` needs, and those that it leaves. */
+  prepareDrop(isCovered: IsCovered): void {
+    this.#chunks?.prepareDrop(isCovered)
+  }
+
+  /** Removes the chunks that a deletion covers entirely, without reading them. The observer updates the Merkle tree. */
+  dropChunks(isCovered: IsCovered, observer: DropObserver): void {
+    if (this.#chunks?.drop(isCovered, observer) !== true) return
+    this.version = nextVersion()
+    this.#memos?.changedUnknown(this.version)
+    this.#hasFieldNotes = undefined
+  }
+
+  /** Returns all live siblings. */
+  siblings(): StoredSibling[] {
+    return [...this.cellsFrom('')].flat()
   }
 
   /** Returns the cells of the chunk whose range holds `name`, and the name at which the next chunk begins. */
@@ -337,6 +357,13 @@ export class StoredEntry extends CellPage implements Entry {
       sink.put(this.#rowKey(), bytes)
       this.settle(bytes)
     }
+  }
+
+  /** Reports that the batch of the last flush is stored, so that its chunks may be unloaded. */
+  stored(): void {
+    if (this.#chunks === undefined) return
+    this.#chunks.stored()
+    this.#owner.weigh(this)
   }
 
   #flushDirectory(chunks: Chunks, sink: RowSink): void {

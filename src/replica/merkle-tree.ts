@@ -161,6 +161,15 @@ export class MerkleTree {
     addDigest(this.root, 0, -1)
   }
 
+  /** Subtracts the sum of many siblings from a leaf and from the root. */
+  subtractSum(leaf: number, sum: Sum): void {
+    assertIntact((this.leaf(leaf)[4] as number) >= (sum[4] as number), 'a Merkle leaf does not count its cells')
+    this.shift(
+      leaf,
+      sum.map((lane) => -lane),
+    )
+  }
+
   /**
    * Loads a leaf from a row that a range scan returned, which costs a tenth of reading the row by key. Does nothing if
    * the leaf is already in memory, because that copy is newer.

@@ -24,6 +24,7 @@ export const table = {
   trail: 0x10,
   context: 0x11,
   index: 0x12,
+  branch: 0x13,
 } as const
 
 /** The tables that a replica loads when it opens, in the required order. */
@@ -50,6 +51,7 @@ export const tablesOfSpace: readonly number[] = [
   table.trail,
   table.context,
   table.index,
+  table.branch,
 ]
 
 const encoder = new TextEncoder()

@@ -45,6 +45,8 @@ export interface IndexDefinition {
    * not re-read the whole log. The empty string means the entry as a whole.
    */
   partOf(cell: string): string | undefined
+  /** Set if `partOf` never names a part but the whole. A large entry is then deleted without reading its cells. */
+  readonly isWhole?: true
   /**
    * Returns the terms under which to index a part of the entry. Must not read any other entry.
    */

@@ -4,6 +4,7 @@
 import { compareUtf8 } from '../base/encoding/bytes.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
+import { DroppedBranches } from './dropped-branches.ts'
 import type { EntryCache } from './entry-cache.ts'
 import { StoredEntry, type EntryOwner } from './entry.ts'
 import { EntryTable } from './entry-hash-table.ts'
@@ -24,6 +25,7 @@ export class Entries implements EntryOwner {
   /** Increases whenever an entry changes. */
   changes = 0
   readonly initials: KeyInitials = new KeyInitials()
+  readonly droppedBranches: DroppedBranches
   readonly #cache: EntryCache
   readonly #tree: MerkleTree
   #table = new EntryTable()
@@ -54,6 +56,7 @@ export class Entries implements EntryOwner {
     this.origins = origins
     this.agents = agents
     this.documentBytes = documentBytes
+    this.droppedBranches = new DroppedBranches(this)
     this.#cache = cache
     this.#tree = tree
   }
@@ -189,6 +192,7 @@ export class Entries implements EntryOwner {
   }
 
   flush(sink: RowSink): void {
+    this.droppedBranches.flush(sink)
     for (const entry of this.#dirty) {
       entry.flush(sink)
       this.#cache.weigh(entry)
@@ -198,6 +202,7 @@ export class Entries implements EntryOwner {
   }
 
   stored(): void {
+    for (const entry of this.#inFlight) entry.stored()
     this.#inFlight = []
   }
 

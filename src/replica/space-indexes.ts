@@ -74,6 +74,9 @@ type Catalog = readonly [
   items: readonly CatalogItem[],
 ]
 
+/** Stands for cells whose names are not known; see `needsCellNames`. No cell has this name. */
+export const anyCell = ''
+
 interface ChangedEntry {
   readonly existed: boolean
   /** The cells that changed. Undefined if the space has only sorted indexes, which do not need them. */
@@ -230,6 +233,13 @@ export class SpaceIndexes {
     this.#changed.set(entry, { existed: entry.exists, cells, sortKeys })
   }
 
+  /** Whether an index may divide this entry into parts. Otherwise `cellChanging` accepts `anyCell`. */
+  needsCellNames(key: string): boolean {
+    const hasParts = (index: AnyIndex): boolean =>
+      index instanceof SecondaryIndex && index.definition.isWhole !== true && key.startsWith(index.definition.prefix)
+    return !isSystemKey(key) && this.#indexes.some(hasParts)
+  }
+
   /** Like `cellChanging`, for all cells of a page. */
   cellsChanging(entry: StoredEntry, page: CellPage): void {
     if (this.#indexes.length > 0) for (const cell of page.names()) this.cellChanging(entry, cell)
@@ -341,7 +351,7 @@ export class SpaceIndexes {
 export function indexedParts(definition: IndexDefinition, cells: Iterable<string>): Set<string> {
   const parts = new Set<string>()
   for (const cell of cells) {
-    const part = definition.partOf(cell)
+    const part = cell === anyCell ? '' : definition.partOf(cell)
     if (part !== undefined) parts.add(part)
   }
   return parts

@@ -4,18 +4,17 @@ import { toHex } from '../base/encoding/bytes.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { appended, none, sortShortList } from '../base/collections/short-lists.ts'
-import { cellKey } from '../crdt/change-set.ts'
+import { cellKey, nextVersion } from '../crdt/change-set.ts'
 import {
   compareSiblings,
   hasDot,
   noSiblings,
-  sameDot,
   type Sibling,
   type Siblings,
   type TypeId,
 } from '../crdt/cell-model-and-merge.ts'
-import { advanceChain, voidReason, type CellWrite, type Delta } from '../crdt/delta.ts'
-import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/version-vector.ts'
+import { advanceChain, voidReason, type CellWrite, type ClearEntry, type Delta } from '../crdt/delta.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/version-vector.ts'
 import {
   SnapshotMerge,
   SnapshotStaging,
@@ -27,7 +26,8 @@ import {
   type SnapshotCommit,
   type SpaceState,
 } from './snapshot-merge.ts'
-import type { CellPage } from './cell-page.ts'
+import type { CellPage, StoredSibling } from './cell-page.ts'
+import type { IsCovered } from './entry-chunks.ts'
 import type { EntryCache } from './entry-cache.ts'
 import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
 import { Entries } from './space-entries.ts'
@@ -41,7 +41,7 @@ import type { OriginLog, Position } from './origin-delta-log.ts'
 import type { InternTable } from './intern-table.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './space-base.ts'
-import { SpaceIndexes } from './space-indexes.ts'
+import { SpaceIndexes, anyCell } from './space-indexes.ts'
 import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
 import type { RedoBuffer } from './redo-buffer.ts'
@@ -182,10 +182,11 @@ export class Space implements SpaceBase {
   }
 
   /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */
-  prepare(delta: Delta): void {
-    for (const { key, type } of delta.clears) {
-      const entry = this.entry(key)
-      for (const _ of entry.cellsFrom(clearStartName(type))) continue
+  prepare(delta: Delta, own: boolean): void {
+    for (const clear of delta.clears) {
+      const entry = this.entry(clear.key)
+      if (this.#dropsChunks(entry, clear)) entry.prepareDrop(coverageOf(clear, this.#seenBy(delta, own)))
+      else for (const _ of entry.cellsFrom(clearStartName(clear.type))) continue
       this.tree.touch(entry.leaf)
     }
     for (const { key, type, path } of delta.writes) {
@@ -208,12 +209,7 @@ export class Space implements SpaceBase {
     assert(fault === undefined || !own, 'a local delta is never void')
     advanceChain(log.chain, body)
     if (fault === undefined) {
-      if (delta.clears.length > 0) {
-        const context: Seen = new Map(delta.context.map((dot) => [dot.origin, dot.seq]))
-        // A delete removes only the siblings that its writer had seen. A local writer had seen every sibling on this
-        // node. A remote writer had seen only its causal context and its own earlier deltas.
-        this.#clear(delta, batch, (sibling) => own || covers(context, sibling) || covers(log.context, sibling))
-      }
+      if (delta.clears.length > 0) this.#clear(delta, batch, this.#seenBy(delta, own))
       let entry: StoredEntry | undefined
       for (const write of delta.writes) {
         if (entry?.key !== write.key) entry = this.entry(write.key)
@@ -227,23 +223,80 @@ export class Space implements SpaceBase {
     return fault
   }
 
+  /**
+   * Returns a test of whether a delta's writer had seen a dot. A local writer had seen every sibling on this node. A
+   * remote writer had seen only its causal context and its own earlier deltas.
+   */
+  #seenBy({ origin, seq, context }: Delta, own: boolean): (dot: Dot) => boolean {
+    const added: Seen = new Map(context.map((dot) => [dot.origin, dot.seq]))
+    const earlier = this.logs.get(origin)?.context
+    return (dot) =>
+      dot.origin === origin
+        ? dot.seq < seq
+        : own || covers(added, dot) || (earlier !== undefined && covers(earlier, dot))
+  }
+
   /** Applies a delta's deletions of entries. Only the siblings that the delta's writer had seen are removed. */
-  #clear({ origin, seq, clears }: Delta, batch: number, isSeen: (sibling: Sibling) => boolean): void {
-    for (const { key, type, keep } of clears) {
-      const entry = this.entry(key)
+  #clear({ clears }: Delta, batch: number, isSeen: (dot: Dot) => boolean): void {
+    for (const clear of clears) {
+      const entry = this.entry(clear.key)
       const wasEmpty = entry.empty
-      for (const sibling of entry.siblings(clearStartName(type))) {
-        const { name } = sibling
-        const wasSeen = sibling.origin === origin ? sibling.seq < seq : isSeen(sibling)
-        if (!wasSeen || hasDot(keep, sibling)) continue
-        this.#remove(entry, name, sibling)
-        entry.set(
-          name,
-          entry.at(name).filter((other) => !sameDot(other, sibling)),
-        )
+      if (this.#dropsChunks(entry, clear)) this.#dropChunks(entry, coverageOf(clear, isSeen))
+      const survives = (sibling: Sibling): boolean => !isSeen(sibling) || hasDot(clear.keep, sibling)
+      for (const siblings of entry.cellsFrom(clearStartName(clear.type))) {
+        if (siblings.every(survives)) continue
+        const { name } = siblings[0] as StoredSibling
+        for (const sibling of siblings) if (!survives(sibling)) this.#remove(entry, name, sibling)
+        entry.set(name, siblings.filter(survives))
       }
       this.entries.changed(entry, wasEmpty, batch)
     }
+  }
+
+  /**
+   * Whether a deletion may remove whole chunks without naming their cells. An index of single items needs the names.
+   * So does a document that is being compacted, which would otherwise be built again.
+   */
+  #dropsChunks(entry: StoredEntry, { type }: ClearEntry): boolean {
+    return entry.isChunked && (type === 0 || !entry.hasMemo) && !this.indexes.needsCellNames(entry.key)
+  }
+
+  #dropChunks(entry: StoredEntry, isCovered: IsCovered): void {
+    const { key, leaf } = entry
+    this.indexes.cellChanging(entry, anyCell)
+    entry.dropChunks(isCovered, {
+      dropped: ({ sum }) => this.tree.subtractSum(leaf, sum),
+      droppedExpiring: (sibling) => this.expiries.remove(key, sibling.name, sibling),
+    })
+  }
+
+  /**
+   * Has the next batch remove some of the rows that deletions of large entries have left. Returns false if there are
+   * none.
+   */
+  removeDroppedRows(): boolean {
+    const { droppedBranches } = this.entries
+    if (this.deleted || droppedBranches.isEmpty) return false
+    this.touch()
+    droppedBranches.step((key, sibling) => {
+      // A repair may have brought the sibling back.
+      if (!hasDot(this.entries.get(key).at(sibling.name), sibling)) this.expiries.remove(key, sibling.name, sibling)
+    })
+    return true
+  }
+
+  /**
+   * Summarises an entry that version 0.5 has written, until `hasTime` returns false. Returns true once that is done,
+   * and the next batch then stores the summaries.
+   */
+  summarize(entry: StoredEntry, hasTime: () => boolean): boolean {
+    if (entry.isSummarized) return true
+    // Mark the entry at every step, which keeps it in the cache, and stores the progress. Its rows change, so a view
+    // from before must not share it.
+    entry.version = nextVersion()
+    this.entries.changed(entry, entry.empty, this.#deps.batch)
+    this.#deps.dirty.add(this)
+    return entry.summarize(hasTime)
   }
 
   /** Writes a cell and updates the Merkle tree. */
@@ -472,9 +525,11 @@ export class Space implements SpaceBase {
     row.number(this.history.lastLocalSeq)
     row.number(this.entries.count)
     writeSum(row, this.tree.root)
-    if (this.replicaSet.size > 0) {
+    const { droppedBranches } = this.entries
+    if (this.replicaSet.size > 0 || !droppedBranches.isEmpty) {
       row.binHeader(8 * this.replicaSet.size)
       for (const node of this.replicaSet) writeHex(row, node)
+      droppedBranches.write(row)
     }
     return row.bytes.subarray(0, row.at)
   }
@@ -494,8 +549,19 @@ export class Space implements SpaceBase {
       const nodes = reader.bin()
       for (let at = 0; at < nodes.length; at += 8) this.replicaSet.add(toHex(nodes, at, at + 8))
     }
-    reader.finish()
+    this.entries.droppedBranches.load(reader)
   }
+}
+
+/** Returns a test of whether a deletion removes all the summarised cells. */
+function coverageOf({ type, keep }: ClearEntry, isSeen: (dot: Dot) => boolean): IsCovered {
+  const firstKept = new Map<OriginId, number>()
+  for (const { origin, seq } of keep) firstKept.set(origin, Math.min(seq, firstKept.get(origin) ?? seq))
+  // Whoever has seen a dot has seen the earlier ones of its origin, so the heads stand for all siblings.
+  const isRemoved = ([origin, seq]: readonly [OriginId, number]): boolean =>
+    isSeen({ origin, seq }) && seq < (firstKept.get(origin) ?? Infinity)
+  return ({ types }) =>
+    types.every((cells) => (type === 0 || cells.type === type) && [...cells.latest.heads].every(isRemoved))
 }
 
 /** Returns the argument to `cellsFrom` that selects the cells of one CRDT type, or all cells if `type` is 0. */

@@ -12,16 +12,18 @@
  * | agents/ | the agent processes on this host, not owned by the store |
  * | probe, format.new, identity.key.new | left by a crash; removed |
  */
-import { existsSync, statSync } from 'node:fs'
+import { existsSync, readFileSync, statSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, open, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { SkeinError } from '../base/errors.ts'
 import {
   checkFormatVersion,
   formatFile,
+  firstFormatVersion,
   formatText,
   formatVersion,
   parseFormatVersion,
+  withFormatVersion,
   product,
 } from './format-version.ts'
 import { readMark } from './high-water-mark.ts'
@@ -101,9 +103,24 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
 
 /** Writes the `format` file atomically. Until that file exists, the directory counts as new. */
 export async function createFormat(dir: string): Promise<void> {
+  await writeFormat(dir, formatText(firstFormatVersion, new Date().toISOString()))
+}
+
+/** Raises the directory to the current version of the format, which earlier releases refuse. */
+export async function raiseFormat(dir: string): Promise<void> {
+  const text = await readFile(join(dir, names.format), 'utf8')
+  if (parseFormatVersion(text) !== formatVersion) await writeFormat(dir, withFormatVersion(text, formatVersion))
+}
+
+/** Returns a text that is unique to the store, and never changes. */
+export function readStoreIdentity(dir: string): string {
+  return withFormatVersion(readFileSync(join(dir, names.format), 'utf8'), firstFormatVersion)
+}
+
+async function writeFormat(dir: string, text: string): Promise<void> {
   const fresh = join(dir, names.formatNew)
   await using file = await open(fresh, 'w')
-  await file.writeFile(formatText(formatVersion, new Date().toISOString()))
+  await file.writeFile(text)
   await file.sync()
   await rename(fresh, join(dir, names.format))
   await syncDirectory(dir)

@@ -13,14 +13,18 @@ import { SkeinError } from '../base/errors.ts'
  * Increase it when the previous release can no longer read what this one writes. Every release must still read all
  * versions from 3 on; see "Compatibility" in docs/internals/storage.md.
  */
-export const formatVersion = 3
+export const formatVersion = 4
+/** A directory has this version until it needs a later one, so that the previous release can still open it. */
+export const firstFormatVersion = 3
+/** The table whose rows need version 4: the branches of large entries. */
+export const tableOfVersion4 = 0x13
 export const formatFile = 'format'
 export const product = 'skein'
 const checkSeed = 0x736b6569 // "skei"
 
 /** Throws `store_older` or `store_newer` unless this release reads the directory or backup at `path`. */
 export function checkFormatVersion(kind: 'directory' | 'backup', path: string, version: number): void {
-  if (version === formatVersion) return
+  if (version >= firstFormatVersion && version <= formatVersion) return
   const details = { [kind === 'directory' ? 'dir' : 'file']: path, version, reads: formatVersion }
   if (version > formatVersion) {
     const message = `${path} has format version ${version}; this version of Skein reads ${formatVersion}.`
@@ -55,6 +59,15 @@ export function checkDirectoryFormat(dir: string): void {
  */
 export function formatText(version: number, created: string): string {
   const body = JSON.stringify({ product, version, created, id: crypto.randomUUID() }).slice(0, -1)
+  return body + checkSuffix(body)
+}
+
+/**
+ * Returns the content of a `format` file with another version. With `firstFormatVersion`, that is the content with
+ * which the store was created, and which identifies it.
+ */
+export function withFormatVersion(text: string, version: number): string {
+  const body = text.slice(0, text.lastIndexOf(',"check":"')).replace(/"version":\d+/, `"version":${version}`)
   return body + checkSuffix(body)
 }
 

@@ -4,15 +4,16 @@
  * either fails or quarantines what is damaged: the redo log alone if the database is intact, or else the whole directory.
  */
 import { existsSync } from 'node:fs'
-import { readdir, readFile, realpath, rm } from 'node:fs/promises'
+import { readdir, realpath, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Level } from 'level'
-import { equalBytes } from '../base/encoding/bytes.ts'
+import { equalBytes, utf8 } from '../base/encoding/bytes.ts'
 import { checksum32 } from '../base/encoding/murmur-hash.ts'
 import { SkeinError } from '../base/errors.ts'
 import {
   createFormat,
   inspectDirectory,
+  readStoreIdentity,
   isOpenToOthers,
   makeDirectory,
   quarantineDirectory,
@@ -186,9 +187,8 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
     if (typeof rows === 'string')
       throw new CorruptionError(`the hash chain of batches is broken: ${rows}`, wholeRange(mark))
     const warnings = compareWithMark(rows, mark)
-    // The format file contains a random id.
-    const format = await readFile(join(dir, names.format))
-    const salt = checksum32(format, 0, format.length, 0)
+    const identity = utf8(readStoreIdentity(dir))
+    const salt = checksum32(identity, 0, identity.length, 0)
     const tail = await readRedoLog(join(dir, names.redo), rows.at(-1)?.redoPosition ?? 0, salt)
     if (typeof tail === 'string') throw new RedoCorruptionError(tail, rows.at(-1))
     return { database, rows, mark, files, tail, warnings }

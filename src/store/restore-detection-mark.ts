@@ -6,11 +6,10 @@
  * to a peer.
  */
 import { randomBytes } from 'node:crypto'
-import { closeSync, constants, fstatSync, openSync, readFileSync, readSync, statSync, writeSync } from 'node:fs'
-import { join } from 'node:path'
+import { closeSync, constants, fstatSync, openSync, readSync, statSync, writeSync } from 'node:fs'
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
-import { names } from './data-directory-layout.ts'
+import { readStoreIdentity } from './data-directory-layout.ts'
 import { CHAIN_BYTES, type MarkedBatch } from './high-water-mark.ts'
 
 const continuityBytes = 16
@@ -47,7 +46,7 @@ export class HostMark {
       const { dev, ino } = statSync(dir, { bigint: true })
       const { O_RDWR, O_CREAT, O_NOFOLLOW } = constants
       const file = openSync(
-        `/dev/shm/skein-${digestOf([readFileSync(join(dir, names.format), 'utf8')])}`,
+        `/dev/shm/skein-${digestOf([readStoreIdentity(dir)])}`,
         O_RDWR | O_CREAT | O_NOFOLLOW,
         0o600,
       )

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { brotliCompressSync } from 'node:zlib'
 import { createWorker, type ResourceAdapter } from '../../packages/worker/index.ts'
 import { TokenBudget } from '../../src/conflicts/driver/token-budget.ts'
-import { requireOperation, requireType } from '../../src/crdt/types/all-types.ts'
+import { requireOperation, requireType, typeOf } from '../../src/crdt/types/all-types.ts'
 import type { Dot } from '../../src/crdt/version-vector.ts'
 import { newJoinToken, type OpenOptions, type SkeinNode } from '../../src/index.ts'
 import { backupBytes } from '../../src/node/storage/backup-stream.ts'
@@ -178,6 +178,20 @@ function addOrigins(replica: Replica): void {
   replica.close(space, origin, { seq: 1, at: 1, link }, Date.now())
 }
 
+/** Adds two logs that are long enough to have branches. One is deleted, and its rows have yet to be removed. */
+async function addLongLogs(replica: Replica, checkpoint: () => Promise<void>): Promise<void> {
+  const space = replica.open('long')
+  const type = requireType('log')
+  const options = { nowMs: Date.now(), agent: 'ada', reason: undefined }
+  const values = Array.from({ length: 70 }, (_, at) => `${at}`.padEnd(2100, '.'))
+  for (const key of ['kept', 'deleted'])
+    replica.transact(space, options, (change) =>
+      change.run(space.entry(key), type, requireOperation(type, 'append'), { values }),
+    )
+  await checkpoint()
+  replica.transact(space, options, (change) => change.delete(space.entry('deleted'), typeOf))
+}
+
 /** Adds a space whose snapshot is half merged, and one whose snapshot has not fully arrived. */
 async function addSnapshots(replica: Replica, checkpoint: () => Promise<void>): Promise<void> {
   const rows = new MapRows()
@@ -228,6 +242,7 @@ async function interrupt(dir: string): Promise<Pick<Fixture, 'files' | 'backup'>
   const append = (): void => assert.ok(store.append(replica.redo.take() as Uint8Array))
 
   addOrigins(replica)
+  await addLongLogs(replica, checkpoint)
   await addSnapshots(replica, checkpoint)
   const keep = async (key: Uint8Array, value: Uint8Array): Promise<void> => void replica.putLocal(key, value)
   await new TokenBudget({ now: Date.now, get: () => undefined, keep }, 'model', 1000).reserve(400)

@@ -15,6 +15,7 @@ import { subjectOf, type ActiveInvariant } from './invariants.ts'
 export const premiseIndex: IndexDefinition = {
   signature: 'premises',
   prefix: '',
+  isWhole: true,
   partOf: (cell) => (cell.charCodeAt(0) === notesTypeId && isNoteOf('basedOn', cell.slice(1)) ? '' : undefined),
   terms: (entry) =>
     conditionalWrites(entry).flatMap(({ note, premises }) =>

@@ -171,7 +171,7 @@ export class Detection {
     const isFact = groups.isFact(group.key)
     let pairs: readonly CandidatePair[] | undefined
     try {
-      await node.scans.load(space, group.key, 'skein')
+      await node.scans.summarize(space, group.key, 'skein')
       pairs = isFact
         ? await this.#pairsWithNeighbours(space, rule, group.key)
         : pairsWithin(space.id, rule, space.entry(group.key)).filter(({ time }) => time >= group.since)

@@ -87,6 +87,7 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
     prefix: keys === undefined ? prefix : '',
     ...(!isShared && { isPerEntry: true }),
     ...(together && { sumSubject: [prefix] }),
+    isWhole: true,
     partOf: (cell) => (isCounted(cell.charCodeAt(0), cell.slice(1)) ? '' : undefined),
     terms: (entry) => {
       const amount = isWatched(entry.key) ? readAmount(entry, field) : undefined

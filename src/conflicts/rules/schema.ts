@@ -51,6 +51,7 @@ function invariantOf(prefix: string, schemas: TypeSchemas): Invariant {
     // Watch every field of a record, not only the fields that the schema names. Writing any field creates the record,
     // and the schema's `required` fields must then be present.
     partOf: (cell) => (cell.charCodeAt(0) === record.id ? '' : undefined),
+    isWhole: true,
     terms: (entry) => (isInvalid(entry) ? [{ value: entry.key }] : none),
     subjects: (key) => [[key]],
     violation: ([key], state) => {

@@ -10,7 +10,7 @@ import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
-import { pathValue, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { pathValue, type SiblingWrite, type TypeId } from '../../crdt/cell-model-and-merge.ts'
 import { SiblingSummary } from '../../crdt/sibling-summary.ts'
 import { written, type Cells, type CrdtType, type Reading, type Written } from '../../crdt/crdt-type-interface.ts'
 import { versionOf } from '../../crdt/entry-version.ts'
@@ -150,9 +150,9 @@ export function siblingsOf(cells: Pick<Cells, 'all'>): CellSibling[] {
 function summarizeEntry(
   entry: Entry,
   visibleType: TypeId,
-): { readonly live: SiblingSummary; readonly last: Sibling | undefined } {
+): { readonly live: SiblingSummary; readonly last: SiblingWrite | undefined } {
   const live = new SiblingSummary()
-  let last: Sibling | undefined
+  let last: SiblingWrite | undefined
   for (const type of entry.types()) {
     const ofType = summarizeCells(type, entry.cells(type))
     if (type === visibleType) last = ofType.last

@@ -12,8 +12,6 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 import { SortedView } from './sorted-scan.ts'
 
-/** Maximum number of times that one request loads a large entry again after the entry was evicted from memory. */
-const maxReloads = 3
 /**
  * How often a scan checks whether a snapshot merge has finished. A check in every tick would keep a core busy while the
  * merge waits for the disk. Untuned.
@@ -45,27 +43,22 @@ export class EntryScans {
     this.#node = node
   }
 
-  /** Loads a large entry into memory incrementally. It can then be read and written without waiting. */
-  async load(space: Space, key: string, caller: string): Promise<void> {
-    // The entry may be evicted from memory while it loads, and loading then restarts with a new entry object. Count
-    // those objects to limit the restarts.
-    const seen = new Set<StoredEntry>()
-    while (seen.size <= maxReloads) {
+  /**
+   * Upgrades a large entry that version 0.5 has written, incrementally; see `StoredEntry.isSummarized`. It can then be
+   * read and written without waiting.
+   */
+  async summarize(space: Space, key: string, caller: string): Promise<void> {
+    const { replica, scheduler } = this.#node
+    for (;;) {
       this.#node.checkReadable()
-      if (space.deleted) return
-      const entry = this.#node.replica.read(space).entry(key)
-      seen.add(entry)
-      if (entry.isLoaded || entry.preload(() => this.#node.scheduler.hasTime())) return
-      await this.#node.scheduler.enter(caller)
+      if (space.deleted || space.summarize(replica.read(space).entry(key), () => scheduler.hasTime())) return
+      await scheduler.enter(caller)
     }
   }
 
-  /**
-   * Loads all parts of an entry into memory, yielding to other callers in between. `copy` is the scan's own copy of the
-   * entry.
-   */
-  async #loadFully(copy: StoredEntry, caller: string): Promise<StoredEntry> {
-    while (!copy.preload(() => this.#node.scheduler.hasTime())) await this.#node.scheduler.enter(caller)
+  /** Like `summarize`, for the scan's own copy of an entry. */
+  async #summarizeCopy(copy: StoredEntry, caller: string): Promise<StoredEntry> {
+    while (!copy.summarize(() => this.#node.scheduler.hasTime())) await this.#node.scheduler.enter(caller)
     return copy
   }
 
@@ -107,7 +100,7 @@ export class EntryScans {
   /**
    * Calls `read` on each entry under a prefix, in key order, starting after the key `after`, and yields the results.
    * The scan sees a consistent snapshot regardless of concurrent writes. `read` must not keep the entry object, which
-   * may change after the call. If `caller` is given, large entries are loaded incrementally.
+   * may change after the call. If `caller` is given, large entries of version 0.5 are summarised incrementally.
    */
   entries<T>(
     space: Space,
@@ -169,8 +162,8 @@ export class EntryScans {
         // The entries that are not stored yet come from outside the ranges too.
         if (hidden !== undefined && entry.key.startsWith(hidden)) continue
         if (needsValue === true && !entry.exists) continue
-        const isLoaded = caller === undefined || entry.isLoaded
-        const loaded = isLoaded ? entry : await this.#loadFully(entry.copy(snapshot), caller)
+        const isReady = caller === undefined || entry.isSummarized
+        const loaded = isReady ? entry : await this.#summarizeCopy(entry.copy(snapshot), caller)
         const visible = hidesExpired ? loaded.withoutExpired(nowMs) : loaded
         if (visible === loaded || visible.exists) {
           const result = read(visible)

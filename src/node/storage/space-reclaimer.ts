@@ -1,13 +1,15 @@
 /**
  * Frees the disk space of deleted and dropped spaces in the background: it removes their rows page by page, and then
- * compacts their key ranges.
+ * compacts their key ranges. It also removes the rows of large deleted entries; see `DroppedBranches`.
  *
  * No progress is recorded. The tombstone of a space says that its rows must go, and the store reports how much disk a
  * range still takes, so the next start continues whatever a crash interrupted.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
 import type { RowRange } from '../../base/row-interfaces.ts'
 import { spaceRange, tablesOfSpace } from '../../replica/row-keys.ts'
+import type { Space } from '../../replica/space.ts'
 import type { NodeCore } from '../driver/node-core-interface.ts'
 
 /**
@@ -49,6 +51,8 @@ export class SpaceReclaimer {
   readonly #emptyRanges = new Map<number, EmptyRange>()
   /** The ranges that have `dueTables`. */
   readonly #due = new Set<EmptyRange>()
+  /** The live spaces in which deletions of large entries have left rows. */
+  readonly #withDroppedRows = new Set<Space>()
   #retry: NodeJS.Timeout | undefined
   #retryMs = firstRetryMs
 
@@ -62,11 +66,21 @@ export class SpaceReclaimer {
     return this.#running
   }
 
-  /** Like `run`. Resolves with whether the rows of all former spaces with this name are known to be removed. */
+  /** Removes the rows that deletions of large entries have left in a space, if there are any. */
+  entriesDeleted(space: Space): void {
+    if (space.entries.droppedBranches.isEmpty || this.#withDroppedRows.has(space)) return
+    this.#withDroppedRows.add(space)
+    void this.run()
+  }
+
+  /**
+   * Like `run`. Resolves with whether the rows of all former spaces with this name, and those of deleted entries, are
+   * known to be removed.
+   */
   async removeRowsOf(name: string): Promise<boolean> {
     const awaitsRescue = [...this.#node.replica.deletions.unrescued].some((space) => space.name === name)
     await this.run()
-    return !awaitsRescue && this.#pending.size === 0
+    return !awaitsRescue && this.#pending.size === 0 && ![...this.#withDroppedRows].some((space) => space.name === name)
   }
 
   async stop(): Promise<void> {
@@ -75,7 +89,7 @@ export class SpaceReclaimer {
   }
 
   get #isDone(): boolean {
-    return this.#pending.size === 0 && this.#due.size === 0
+    return this.#pending.size === 0 && this.#due.size === 0 && this.#withDroppedRows.size === 0
   }
 
   async #attempt(): Promise<void> {
@@ -87,12 +101,22 @@ export class SpaceReclaimer {
       // The tombstones and the last writes of these spaces must reach the store first.
       await this.#node.flush()
       for (const ids of toRanges([...this.#pending])) await this.#empty(ids)
+      for (const space of this.#withDroppedRows) await this.#removeDroppedRows(space)
       for (const range of this.#due) await this.#compact(range)
     } catch (error) {
       // The store is closed or full, or a snapshot still reads the rows.
       if (!(error instanceof SkeinError)) throw error
     }
     this.#planRetry()
+  }
+
+  async #removeDroppedRows(space: Space): Promise<void> {
+    while (this.#node.isOpen() && space.removeDroppedRows()) {
+      await this.#node.flush()
+      // An in-memory store never waits for I/O.
+      await nextTurn()
+    }
+    if (this.#node.isOpen()) this.#withDroppedRows.delete(space)
   }
 
   #planRetry(): void {

@@ -90,7 +90,7 @@ export class LiveQuery<Row extends QueryRow = QueryRow> extends EventReader<Live
       this.#isIdle = key === undefined
       if (key === undefined) break
       const entry = replica.read(result.space).entry(key)
-      if (this.#turn === 'granted' || (entry.isLoaded && scheduler.tryContinue(result.caller))) {
+      if (this.#turn === 'granted' || (entry.isSummarized && scheduler.tryContinue(result.caller))) {
         this.#turn = 'none'
         const event = result.examine(result.space.visibleEntry(key, replica.wall.now(this.#node.now())))
         if (event !== undefined) return event
@@ -102,7 +102,7 @@ export class LiveQuery<Row extends QueryRow = QueryRow> extends EventReader<Live
   async #awaitTurn(key: string): Promise<void> {
     const { space, caller } = this.#result
     this.#turn = 'awaited'
-    await this.#node.scans.load(space, key, caller)
+    await this.#node.scans.summarize(space, key, caller)
     await this.#node.scheduler.enter(caller)
     this.#turn = 'granted'
     this.wake()

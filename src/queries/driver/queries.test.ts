@@ -271,7 +271,7 @@ test('a filter loads only the chunks of a large record that it needs, and a sele
   expect(await rows({ where })).toEqual(['too large'])
   const filter = vi.spyOn(RecordFilter.prototype, 'matches')
   expect((await space.count({ where })).count).toBe(1)
-  expect(filter.mock.calls.map(([entry]) => (entry as StoredEntry).heldBytes < 10 * chunkBytes)).toEqual([true])
+  expect(filter.mock.calls.map(([entry]) => (entry as StoredEntry).weight < 20 * chunkBytes)).toEqual([true])
   filter.mockRestore()
   expect(await rows({ where, select: ['items'] })).toEqual(['too large'])
 })

@@ -105,10 +105,9 @@ export class Queries {
       let sizeBytes = 0
       for (const entry of matches) {
         if (rows.length === limit || sizeBytes >= limits.pageBytes) break
-        // The version of a large record depends on all of its chunks.
         if (entry.isChunked)
           do await view.pause()
-          while (!entry.preload(() => false))
+          while (!entry.summarize(() => false))
         const row = read(entry, select)
         rows.push({ ...row, ...invalidMark(schemas, entry) })
         sizeBytes += roughSize(row)
@@ -133,8 +132,8 @@ export class Queries {
   }
 
   /**
-   * Visits every matching record of one snapshot, in any order. Large records come last, each after it has been loaded
-   * incrementally.
+   * Visits every matching record of one snapshot, in any order. Large records come last, each in a step of its
+   * own.
    */
   each(
     space: Space,
@@ -148,13 +147,14 @@ export class Queries {
       await scan.run((_, read) => {
         const entry = read()
         if (!scan.filter.matches(entry)) return true
-        if (entry.isLoaded) visit(entry)
+        if (!entry.isLarge) visit(entry)
         else large.push(read)
         return true
       })
       for (const read of large) {
         const entry = read()
-        while (!entry.preload(() => false)) await view.pause()
+        do await view.pause()
+        while (!entry.summarize(() => false))
         visit(entry)
       }
       return scan.report

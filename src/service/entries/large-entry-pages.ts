@@ -50,12 +50,12 @@ function countCells(entry: StoredEntry, { type, newest = Infinity }: EntryQuery)
 export function isTooLargeToRead(entry: StoredEntry, query: EntryQuery = {}): boolean {
   const maxCells = query.siblings === true ? limits.readSiblings : limits.readCells
   const isWhole = query.newest === undefined
-  return countCells(entry, query) > maxCells || (isWhole && entry.heldBytes > limits.readBytes)
+  return countCells(entry, query) > maxCells || (isWhole && entry.cellBytes > limits.readBytes)
 }
 
 export function checkSize(entry: StoredEntry, query: EntryQuery): void {
   if (!isTooLargeToRead(entry, query)) return
-  const { key, heldBytes: sizeBytes } = entry
+  const { key, cellBytes: sizeBytes } = entry
   const cells = countCells(entry, query)
   const maxCells = query.siblings === true ? limits.readSiblings : limits.readCells
   const message = `${key} has ${cells} cells and ${sizeBytes} bytes, but a response is limited to ${maxCells} cells and ${limits.readBytes} bytes`

@@ -6,6 +6,8 @@ import type { Row, RowRange, RowReader, RowScanner, RowSink } from '../../../src
 import { cellKey } from '../../../src/crdt/change-set.ts'
 import { noSiblings, type Path, type Siblings, type TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
 import { decodeDelta, extendsChain, startChain } from '../../../src/crdt/delta.ts'
+import { versionOf } from '../../../src/crdt/entry-version.ts'
+import { SiblingSummary } from '../../../src/crdt/sibling-summary.ts'
 import { covers } from '../../../src/crdt/version-vector.ts'
 import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import { Replica, type ReplicaConfig } from '../../../src/replica/replica.ts'
@@ -96,9 +98,26 @@ export function snapshotOf(rows: MapRows, space: Space): Uint8Array {
   return encodeSnapshot(space.vector, cellsOf(rows, space))
 }
 
+/** The differences between what the directories of large entries record and their cells. */
+function summaryFaults(rows: MapRows, space: Space): string[] {
+  const describe = ({ last, heads, digest }: SiblingSummary): string =>
+    [last?.origin, last?.seq, last?.time, last?.agent, versionOf(heads), digest].join(' ')
+  return rows.list(spaceRange(table.entry, space.number)).flatMap(([rowKey, row]) => {
+    const entry = space.entries.fromRow(entryKeyOf(rowKey), row)
+    return (entry.isChunked ? entry.storedTypes : []).flatMap((type) => {
+      const cells = [...entry.cells(type).all()]
+      const expected = new SiblingSummary()
+      for (const [path, siblings] of cells) expected.addCell(cellKey(type, path), siblings)
+      const isRight =
+        entry.count(type) === cells.length && describe(entry.latest(type) as SiblingSummary) === describe(expected)
+      return isRight ? [] : [`the summary of ${entry.key} is not that of its cells`]
+    })
+  })
+}
+
 /** The errors in a space whose changes are all committed. */
 export function faults(rows: MapRows, space: Space): string[] {
-  const found: string[] = []
+  const found = summaryFaults(rows, space)
   const sums = new Map<number, Uint32Array>()
   const root = new Uint32Array(5)
   const keys = new Set<string>()
