@@ -26,6 +26,10 @@ export class ChunkSummary {
   /** What the siblings contribute to the entry's Merkle leaf. */
   readonly sum: Sum = new Uint32Array(5)
 
+  get siblings(): number {
+    return this.sum[4] as number
+  }
+
   /** `key` is the key of the page's entry. */
   static ofPage(key: string, page: CellPage, tables: NameTables): ChunkSummary {
     const summary = new ChunkSummary()

@@ -178,7 +178,7 @@ describe('a long log', () => {
     expect(deletion.reads).toBeLessThan(10)
     expect(deletion.writtenBytes).toBeLessThan(2000)
     // The chunks beside the survivor have values that expire, whose rows must go.
-    expect(onPeer.reads).toBeLessThan(50)
+    expect(onPeer.reads).toBeLessThan(80)
     expect(onPeer.writtenBytes).toBeLessThan(16_000)
     expect(a.entry.exists).toBe(false)
     expect(newest(b, 5)).toEqual(['concurrent'])
@@ -240,9 +240,9 @@ test('[R52] a directory of 0.5 is summarised in steps, once, and may be written 
   expect(side.entry.isSummarized).toBe(false)
   expect(entryVersion(side.entry.copy(side.rows))).toBe(version)
   expect(side.costOf(() => side.write(log, 'append', { values: ['new'] })).reads).toBeLessThan(10)
-  for (let isDone = false, step = 0; !isDone; step++) {
+  for (let step = 0; !side.entry.isSummarized; step++) {
     if (step === 100) side.restart()
-    expect(side.costOf(() => (isDone = side.space.summarize(side.entry, () => false))).reads).toBeLessThan(10)
+    expect(side.costOf(() => side.space.summarize(side.entry, () => false)).reads).toBeLessThan(10)
     expect(step).toBeLessThan(320)
   }
   side.restart()

@@ -143,6 +143,11 @@ export class Chunks {
     return this.#summaryOf(this.#root).sizeBytes
   }
 
+  /** Whether every cell is known to have exactly one sibling. */
+  get hasSingleValues(): boolean {
+    return canSummarize(this.#root) && this.#summaryOf(this.#root).siblings === this.#root.count
+  }
+
   get isLarge(): boolean {
     return this.#root.height > 1 || this.#childrenOf(this.#root).length > maxQuickChunks
   }

@@ -138,9 +138,9 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks === undefined ? this.sizeBytes === 0 : this.#chunks.types.length === 0
   }
 
-  /** Like `CellPage.hasSingleValues`, but false for an entry with chunks, which would have to be read. */
+  /** Like `CellPage.hasSingleValues`, but false unless the entry `isSummarized`. */
   override get hasSingleValues(): boolean {
-    return this.#chunks === undefined && super.hasSingleValues
+    return this.#chunks?.hasSingleValues ?? super.hasSingleValues
   }
 
   get weight(): number {

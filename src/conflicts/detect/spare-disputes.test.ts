@@ -68,7 +68,9 @@ describe('a later write', () => {
     }
     set('k', { a: 'last' })(left)
     expect(left.siblings('k', record, pathOf(['a']))).toBe(limits.conflictWrites + 1)
-    expect(left.space.entry('k').siblings(cellKey(notesTypeId, '')).length).toBeLessThan(limits.conflictWrites + 3)
+    expect([...left.space.entry('k').cellsFrom(cellKey(notesTypeId, ''))].flat().length).toBeLessThan(
+      limits.conflictWrites + 3,
+    )
     const { droppedValues, summary, sides } = left.only()
     expect([droppedValues, sides[0]?.values[0]?.value]).toEqual([101 - limits.conflictWrites, 1])
     expect(summary).toContain('At least 37 further values')

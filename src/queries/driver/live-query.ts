@@ -8,7 +8,7 @@ import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { LiveResult } from './live-result.ts'
 
 export interface LiveQueryHost extends Pick<NodeCore, 'replica' | 'scheduler' | 'now'> {
-  readonly scans: Pick<EntryScans, 'load'>
+  readonly scans: Pick<EntryScans, 'summarize'>
 }
 
 interface Attachment {

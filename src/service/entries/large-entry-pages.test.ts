@@ -8,6 +8,7 @@ import { TokenStore } from '../auth/tokens.ts'
 import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../../test/support/service/http/stream.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { writeStoreOf05 } from '../../../test/support/replica/old-directories.test-kit.ts'
 import { maxHttpUnreadBytes } from '../http/request-pipeline.ts'
 
 const count = limits.readCells + 1
@@ -74,7 +75,7 @@ test('a large record is paginated only with `siblings`', async () => {
   await expect(client.space('s').read('r')).rejects.toMatchObject({ code: 'response_too_large' })
 })
 
-test('a large entry is loaded incrementally, and later requests on the stream wait for it', async () => {
+test('[R52] a large entry of 0.5 is upgraded incrementally, and later requests on the stream wait for it', async () => {
   const folder = await temporaryDir()
   onTestFinished(() => folder[Symbol.asyncDispose]())
   const dir = folder.path('data')
@@ -85,6 +86,7 @@ test('a large entry is loaded incrementally, and later requests on the stream wa
       log.append(...Array.from({ length: 10_000 }, (_, i) => `item ${at + i}`))
     await node.flush()
   }
+  await writeStoreOf05(dir)
   await using it = await serveNode(await openNodeWithPlugins({ dir }))
   await using stream = await StreamClient.open(it.server.url)
   let turns = 0

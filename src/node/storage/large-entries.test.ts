@@ -1,0 +1,107 @@
+/** Large entries on real nodes: what their calls read, the rows that their deletion leaves, and the format version. */
+import { cpSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test, vi } from 'vitest'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { openNode } from '../../open/open.ts'
+import { table, tableRange } from '../../replica/row-keys.ts'
+import { Space } from '../../replica/space.ts'
+import { parseFormatVersion, tableOfVersion4 } from '../../store/format-version.ts'
+import type { SkeinNode } from '../node.ts'
+
+/** Enough for 80 chunks or more. */
+const values = Array.from({ length: 360 }, (_, at) => `${at}`.padEnd(900, '.'))
+
+async function chunkRows({ store }: SkeinNode): Promise<number> {
+  const pages = await Promise.all([table.chunk, table.branch].map((id) => Array.fromAsync(store.range(tableRange(id)))))
+  return pages.flat(2).length
+}
+
+test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of a large entry', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('s')
+  for (const value of values) void space.log('log').append(value)
+  await space.set('set').add(...values)
+  await space.record('record').set(Object.fromEntries(values.entries()))
+  await space.list('list').insert(0, ...values)
+  const watch = space.watch({ values: true })
+  const get = vi.spyOn(node.store, 'get')
+  const calls: Readonly<Record<string, () => unknown>> = {
+    append: () => space.log('log').append('last'),
+    newest: () => (space.read('log', 'log', { newest: 10 }), space.flag('read').enable()),
+    add: () => space.set('set').add('new'),
+    remove: () => space.set('set').remove(values[7] as string),
+    field: () => space.record('record').set({ 7: 'new' }),
+    conditional: () =>
+      space
+        .as({ basedOn: space.version('record') })
+        .record('record')
+        .set({ 8: 'new' }),
+    unset: () => space.record('record').unset('9'),
+    ...Object.fromEntries(['log', 'set', 'record', 'list'].map((key) => [`delete ${key}`, () => space.delete(key)])),
+  }
+  vi.spyOn(node.reclaimer, 'entriesDeleted').mockReturnValue()
+  for (const [name, call] of Object.entries(calls)) {
+    await node.flush()
+    node.replica.open('s').entries.leaveCache()
+    get.mockClear()
+    await call()
+    await watch.next()
+    await node.flush()
+    const reads = get.mock.calls.filter(([key]) => key[0] === table.chunk || key[0] === table.branch)
+    expect(reads.length, name).toBeLessThan(12)
+  }
+  await watch.return()
+})
+
+test('[R51] the rows of a deleted entry are removed after a restart, and before a purge completes', async () => {
+  await using folder = await temporaryDir()
+  const dir = folder.path('data')
+  {
+    await using node = await openNode({ dir })
+    await node
+      .space('s')
+      .set('k')
+      .add(...values)
+    await node.flush()
+    using _stopped = vi.spyOn(Space.prototype, 'removeDroppedRows').mockReturnValue(false)
+    await node.space('s').delete('k')
+    await node.flush()
+    expect(await chunkRows(node)).toBeGreaterThan(64)
+  }
+  await using node = await openNode({ dir })
+  await expect.poll(() => chunkRows(node), { timeout: 60_000 }).toBe(0)
+
+  await node
+    .space('s')
+    .set('k')
+    .add(...values)
+  await node.flush()
+  const compact = node.store.compact.bind(node.store)
+  const rowsAtCompaction: number[] = []
+  vi.spyOn(node.store, 'compact').mockImplementation(async () => {
+    rowsAtCompaction.push(await chunkRows(node))
+    await compact()
+  })
+  await node.space('s').purge('k')
+  await expect.poll(() => rowsAtCompaction, { timeout: 60_000 }).toEqual([0])
+})
+
+test('[R52] a directory has the format of 0.5 until it has a branch, and its redo log outlives the change', async () => {
+  await using folder = await temporaryDir()
+  const dir = folder.path('data')
+  const version = (): unknown => parseFormatVersion(readFileSync(join(dir, 'format'), 'utf8'))
+  await using node = await openNode({ dir })
+  const space = node.space('s')
+  await space.set('k').add(...values.slice(0, 50))
+  await node.flush()
+  expect(version()).toBe(3)
+  await space.set('k').add(...values)
+  await node.flush()
+  expect([version(), tableOfVersion4]).toEqual([4, table.branch])
+
+  await space.register('tail').set('in the redo log').durable
+  cpSync(dir, folder.path('crashed'), { recursive: true })
+  await using restarted = await openNode({ dir: folder.path('crashed') })
+  expect(restarted.space('s').register('tail').get().value).toBe('in the redo log')
+})
