@@ -1,10 +1,11 @@
 import { describe, expect, test } from 'vitest'
+import { sizeText } from '@skein/core/base'
 import { oneLine, durationText } from '../../src/base/text/format.ts'
 import { UsageError, parseValue, type Command } from './command.ts'
 import { commands } from './commands/all-commands.ts'
 import { helpFor, helpForAll } from './help.ts'
 import { matchCommand, parse } from './parse-arguments.ts'
-import { Screen, agoText, sizeText } from './terminal.ts'
+import { Screen, agoText } from './terminal.ts'
 
 const program = { name: 'skein', invocation: 'skein', summary: 'a service', commands, introduction: [] }
 

@@ -132,6 +132,15 @@ test('`skein run` does not hide SKEIN_NODE behind an empty node, and warns of un
   expect(err).toContain('unknown setting SKEIN_JION')
 })
 
+test('`skein run` names --spaces if it copies much without that option', async () => {
+  await using host = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0' })
+  for (let i = 0; i < 45; i++) host.space('large').register(`k${i}`).set('x'.repeat(200_000))
+  const words = ['run', '--join', host.status().addresses[0] ?? '']
+  const command = ['--', process.execPath, '--eval', '']
+  expect((await skein([...words, ...command])).err).toMatch(/copies every space, about [\d.]+ MiB: .* --spaces/)
+  expect(await skein([...words, '--spaces', 'large', ...command])).toMatchObject({ code: 0, err: '' })
+})
+
 test('`skein run` logs text to a pipe, or JSON with --json', async () => {
   const command = ['--', process.execPath, '--eval', '']
   const options = { environment: { SKEIN_JION: 'ws://127.0.0.1:1' } }

@@ -230,14 +230,6 @@ export function short(id: string): string {
   return id.slice(0, 8)
 }
 
-export function sizeText(sizeBytes: number): string {
-  const names = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
-  let at = 0
-  let size = sizeBytes
-  for (; size >= 1024 && at < names.length - 1; at++) size /= 1024
-  return `${size >= 100 || at === 0 ? Math.round(size) : size.toFixed(1)} ${names[at] ?? ''}`
-}
-
 const clockOptions = { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' } as const
 
 /** Formats the local time of day. There is no shared `Intl.DateTimeFormat`, since creating one slows down every start. */

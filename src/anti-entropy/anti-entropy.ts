@@ -22,7 +22,7 @@ import type { OriginId } from '../crdt/version-vector.ts'
 import type { Row, RowReader } from '../base/row-interfaces.ts'
 import { compareHeads } from '../replica/fork-detection.ts'
 import type { Space } from '../replica/space.ts'
-import type { Chains, Frame, SyncDigest, NodeId, SpaceId, SnapshotRequest } from '../wire/frame-types.ts'
+import type { Chains, Deltas, Frame, SyncDigest, NodeId, SpaceId, SnapshotRequest } from '../wire/frame-types.ts'
 import { SnapshotReceiver, type SnapshotCause } from './snapshot-receiver.ts'
 import { rootBytes } from './merkle-digest-arithmetic.ts'
 import { DeltaExchange } from './delta-exchange.ts'
@@ -443,7 +443,7 @@ export class AntiEntropy {
         const exchange = this.#exchange(peer, space, frame.space)
         if (frame.more && !this.#hasPendingRequest(frame.space, space, nowMs)) exchange.resume()
         const arrival = exchange.deltas(frame, nowMs)
-        if (arrival === 'progress' && frame.more) this.progress.advanced(space)
+        if (arrival === 'progress' || arrival === 'done') this.#countDeltas(space, frame, nowMs)
         if (arrival === 'done') this.#sendDigest(peer.node, space, frame.space)
         else if (arrival === 'pruned') this.#requestSnapshot(peer, space, nowMs)
         else if (arrival === 'forked') this.#exchange(peer, space, frame.space).startChains(nowMs)
@@ -482,6 +482,16 @@ export class AntiEntropy {
       default:
         return
     }
+  }
+
+  #countDeltas(space: Space, { runs, more }: Deltas, nowMs: number): void {
+    let sizeBytes = 0
+    for (const { bodies } of runs) for (const body of bodies) sizeBytes += body.length
+    this.progress.received(space, sizeBytes)
+    // An exchange of a single chunk only repairs live writes, which go on for ever.
+    if (!more) return
+    this.progress.advanced(space)
+    this.progress.arrived(sizeBytes, nowMs)
   }
 
   /** Handles a peer that has applied the same deltas as this node but has different cells. */
@@ -612,6 +622,7 @@ export class AntiEntropy {
     // peer that timed out. A peer that is itself catching up cannot supply the space, so remove its record.
     if (frame.catchingUp) peer.digestReceivedMs.delete(space.id)
     else peer.digestReceivedMs.set(space.id, nowMs)
+    if (!frame.catchingUp && frame.count > (space.tree.root[4] as number)) this.progress.expects(space, frame.count)
     const found = this.#compareDigest(space, frame)
     const { durable, root } = frame
     this.outputs.push({ kind: 'report', report: { kind: 'compared', space, peer: peer.node, found, durable, root } })

@@ -1,6 +1,8 @@
 import { expect, test } from 'vitest'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import { register } from '../crdt/types/register.ts'
+import type { SnapshotChunk } from '../wire/frame-types.ts'
+import type { CatchUpEstimate } from './catch-up-progress.ts'
 import type { SyncLimits } from './outputs-and-limits.ts'
 
 function pair(entries: number, limits: Partial<SyncLimits> = {}): [Fleet, Member, Member] {
@@ -49,4 +51,42 @@ test('[AE30] a snapshot that fails again and again stops counting as progress', 
   fleet.pass(20_000)
   expect(b.faults.length).toBeGreaterThan(failures)
   expect(b.sync.progress.steps).toBe(steps)
+})
+
+test('[AE33] the estimate follows a transfer and its merge, and outlasts a cut and a restart', () => {
+  const [fleet, a, b] = pair(200)
+  const estimate = (): CatchUpEstimate => b.sync.progress.estimate([b.space])
+  const chunks = (): SnapshotChunk[] => fleet.frames('snapshot-chunk') as SnapshotChunk[]
+  const receiveChunks = (count: number): void => {
+    for (let left = count; left > 0; left--) {
+      fleet.nowMs += 500
+      for (const before = chunks().length; chunks().length === before;) fleet.step()
+    }
+  }
+  receiveChunks(10)
+  const halfway = estimate()
+  expect(halfway.receivedBytes).toBe(chunks().reduce((sum, { cells }) => sum + cells.length, 0))
+  b.commit()
+  b.restart()
+  fleet.pass(60_000)
+  expect(estimate()).toEqual({ receivedBytes: halfway.receivedBytes, totalBytes: halfway.totalBytes })
+  fleet.link(a, b)
+  while (b.space.snapshotMerge === undefined) fleet.step()
+  const { receivedBytes, mergedPercent } = estimate()
+  const chunksLeft = (chunks().at(-1) as SnapshotChunk).seq - 10
+  expect(halfway.totalBytes / receivedBytes).toBeCloseTo(1, 1)
+  expect(Math.abs((halfway.remainingMs ?? 0) / 500 - chunksLeft)).toBeLessThan(1)
+  const percents = new Set([mergedPercent])
+  while (fleet.step()) percents.add(estimate().mergedPercent)
+  expect([...percents].length).toBeGreaterThan(10)
+  expect(estimate()).toEqual({ receivedBytes, totalBytes: receivedBytes })
+})
+
+test('[AE33] the bytes of a transfer that starts over no longer count', () => {
+  const [fleet, a, b] = pair(200)
+  while (fleet.frames('snapshot-chunk').length < 10) fleet.step()
+  a.restart()
+  fleet.link(a, b)
+  fleet.settle()
+  expect(b.sync.progress.estimate([b.space]).receivedBytes).toBe(0)
 })

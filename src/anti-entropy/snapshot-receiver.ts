@@ -410,6 +410,7 @@ export class SnapshotReceiver {
     if (this.#heads.length > limits.frameOrigins) malformed('snapshot has too many origins')
     if (!isFirst) return
     this.#root = decodeSum(offer.root, offer.count)
+    this.#context.progress.expects(space, offer.count)
     this.#ranges = new LeafRanges(offer.ranges.slice())
     this.#state = 'receive'
     this.#staging ??= space.staging = new SnapshotStaging(space.number)
@@ -490,6 +491,7 @@ export class SnapshotReceiver {
     this.#received = seq
     this.#lastReceivedMs = nowMs
     if (cells.length > 0 || last) this.#progressed(nowMs)
+    this.#context.progress.arrived(cells.length, nowMs)
     if (cells.length > 0) this.#stageCells(cells.slice())
     if (last) this.#complete(nowMs)
     else this.#acknowledge()
@@ -513,6 +515,7 @@ export class SnapshotReceiver {
     })
     if ((this.#sum[4] as number) > (this.#root?.[4] ?? 0)) malformed('snapshot has more cells than announced')
     this.#lastKeys.push(this.#last?.key ?? '')
+    this.#context.progress.staged(this.space, cells.length, this.#sum[4] as number)
   }
 
   #checkKey(key: string): void {

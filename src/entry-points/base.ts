@@ -33,6 +33,7 @@ export {
   readable,
   sentence,
   shellQuote,
+  sizeText,
   valueText,
 } from '../base/text/format.ts'
 export { didYouMean } from '../base/text/suggest.ts'

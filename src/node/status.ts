@@ -14,6 +14,15 @@ export const membership = object({
     'Only a `member` is ready. `waiting`: no seed has answered. `refused`: the fleet does not admit the node. `catching-up`: it is fetching the data for the first time. `evicted`: it has stopped serving.',
   ),
   'reason?': { ...string, description: 'Why the node is not a member.' },
+  'progress?': {
+    ...object({
+      receivedBytes: integer,
+      totalBytes: { ...integer, description: 'An estimate, from the share of the cells that has arrived.' },
+      'remainingMs?': { ...integer, description: 'The estimated time until all data has arrived. Merging follows.' },
+      'mergedPercent?': { ...integer, description: 'Present once all data has arrived.' },
+    }),
+    description: 'How far a large first catch-up is.',
+  },
 })
 
 export const nodeStatus = {

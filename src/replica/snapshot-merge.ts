@@ -455,6 +455,14 @@ export class SnapshotMerge {
     return undefined
   }
 
+  /** Roughly how far `advance` has come, from 0 to 1. */
+  get mergedShare(): number {
+    // The walk stays at a large entry until it is finished.
+    const [first] = this.#unfinished
+    const isAtWalk = first !== undefined && this.#firstChunkOf(first[0]) === this.#firstChunk
+    return (isAtWalk ? first[1].chunk : this.#firstChunk) / Math.max(1, this.#commit.lastKeys.length)
+  }
+
   /** Whether the Merkle root after the merge differs from the expected root. False if the expected root is unknown. */
   get hasRootMismatch(): boolean {
     return this.#remainingSum?.some((lane) => lane !== 0) === true

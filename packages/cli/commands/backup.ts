@@ -1,8 +1,7 @@
 /** Backs up a running node to one file, and restores it. */
-import { countText } from '@skein/core/base'
+import { countText, sizeText } from '@skein/core/base'
 import { longRequestTimeoutMs } from '../http-client.ts'
 import { UnreachableError, CommandRejectedError, dirOption, type Call, type Command } from '../command.ts'
-import { sizeText } from '../terminal.ts'
 import { dirOf } from '@skein/client/discovery'
 
 export const backupCommands: readonly Command[] = [

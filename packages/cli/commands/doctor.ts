@@ -1,12 +1,12 @@
 /** Checks a data directory while its node is stopped, and makes only repairs that lose no data. */
 import { rmSync } from 'node:fs'
-import { countText, SkeinError } from '@skein/core/base'
+import { countText, SkeinError, sizeText } from '@skein/core/base'
 import { reservedPrefix, systemPrefix } from '@skein/core/primitives'
 import { readOwner, removeOwner } from '@skein/core/data-dir'
 import type { CommandResult, Call, Cell, Command, Tone } from '../command.ts'
 import { UnreachableError, nodeDirOption } from '../command.ts'
 import { programName } from '../program-name.ts'
-import { openingLines, sizeText } from '../terminal.ts'
+import { openingLines } from '../terminal.ts'
 import { originLimitWarning } from './fleet-status.ts'
 import { dataDirOf } from '../select-node.ts'
 

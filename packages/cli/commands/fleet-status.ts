@@ -1,5 +1,5 @@
 /** Commands that report the state of the node and its fleet: health, sync status and lagging peers. */
-import { countText, durationText, errorTable, limits, listText, oneLine } from '@skein/core/base'
+import { countText, durationText, errorTable, limits, listText, oneLine, sizeText } from '@skein/core/base'
 import type { SpaceStatus } from '@skein/core'
 import type { ArbiterStatus } from '@skein/core/tasks/node'
 import type { NodeView, PeerView } from '@skein/core/plugin'
@@ -17,7 +17,7 @@ import {
   type Tone,
 } from '../command.ts'
 import { namedNodesOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
-import { clock, agoText, sizeText } from '../terminal.ts'
+import { clock, agoText } from '../terminal.ts'
 import { parseDurationArgument } from './entries.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
 import { reclaimOffer } from './budgets.ts'

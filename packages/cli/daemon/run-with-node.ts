@@ -4,9 +4,11 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { SkeinError } from '@skein/core/base'
+import type { SkeinNode } from '@skein/core'
+import type { Plugin } from '@skein/core/plugin'
+import { SkeinError, sizeText } from '@skein/core/base'
 import type { ConfigValues } from '../config.ts'
-import { openLog } from '../telemetry/log.ts'
+import { openLog, type Loggers } from '../telemetry/log.ts'
 import { UnreachableError, UsageError, type Call } from '../command.ts'
 import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { start, stop, type RunningNode } from './up.ts'
@@ -16,6 +18,9 @@ import { start, stop, type RunningNode } from './up.ts'
  * exits. A job that cannot reach the other members should fail quickly. Untuned.
  */
 const syncTimeoutMs = 60_000
+/** A job that copies more than this without `--spaces` is told of that option. Untuned. */
+const largeCopyBytes = 8 << 20
+const copyCheckMs = 250
 
 export async function run(call: Call): Promise<undefined> {
   const { config: configured, errors, warnings, sources } = await resolveSettings(call)
@@ -38,13 +43,16 @@ export async function run(call: Call): Promise<undefined> {
     ...(isDefault('log') && { log: { all: 'warn', components: {} } }),
   }
   const log = openLog({ levels: config.log, pretty: !call.json, colour: false, sink: process.stderr })
-  for (const warning of warnings) log.config.warn(formatConfigProblem(warning))
+  for (const problem of warnings) log.config.warn(formatConfigProblem(problem))
+  const warning = isDefault('spaces') ? largeCopyWarning(log) : undefined
   let code: number
   try {
     const running = await start(config, 'fail', log, {
       ...(temporary !== undefined && { memory: true, durability: 'memory' }),
       joinTimeoutMs: syncTimeoutMs,
+      ...(warning && { plugins: [warning.plugin] }),
     })
+    warning?.finish(running.node)
     try {
       // A node with a directory may have joined in an earlier run.
       if (hasPeers && temporary === undefined) await sync(running)
@@ -60,6 +68,37 @@ export async function run(call: Call): Promise<undefined> {
     if (temporary !== undefined) rmSync(temporary, { recursive: true, force: true })
   }
   process.exit(code)
+}
+
+/**
+ * Warns once if a join is large. The plugin checks while `start` is still waiting for the join, and `finish` checks for
+ * the last time.
+ */
+function largeCopyWarning(log: Loggers): { readonly plugin: Plugin; finish(node: SkeinNode): void } {
+  let timer: NodeJS.Timeout | undefined
+  const stopChecking = (): void => {
+    clearInterval(timer)
+    timer = undefined
+  }
+  const check = ({ machine, replica }: SkeinNode): void => {
+    const { totalBytes } = machine.catchUpProgress.estimate(replica.spaces)
+    if (timer === undefined || totalBytes < largeCopyBytes) return
+    stopChecking()
+    log.node.warn(`this job copies every space, about ${sizeText(totalBytes)}: name those that it needs with --spaces`)
+  }
+  const watch = (node: SkeinNode): void => {
+    timer = setInterval(check, copyCheckMs, node)
+  }
+  return {
+    plugin: {
+      name: 'large-copy-warning',
+      loadHooks: async () => (node) => ({ start: () => watch(node), stop: stopChecking }),
+    },
+    finish(node) {
+      check(node)
+      stopChecking()
+    },
+  }
 }
 
 /** Syncs with the live members, and keeps trying while the node is catching up. */

@@ -4,7 +4,7 @@
  * readiness. Shutdown runs in reverse and loses no acknowledged write: it closes all listeners first, then flushes
  * pending changes to disk.
  */
-import { countText, SkeinError } from '@skein/core/base'
+import { countText, SkeinError, sizeText } from '@skein/core/base'
 import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -58,7 +58,7 @@ import {
 import { checkDirectoryFormat } from '@skein/core/format-version'
 import { embeddingsOf, type ConfigValues, type ResolvedConfig } from '../config.ts'
 import { formatConfigProblem, hasNewJoinToken, resolveSettings } from './resolve-settings.ts'
-import { openingLines, sizeText } from '../terminal.ts'
+import { openingLines } from '../terminal.ts'
 import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
 
 /**
@@ -74,6 +74,8 @@ const maxBackupAgeMs = 8 * 86_400_000
  * before it restarts, so that a readiness probe has time to observe the failure. Untuned.
  */
 const failureCheckMs = 2000
+/** Minimum interval between log lines about the progress of a join. */
+const joinReportMs = 5000
 
 /** A running node, with everything that shutdown must close. */
 export interface RunningNode {
@@ -149,7 +151,9 @@ export async function up(
   const companion = startCompanion?.(running)
   let failed: SkeinError | undefined
   let hasLeft = false
+  const reportJoin = joinReporter(node, log)
   const reason = await pollUntilStop(signal, failureCheckMs, () => {
+    reportJoin()
     // Stop one interval after the node has left, so that `skein leave` can exit before its container does.
     if (hasLeft) return 'left'
     hasLeft = node.hasLeft
@@ -175,6 +179,21 @@ export async function up(
   if (call.json) log.node.info(outcome)
   else screen.line(outcome)
   return undefined
+}
+
+/** Returns a function that logs the progress of the node's first join, and its end. Call it every few seconds. */
+function joinReporter(node: SkeinNode, log: Loggers): () => void {
+  let isJoining = !node.firstCatchUp.hasJoined
+  let reportedMs = -Infinity
+  return () => {
+    if (!isJoining) return
+    const { state, reason, progress } = node.membership
+    isJoining = !node.firstCatchUp.hasJoined
+    if (state === 'member') return log.node.info('ready: this node has joined its fleet')
+    if (progress === undefined || performance.now() - reportedMs < joinReportMs) return
+    reportedMs = performance.now()
+    log.node.info(`not ready: ${reason}`)
+  }
 }
 
 export async function start(

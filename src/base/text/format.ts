@@ -28,6 +28,14 @@ export function durationText(ms: number): string {
   return `${Math.round(ms / 86_400_000)} d`
 }
 
+export function sizeText(sizeBytes: number): string {
+  const names = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
+  let at = 0
+  let size = sizeBytes
+  for (; size >= 1024 && at < names.length - 1; at++) size /= 1024
+  return `${size >= 100 || at === 0 ? Math.round(size) : size.toFixed(1)} ${names[at] ?? ''}`
+}
+
 export function valueText(value: unknown): string {
   return typeof value === 'string' ? value : (JSON.stringify(value) ?? '')
 }

@@ -163,3 +163,28 @@ test('[AE30] openNode outlasts joinTimeoutMs while its catch-up advances, and fa
   isAdvancing = false
   expect(await stalled).toContain('could not join the fleet, after 1 ms without progress')
 })
+
+test('[AE9] [AE33] a node that is restarted during its first catch-up says how far it is, and fetches only the rest', async () => {
+  await using fleet = await createFleet()
+  const orders = fleet.seed.space('orders')
+  for (let i = 0; i < 1200; i++) orders.register(`k${i}`).set('x'.repeat(1000))
+  await fleet.seed.flush()
+  const arrived: number[] = []
+  const allowChunks = (count: number): unknown =>
+    fleet.lost.set('new', (frame) => {
+      if (frame.kind !== 'snapshot-chunk') return false
+      if (frame.seq <= count) arrived.push(frame.seq)
+      return frame.seq > count
+    })
+  allowChunks(10)
+  const before = await fleet.start('new', ['seed'])
+  const progress = /still fetching 1 space: 6\d\d KiB of about 1.2 MiB/
+  await until(() =>
+    expect([before.status().membership.reason, arrived.at(-1)]).toEqual([expect.stringMatching(progress), 10]),
+  )
+  await before.close()
+  arrived.length = 0
+  allowChunks(Infinity)
+  await expectJoined(await fleet.start('new', ['seed']))
+  expect(arrived[0]).toBe(11)
+})

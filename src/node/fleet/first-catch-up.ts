@@ -13,10 +13,11 @@
  * from its local state, so that the node keeps working in a partition.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { CatchUpEstimate } from '../../anti-entropy/catch-up-progress.ts'
 import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
-import { countText, listText } from '../../base/text/format.ts'
+import { countText, durationText, listText, sizeText } from '../../base/text/format.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Joining, NodeId } from '../../wire/frame-types.ts'
@@ -44,11 +45,14 @@ const pollIntervalMs = 5
 const searchIntervalMs = 500
 const maxSearchDials = 4
 const maxNamedHolders = 3
+/** A join that is smaller than this reports no progress. */
+const minReportedBytes = 262_144
 
 /** Why a node has not joined its fleet yet. */
 interface JoinObstacle {
   readonly state: 'waiting' | 'refused' | 'catching-up'
   readonly reason: string
+  readonly progress?: CatchUpEstimate
 }
 
 /** The part of a node's network configuration that joining depends on. */
@@ -154,7 +158,11 @@ export class FirstCatchUp {
     }
     if (absence !== undefined) return { state: 'waiting', reason: absence }
     const spaces = this.#isDiscovering ? 'the list of spaces' : countText(this.#unfetched().length, 'space')
-    return { state: 'catching-up', reason: `it is still fetching ${spaces}` }
+    const reason = `it is still fetching ${spaces}`
+    const progress = this.#node.machine.catchUpProgress.estimate(this.#incomplete)
+    if (progress.totalBytes < minReportedBytes && progress.mergedPercent === undefined)
+      return { state: 'catching-up', reason }
+    return { state: 'catching-up', reason: `${reason}: ${describeProgress(progress)}`, progress }
   }
 
   /** What the peers must be told while this node has never joined. */
@@ -517,6 +525,14 @@ export class FirstCatchUp {
       waitedMs = performance.now() - startMs
     }
   }
+}
+
+function describeProgress({ receivedBytes, totalBytes, remainingMs, mergedPercent }: CatchUpEstimate): string {
+  // After a restart during the merge, nothing has been received in this run.
+  if (mergedPercent !== undefined)
+    return `${receivedBytes === 0 ? 'all' : sizeText(receivedBytes)} received, ${mergedPercent} % merged`
+  const left = remainingMs === undefined ? '' : `, about ${durationText(Math.max(1000, remainingMs))} left to receive`
+  return `${sizeText(receivedBytes)} of about ${sizeText(totalBytes)}${left}`
 }
 
 function readState(rows: RowReader): ReturnType<typeof asFields> {
