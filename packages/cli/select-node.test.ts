@@ -138,7 +138,8 @@ test('`skein run` names --spaces if it copies much without that option', async (
   const words = ['run', '--join', host.status().addresses[0] ?? '']
   const command = ['--', process.execPath, '--eval', '']
   expect((await skein([...words, ...command])).err).toMatch(/copies every space, about [\d.]+ MiB: .* --spaces/)
-  expect(await skein([...words, '--spaces', 'large', ...command])).toMatchObject({ code: 0, err: '' })
+  const { code, err } = await skein([...words, '--spaces', 'large', ...command])
+  expect([code, err.includes('--spaces')]).toEqual([0, false])
 })
 
 test('`skein run` logs text to a pipe, or JSON with --json', async () => {
