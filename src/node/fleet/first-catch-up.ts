@@ -531,8 +531,10 @@ function describeProgress({ receivedBytes, totalBytes, remainingMs, mergedPercen
   // After a restart during the merge, nothing has been received in this run.
   if (mergedPercent !== undefined)
     return `${receivedBytes === 0 ? 'all' : sizeText(receivedBytes)} received, ${mergedPercent} % merged`
-  const left = remainingMs === undefined ? '' : `, about ${durationText(Math.max(1000, remainingMs))} left to receive`
-  return `${sizeText(receivedBytes)} of about ${sizeText(totalBytes)}${left}`
+  const sizes = `${sizeText(receivedBytes)} of about ${sizeText(totalBytes)}`
+  if (remainingMs === undefined) return sizes
+  const time = remainingMs < 60_000 ? `${Math.ceil(remainingMs / 1000)} s` : durationText(remainingMs)
+  return `${sizes}, about ${time} left to receive`
 }
 
 function readState(rows: RowReader): ReturnType<typeof asFields> {
