@@ -128,7 +128,7 @@ function exchange(a: Side, b: Side): Exchanged {
             flying.push({ to: side === a ? b : a, from: side, packet })
           }
         } else if (output.kind === 'scan') {
-          side.scans.set(output.scan, { list: side.rows.list(spaceRange(table.entry, output.space)), at: 0 })
+          side.scans.set(output.scan, { list: side.rows.list(spaceRange(table[output.rows], output.space)), at: 0 })
         } else if (output.kind === 'more') {
           const scan = side.scans.get(output.scan)
           if (scan === undefined) continue

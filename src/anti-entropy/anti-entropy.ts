@@ -4,8 +4,8 @@
  * 1. Digest: send hashes of the causal context and the Merkle root to a random peer, every round and after bursts of
  *    changes. Equal digests prove equal state.
  * 2. Delta exchange: if the contexts differ, exchange version vectors, then send the missing deltas from the log.
- * 3. Snapshot transfer: if the log no longer has the deltas, or the replica is empty, send the cells of the leaf ranges
- *    that differ, all from one snapshot.
+ * 3. Snapshot transfer: if the log no longer has the deltas, or the replica is empty, compare the Merkle trees, and send the
+ *    cells that differ, all from one snapshot.
  * 4. Integrity repair: equal contexts with different roots indicate corruption or a bug. Compare cells as in step 3,
  *    then report and repair the difference.
  *
@@ -95,6 +95,7 @@ export class AntiEntropy {
       progress: this.progress,
       outputs: this.outputs,
       activeExchanges: new Set(),
+      damaged: new WeakSet(),
       undrained: new Map(),
       wall,
       isHostOf: (peer) => config.isHostOf?.(peer) === true,
@@ -389,6 +390,7 @@ export class AntiEntropy {
       peer.exchanges.get(frame.space)?.end('rejected', nowMs)
       const receiver = this.#receivers.get(space)
       if (receiver?.peer === from) receiver.end('rejected', nowMs)
+      if (frame.kind === 'snapshot-blocks') this.#findSender(from, space)?.end('rejected', nowMs)
     }
     this.#reapSessions(nowMs)
   }
@@ -433,6 +435,10 @@ export class AntiEntropy {
         return this.durability.onRequest(peer, space, frame)
       case 'snapshot-request':
         return this.#onSnapshotRequest(peer, space, frame, nowMs)
+      case 'snapshot-sums':
+        return this.#findReceiver(peer, space, frame.session)?.sums(frame, nowMs)
+      case 'snapshot-blocks':
+        return this.#findSender(peer.node, space)?.blocks(frame, nowMs)
       case 'snapshot-begin':
         return this.#findReceiver(peer, space, frame.session)?.begin(frame, nowMs)
       case 'snapshot-chunk':
@@ -442,7 +448,7 @@ export class AntiEntropy {
         if (sender?.session === frame.session) return sender.ack(frame, nowMs)
         const receiver = this.#findReceiver(peer, space, frame.session)
         if (frame.stop) receiver?.end('stopped', nowMs)
-        else receiver?.keepalive(nowMs)
+        else receiver?.keepalive(frame.seq, nowMs)
         return
       }
       default:

@@ -4,6 +4,8 @@ import { counter } from '../crdt/types/counter.ts'
 import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
+import type { Frame } from '../wire/frame-types.ts'
+import { omittedHeaderBytes } from './cell-blocks.ts'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import { seeds } from '../../test/support/random-runs.ts'
 
@@ -19,13 +21,15 @@ function change(chance: Prng, member: Member): void {
   } else member.remove(`${chance.pick(['r', 'c', 'f', 's'])}${chance.chance(0.2) ? chance.below(2) : key}`)
 }
 
-/** Random writes, lost links, crashes, pruned logs and commits, followed by a quiet phase. */
-function story(seed: number): void {
+/** Random writes, lost links, crashes, pruned logs and commits, followed by a quiet phase. Returns the delivered frames. */
+function story(seed: number): Frame[] {
   const limits = {
     cellBytes: 500,
     windowBytes: 1500,
     chunkBytes: 400,
     bootstrapSiblings: 10,
+    blockBytes: 200,
+    ...(seed % 5 === 0 ? { maxBlocks: 10 } : {}),
     ...(seed % 2 === 0 ? { applyEntries: 1 + (seed % 7) } : {}),
   }
   const fleet = new Fleet({ members: 3, limits, seed, pageRows: 1 + (seed % 9) })
@@ -65,17 +69,25 @@ function story(seed: number): void {
     ),
   ).toEqual([])
   expect(members.flatMap(({ faults }) => faults)).toEqual([])
+  return fleet.sent.map(({ frame }) => frame)
 }
 
 describe('three nodes', () => {
   test('[AE14] three nodes match the reference model after random losses, partitions, pruning and crashes', () => {
+    const reached = { matchedBlocks: 0, voidLists: 0 }
     for (const seed of seeds(15, 325)) {
       try {
-        story(seed)
+        for (const frame of story(seed)) {
+          if (frame.kind === 'snapshot-blocks' && frame.isVoid) reached.voidLists++
+          if (frame.kind === 'snapshot-chunk' && frame.omitted?.subarray(omittedHeaderBytes).some(Boolean) === true)
+            reached.matchedBlocks++
+        }
       } catch (error) {
         throw new Error(`seed ${seed}`, { cause: error })
       }
     }
+    console.log(reached)
+    expect(Math.min(reached.matchedBlocks, reached.voidLists)).toBeGreaterThan(0)
   })
 
   test('[AE14] seeds that once failed', () => {

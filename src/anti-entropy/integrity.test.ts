@@ -146,7 +146,16 @@ describe('equal contexts and unequal roots', () => {
 })
 
 describe('a malicious peer', () => {
-  const frames = ['snapshot-chunk', 'snapshot-begin', 'snapshot-ack', 'vector', 'deltas', 'chains'] as const
+  const frames = [
+    'snapshot-sums',
+    'snapshot-blocks',
+    'snapshot-chunk',
+    'snapshot-begin',
+    'snapshot-ack',
+    'vector',
+    'deltas',
+    'chains',
+  ] as const
 
   test.each(frames)(
     '[AE12] corrupted %s frames end a session or raise a fault, and the replicas still converge',

@@ -1,5 +1,6 @@
 /** Outputs, reports and limits of anti-entropy. */
 import type { Prng } from '../base/prng.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 import type { Dot, OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
@@ -99,10 +100,10 @@ export type SyncEvent =
 export type SyncOutput =
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: Frame }
   /**
-   * Take a snapshot of the store now, to scan the entry rows of one space. `space` is the space's numeric id on this
+   * Take a snapshot of the store now, to scan the entries or leaves of a space. `space` is the space's numeric id on this
    * node. Each `more` output then requests one page of rows, or only a pause if it is `withoutRows`.
    */
-  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' }
+  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'leaf' }
   | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true }
   | { readonly kind: 'end-scan'; readonly scan: number }
   | { readonly kind: 'report'; readonly report: AntiEntropyReport }
@@ -127,6 +128,11 @@ export interface SyncContext {
     hasTimedOut(nowMs: number): boolean
     end(outcome: 'timeout', nowMs: number): void
   }>
+  /**
+   * The spaces in which this process has found corrupt rows. Their stored Merkle leaves are no longer trusted: each
+   * snapshot transfer recomputes them from all entries.
+   */
+  readonly damaged: WeakSet<Space>
   /** Bytes of deltas sent to each peer since its link last drained, over all spaces. */
   readonly undrained: Map<NodeId, number>
   /**
@@ -226,6 +232,13 @@ export const defaultSyncLimits = {
    * keeps the link busy.
    */
   cellBytes: 65_536,
+  /**
+   * The average size of the blocks in which a large entry is compared. A block costs 6 bytes if it is equal. If it is
+   * not, its paths and dots are sent. Nodes with different values find few equal blocks.
+   */
+  blockBytes: 2048,
+  /** A requester that has more blocks than this in the leaves that differ gives up its list. */
+  maxBlocks: wireLimits.snapshotBlocks as number,
   /** An empty replica requests a snapshot instead of deltas if the peer has more siblings than this. */
   bootstrapSiblings: 1000,
   /**

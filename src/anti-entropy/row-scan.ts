@@ -16,11 +16,13 @@ import { stepCost } from '../replica/step-cost.ts'
 import { StoredEntry } from '../replica/entry.ts'
 import { entryKeyOf } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
-import { addDigest, digestEncoded, keyHash, leafCount, type Sum } from '../replica/merkle-tree.ts'
+import { addDigest, digestEncoded, keyHash, leafCount, leafOfRow, readSum, type Sum } from '../replica/merkle-tree.ts'
 import type { SyncOutput } from './outputs-and-limits.ts'
 
 /** Receives the entries of a scan in key order. */
 interface Visitor {
+  /** If set, only the entries of the Merkle leaves that it accepts are decoded and visited. */
+  wants?(leaf: number): boolean
   /**
    * Called for each part of an entry, with its live siblings in snapshot order. A small entry is one part, and a large
    * one has a part for each of its chunks. No cell spans two parts.
@@ -37,6 +39,12 @@ interface Visitor {
   failed(reason: string): void
 }
 
+/** Receives the rows of a space's Merkle leaves, instead of its entries. */
+interface LeafVisitor extends Pick<Visitor, 'page' | 'failed'> {
+  /** The rows are added to these sums. */
+  readonly sums: MerkleSums
+}
+
 interface ActiveScan {
   readonly space: Space
   readonly visitor: Visitor
@@ -49,6 +57,7 @@ interface ActiveScan {
 export class Scans {
   readonly #outputs: SyncOutput[]
   readonly #running = new Map<number, ActiveScan>()
+  readonly #leafScans = new Map<number, LeafVisitor>()
   readonly #stepCells: number
   #next = 1
 
@@ -66,16 +75,34 @@ export class Scans {
     return scan
   }
 
+  /** Like `start`, but scans the stored Merkle leaves. */
+  startLeaves(space: Space, visitor: LeafVisitor): number {
+    const scan = this.#next++
+    this.#leafScans.set(scan, visitor)
+    this.#outputs.push({ kind: 'scan', scan, space: space.number, rows: 'leaf' })
+    this.more(scan)
+    return scan
+  }
+
+  #leafPage(scan: number, visitor: LeafVisitor, rows: readonly Row[], isLast: boolean, nowMs: number): void {
+    for (const [key, row] of rows) visitor.sums.addRow(key, row)
+    if (isLast) this.end(scan)
+    else this.more(scan)
+    visitor.page(isLast, nowMs)
+  }
+
   more(scan: number): void {
     const hasRows = this.#running.get(scan)?.page !== undefined
     this.#outputs.push({ kind: 'more', scan, ...(hasRows && { withoutRows: true }) })
   }
 
   end(scan: number): void {
-    if (this.#running.delete(scan)) this.#outputs.push({ kind: 'end-scan', scan })
+    if (this.#running.delete(scan) || this.#leafScans.delete(scan)) this.#outputs.push({ kind: 'end-scan', scan })
   }
 
   page(scan: number, rows: readonly Row[], isLast: boolean, snapshot: RowReader, nowMs: number): void {
+    const leafVisitor = this.#leafScans.get(scan)
+    if (leafVisitor !== undefined) return this.#leafPage(scan, leafVisitor, rows, isLast, nowMs)
     const running = this.#running.get(scan)
     if (running === undefined) return
     const { space, visitor } = running
@@ -86,7 +113,12 @@ export class Scans {
       const [key, bytes] = page.rows[page.at] as Row
       const { rest } = running
       const name = rest?.entry.key ?? entryKeyOf(key)
-      const entry = rest?.entry ?? new StoredEntry(owner, name, keyHash(name))
+      const hash = rest?.entry.hash ?? keyHash(name)
+      if (visitor.wants?.(hash >>> 16) === false) {
+        page.at++
+        continue
+      }
+      const entry = rest?.entry ?? new StoredEntry(owner, name, hash)
       const siblings: EncodedSibling[] = []
       try {
         if (rest === undefined) entry.decode(bytes)
@@ -110,16 +142,15 @@ export class Scans {
   }
 
   fail(scan: number, reason: string): void {
-    const running = this.#running.get(scan)
-    if (running === undefined) return
+    const visitor = this.#running.get(scan)?.visitor ?? this.#leafScans.get(scan)
     this.end(scan)
-    running.visitor.failed(reason)
+    visitor?.failed(reason)
   }
 }
 
 const width = 5
 
-/** The leaves and root of a Merkle tree, recomputed from cells. */
+/** The leaves and root of a Merkle tree, recomputed from cells or read from the rows of the leaves. */
 export class MerkleSums {
   readonly root: Sum = new Uint32Array(width)
   readonly #leaves = new Uint32Array(width * leafCount)
@@ -131,6 +162,21 @@ export class MerkleSums {
       addDigest(this.#leaves, width * leaf, 1)
       addDigest(this.root, 0, 1)
     }
+  }
+
+  /** Adds a leaf from its row. Throws if the row is corrupt. */
+  addRow(key: Uint8Array, row: Uint8Array): void {
+    const sum = this.leaf(leafOfRow(key))
+    readSum(row, sum)
+    for (let i = 0; i < width; i++) this.root[i] = (this.root[i] as number) + (sum[i] as number)
+  }
+
+  /** Returns the combined digest of the leaves from `from` up to, but excluding, `to`. */
+  between(from: number, to: number): Sum {
+    const sum = new Uint32Array(width)
+    for (let at = width * from; at < width * to; at++)
+      sum[at % width] = (sum[at % width] as number) + (this.#leaves[at] as number)
+    return sum
   }
 
   leaf(leaf: number): Sum {

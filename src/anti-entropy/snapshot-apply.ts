@@ -1,7 +1,7 @@
 /**
  * Merges a snapshot that was received from a peer, and is already stored, into the entries of its space. The merge
  * proceeds in steps of bounded size, one after each batch of rows is stored. A scan of the store supplies the keys of
- * the local entries.
+ * the local entries, unless the comparison before the snapshot has found them.
  */
 import type { SnapshotMerge } from '../replica/snapshot-merge.ts'
 import type { Space } from '../replica/space.ts'
@@ -15,6 +15,7 @@ export class SnapshotApplier {
   readonly #context: SyncContext
   readonly #scans: Scans
   readonly #merge: SnapshotMerge
+  #isStarted = false
   #scan = 0
   /** The batch that has the entries of the previous step. */
   #batch = 0
@@ -28,10 +29,15 @@ export class SnapshotApplier {
   }
 
   start(storedStates: StoredStates): void {
+    const { ranges, stale } = this.#merge.scope
+    if (stale !== undefined) this.#merge.feed(stale.keys(), true)
     storedStates.next(this.space, () => {
+      this.#isStarted = true
+      if (stale !== undefined) return this.step()
       this.#scan = this.#scans.start(this.space, {
         // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
         isPaced: true,
+        wants: (leaf) => ranges.has(leaf),
         entry: ({ key }, _, isFirstPart) => {
           if (isFirstPart) this.#merge.feed([key], false)
         },
@@ -60,7 +66,7 @@ export class SnapshotApplier {
       this.#scans.end(this.#scan)
       this.done = true
     }
-    if (this.done || this.#scan === 0 || replica.storedBatch < this.#batch) return
+    if (this.done || !this.#isStarted || replica.storedBatch < this.#batch) return
     if (this.#merge.wantsKeys) {
       if (!this.#isPageRequested) this.#scans.more(this.#scan)
       this.#isPageRequested = true

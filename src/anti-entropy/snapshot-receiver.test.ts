@@ -194,9 +194,9 @@ describe('snapshot transfer', () => {
     expect(b.space.logs.get(b.replica.origin)?.seq).toBe(before)
     expect(b.reports.some(({ step, outcome }) => step === 'snapshot-receive' && outcome === 'done')).toBe(true)
     const offer = fleet.frames('snapshot-begin')[0] as SnapshotBegin
-    expect(offer.ranges.length).toBe(32)
+    expect(offer.ranges.length).toBe(2)
     const sent = (fleet.frames('snapshot-chunk') as SnapshotChunk[]).reduce((sum, { cells }) => sum + cells.length, 0)
-    expect(sent).toBeLessThan(20_000)
+    expect(sent).toBeLessThan(1000)
     expect(b.space.entry('k21').empty).toBe(true)
     expect(b.space.entry('k5').at('\x01\xc0')).toHaveLength(2)
   })

@@ -7,14 +7,14 @@
  * space does not report itself as equal to any replica.
  *
  * The main states are:
- * - `sum`: recompute the local Merkle tree from the stored rows, unless the space is empty.
- * - `request`: send a digest of each leaf range. The peer answers with an offer, which gives the snapshot's version
- *   vector and the ranges that differ.
+ * - `sum`: read the stored Merkle tree, unless the space is empty. If it may be corrupt, recompute it from the entries.
+ * - `request`: send a digest of each leaf range, and then list the local cells in those that differ (see
+ *   `BlockLister`). The peer answers with an offer, which gives the snapshot's version vector.
  * - `receive`: validate chunks as they arrive, and stage them as rows.
  * - `store`: commit the snapshot once all rows are stored. It is then applied incrementally (see `SnapshotMerge`).
  *
- * The peer is not trusted, so the receiver validates cell order, ranges and dots. If the snapshot covers the local
- * version vector, the receiver also validates the resulting Merkle root.
+ * The peer is not trusted, so the receiver validates cell order, ranges and dots. The received cells and those that
+ * were found equal must add up to the peer's Merkle root.
  *
  * Anti-entropy step 4 uses the same protocol to repair two replicas with equal vectors but different cells, which only
  * corruption or a bug can cause. The recomputed Merkle tree reveals corruption. If both sides are intact, a
@@ -34,7 +34,19 @@ import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/fork-recove
 import type { LeafCorrection, Space } from '../replica/space.ts'
 import { positionsOf } from '../replica/origin-position-codec.ts'
 import { addDigest, digestEncoded, leafOf, type Sum } from '../replica/merkle-tree.ts'
-import type { Head, NodeId, SnapshotAck, SnapshotRequest, SnapshotChunk, SnapshotBegin } from '../wire/frame-types.ts'
+import type {
+  Head,
+  NodeId,
+  SnapshotAck,
+  SnapshotRequest,
+  SnapshotChunk,
+  SnapshotBegin,
+  SnapshotBlocks,
+  SnapshotSums,
+} from '../wire/frame-types.ts'
+import type { StaleCells } from '../replica/stale-cells.ts'
+import { BlockLister } from './block-lister.ts'
+import { subrangesPerRange } from './leaf-comparison.ts'
 import { replaceInSum, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
 import type { Forks } from './fork-resolution.ts'
 import type { StoredStates } from './await-stored-state.ts'
@@ -47,6 +59,8 @@ import { wireLimits } from '../base/wire-limits.ts'
  * thousand origins that have all seen each other.
  */
 const maxDots = 16 * wireLimits.frameDots
+
+type InSession<Frame> = Omit<Frame, 'space' | 'session'>
 
 type State = 'sum' | 'request' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
 
@@ -86,6 +100,9 @@ export class SnapshotReceiver {
   #local:
     | { readonly vector: ReadonlyVector; readonly root: Sum; readonly sums: MerkleSums; readonly width: number }
     | undefined
+  /** Set from the start of a comparison until the last chunk, unless the peer makes its offer without comparing. */
+  #lister: BlockLister | undefined
+  #stale: StaleCells | undefined
   /**
    * Whether the local cells fail to match the local Merkle root. If so, the peer's cells replace the local cells
    * instead of being merged with them.
@@ -154,8 +171,9 @@ export class SnapshotReceiver {
     this.#stats = new SessionStats(nowMs)
   }
 
-  /** The peer sent a keepalive: it is still working on the snapshot. */
-  keepalive(nowMs: number): void {
+  /** The peer is still working on the snapshot, and has received the list of blocks up to the part `seq`. */
+  keepalive(seq: number, nowMs: number): void {
+    this.#lister?.acknowledged(seq)
     this.#lastReceivedMs = nowMs
     if (this.#cause !== 'repair') this.#context.progress.advanced(this.space)
   }
@@ -188,6 +206,7 @@ export class SnapshotReceiver {
     this.space.target = allDots
     storedStates.next(this.space, (stored) => {
       if (this.outcome !== undefined) return
+      if (this.#cause === 'behind' && !this.#context.damaged.has(this.space)) return this.#compare(stored)
       const sums = new MerkleSums()
       let entries = 0
       this.#scan = this.#scans.start(this.space, {
@@ -202,6 +221,35 @@ export class SnapshotReceiver {
         failed: (reason) => this.#failCorrupt(reason),
       })
     })
+  }
+
+  /** Requests a snapshot of only the difference, with the sums of the stored Merkle leaves. */
+  #compare(stored: SpaceState): void {
+    const failed = (reason: string): void => this.#failCorrupt(reason)
+    this.#lister = new BlockLister(this.#context.limits, this.#scans, this.space, stored, {
+      id: this.session,
+      send: (part) => this.#send(part),
+      progressed: (nowMs) => this.#progressed(nowMs),
+      failed,
+    })
+    const sums = new MerkleSums()
+    const page = (done: boolean, nowMs: number): void => {
+      this.#progressed(nowMs)
+      if (!done) return
+      if (!sameSum(sums.root, stored.root)) return failed('the Merkle leaves on disk do not match the root')
+      const width = leafRangeCount(sums.root[4] as number) / subrangesPerRange
+      this.#local = { vector: stored.vector, root: stored.root, sums, width }
+      this.#requestSnapshot(sums.rangeSums(width))
+    }
+    this.#scan = this.#scans.startLeaves(this.space, { sums, page, failed })
+  }
+
+  /** Handles the peer's sums of the subranges, and starts to list the blocks in those that differ. Throws `malformed`. */
+  sums(frame: SnapshotSums, nowMs: number): void {
+    if (this.#state !== 'request' || this.#local === undefined || this.#lister?.ranges !== undefined) return
+    this.#lastReceivedMs = nowMs
+    this.#stats.roundTrips++
+    this.#lister?.start(frame, this.#local.sums, this.#local.width, nowMs)
   }
 
   #onSummed(stored: SpaceState, sums: MerkleSums, entries: number, storedStates: StoredStates): void {
@@ -229,6 +277,7 @@ export class SnapshotReceiver {
   }
 
   #failCorrupt(reason: string): void {
+    this.#context.damaged.add(this.space)
     this.#reportIntegrity(reason)
     this.end('rejected', this.progressMs)
   }
@@ -237,10 +286,12 @@ export class SnapshotReceiver {
     this.#state = 'request'
     this.#lastReceivedMs = this.progressMs
     this.#stats.roundTrips++
-    this.#send({ kind: 'snapshot-request', vector: this.space.history.chainHeads(), sums, after: '' })
+    const vector = this.space.history.chainHeads()
+    this.#lister?.requested(vector)
+    this.#send({ kind: 'snapshot-request', vector, sums, after: '', ...(this.#lister && { compares: true }) })
   }
 
-  #send(part: Omit<SnapshotRequest, 'space' | 'session'> | Omit<SnapshotAck, 'space' | 'session'>): void {
+  #send(part: InSession<SnapshotRequest> | InSession<SnapshotBlocks> | InSession<SnapshotAck>): void {
     const frame = { ...part, space: this.space.id, session: this.session }
     this.#context.outputs.push({ kind: 'send', to: this.peer, frame })
   }
@@ -294,13 +345,22 @@ export class SnapshotReceiver {
     if (this.#heads.length > limits.frameOrigins) malformed('snapshot has too many origins')
     if (!isFirst) return
     this.#root = decodeSum(offer.root, offer.count)
-    this.#ranges = new LeafRanges(offer.ranges.slice())
+    this.#ranges = this.#endComparison() ?? new LeafRanges(offer.ranges.slice())
     this.#state = 'receive'
     this.#staging = space.staging = new SnapshotStaging(space.number)
     // Choose which remote deltas to defer during the transfer, by setting `space.target`. A node that is merely behind
     // defers only the deltas that the snapshot includes. A repair keeps deferring all deltas, as set in `start`. A node
     // that lost a fork defers none.
     if (this.#cause === 'behind' && !this.#isCorrupt) space.target = this.#vector
+  }
+
+  /** Returns the leaf ranges that the comparison found, or undefined if the peer took no part in one. */
+  #endComparison(): LeafRanges | undefined {
+    const lister = this.#lister
+    lister?.end()
+    if (lister?.ranges === undefined) this.#lister = undefined
+    else if (!lister.isDone) malformed('snapshot begins before the comparison has ended')
+    return lister?.ranges
   }
 
   /**
@@ -356,7 +416,7 @@ export class SnapshotReceiver {
   }
 
   /** Handles a chunk of cells. Throws `malformed`. */
-  cells({ seq, cells, last }: SnapshotChunk, nowMs: number): void {
+  cells({ seq, cells, last, omitted }: SnapshotChunk, nowMs: number): void {
     if (this.#state !== 'receive' || seq <= this.#received) return
     if (seq !== this.#received + 1) malformed('snapshot chunk out of order')
     if (seq === 1) {
@@ -370,7 +430,7 @@ export class SnapshotReceiver {
     this.#lastReceivedMs = nowMs
     if (cells.length > 0 || last) this.#progressed(nowMs)
     if (cells.length > 0) this.#stageCells(cells.slice())
-    if (last) this.#complete(nowMs)
+    if (last) this.#complete(omitted, nowMs)
     else this.#acknowledge()
   }
 
@@ -382,6 +442,7 @@ export class SnapshotReceiver {
       if (!covers(this.#vector, sibling)) malformed('snapshot has a dot beyond its version vector')
       digestEncoded(sibling)
       addDigest(this.#sum, 0, 1)
+      this.#lister?.received(sibling)
     })
     if ((this.#sum[4] as number) > (this.#root?.[4] ?? 0)) malformed('snapshot has more cells than announced')
     this.#stats.bytesIn += cells.length
@@ -468,16 +529,17 @@ export class SnapshotReceiver {
     this.outcome = 'committed'
   }
 
-  #complete(nowMs: number): void {
+  #complete(omitted: Uint8Array | undefined, nowMs: number): void {
     const local = this.#local
-    // Verify the received cells against the peer's Merkle root. This is possible only if the snapshot includes all
-    // local deltas, because only then must the merged state equal the peer's state.
-    if (local === undefined || isCovered(local.vector, this.#vector)) {
-      const zero = new Uint32Array(5)
-      const root = replaceInSum(local?.root ?? zero, local?.sums.within(this.#ranges) ?? zero, this.#sum)
-      if (this.#root === undefined || !sameSum(root, this.#root))
-        malformed('snapshot cells do not match the announced Merkle root')
-    }
+    const zero = new Uint32Array(5)
+    const unsent = this.#lister?.resolve(omitted)
+    this.#lister = undefined
+    this.#stale = unsent?.stale
+    // The peer's cells are the local ones in the leaves that are equal, those that it omitted, and those that it sent.
+    const inRanges = replaceInSum(this.#sum, zero, unsent?.sum ?? zero)
+    const root = replaceInSum(local?.root ?? zero, local?.sums.within(this.#ranges) ?? zero, inRanges)
+    if (this.#root === undefined || !sameSum(root, this.#root))
+      malformed('snapshot cells do not match the announced Merkle root')
     this.#send({ kind: 'snapshot-ack', seq: this.#received, stop: false })
     this.#state = 'store'
     this.stored(nowMs)
@@ -511,7 +573,7 @@ export class SnapshotReceiver {
           : undefined
       const [theirs, ranges, lastKeys] = [this.#vector, this.#ranges, this.#lastKeys]
       space.commitSnapshot(
-        { mine, theirs, ranges, lastKeys, expectedSum, rule },
+        { mine, theirs, ranges, stale: this.#stale, lastKeys, expectedSum, rule },
         positionsOf(space, this.#headsByFrame),
       )
     })
@@ -533,6 +595,8 @@ export class SnapshotReceiver {
    * The peer has applied the delta, yet its range looks as it did before the write. So the peer must have removed the
    * value again.
    *
+   * The same can happen to a block that the peer omits. Those keys are added to `#stale`, and left to the merge.
+   *
    * The keys are taken from the deltas applied since the digests were computed. If the log no longer has one of those
    * deltas, ends the session and returns undefined.
    */
@@ -550,6 +614,7 @@ export class SnapshotReceiver {
         }
         const { writes } = decodeDelta(log.origin, seq, entry.body)
         for (const { key } of writes) if (!this.#ranges.has(leafOf(key))) keys.add(key)
+        for (const { key } of writes) if (this.#ranges.has(leafOf(key))) this.#stale?.addWritten(key)
       }
     }
     return keys
@@ -605,6 +670,7 @@ export class SnapshotReceiver {
     if (this.outcome === undefined) {
       this.space.target = undefined
       this.#scans.end(this.#scan)
+      this.#lister?.end()
       if (this.#staging !== undefined) this.space.abandonStaging()
       if (this.#received > 0) this.#context.progress.failed(this.space)
       const isExpected = outcome === 'done' || outcome === 'lost' || outcome === 'stopped'

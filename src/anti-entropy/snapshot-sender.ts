@@ -1,24 +1,27 @@
 /**
- * Sends a peer one snapshot of a space, with its version vector (anti-entropy step 3). A first pass over the rows
- * recomputes the Merkle tree and finds the leaf ranges that differ from the peer's. A second pass sends the cells in
- * those ranges, as fast as the peer's flow-control credit allows.
+ * Sends a peer one snapshot of a space, with its version vector (anti-entropy step 3). It first finds the leaf ranges
+ * that differ from the peer's. One pass over the rows then sends the cells in those ranges, as fast as the peer's
+ * flow-control credit allows. If the request `compares`, the cells that the peer has are left out (see `BlockMatcher`).
  *
  * The digest of the sent cells must match the Merkle tree. A mismatch means that the local data is corrupt, and aborts
  * the transfer.
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
+import { SkeinError } from '../base/errors.ts'
 import { chainHashBytes } from '../crdt/delta.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type ReadonlyVector } from '../crdt/version-vector.ts'
 import { LeafRanges, type SpaceState } from '../replica/snapshot-merge.ts'
-import { addDigest, digestEncoded } from '../replica/merkle-tree.ts'
+import { addDigest, digestEncoded, leafCount, type Sum } from '../replica/merkle-tree.ts'
 import { maxForkChainHashes, chainHashesOf } from '../replica/fork-detection.ts'
 import type { Position } from '../replica/origin-delta-log.ts'
 import type { Space } from '../replica/space.ts'
 import { headOf } from '../replica/origin-position-codec.ts'
 import { encodeFrame } from '../wire/codec.ts'
-import type { NodeId, SnapshotAck, SnapshotRequest, SnapshotBegin } from '../wire/frame-types.ts'
+import type { NodeId, SnapshotAck, SnapshotBlocks, SnapshotRequest, SnapshotBegin } from '../wire/frame-types.ts'
+import { BlockMatcher } from './block-matcher.ts'
+import { narrowRanges, subrangeFingerprints, subrangesPerRange } from './leaf-comparison.ts'
 import { rootBytes, sameSum } from './merkle-digest-arithmetic.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { CellPacker, MerkleSums, differingRanges, type Scans } from './row-scan.ts'
@@ -54,7 +57,13 @@ export class SnapshotSender {
   readonly #stats: SessionStats
   readonly #openScans: number[] = []
   #cellScan = 0
+  /** The ranges of the request that differ. */
   #ranges = new LeafRanges(new Uint8Array(0))
+  /** The leaves whose cells are sent: `#ranges`, or those of their subranges that differ. Undefined until the offer. */
+  #leaves: LeafRanges | undefined
+  /** What the offer needs, while the peer lists its blocks. */
+  #awaited: { readonly stored: SpaceState; readonly sums: MerkleSums } | undefined
+  #matcher: BlockMatcher | undefined
   #packer: CellPacker | undefined
   #pin: ReadonlyVector | undefined
   /** The Merkle digest that the sent cells must have at the end. `#sentSum` is the digest of the cells sent so far. */
@@ -93,12 +102,12 @@ export class SnapshotSender {
 
   keepalive(nowMs: number): void {
     this.#sentMs = nowMs
-    this.#sendAck(false)
+    this.#sendAck(0, false)
   }
 
-  #sendAck(stop: boolean): void {
+  #sendAck(seq: number, stop: boolean): void {
     const { space, session, peer: to } = this
-    const frame = { kind: 'snapshot-ack', space: space.id, session, seq: 0, stop } as const
+    const frame = { kind: 'snapshot-ack', space: space.id, session, seq, stop } as const
     this.#context.outputs.push({ kind: 'send', to, frame })
   }
 
@@ -116,7 +125,8 @@ export class SnapshotSender {
     if (!isAll) this.#compareSums(stored, peerSums)
     this.#cellScan = this.#scans.start(this.space, {
       isPaced: true,
-      entry: ({ leaf }, siblings) => this.#packEntry(leaf, siblings, stored),
+      wants: (leaf) => this.#leaves?.has(leaf) === true,
+      entry: (_, siblings) => this.#packEntry(siblings, stored),
       page: (done, nowMs) => {
         this.progressMs = nowMs
         this.#isPageRequested = false
@@ -127,28 +137,62 @@ export class SnapshotSender {
     })
     this.#openScans.push(this.#cellScan)
     if (!isAll) return
-    this.#expected = stored.root
+    this.#offer(stored, this.#ranges, stored.root)
+  }
+
+  #offer(stored: SpaceState, leaves: LeafRanges, expected: Sum): void {
+    this.#leaves = leaves
+    this.#expected = expected
     this.#sendBegin(stored)
     this.#pump()
   }
 
   #compareSums(stored: SpaceState, peerSums: Uint8Array): void {
     const sums = new MerkleSums()
-    const scan = this.#scans.start(this.space, {
-      entry: ({ leaf }, siblings) => sums.add(leaf, siblings),
-      page: (done, nowMs) => {
+    const width = peerSums.length / 8
+    const compares = this.#request.compares === true && width * subrangesPerRange <= leafCount
+    const visitor = {
+      page: (done: boolean, nowMs: number) => {
         this.progressMs = nowMs
         if (!done) return
         if (!sameSum(sums.root, stored.root))
           return this.#failIntegrity('the cells on disk do not match the Merkle root')
-        this.#ranges = new LeafRanges(differingRanges(sums.rangeSums(peerSums.length / 8), peerSums))
-        this.#expected = sums.within(this.#ranges)
-        this.#sendBegin(stored)
-        this.#pump()
+        this.#ranges = new LeafRanges(differingRanges(sums.rangeSums(width), peerSums))
+        if (compares) this.#sendSums(stored, sums)
+        else this.#offer(stored, this.#ranges, sums.within(this.#ranges))
       },
-      failed: (reason) => this.#failIntegrity(reason),
-    })
+      failed: (reason: string) => this.#failIntegrity(reason),
+    }
+    // A peer that does not compare may be repairing, and this node may be the corrupt one. So check all rows then.
+    const scan =
+      compares && !this.#context.damaged.has(this.space)
+        ? this.#scans.startLeaves(this.space, { ...visitor, sums })
+        : this.#scans.start(this.space, { ...visitor, entry: ({ leaf }, siblings) => sums.add(leaf, siblings) })
     this.#openScans.push(scan)
+  }
+
+  #sendSums(stored: SpaceState, sums: MerkleSums): void {
+    const { space, session, peer: to } = this
+    this.#awaited = { stored, sums }
+    this.#matcher = new BlockMatcher(this.#request, this.#context.limits.blockBytes, (sibling) =>
+      this.#packer?.add(sibling),
+    )
+    const fingerprints = subrangeFingerprints(sums, this.#ranges, session)
+    const frame = { kind: 'snapshot-sums', space: space.id, session, ranges: this.#ranges.bits, fingerprints } as const
+    this.#context.outputs.push({ kind: 'send', to, frame })
+  }
+
+  /** Handles a part of the peer's list of blocks, and makes the offer after the last. Throws `malformed`. */
+  blocks(frame: SnapshotBlocks, nowMs: number): void {
+    if (frame.session !== this.session || this.#awaited === undefined) return
+    this.#matcher?.listed(frame)
+    this.progressMs = this.#sentMs = nowMs
+    if (!frame.last) return this.#sendAck(frame.seq, false)
+    const { stored, sums } = this.#awaited
+    this.#awaited = undefined
+    const leaves = narrowRanges(this.#ranges, frame.subranges)
+    if (leaves === undefined) throw new SkeinError('malformed', 'list of blocks has the wrong number of leaf ranges')
+    this.#offer(stored, leaves, sums.within(leaves))
   }
 
   #sendBegin({ positions, root }: SpaceState): void {
@@ -194,19 +238,24 @@ export class SnapshotSender {
     return links.length === 0 ? undefined : links
   }
 
-  #packEntry(leaf: number, siblings: readonly EncodedSibling[], stored: SpaceState): void {
-    if (!this.#ranges.has(leaf)) return
+  #packEntry(siblings: readonly EncodedSibling[], stored: SpaceState): void {
     for (const sibling of siblings) {
       if (!covers(stored.vector, sibling))
         return this.#failIntegrity('a cell on disk has a dot beyond the version vector')
-      digestEncoded(sibling)
-      addDigest(this.#sentSum, 0, 1)
-      this.#packer?.add(sibling)
+      if (this.#matcher === undefined) this.#pack(sibling)
+      else this.#matcher.cutter.add(sibling)
     }
   }
 
+  #pack(sibling: EncodedSibling): void {
+    digestEncoded(sibling)
+    addDigest(this.#sentSum, 0, 1)
+    this.#packer?.add(sibling)
+  }
+
   #finish(): void {
-    if (!sameSum(this.#sentSum, this.#expected))
+    this.#matcher?.cutter.flush()
+    if (!sameSum(this.#matcher?.cutter.total ?? this.#sentSum, this.#expected))
       return this.#failIntegrity('the cells on disk do not match the Merkle tree')
     this.#packer?.flush()
     this.#scanned = true
@@ -215,7 +264,7 @@ export class SnapshotSender {
   /** Sends as many chunks as the window allows, and requests more rows if the window is not yet full. */
   #pump(): void {
     const chunks = this.#packer?.chunks
-    if (this.ended || this.paused || chunks === undefined) return
+    if (this.ended || this.paused || chunks === undefined || this.#leaves === undefined) return
     const { windowBytes } = this.#context.limits
     while (this.#unackedBytes < windowBytes) {
       // The final chunk must carry the `last` flag, so keep one chunk unsent until the scan is done.
@@ -244,7 +293,8 @@ export class SnapshotSender {
     this.#sentMs = this.progressMs
     const { session, peer } = this
     const frame = { kind: 'snapshot-chunk', space: this.space.id, session, seq, cells, last } as const
-    this.#context.outputs.push({ kind: 'send', to: peer, frame })
+    const omitted = last ? this.#matcher?.omitted : undefined
+    this.#context.outputs.push({ kind: 'send', to: peer, frame: { ...frame, ...(omitted && { omitted }) } })
   }
 
   ack({ seq, stop }: SnapshotAck, nowMs: number): void {
@@ -271,6 +321,7 @@ export class SnapshotSender {
     if (this.ended) return
     this.isCorrupt = true
     const { space } = this
+    this.#context.damaged.add(space)
     this.#context.outputs.push({
       kind: 'event',
       event: { kind: 'integrity', space, peer: undefined, message: reason, keys: [] },
@@ -282,7 +333,7 @@ export class SnapshotSender {
     if (this.ended) return
     this.ended = true
     // Notify the peer so that it stops waiting.
-    if (outcome !== 'done' && outcome !== 'stopped') this.#sendAck(true)
+    if (outcome !== 'done' && outcome !== 'stopped') this.#sendAck(0, true)
     for (const scan of this.#openScans) this.#scans.end(scan)
     if (this.#pin !== undefined) this.space.history.pins.delete(this.#pin)
     this.#stats.cellsOut = this.#packer?.siblings ?? 0

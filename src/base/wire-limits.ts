@@ -25,6 +25,8 @@ export const wireLimits = {
    * and all reads happen in one synchronous step.
    */
   snapshotChainHashes: 8192,
+  /** Blocks that the requester of a snapshot lists, over all its frames. Their fingerprints take 6 MiB. */
+  snapshotBlocks: 1_048_576,
   /** Frames in one packet. A sender typically batches a few dozen. */
   packetFrames: 4096,
   /** Maximum compression ratio of a packet, so that a few bytes cannot expand into a large allocation. */

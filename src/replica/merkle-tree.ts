@@ -35,6 +35,11 @@ export function leafOf(key: string): number {
   return keyHash(key) >>> 16
 }
 
+/** Returns the number of the leaf whose row has this key. */
+export function leafOfRow(rowKey: Uint8Array): number {
+  return (rowKey.at(-2) as number) * 256 + (rowKey.at(-1) as number)
+}
+
 const digested = new Writer()
 /**
  * Remembers which cell's key and name are already encoded at the start of the `digested` buffer, and how many bytes
@@ -166,7 +171,7 @@ export class MerkleTree {
    * the leaf is already in memory, because that copy is newer.
    */
   loadLeaf(key: Uint8Array, row: Uint8Array): void {
-    const leaf = (key.at(-2) as number) * 256 + (key.at(-1) as number)
+    const leaf = leafOfRow(key)
     if (this.#slots[this.#find(leaf)] === 0) this.#insert(leaf, row)
   }
 

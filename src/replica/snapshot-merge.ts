@@ -32,6 +32,7 @@ import type { Position } from './origin-delta-log.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import { cellsOfRows, rowsOfChunk, type SnapshotRow } from './snapshot-rows.ts'
 import type { Space } from './space.ts'
+import { StaleCells } from './stale-cells.ts'
 import { leafCount, leafOf, type Sum } from './merkle-tree.ts'
 
 export type EntryCells = ReadonlyMap<string, Siblings>
@@ -162,6 +163,8 @@ export interface SnapshotCommit {
   readonly mine: ReadonlyVector
   readonly theirs: ReadonlyVector
   readonly ranges: LeafRanges
+  /** Set if the snapshot omits cells in `ranges` that this node has. Only for the rule `join`. */
+  readonly stale?: StaleCells | undefined
   readonly lastKeys: readonly string[]
   /**
    * The change that the merge is expected to make to each 32-bit word of the Merkle root, if known. It is used to
@@ -222,9 +225,15 @@ export class SnapshotMerge {
     this.#isNew = isNew
     this.#marked = isNew ? new BloomFilter() : undefined
     this.#remainingSum = commit.expectedSum?.slice()
-    const { rule, mine, theirs } = commit
-    this.#merge =
+    const { rule, mine, theirs, stale } = commit
+    const merge =
       rule === 'join' ? joinRule(mine, theirs) : rule === 'replace' ? replaceRule(theirs) : reconcileRule(theirs)
+    this.#merge = stale?.restrict(merge, theirs) ?? merge
+  }
+
+  /** Which local entries the snapshot may change: those in `ranges`, or, if it is set, only those in `stale`. */
+  get scope(): Pick<SnapshotCommit, 'ranges' | 'stale'> {
+    return this.#commit
   }
 
   /** Merges the snapshot's cells into an entry, unless they are already merged. */
@@ -418,6 +427,7 @@ export class SnapshotMerge {
     row.number(rules.indexOf(rule))
     row.array(lastKeys.length)
     for (const key of lastKeys) row.string(key)
+    this.#commit.stale?.write(row)
     return row.bytes.subarray(0, row.at)
   }
 
@@ -435,8 +445,9 @@ export class SnapshotMerge {
     const rule = rules[reader.uint()] ?? 'join'
     const lastKeys: string[] = []
     for (let left = reader.array(); left > 0; left--) lastKeys.push(reader.string())
+    const stale = reader.done ? undefined : StaleCells.read(reader)
     reader.finish()
-    return new SnapshotMerge(owner, { mine, theirs, ranges, lastKeys, expectedSum: undefined, rule }, false)
+    return new SnapshotMerge(owner, { mine, theirs, ranges, stale, lastKeys, expectedSum: undefined, rule }, false)
   }
 
   resume(bytes: Uint8Array): void {

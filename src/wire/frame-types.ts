@@ -434,6 +434,35 @@ export interface SnapshotRequest {
   readonly sums: Uint8Array
   /** Resumes an earlier session after this key. Empty for a new session. */
   readonly after: string
+  /** Asks for `snapshot-sums` instead of an offer. The receiver may ignore it. */
+  readonly compares?: true
+}
+
+/** Narrows the ranges of Merkle leaves that differ, in response to a `snapshot-request` that `compares`. */
+export interface SnapshotSums {
+  readonly kind: 'snapshot-sums'
+  readonly space: SpaceId
+  readonly session: number
+  /** One bit per range of the request, set if the two replicas differ in that range. */
+  readonly ranges: Uint8Array
+  /** 4 bytes for each of the 16 subranges of each range that differs. */
+  readonly fingerprints: Uint8Array
+}
+
+/** A part of the list of what the requester of a snapshot holds in the subranges that differ. */
+export interface SnapshotBlocks {
+  readonly kind: 'snapshot-blocks'
+  readonly space: SpaceId
+  readonly session: number
+  /** Numbered from 1, and acknowledged by `snapshot-ack`. */
+  readonly seq: number
+  /** 6 bytes for each block of cells, in snapshot order. */
+  readonly fingerprints: Uint8Array
+  /** In the last part: one bit per fingerprint of `snapshot-sums`, set if the two replicas differ in that subrange. */
+  readonly subranges: Uint8Array
+  /** The requester has given up the list, so it counts as empty. */
+  readonly isVoid: boolean
+  readonly last: boolean
 }
 
 export interface Head extends ChainHead {
@@ -479,6 +508,11 @@ export interface SnapshotChunk {
   readonly seq: number
   readonly cells: Uint8Array
   readonly last: boolean
+  /**
+   * In the last chunk, after `snapshot-blocks`: the 16 bytes that omitted values would add to the digest of the chunks,
+   * their number in 4 bytes, and one bit per listed block, set if the sender has the same block and omitted it.
+   */
+  readonly omitted?: Uint8Array
 }
 
 /** Flow control: the requester has processed the chunks up to `seq`, and can accept more. */
@@ -597,6 +631,8 @@ export type Frame =
   | StoredRequest
   | Chains
   | SnapshotRequest
+  | SnapshotSums
+  | SnapshotBlocks
   | SnapshotBegin
   | SnapshotChunk
   | SnapshotAck

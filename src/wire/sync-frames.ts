@@ -310,6 +310,8 @@ export const syncFrames: FrameCodecs<
   | 'stored-request'
   | 'chains'
   | 'snapshot-request'
+  | 'snapshot-sums'
+  | 'snapshot-blocks'
   | 'snapshot-begin'
   | 'snapshot-chunk'
   | 'snapshot-ack'
@@ -429,8 +431,8 @@ export const syncFrames: FrameCodecs<
   },
   'snapshot-request': {
     code: 0x20,
-    fields: 6,
-    write(writer, { space, session, vector, sums, after }) {
+    fields: 7,
+    write(writer, { space, session, vector, sums, after, compares }) {
       assert(sums.length % 8 === 0 && sums.length <= wireLimits.leafSumBytes, 'leaf sums have 8 bytes each')
       const sorted = byOrigin(vector)
       writeDots(writer, space, sorted)
@@ -438,6 +440,7 @@ export const syncFrames: FrameCodecs<
       writer.number(session)
       writer.bin(sums)
       writer.string(after)
+      writeFlags(writer, compares === true)
     },
     read(reader) {
       const { space, dots } = readDots(reader, 1)
@@ -446,7 +449,9 @@ export const syncFrames: FrameCodecs<
       const sums = reader.bin()
       bounded(sums.length, wireLimits.leafSumBytes, 'bytes of leaf sums')
       if (sums.length % 8 !== 0) reader.fail('an incomplete leaf sum')
-      return { kind: 'snapshot-request', space, session, vector, sums, after: reader.string() }
+      const after = reader.string()
+      const compares = !reader.done && bool.read(reader)
+      return { kind: 'snapshot-request', space, session, vector, sums, after, ...(compares && { compares }) }
     },
   },
   'snapshot-begin': {
@@ -480,12 +485,36 @@ export const syncFrames: FrameCodecs<
       }
     },
   },
-  'snapshot-chunk': frameOf('snapshot-chunk', 0x22, {
+  'snapshot-chunk': {
+    code: 0x22,
+    fields: 6,
+    write(writer, { space, last, session, seq, cells, omitted }) {
+      spaceId.write(writer, space)
+      writeFlags(writer, last)
+      writer.number(session)
+      writer.number(seq)
+      writer.bin(cells)
+      writer.bin(omitted ?? new Uint8Array(0))
+    },
+    read(reader) {
+      const space = spaceId.read(reader)
+      const last = bool.read(reader)
+      const session = reader.uint()
+      const seq = reader.uint()
+      const cells = reader.bin()
+      const omitted = reader.done ? new Uint8Array(0) : reader.bin()
+      return { kind: 'snapshot-chunk', space, last, session, seq, cells, ...(omitted.length > 0 && { omitted }) }
+    },
+  },
+  'snapshot-ack': frameOf('snapshot-ack', 0x23, { space: spaceId, stop: bool, session: uint, seq: uint }),
+  'snapshot-sums': frameOf('snapshot-sums', 0x24, { space: spaceId, session: uint, ranges: bin, fingerprints: bin }),
+  'snapshot-blocks': frameOf('snapshot-blocks', 0x25, {
     space: spaceId,
     last: bool,
+    isVoid: bool,
     session: uint,
     seq: uint,
-    cells: bin,
+    fingerprints: bin,
+    subranges: bin,
   }),
-  'snapshot-ack': frameOf('snapshot-ack', 0x23, { space: spaceId, stop: bool, session: uint, seq: uint }),
 }

@@ -12,9 +12,8 @@ import { budget } from '../../src/crdt/types/budget.ts'
 import type { CrdtType } from '../../src/crdt/crdt-type-interface.ts'
 import type { Row } from '../../src/base/row-interfaces.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
-import type { Input, MachineEvent, Output } from '../../src/node/machine/input-output.ts'
+import { rangeOfScan, type Input, type MachineEvent, type Output } from '../../src/node/machine/input-output.ts'
 import { MapRows, faults } from '../support/replica/rows.test-kit.ts'
-import { spaceRange, table } from '../../src/replica/row-keys.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePackets, protocolVersion } from '../../src/wire/codec.ts'
 import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
@@ -218,7 +217,7 @@ class Bench {
       }
       case 'scan':
         node.scans.set(output.scan, {
-          rows: node.rows.list(spaceRange(table.entry, output.space)),
+          rows: node.rows.list(rangeOfScan(output)),
           snapshot: node.rows.clone(),
           at: 0,
         })

@@ -171,6 +171,7 @@ export const required: readonly string[] = [
   'session: snapshot-receive, lost',
   'session: snapshot-receive, timeout',
   'snapshot: a committed snapshot is applied',
+  'snapshot: only the difference is applied',
   'log: a part of it was pruned',
   'member: suspect',
   'member: dead',

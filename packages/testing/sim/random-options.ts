@@ -164,7 +164,7 @@ export function randomOptions(seed: number, corruptionRate: number = 0): SimOpti
   }
   // Give a crash many chances to hit a snapshot transfer. These limits make nodes always use snapshots, stage them as
   // rows, split them into many chunks, and apply them one entry at a time.
-  const slowSnapshots = { bootstrapSiblings: 0, applyEntries: 1, cellBytes: 100 }
+  const slowSnapshots = { bootstrapSiblings: 0, applyEntries: 1, cellBytes: 100, blockBytes: 64 }
   return drawn.snapshotCrashes === 0 ? drawn : { ...drawn, syncLimits: { ...drawn.syncLimits, ...slowSnapshots } }
 }
 

@@ -207,7 +207,7 @@ export type Output =
       readonly kind: 'scan'
       readonly scan: number
       readonly space: number
-      readonly rows: 'entry' | 'expiry'
+      readonly rows: 'entry' | 'leaf' | 'expiry'
       readonly from?: Uint8Array
     }
   /**

@@ -45,6 +45,7 @@ export function watchers(context: CheckerContext): Checker {
     merged: (_host, _life, space) => {
       merged.add(space)
       if (space.catchingUp) context.count('snapshot: a committed snapshot is applied')
+      if (space.snapshotMerge?.scope.stale !== undefined) context.count('snapshot: only the difference is applied')
     },
     stepped: (host, { machine }) => {
       for (const space of machine.replica.spaces) {

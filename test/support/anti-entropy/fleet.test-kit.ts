@@ -228,7 +228,7 @@ export class Fleet {
           break
         case 'scan': {
           const rows = member.rows.clone()
-          member.scans.set(output.scan, { rows, list: rows.list(spaceRange(table.entry, output.space)), at: 0 })
+          member.scans.set(output.scan, { rows, list: rows.list(spaceRange(table[output.rows], output.space)), at: 0 })
           break
         }
         case 'more':

@@ -231,15 +231,36 @@ export const framesOfKind: Kinds = {
         return isThere ? [{ origin: of, from, links: new Uint8Array(8 * Math.min(many, last)).fill(at) }] : []
       }),
     })),
-  'snapshot-request': fc.record({
-    kind: fc.constant('snapshot-request'),
+  'snapshot-request': fc.record(
+    {
+      kind: fc.constant('snapshot-request'),
+      space,
+      session: count,
+      vector: fc
+        .uniqueArray(fc.record({ origin, seq, chain: bytes(16) }), { maxLength: 5, selector: originOf })
+        .map(ascending),
+      sums: eights(4),
+      after: text(30),
+      compares: fc.constant(true as const),
+    },
+    { requiredKeys: ['kind', 'space', 'session', 'vector', 'sums', 'after'] },
+  ),
+  'snapshot-sums': fc.record({
+    kind: fc.constant('snapshot-sums'),
     space,
     session: count,
-    vector: fc
-      .uniqueArray(fc.record({ origin, seq, chain: bytes(16) }), { maxLength: 5, selector: originOf })
-      .map(ascending),
-    sums: eights(4),
-    after: text(30),
+    ranges: anyBytes(8),
+    fingerprints: anyBytes(64),
+  }),
+  'snapshot-blocks': fc.record({
+    kind: fc.constant('snapshot-blocks'),
+    space,
+    session: count,
+    seq: count,
+    fingerprints: anyBytes(60),
+    subranges: anyBytes(8),
+    isVoid: fc.boolean(),
+    last: fc.boolean(),
   }),
   'snapshot-begin': fc.record({
     kind: fc.constant('snapshot-begin'),
@@ -255,14 +276,18 @@ export const framesOfKind: Kinds = {
     count,
     root: bytes(16),
   }),
-  'snapshot-chunk': fc.record({
-    kind: fc.constant('snapshot-chunk'),
-    space,
-    session: count,
-    seq: count,
-    cells: anyBytes(60),
-    last: fc.boolean(),
-  }),
+  'snapshot-chunk': fc.record(
+    {
+      kind: fc.constant('snapshot-chunk'),
+      space,
+      session: count,
+      seq: count,
+      cells: anyBytes(60),
+      last: fc.boolean(),
+      omitted: bytes(17),
+    },
+    { requiredKeys: ['kind', 'space', 'session', 'seq', 'cells', 'last'] },
+  ),
   'snapshot-ack': fc.record({
     kind: fc.constant('snapshot-ack'),
     space,
