@@ -1,9 +1,10 @@
 /** Whether cost follows the change and not the size. Each scenario measures two sizes that are ten times apart or more. */
 import type { Suite } from '../harness/scenario.ts'
+import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
 
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
-  scenarios: [scrapes],
+  scenarios: [merkleSync, scrapes],
 }

@@ -18,6 +18,7 @@ const file = new URL('baseline.json', import.meta.url)
 const chosen: readonly (readonly [suite: Suite, scenario: string])[] = [
   [sync, 'equal replicas'],
   [sync, 'missed writes'],
+  [sync, 'pruned writes'],
   [scale, 'broadcast'],
   [scale, 'idle'],
 ]

@@ -132,7 +132,7 @@ function exchange(a: Side, b: Side): Exchanged {
         } else if (output.kind === 'more') {
           const scan = side.scans.get(output.scan)
           if (scan === undefined) continue
-          const rows = scan.list.slice(scan.at, (scan.at += pageRows))
+          const rows = output.withoutRows === true ? [] : scan.list.slice(scan.at, (scan.at += pageRows))
           side.sync.page(output.scan, rows, scan.at >= scan.list.length, side.rows, nowMs)
         } else if (output.kind === 'end-scan') side.scans.delete(output.scan)
         else if (output.kind === 'fault') throw new Error(output.message)
@@ -271,6 +271,32 @@ const missedWrites: Scenario = {
   },
 }
 
+const prunedWrites: Scenario = {
+  name: 'pruned writes',
+  measures:
+    'A peer is missing overwrites of some entries, and the log no longer has them: a snapshot of the difference.',
+  async run(plan: Plan): Promise<Outcome> {
+    const figures: Figure[] = []
+    for (const entries of plan.quick ? [10_000] : sizes(plan)) {
+      for (const oneIn of [1000, 20]) {
+        plan.progress(`pruned ${entries / oneIn} of ${entries}`)
+        const [one, other] = filledPair(entries)
+        const a = new Side('aaaaaaaaaaaaaaaa', one)
+        const b = new Side('bbbbbbbbbbbbbbbb', other)
+        const chance = prng(2)
+        for (let i = 0; i < entries; i += oneIn) a.write(keyOf(i), textOf(i, chance))
+        do a.commit()
+        while (a.replica.prune(nowMs + 1e9, { retentionMs: 0, retentionBytes: 0 }).more)
+        a.commit()
+        const { total, roundTrips } = exchange(a, b)
+        if (a.space.tree.root.some((lane, at) => lane !== b.space.tree.root[at])) throw new Error('they differ')
+        figures.push(...costs(`${sizeName(entries)} entries, ${entries / oneIn} changed`, { bytes: total, roundTrips }))
+      }
+    }
+    return { figures }
+  },
+}
+
 function cellsOf(space: Space, rows: Rows): (readonly [string, TypeId, Path, Siblings])[] {
   const cells: (readonly [string, TypeId, Path, Siblings])[] = []
   for (const [key, row] of rows.list(spaceRange(table.entry, space.number))) {
@@ -312,5 +338,5 @@ const join: Scenario = {
 export const sync: Suite = {
   name: 'sync',
   description: 'anti-entropy between two nodes: bytes and round trips',
-  scenarios: [equal, missedWrites, join, catchUp],
+  scenarios: [equal, missedWrites, prunedWrites, join, catchUp],
 }

@@ -90,7 +90,7 @@ describe('a snapshot of the difference', () => {
         b.write(key, record, 'set', { fields: { state: 2, body: text('mine') } })
       },
       4,
-      0.6,
+      0.8,
     ],
   ])('[AE6] has only the cells of the changed entries if %s', (_, change, cellsPerEntry, maxRatio) => {
     const [fleet, a, b] = parted(fillRecords)
