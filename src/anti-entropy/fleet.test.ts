@@ -30,7 +30,7 @@ function story(seed: number): Frame[] {
     bootstrapSiblings: 10,
     blockBytes: 200,
     ...(seed % 5 === 0 ? { maxBlocks: 10 } : {}),
-    ...(seed % 2 === 0 ? { applyEntries: 1 + (seed % 7) } : {}),
+    ...(seed % 2 === 0 ? { stepCells: 1 + (seed % 7) } : {}),
   }
   const fleet = new Fleet({ members: 3, limits, seed, pageRows: 1 + (seed % 9) })
   const { random, members } = fleet

@@ -30,10 +30,14 @@ export class SnapshotApplier {
 
   start(storedStates: StoredStates): void {
     const { ranges, stale } = this.#merge.scope
-    if (stale !== undefined) this.#merge.feed(stale.keys(), true)
+    if (stale !== undefined) {
+      this.#merge.feed(stale.keys(), true)
+      this.#isStarted = true
+      this.#batch = this.#context.replica.requestBatch()
+      return
+    }
     storedStates.next(this.space, () => {
       this.#isStarted = true
-      if (stale !== undefined) return this.step()
       this.#scan = this.#scans.start(this.space, {
         // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
         isPaced: true,
@@ -41,17 +45,17 @@ export class SnapshotApplier {
         entry: ({ key }, _, isFirstPart) => {
           if (isFirstPart) this.#merge.feed([key], false)
         },
-        page: (done) => {
+        page: (done, nowMs) => {
           this.#isPageRequested = false
           this.#merge.feed([], done)
-          this.step()
+          this.step(nowMs)
         },
         failed: (message) => {
           const event = { kind: 'integrity', space: this.space, peer: undefined, message, keys: [] } as const
           this.#context.outputs.push({ kind: 'event', event })
         },
       })
-      this.step()
+      this.#requestPage()
     })
   }
 
@@ -59,7 +63,7 @@ export class SnapshotApplier {
    * Applies the next entries once the previous ones are stored, so that memory use is bounded by the step size rather
    * than the snapshot size. It must not wait until the whole space is stored, which under steady writes it never is.
    */
-  step(): void {
+  step(nowMs: number): void {
     const { replica, limits } = this.#context
     const { space } = this
     if (space.deleted) {
@@ -67,16 +71,14 @@ export class SnapshotApplier {
       this.done = true
     }
     if (this.done || !this.#isStarted || replica.storedBatch < this.#batch) return
-    if (this.#merge.wantsKeys) {
-      if (!this.#isPageRequested) this.#scans.more(this.#scan)
-      this.#isPageRequested = true
-      return
-    }
-    const isComplete = this.#merge.advance(limits.applyEntries)
+    if (this.#merge.wantsKeys) return this.#requestPage()
+    const isComplete = this.#merge.advance(limits.stepCells)
+    // Deltas may have been waiting for an entry that is now merged.
+    replica.vectorMoved(space, this.#context.wall(nowMs))
     replica.read(space)
     this.#context.progress.advanced(space)
     if (!isComplete) {
-      if (replica.isStored(space)) this.step()
+      if (replica.isStored(space)) this.step(nowMs)
       else this.#batch = replica.requestBatch()
       return
     }
@@ -89,5 +91,10 @@ export class SnapshotApplier {
       })
     }
     space.finishSnapshotMerge()
+  }
+
+  #requestPage(): void {
+    if (!this.#isPageRequested) this.#scans.more(this.#scan)
+    this.#isPageRequested = true
   }
 }
