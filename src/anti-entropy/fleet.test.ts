@@ -86,7 +86,6 @@ describe('three nodes', () => {
         throw new Error(`seed ${seed}`, { cause: error })
       }
     }
-    console.log(reached)
     expect(Math.min(reached.matchedBlocks, reached.voidLists)).toBeGreaterThan(0)
   })
 
