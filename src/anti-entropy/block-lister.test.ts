@@ -295,6 +295,17 @@ describe('a comparison with a faulty peer', () => {
     expect(parts.at(-1)?.last).toBe(false)
   })
 
+  test('[AE12] outlasts a slow transfer of the sums, but not a requester that stays silent', () => {
+    const [fleet, a, b] = parted(fillRecords)
+    a.remove('k7')
+    fleet.filter = ({ from }) => from === a.node || fleet.frames('snapshot-sums').length === 0
+    meet(fleet, a, b)
+    fleet.pass(30_000)
+    expect(a.scans.size).toBe(1)
+    fleet.pass(15_000)
+    expect(a.scans.size).toBe(0)
+  })
+
   test('[AE12] ends at a list that is too long', () => {
     const [fleet, a, b] = parted(fillRecords)
     a.remove('k7')

@@ -551,7 +551,7 @@ export class SnapshotReceiver {
     this.#lastReceivedMs = nowMs
     if (cells.length > 0 || last) this.#progressed(nowMs)
     if (cells.length > 0) this.#stageCells(cells.slice())
-    if (last) this.#complete(omitted, nowMs)
+    if (last) this.#complete(nowMs, omitted)
     else this.#acknowledge()
   }
 
@@ -657,7 +657,7 @@ export class SnapshotReceiver {
     this.outcome = 'committed'
   }
 
-  #complete(omitted: Uint8Array | undefined, nowMs: number): void {
+  #complete(nowMs: number, omitted?: Uint8Array): void {
     const local = this.#local
     const zero = new Uint32Array(5)
     const unsent = this.#lister?.resolve(omitted)

@@ -107,7 +107,9 @@ export class SnapshotSender {
 
   /** Once the peer may have a part of the snapshot, it gets much longer to return for the rest. */
   hasTimedOut(nowMs: number): boolean {
-    const { interruptedTimeoutMs, sessionTimeoutMs } = this.#context.limits
+    const { interruptedTimeoutMs, sessionTimeoutMs, maxIdleTimeoutMs } = this.#context.limits
+    // The sums take up to four times as long to arrive as a chunk. Wait as long as the peer may wait for them.
+    if (this.#awaited !== undefined) return nowMs - this.progressMs > maxIdleTimeoutMs + sessionTimeoutMs
     return nowMs - this.progressMs > (this.#seq > 0 ? interruptedTimeoutMs : sessionTimeoutMs)
   }
 
