@@ -172,6 +172,7 @@ export const required: readonly string[] = [
   'session: snapshot-receive, timeout',
   'snapshot: a committed snapshot is applied',
   'snapshot: completed after a restart',
+  'snapshot: only the difference is applied',
   'log: a part of it was pruned',
   'member: suspect',
   'member: dead',
