@@ -549,7 +549,7 @@ export class AntiEntropy {
     this.#receivers.get(space)?.end('timeout', nowMs)
     const receiver = new SnapshotReceiver(this.#context, this.#scans, this.#forks, space, peer.node, nowMs, cause)
     this.#receivers.set(space, receiver)
-    receiver.start(this.#storedStates)
+    receiver.start(this.#storedStates, peer.farAhead.has(space.id))
   }
 
   /**
@@ -628,7 +628,10 @@ export class AntiEntropy {
     // peer that timed out. A peer that is itself catching up cannot supply the space, so remove its record.
     if (frame.catchingUp) peer.digestReceivedMs.delete(space.id)
     else peer.digestReceivedMs.set(space.id, nowMs)
-    if (!frame.catchingUp && frame.count > (space.tree.root[4] as number)) this.progress.expects(space, frame.count)
+    const cells = space.tree.root[4] as number
+    if (!frame.catchingUp && frame.count > cells) this.progress.expects(space, frame.count)
+    if (cells < frame.count * this.#context.limits.nearlyEmptyShare) peer.farAhead.add(space.id)
+    else peer.farAhead.delete(space.id)
     const found = this.#compareDigest(space, frame)
     const { durable, root } = frame
     this.outputs.push({ kind: 'report', report: { kind: 'compared', space, peer: peer.node, found, durable, root } })

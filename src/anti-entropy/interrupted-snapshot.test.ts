@@ -99,6 +99,33 @@ describe('[AE9] a transfer keeps what has arrived, while writes continue', () =>
     expect(completeWhenRestarted).toBeGreaterThan(0)
   })
 
+  test('through a crash of a receiver that had a few cells before', () => {
+    const [fleet, sender, joiner] = fleetOf(2)
+    joiner.write('k1', register, 'set', { value: 'early' })
+    fetchPart(fleet, sender, joiner)
+    joiner.restart()
+    fleet.link(sender, joiner)
+    fleet.pass(5000)
+    expect([differences(fleet), joiner.events, offersTo(fleet, joiner)]).toEqual([[], [], 1])
+  })
+
+  test('through a cut of a minute, if it sends only the difference', () => {
+    const [fleet, sender, joiner] = fleetOf(2)
+    connect(fleet, sender, joiner)
+    fleet.pass(3000)
+    fleet.unlink(sender, joiner)
+    for (let i = 0; i < entries; i += 2) sender.write(`k${i}`, register, 'set', { value: 'y'.repeat(100) })
+    sender.prune()
+    fleet.sent.length = 0
+    fetchPart(fleet, sender, joiner, 10)
+    fleet.unlink(sender, joiner)
+    passWhileWriting(fleet, joiner, 30)
+    passWhileWriting(fleet, sender, 30)
+    fleet.link(sender, joiner)
+    fleet.pass(5000)
+    expectResumed(fleet, joiner)
+  })
+
   test('if another holder is back a few seconds before the sender', () => {
     const [fleet, sender, joiner, other] = fleetOf(3)
     connect(fleet, sender, other)

@@ -247,6 +247,11 @@ export const defaultSyncLimits = {
   /** An empty replica requests a snapshot instead of deltas if the peer has more siblings than this. */
   bootstrapSiblings: 1000,
   /**
+   * A replica with less than this share of a peer's siblings fetches a whole snapshot, without a comparison. A new node
+   * often has a few, from live writes.
+   */
+  nearlyEmptyShare: 0.02,
+  /**
    * A node sends an empty replica a snapshot instead of deltas if its own delta log is larger than this. With a
    * thousand writers, the log is forty times as large as the cells.
    */

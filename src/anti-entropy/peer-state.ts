@@ -27,6 +27,8 @@ export class SyncPeer {
   readonly snapshotRequestedMs: Map<SpaceId, number> = new Map()
   /** When the peer last sent a digest of the space. Absent if the peer was catching up at the time. */
   readonly digestReceivedMs: Map<SpaceId, number> = new Map()
+  /** The spaces of which this node had only a small share, by the peer's last digest. */
+  readonly farAhead: Set<SpaceId> = new Set()
   /** When a digest from the peer last matched the local state. */
   readonly equalMs: Map<SpaceId, number> = new Map()
   /**
@@ -65,6 +67,7 @@ export class SyncPeer {
       sentReports,
       receivedReports,
       this.unstored,
+      this.farAhead,
     ])
       bySpace.delete(id)
   }

@@ -206,8 +206,10 @@ export class SnapshotReceiver {
     return isChunkDue && nowMs - this.#lastReceivedMs > this.#timeoutMs
   }
 
-  start(storedStates: StoredStates): void {
-    const isNew = this.space.tree.root[4] === 0 && this.#cause === 'behind'
+  /** A replica that `isNearlyEmpty` requests everything like an empty one, because that transfer outlasts a restart. */
+  start(storedStates: StoredStates, isNearlyEmpty: boolean = false): void {
+    const isEmpty = this.space.tree.root[4] === 0 || (isNearlyEmpty && !this.#context.damaged.has(this.space))
+    const isNew = isEmpty && this.#cause === 'behind'
     if (this.isFromWinner || isNew) return this.#requestSnapshot(new Uint8Array(0))
     // Defer all remote deltas until the peer's offer arrives. Applying them would change the local cells, and
     // invalidate the Merkle digests that this node is about to compute and send.
