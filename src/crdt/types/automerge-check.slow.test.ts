@@ -57,18 +57,18 @@ const rejectionOf = (bytes: Uint8Array): string => {
   return 'rejection' in chunks ? chunks.rejection : 'accepted'
 }
 
-/**
- * Processor milliseconds for which `run` blocks this thread; V8 compiles WebAssembly on other threads meanwhile. If they
- * exceed `enough`, the minimum of a few attempts, because the machine may be busy.
- */
+/** Processor milliseconds for which `run` blocks this thread; V8 compiles WebAssembly on other threads meanwhile. */
+function processorMs(run: () => void): number {
+  const before = process.threadCpuUsage()
+  run()
+  const { user, system } = process.threadCpuUsage(before)
+  return (user + system) / 1000
+}
+
+/** If the processor time of `run` exceeds `enough`, the minimum of a few attempts, because the machine may be busy. */
 function cost(enough: number, run: () => void): number {
   let min = Infinity
-  for (let tries = 0; tries < 5 && min > enough; tries++) {
-    const before = process.threadCpuUsage()
-    run()
-    const { user, system } = process.threadCpuUsage(before)
-    min = Math.min(min, (user + system) / 1000)
-  }
+  for (let tries = 0; tries < 5 && min > enough; tries++) min = Math.min(min, processorMs(run))
   return min
 }
 
@@ -341,13 +341,21 @@ describe('20,000 mutated inputs', () => {
     })
     expect(milliseconds).toBeLessThan(10_000)
     expect(mutants.length).toBeGreaterThan(sized(300, 1000))
-    let slowest = 0
-    for (const [before, bytes] of mutants.slice(0, sized(60, 300)))
-      slowest = Math.max(
-        slowest,
-        cost(200, () => read(before, bytes)),
-      )
-    expect(slowest).toBeLessThan(200)
+    // Most of the cost is that of building the document from its valid history, which a rejected change causes a few more
+    // times. The speed of a machine changes within seconds, so each attempt measures the valid history again.
+    const longest = runs.at(-1) as Uint8Array[]
+    const readValid = (): unknown => read(longest.slice(0, -1), longest.at(-1) as Uint8Array)
+    const maxRatio = 10
+    let validMs = cost(0, readValid)
+    for (const [before, bytes] of mutants.slice(0, sized(60, 300))) {
+      const ratio = (): number => processorMs(() => read(before, bytes)) / validMs
+      let measured = ratio()
+      for (let tries = 1; tries < 5 && measured >= maxRatio; tries++) {
+        validMs = processorMs(readValid)
+        measured = ratio()
+      }
+      expect(measured).toBeLessThan(maxRatio)
+    }
   })
 
   test('of documents too', () => {

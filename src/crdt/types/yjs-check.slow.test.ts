@@ -59,15 +59,15 @@ function fed(...updates: Uint8Array[]): {
 }
 
 /**
- * Processor time of this process in milliseconds. If it exceeds `enough`, the least of several tries, since the
+ * Processor time of this thread in milliseconds. If it exceeds `enough`, the least of several tries, since the
  * machine may be busy.
  */
 function cost(enough: number, run: () => void): number {
   let min = Infinity
   for (let tries = 0; tries < 5 && min > enough; tries++) {
-    const before = process.cpuUsage()
+    const before = process.threadCpuUsage()
     run()
-    const { user, system } = process.cpuUsage(before)
+    const { user, system } = process.threadCpuUsage(before)
     min = Math.min(min, (user + system) / 1000)
   }
   return min
