@@ -112,6 +112,7 @@ export async function campaign({
       for (const key of budgets) await reader.do({ f: 'grant', key, amount: 20 }, { node })
     }
     await cluster.converged({ timeoutMs: convergenceTimeoutMs })
+    await hotCards.overfill(cluster, history)
     await Promise.all(agents.map((agent) => agent.start()))
     work = [...clients, ...racers, newcomer].map((caller) => caller.run(() => isStopped))
     await nemesis.run(planned)

@@ -12,19 +12,26 @@
  * | `hot/`, which all hosts write at the same moments | see `HotCards` | never |
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { defineSpace, type Conflict, type SpaceDefinition } from '../../src/index.ts'
+import { defineSpace, SkeinError, type Conflict, type SpaceDefinition } from '../../src/index.ts'
 import { ifAnswered, noResult, type Activity, type Caller, type Space } from './caller.ts'
-import type { CardChoice, Fields, FieldValue, ListedConflict, Recipient, Result } from './history.ts'
+import type { TestCluster } from './cluster.ts'
+import type { CardChoice, Fields, FieldValue, History, ListedConflict, Recipient, Result } from './history.ts'
+import type { TestMember } from './member.ts'
 import { space as spaceName } from './workload.ts'
 
 /** Each kind gets a new card at this interval. Agents write the last few, and any that is in conflict. */
 const cardIntervalMs = 3_000
 const writtenCards = 3
 const writtenKinds = ['card', 'card', 'draft', 'ticket', 'ticket', 'order', 'refund']
-const reviewedKinds = ['card', 'card', 'card', 'draft', 'draft', 'ticket', 'order', 'refund']
+const reviewedKinds = ['card', 'card', 'card', 'draft', 'draft', 'ticket', 'order', 'order', 'refund']
 const removedShares: Readonly<Record<string, number>> = { card: 0.1, order: 0.25 }
 const cardFields = ['owner', 'status', 'note']
 const hotIntervalMs = 100
+const planKey = 'hot/plan.'
+/** In each round, all hosts but one leave a hidden value. A field keeps 64. */
+const overfillRounds = 50
+/** Long enough for all hosts to write before any of their writes arrives. */
+const overfillDelayMs = 30
 
 export const resolverName = 'reviewer'
 
@@ -110,7 +117,8 @@ export async function reviewCard(caller: Caller): Promise<void> {
   const key = cardOf(random.pick(open))
   const conflict = await review(caller, key, 'open')
   if (conflict === undefined) return
-  if (random.chance(0.6)) await write(caller, key)
+  if (kind === 'order' && random.chance(0.5)) await remove(caller, key)
+  else if (random.chance(0.6)) await write(caller, key)
   else if (random.chance(0.7))
     await ifAnswered(noResult(client.space(spaceName).record(key).set({ seenAt: caller.nowMs })))
   if (random.chance(0.3) && !(await caller.think())) return
@@ -149,7 +157,34 @@ async function decide(caller: Caller, key: string, conflict: Conflict): Promise<
 
 /** Cards that never stop changing, as a plan that all agents share. Their writes are local, and collide without any fault. */
 export class HotCards {
-  readonly #keys = ['hot/plan.']
+  readonly #keys = [planKey]
+
+  /**
+   * Makes the first card collide until it has more hidden values than a field may keep, so that the faults meet a full
+   * conflict. Left to the agents, that would take minutes. Call it before the faults, while all links work.
+   */
+  async overfill(cluster: TestCluster, history: History): Promise<void> {
+    const { hosts, network } = cluster
+    for (const from of hosts) for (const to of hosts) network.set(from.index, to.index, { delayMs: overfillDelayMs })
+    for (let round = 0; round < overfillRounds; round++) {
+      const update = async ({ index, run, handle }: TestMember): Promise<void> => {
+        const card = await handle.space(spaceName).as({ local: true }).record(planKey).get()
+        const fields = { status: `overfill-${index}.${round}` }
+        const work = { f: 'update', key: planKey, read: card.value ?? {}, fields } as const
+        const id = history.invoke(`overfill-${index}`, index, run, work)
+        try {
+          await card.update(fields)
+          history.end(id, 'ok', {})
+        } catch (error) {
+          if (!(error instanceof SkeinError) || error.code !== 'version_mismatch') throw error
+          history.end(id, 'fail', { reason: error.code })
+        }
+      }
+      await Promise.all(hosts.map(update))
+      await sleep(2 * overfillDelayMs)
+    }
+    network.clear()
+  }
 
   /** Adds a new card for each recipient, and returns their keys. */
   addRecipients(): Readonly<Record<Recipient, string>> {
