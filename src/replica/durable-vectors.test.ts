@@ -35,6 +35,9 @@ test('shared reports give the same results as a version vector for each member',
       }
       const isBehind = (node: NodeId): boolean => [...here].some(([origin, seq]) => seqOf(node, origin) < seq)
       expect(disks.behind(nodes, here)).toEqual(nodes.filter(isBehind))
+      const isAhead = [...plain.values()].some((vector) => [...vector].some(([at, seq]) => seq > (here.get(at) ?? 0)))
+      if (isAhead) expect(disks.mayExceed(here)).toBe(true)
+      expect(disks.mayExceed(new Map(Array.from({ length: 71 }, (_, at) => [originOf(at), 5])))).toBe(false)
     }),
   )
 })

@@ -3,7 +3,7 @@
  * each report costs only its difference from the previous report.
  */
 import { limits } from '../base/limits.ts'
-import type { OriginId, ReadonlyVector, Seen } from '../crdt/version-vector.ts'
+import type { OriginId, ReadonlyVector, Seen, Vector } from '../crdt/version-vector.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { Context, type NumberedDot } from './causal-context.ts'
 
@@ -15,6 +15,8 @@ export class DurableVectors {
   #origins: OriginId[] = []
   readonly #members = new Map<NodeId, Context>()
   #latest: Context = Context.none
+  /** The highest sequence number that any member has ever reported for each origin. */
+  readonly #highest: Vector = new Map()
 
   /**
    * Records the durable version vector that `node` reported. Returns whether it differs from that node's previous
@@ -29,7 +31,14 @@ export class DurableVectors {
     if (current === before) return false
     this.#members.set(node, current)
     this.#latest = current
+    for (const [origin, seq] of stored) if (seq > (this.#highest.get(origin) ?? 0)) this.#highest.set(origin, seq)
     return true
+  }
+
+  /** Returns false only if no member has reported a delta that `vector` lacks. Its cost is independent of the members. */
+  mayExceed(vector: ReadonlyVector): boolean {
+    for (const [origin, seq] of this.#highest) if (seq > (vector.get(origin) ?? 0)) return true
+    return false
   }
 
   forget(node: NodeId): void {
@@ -93,6 +102,7 @@ export class DurableVectors {
     this.#numbers.clear()
     this.#origins = []
     this.#members.clear()
+    this.#highest.clear()
     this.#latest = Context.none
   }
 

@@ -106,6 +106,11 @@ export class StableFrontier {
     return this.#disks.get(space)?.vectorOf(node)
   }
 
+  /** Returns false only if no member has reported a delta of the space that `vector` lacks. */
+  mayExceed(space: SpaceId, vector: ReadonlyVector): boolean {
+    return this.#disks.get(space)?.mayExceed(vector) === true
+  }
+
   covers(space: SpaceId, { origin, seq }: Dot): boolean {
     // `every` stops at the first member that lacks the dot, which is usually early in the list. The roster lists the
     // oldest members first, and those are the most likely to be long gone.

@@ -21,7 +21,7 @@ export interface NodeProblem {
 
 export function localNodeProblems(service: Service): readonly NodeProblem[] {
   const { node, fleet } = service
-  const { state, lastScrub, membership } = node.status()
+  const { state, lastScrub, membership } = node.ownStatus()
   const name = service.nameOf(node.id)
   const { offsetMs: offMs } = node.replica.wall
   const corruptCount = lastScrub?.damages ?? 0

@@ -378,7 +378,7 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   metrics.gauge('document_rebuilds_total', () => [[{}, node.replica.shared.cache.documentRebuilds]])
   metrics.gauge('document_cache_bytes', () => [[{}, node.replica.shared.cache.pinnedBytes]])
   metrics.gauge('store_pending_bytes', () => [[{}, node.replica.waitingBytes]])
-  metrics.gauge('store_rejecting_writes', () => [[{}, node.status().state === 'open' ? 0 : 1]])
+  metrics.gauge('store_rejecting_writes', () => [[{}, node.ownStatus().state === 'open' ? 0 : 1]])
   metrics.gauge('links', () => [[{}, [...node.machine.links.peers].length]])
   // Peers beyond the label limit are omitted rather than summed under `other`, because a sum of clock skews is
   // meaningless.

@@ -200,6 +200,9 @@ export class Peers {
     const { machine, fleet } = this.#node
     this.#node.checkReadable()
     const names = this.names()
+    const collisions = machine.replica.spaces.flatMap((space) =>
+      fleet.nameCollisions(space).map((node) => ({ node, space: space.name })),
+    )
     return this.members().map((member) => {
       const node = member.node as NodeId
       // The last known version vectors of absent members show which spaces they replicated.
@@ -210,9 +213,7 @@ export class Peers {
         ...member,
         ...(name !== '' && { name }),
         spaces: spaces.map((space) => fleet.lag(space, node)),
-        nameCollisions: machine.replica.spaces
-          .filter((space) => fleet.nameCollisions(space).includes(node))
-          .map(({ name }) => name),
+        nameCollisions: collisions.filter((each) => each.node === node).map(({ space }) => space),
       }
     })
   }

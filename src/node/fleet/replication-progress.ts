@@ -766,11 +766,13 @@ export class Fleet {
   }
 
   health(): FleetHealth {
+    if (this.#closed) throw new SkeinError('closed', 'the node is closed')
     const { machine } = this.#node
     const nowMs = this.#node.now()
     let gaps = 0
     let sinceMs = nowMs
     for (const space of machine.replica.spaces) {
+      if (space.causalBuffer.size === 0 && !machine.replica.frontier.mayExceed(space.id, space.vector)) continue
       // Several peers may have the same deltas that this node is missing, so take the maximum over peers instead of the
       // sum.
       let maxMissing = space.causalBuffer.size

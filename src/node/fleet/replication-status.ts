@@ -141,6 +141,7 @@ export class Replication {
     const { fleet, peers, replica } = this.#node
     const unreachable = findOutage(peers.members())?.members ?? []
     let deltas = fleet.health().gaps
+    if (unreachable.length === 0) return deltas
     for (const space of replica.spaces) {
       deltas += Math.max(0, ...unreachable.map(({ node }) => fleet.lag(space, node).missingOnPeer))
     }

@@ -1,7 +1,7 @@
 /** Two connected nodes over HTTP: visibility of writes, verification, and waiting for peers. */
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store-interface.ts'
@@ -105,7 +105,10 @@ test('a write that waited for a peer can be read there, and `verify` finds both 
   expect(await b.request('POST', '/v1/sync?space=s')).toMatchObject({
     body: { sessions: [{ space: 's', peer: a.node.id }] },
   })
+  // A probe must stay cheap with thousands of spaces, so it neither lists them nor compares each with each member.
+  const perSpace = [vi.spyOn(b.node, 'status'), vi.spyOn(b.node.fleet, 'lag')]
   expect(await b.request('GET', '/readyz?gaps=0&lag=0&peers=1')).toMatchObject({ status: 200, body: { peers: 1 } })
+  for (const spy of perSpace) expect(spy).not.toHaveBeenCalled()
   expect(await b.request('GET', '/readyz?peers=2')).toMatchObject({
     status: 503,
     body: { peers: 1, failed: ['peers'] },

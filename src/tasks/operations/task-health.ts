@@ -23,7 +23,7 @@ export const taskHealth: HealthChecks = {
 /** Reports an arbiter that does not respond, and agents that make no progress. */
 function blockedTasks({ node }: Service, caller: Caller): readonly PluginProblem[] {
   const problems: PluginProblem[] = []
-  const { arbiter } = node.status()
+  const { arbiter } = node.ownStatus()
   if (arbiter !== undefined && arbiter.state !== 'up') {
     const detail = `${countText(arbiter.waiting ?? 0, 'exclusive task')} cannot start. Other tasks are unaffected.`
     const summary = `Arbiter ${arbiter.name} is not responding`

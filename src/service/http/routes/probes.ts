@@ -23,7 +23,7 @@ export const probeRoutes: readonly Route[] = [
     response: object({ state: string }),
     codes: ['closed'],
     respond({ service }) {
-      const { state } = service.node.status()
+      const { state } = service.node.ownStatus()
       if (state === 'closed') throw new SkeinError('closed', 'the node is closed')
       return { state }
     },
@@ -63,13 +63,14 @@ export const probeRoutes: readonly Route[] = [
     codes: [],
     respond({ service, response }, limits) {
       const { node } = service
-      const { state, waitingBytes } = node.status()
+      node.checkReadable()
+      const { state, waitingBytes } = node.ownStatus()
       const { gaps, lagMs, queueBytes } = node.fleet.health()
       const measurements = { gaps, lag: lagMs, queue: queueBytes + waitingBytes }
       const failed: string[] = Object.entries(measurements)
         .filter(([name, value]) => value > (limits[name as keyof typeof measurements] ?? Infinity))
         .map(([name]) => name)
-      const peers = node.peers.list().filter(({ linked }) => linked).length
+      const peers = node.peers.members().filter(({ linked }) => linked).length
       if (peers < (limits.peers ?? 0)) failed.push('peers')
       const problems = localNodeProblems(service)
       failed.push(...problems.flatMap(({ kind }) => causes[kind] ?? []))
