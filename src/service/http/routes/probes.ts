@@ -63,7 +63,6 @@ export const probeRoutes: readonly Route[] = [
     codes: [],
     respond({ service, response }, limits) {
       const { node } = service
-      node.checkReadable()
       const { state, waitingBytes } = node.ownStatus()
       const { gaps, lagMs, queueBytes } = node.fleet.health()
       const measurements = { gaps, lag: lagMs, queue: queueBytes + waitingBytes }
