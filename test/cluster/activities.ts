@@ -7,13 +7,18 @@ import type { Prng } from '../../src/base/prng.ts'
 import { noResult, type Activity, type Caller, type Space } from './caller.ts'
 import { cardOf, listedConflictOf } from './cards.ts'
 import type { Call } from './checks/entry-model.ts'
-import type { Fields, ListedConflict, ListedEntry, Listing, Result } from './history.ts'
+import type { Fields, History, ListedConflict, ListedEntry, Listing, Result } from './history.ts'
+import type { TestMember } from './member.ts'
 import { budgets, claimMs, claims, counters, sets, space as spaceName } from './workload.ts'
 
 const maxBurstCalls = 4
 /** The probability that an agent sends a further burst to the same entry. */
 const continueShare = 0.55
 const accountPrefix = 'account/'
+const longLog = 'log/long'
+/** Enough for the log's directory to need a second level, and for a transfer to take it in several steps. */
+const longLogItems = 200
+const longItemBytes = 2_000
 const accounts = [0, 1, 2, 3].map((number) => `${accountPrefix}${number}`)
 
 function burst<T>(random: Prng, call: () => T): T[] {
@@ -117,6 +122,17 @@ export async function advanceJob(caller: Caller): Promise<void> {
   if (random.chance(0.2)) await caller.do({ f: 'delete-job', key }, (space) => noResult(space.delete(key)))
 }
 
+/** Gives one of the shared logs a long past. Call it before the faults. */
+export async function fillLongLog({ index, run, handle }: TestMember, history: History): Promise<void> {
+  const append = async (number: number): Promise<void> => {
+    const item = `past.${number}`.padEnd(longItemBytes, '.')
+    const id = history.invoke('reader', index, run, { f: 'append', key: longLog, item })
+    await handle.space(spaceName).log(longLog).append(item)
+    history.end(id, 'ok', {})
+  }
+  await Promise.all(Array.from({ length: longLogItems }, (_, number) => append(number)))
+}
+
 /** Pipelines calls on the sets, counters, logs, accounts and budgets that all agents share. */
 export function useSharedEntries(caller: Caller): Promise<unknown> {
   return Promise.all(burst(caller.random, () => caller.random.pick(sharedCalls)(caller)))
@@ -138,7 +154,8 @@ const sharedCalls: readonly Activity[] = [
     return caller.do({ f: 'incr', key, by }, (space) => noResult(space.counter(key).incr(by)))
   },
   (caller) => {
-    const [key, item] = [`log/${caller.random.below(8)}`, caller.unique()]
+    const { random } = caller
+    const [key, item] = [random.chance(0.4) ? longLog : `log/${random.below(8)}`, caller.unique()]
     return caller.do({ f: 'append', key, item }, (space) => noResult(space.log(key).append(item)))
   },
   (caller) => {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { prng } from '../../src/base/prng.ts'
-import { advanceJob, holdClaim, listAll, usePrivateEntry, useSharedEntries } from './activities.ts'
+import { advanceJob, fillLongLog, holdClaim, listAll, usePrivateEntry, useSharedEntries } from './activities.ts'
 import { Agent, type AgentSettings } from './agent.ts'
 import { alterations } from './alterations.ts'
 import { cardRules, HotCards, reviewCard, writeCard } from './cards.ts'
@@ -108,6 +108,7 @@ export async function campaign({
     await cluster.awaitFullMesh()
     cluster.member(0).handle.space(space, cardRules({ hasPolicies: true }))
     await fillArchive(cluster.member(0).handle, random.fork(5))
+    await fillLongLog(cluster.member(0), history)
     for (let node = 0; node < nodes; node++) {
       for (const key of budgets) await reader.do({ f: 'grant', key, amount: 20 }, { node })
     }
