@@ -24,7 +24,11 @@ const cardIntervalMs = 3_000
 const writtenCards = 3
 const writtenKinds = ['card', 'card', 'draft', 'ticket', 'ticket', 'order', 'refund']
 const reviewedKinds = ['card', 'card', 'card', 'draft', 'draft', 'ticket', 'order', 'order', 'refund']
+const contestedKinds = ['card', 'order', 'draft', 'card']
+const contestMs = 700
 const removedShares: Readonly<Record<string, number>> = { card: 0.1, order: 0.25 }
+/** How often a reviewer removes what is in conflict. */
+const tidiedShares: Readonly<Record<string, number>> = { card: 0.2, order: 0.5 }
 const cardFields = ['owner', 'status', 'note']
 const hotIntervalMs = 100
 const planKey = 'hot/plan.'
@@ -55,9 +59,18 @@ export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): S
 }
 
 /** Spells the card's number in letters. Notifications about keys that differ only in digits are batched for a minute. */
-function recentCard({ nowMs, random }: Caller, kind: string): string {
-  const number = Math.max(0, Math.floor(nowMs / cardIntervalMs) - random.below(writtenCards))
+function cardKey(kind: string, number: number): string {
   return `${kind}/${String(number).replaceAll(/\d/g, (digit) => 'abcdefghij'.charAt(Number(digit)))}.`
+}
+
+function recentCard({ nowMs, random }: Caller, kind: string): string {
+  return cardKey(kind, Math.max(0, Math.floor(nowMs / cardIntervalMs) - random.below(writtenCards)))
+}
+
+/** Returns the card that all hosts write at this moment. Ordinary updates take turns, and collide only during faults. */
+function contestedCard({ nowMs }: Caller): string {
+  const kind = contestedKinds[Math.floor(nowMs / contestMs) % contestedKinds.length] as string
+  return cardKey(kind, Math.floor(nowMs / cardIntervalMs))
 }
 
 export function writeCard(caller: Caller): Promise<unknown> {
@@ -117,8 +130,8 @@ export async function reviewCard(caller: Caller): Promise<void> {
   const key = cardOf(random.pick(open))
   const conflict = await review(caller, key, 'open')
   if (conflict === undefined) return
-  if (kind === 'order' && random.chance(0.5)) await remove(caller, key)
-  else if (random.chance(0.6)) await write(caller, key)
+  if (random.chance(tidiedShares[kind] ?? 0)) return void (await remove(caller, key))
+  if (random.chance(0.6)) await write(caller, key)
   else if (random.chance(0.7))
     await ifAnswered(noResult(client.space(spaceName).record(key).set({ seenAt: caller.nowMs })))
   if (random.chance(0.3) && !(await caller.think())) return
@@ -193,7 +206,7 @@ export class HotCards {
     return keys
   }
 
-  /** Updates each card once, at the same moment as the other agents. */
+  /** Updates each hot card and one of the others, at the same moment as the other agents. */
   readonly write: Activity = async (caller) => {
     const untilTick = (offsetMs: number): Promise<void> =>
       sleep(hotIntervalMs - ((caller.nowMs + offsetMs) % hotIntervalMs))
@@ -205,7 +218,7 @@ export class HotCards {
       await caller.do({ f: 'update', key, read: card.value ?? {}, fields }, () => noResult(card.update(fields)))
     }
     await untilTick(hotIntervalMs / 4)
-    await Promise.all(this.#keys.map(update))
+    await Promise.all([...this.#keys, contestedCard(caller)].map(update))
   }
 }
 
