@@ -124,10 +124,12 @@ async function betweenReads(space: Space, key: string, send: () => PromiseLike<u
 /** Reads an open conflict, often writes to its card, and decides if the card is of a kind for that. */
 export async function reviewCard(caller: Caller): Promise<void> {
   const { random, client } = caller
-  const kind = random.pick(reviewedKinds)
-  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: spaceName, prefix: `${kind}/` })))
-  if (open === undefined || open.length === 0) return
-  const key = cardOf(random.pick(open))
+  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: spaceName })))
+  const keysByKind = Map.groupBy((open ?? []).map(cardOf), (key) => key.split('/')[0])
+  const kinds = reviewedKinds.filter((each) => keysByKind.has(each))
+  if (kinds.length === 0) return
+  const kind = random.pick(kinds)
+  const key = random.pick(keysByKind.get(kind) as string[])
   const conflict = await review(caller, key, 'open')
   if (conflict === undefined) return
   if (random.chance(tidiedShares[kind] ?? 0)) return void (await remove(caller, key))
@@ -141,7 +143,11 @@ export async function reviewCard(caller: Caller): Promise<void> {
     await caller.do({ f: 'decide-all', key }, () => noResult(client.conflicts.resolveAll(options)))
     // Shows what this decision, or the policy, has discarded.
     await review(caller, key, 'closed')
-  } else if (kind === 'card' && !(await decide(caller, key, conflict))) await review(caller, key, 'open')
+  } else if (kind === 'card' && !(await decide(caller, key, conflict))) {
+    // The reviewer's own write may have made the decision stale.
+    const present = await review(caller, key, 'open')
+    if (present !== undefined) await decide(caller, key, present)
+  }
 }
 
 async function review(caller: Caller, key: string, state: Conflict['state']): Promise<Conflict | undefined> {
