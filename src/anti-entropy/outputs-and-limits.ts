@@ -4,6 +4,7 @@ import type { Dot, OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import type { Frame, NodeId } from '../wire/frame-types.ts'
+import type { CatchUpProgress } from './catch-up-progress.ts'
 import type { PeerBackoff } from './peer-backoff.ts'
 
 /**
@@ -99,10 +100,10 @@ export type SyncOutput =
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: Frame }
   /**
    * Take a snapshot of the store now, to scan the entry rows of one space. `space` is the space's numeric id on this
-   * node. Each `more` output then requests one page of rows.
+   * node. Each `more` output then requests one page of rows, or only a pause if it is `withoutRows`.
    */
   | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' }
-  | { readonly kind: 'more'; readonly scan: number }
+  | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true }
   | { readonly kind: 'end-scan'; readonly scan: number }
   | { readonly kind: 'report'; readonly report: AntiEntropyReport }
   | { readonly kind: 'event'; readonly event: SyncEvent }
@@ -114,6 +115,7 @@ export interface SyncContext {
   readonly random: Prng
   readonly limits: SyncLimits
   readonly backoff: PeerBackoff
+  readonly progress: CatchUpProgress
   readonly outputs: SyncOutput[]
   /** The delta exchanges in progress, with all peers. They are notified whenever a batch of rows is stored. */
   readonly activeExchanges: Set<{
@@ -177,6 +179,11 @@ export const defaultSyncLimits = {
   /** Timeout of a session that makes no progress: several round trips of the worst link. */
   sessionTimeoutMs: 10_000,
   /**
+   * How long both sides keep a snapshot transfer that has stopped halfway. It outlasts a restart of a host. Meanwhile
+   * the sender cannot prune its log beyond the snapshot or compact its store, so a purge has to wait.
+   */
+  interruptedTimeoutMs: 300_000,
+  /**
    * How long a peer may scan a space before it responds, provided that it sends keepalives. Sized for ten million
    * cells.
    */
@@ -236,10 +243,14 @@ export const defaultSyncLimits = {
    * writes of all earlier jobs. A snapshot of a small space with a hundred origins is smaller than this.
    */
   disklessBootstrapLogBytes: 65_536,
-  /** Snapshot entries applied per step, so that steps stay short. */
-  applyEntries: 1000,
+  /** Cells that one step of a scan or of a snapshot merge handles, so that steps stay short. See `stepCost`. */
+  stepCells: 2048,
   /** Maximum number of snapshots sent concurrently. */
   maxSnapshotSenders: 4,
+  /** Interrupted snapshots that a sender keeps besides those. Each holds a window of chunks and a snapshot of the store. */
+  maxInterruptedSenders: 8,
+  /** Staged chunks that are validated again per step, after a restart. */
+  reloadChunks: 4,
   /** Minimum interval between snapshots of a space for one peer, since each scans the whole space. */
   snapshotIntervalMs: 1000,
   /**

@@ -32,18 +32,20 @@ export class SnapshotApplier {
       this.#scan = this.#scans.start(this.space, {
         // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
         isPaced: true,
-        entry: ({ key }) => this.#merge.feed([key], false),
-        page: (done) => {
+        entry: ({ key }, _, isFirstPart) => {
+          if (isFirstPart) this.#merge.feed([key], false)
+        },
+        page: (done, nowMs) => {
           this.#isPageRequested = false
           this.#merge.feed([], done)
-          this.step()
+          this.step(nowMs)
         },
         failed: (message) => {
           const event = { kind: 'integrity', space: this.space, peer: undefined, message, keys: [] } as const
           this.#context.outputs.push({ kind: 'event', event })
         },
       })
-      this.step()
+      this.#requestPage()
     })
   }
 
@@ -51,7 +53,7 @@ export class SnapshotApplier {
    * Applies the next entries once the previous ones are stored, so that memory use is bounded by the step size rather
    * than the snapshot size. It must not wait until the whole space is stored, which under steady writes it never is.
    */
-  step(): void {
+  step(nowMs: number): void {
     const { replica, limits } = this.#context
     const { space } = this
     if (space.deleted) {
@@ -59,15 +61,14 @@ export class SnapshotApplier {
       this.done = true
     }
     if (this.done || this.#scan === 0 || replica.storedBatch < this.#batch) return
-    if (this.#merge.wantsKeys) {
-      if (!this.#isPageRequested) this.#scans.more(this.#scan)
-      this.#isPageRequested = true
-      return
-    }
-    const isComplete = this.#merge.advance(limits.applyEntries)
+    if (this.#merge.wantsKeys) return this.#requestPage()
+    const isComplete = this.#merge.advance(limits.stepCells)
+    // Deltas may have been waiting for an entry that is now merged.
+    replica.vectorMoved(space, this.#context.wall(nowMs))
     replica.read(space)
+    this.#context.progress.advanced(space)
     if (!isComplete) {
-      if (replica.isStored(space)) this.step()
+      if (replica.isStored(space)) this.step(nowMs)
       else this.#batch = replica.requestBatch()
       return
     }
@@ -80,5 +81,10 @@ export class SnapshotApplier {
       })
     }
     space.finishSnapshotMerge()
+  }
+
+  #requestPage(): void {
+    if (!this.#isPageRequested) this.#scans.more(this.#scan)
+    this.#isPageRequested = true
   }
 }
