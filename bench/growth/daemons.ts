@@ -14,7 +14,7 @@ import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { freePort } from '../../test/cluster/ports.ts'
 import type { Usage } from './probe.ts'
 
-const program = fileURLToPath(new URL('../../bin/skein.js', import.meta.url))
+export const program = fileURLToPath(new URL('../../bin/skein.js', import.meta.url))
 const probe = new URL('probe.ts', import.meta.url).href
 /** Only ends a hang. */
 const maxWaitMs = 600_000

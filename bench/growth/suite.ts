@@ -1,9 +1,11 @@
 /** Whether cost follows the change and not the size. Each scenario measures two sizes that are ten times apart or more. */
 import type { Suite } from '../harness/scenario.ts'
+import { firstJoin } from './first-join.ts'
+import { longLogJoin } from './long-log-join.ts'
 import { scrapes } from './scrapes.ts'
 
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
-  scenarios: [scrapes],
+  scenarios: [longLogJoin, firstJoin, scrapes],
 }

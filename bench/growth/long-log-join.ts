@@ -1,0 +1,89 @@
+/** How long the two sides stall while a node fetches one long log, and while that log is backed up and exported. */
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { spread } from '../harness/measure.ts'
+import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
+import { Daemons, program, type Daemon } from './daemons.ts'
+import { redisVersion, startRedis } from './redis.ts'
+import { replicate } from './redis-replica.ts'
+import { proseOf } from './prose.ts'
+
+const itemBytes = 100
+const itemsPerAppend = 2000
+const goal = { atMost: 100 }
+
+async function fill(daemon: Daemon, items: number): Promise<void> {
+  await using client = await daemon.connect()
+  const log = client.space('s').log('trace')
+  for (let at = 0; at < items; at += itemsPerAppend)
+    await log.append(...Array.from({ length: itemsPerAppend }, (_, index) => proseOf(at + index, itemBytes)))
+}
+
+/** Returns the daemon's longest stall while a command of the CLI runs against it. */
+async function stallDuring(daemon: Daemon, ...command: string[]): Promise<number> {
+  await daemon.usage()
+  await promisify(execFile)(process.execPath, [program, ...command, '--node', daemon.dir])
+  return (await daemon.usage()).stallMs
+}
+
+async function redisForkMs(dir: string, items: number): Promise<number> {
+  await using primary = await startRedis(join(dir, 'redis-0'), '--repl-diskless-sync-delay', '0')
+  const push = "for at = 1, ARGV[1] do redis.call('RPUSH', 'trace', at .. ARGV[2]) end"
+  await primary.call('EVAL', push, '0', String(items), proseOf(0, itemBytes))
+  await using replica = await startRedis(join(dir, 'redis-1'))
+  await replicate(replica, primary)
+  return Number(/latest_fork_usec:(\d+)/.exec(await primary.call('INFO', 'stats'))?.[1]) / 1000
+}
+
+async function measure(items: number, progress: Plan['progress']): Promise<Figure[]> {
+  const size = `${items.toLocaleString('en')} items`
+  const ms = (name: string, value: number): Figure => ({ name: `${name}, ${size}`, unit: 'ms', value: spread([value]) })
+  const mb = (name: string, value: number): Figure => ({ ...ms(name, value), unit: 'MB' })
+  await using daemons = await Daemons.open()
+  progress(`appending ${size}`)
+  const writer = await daemons.start(0)
+  await fill(writer, items)
+  // Restart the sender, so that its memory shows the transfer and not the appends.
+  await writer.stop()
+  const sender = await daemons.start(0)
+  await sender.answers('/readyz')
+  await sender.usage()
+
+  progress(`fetching ${size}`)
+  const receiver = await daemons.start(1)
+  // Loading the program is the longest stall of all, and ends before the transfer begins.
+  await receiver.usage()
+  await receiver.equals(sender, 's')
+  await receiver.answers('/readyz')
+  const [sent, received] = [await sender.usage(), await receiver.usage()]
+  const figures = [
+    { ...ms('longest stall of the sender', sent.stallMs), goal },
+    { ...ms('longest stall of the new node', received.stallMs), goal },
+    mb('peak memory of the sender', sent.peakMb),
+    mb('peak memory of the new node', received.peakMb),
+    ms('processor time of the sender', sent.cpuMs),
+    ms('processor time of the new node', received.cpuMs),
+  ]
+
+  progress(`verifying, backing up and exporting ${size}`)
+  figures.push(
+    ms('longest stall in verify', await stallDuring(receiver, 'verify')),
+    ms('longest stall in a backup', await stallDuring(receiver, 'backup', join(daemons.dir, 'backup'))),
+    ms('longest stall in an export', await stallDuring(receiver, 'export', join(daemons.dir, 'export'))),
+  )
+  if (redisVersion !== undefined)
+    figures.push(ms('fork of Redis for a full sync', await redisForkMs(daemons.dir, items)))
+  return figures
+}
+
+async function run({ quick, size, progress }: Plan): Promise<Outcome> {
+  const largest = size ?? (quick ? 40_000 : 1_000_000)
+  return { figures: [...(await measure(largest / 10, progress)), ...(await measure(largest, progress))] }
+}
+
+export const longLogJoin: Scenario = {
+  name: 'long log join',
+  measures: `A new daemon fetches a log with items of ${itemBytes} bytes. A stall is processor time of the main thread in which no timer fires.`,
+  run,
+}
