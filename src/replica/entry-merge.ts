@@ -8,6 +8,9 @@ import type { StoredEntry } from './entry.ts'
 import type { SnapshotRow } from './snapshot-rows.ts'
 import { stepCost } from './step-cost.ts'
 
+/** A cell that is merged counts as this many, because it takes 25 µs: far longer than one that is scanned or copied. */
+const mergedCellCost = 2
+
 /** Where the merge of an entry continues. */
 export interface MergePosition {
   /** The cells before this name are merged. */
@@ -58,7 +61,7 @@ export function readMergeStep(
 function costOf(siblings: Siblings): number {
   let sizeBytes = 0
   for (const { value } of siblings) sizeBytes += value.length
-  return stepCost(siblings.length, sizeBytes)
+  return stepCost(mergedCellCost * siblings.length, sizeBytes)
 }
 
 interface LocalCell {
