@@ -3,7 +3,7 @@ import { begin, fieldRule, set } from '../../../test/support/conflicts/conflicts
 import { StoredEntry } from '../../replica/entry.ts'
 
 const fields = Object.fromEntries(Array.from({ length: 1000 }, (_, at) => [`field ${at}`, at]))
-const withLargeRecord = { ...fieldRule, before: set('k', fields) }
+const withLargeRecord = { ...fieldRule, before: set('k', { ...fields, nested: { field: 0 } }) }
 
 test('[M11] a snapshot brings the conflict of one field of a large record', () => {
   const [, left, right] = begin(withLargeRecord)

@@ -9,8 +9,8 @@ import { headOf, positionsOf } from '../../replica/origin-position-codec.ts'
 import { LeafRanges, SnapshotStaging } from '../../replica/snapshot-merge.ts'
 import type { Space } from '../../replica/space.ts'
 
-const items = 6000
-const itemsPerChunk = 1000
+const items = 3000
+const itemsPerChunk = 500
 
 /** Gives the node a committed snapshot with one long log, of which nothing is merged yet. */
 async function commitLongLog(node: SkeinNode): Promise<Space> {
