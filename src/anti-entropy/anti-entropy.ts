@@ -47,6 +47,7 @@ interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'rand
   /** The wall clock, if it differs from the clock that drives the timers. */
   wall?(nowMs: number): number
   isHostOf?(peer: NodeId): boolean
+  readonly inTransit?: SyncContext['inTransit']
 }
 
 export class AntiEntropy {
@@ -100,6 +101,7 @@ export class AntiEntropy {
       undrained: new Map(),
       wall,
       isHostOf: (peer) => config.isHostOf?.(peer) === true,
+      inTransit: (peer, space) => config.inTransit?.(peer, space) ?? [],
     }
     this.#changedSpaces = replica.trackSpaces()
     this.#scans = new Scans(this.outputs, limits.stepCells)
@@ -389,13 +391,20 @@ export class AntiEntropy {
     return this.#appliers.size > 0 || this.#senders.some(({ paused }) => !paused)
   }
 
-  /**
-   * Whether a delta exchange still has deltas to send to some peer. If so, a delta that is pushed now could reach that
-   * peer before the older deltas that it depends on.
-   */
-  get isSending(): boolean {
-    for (const { isSending } of this.#context.activeExchanges) if (isSending) return true
-    return false
+  /** Reports whether a delta exchange is sending to the peer. It goes on until the peer has the newest delta too. */
+  isSendingTo(node: NodeId, id: SpaceId): boolean {
+    return this.#context.activeExchanges.size > 0 && this.#peers.get(node)?.exchanges.get(id)?.isSending === true
+  }
+
+  /** Reports whether a snapshot of the space is arriving, or deltas of which the sender has announced more. */
+  isFetching(id: SpaceId): boolean {
+    if (this.#context.replica.byId(id)?.catchingUp === true) return true
+    return [...this.#peers.values()].some(({ exchanges }) => exchanges.get(id)?.expectsMore === true)
+  }
+
+  /** Notes that a part of a large packet about the space has arrived, so the peer is not silent. */
+  arriving(node: NodeId, id: SpaceId, nowMs: number): void {
+    this.#peers.get(node)?.exchanges.get(id)?.arriving(nowMs)
   }
 
   /** Sends a peer the digest of a space and requests its digest in return. */

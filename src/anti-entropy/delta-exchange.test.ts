@@ -136,7 +136,7 @@ describe('exchange', () => {
     fleet.sendDigest(a, b)
     while (fleet.inFlight.length > 0) fleet.step()
     expect(b.space.vector.get(a.replica.origin)).toBe(30)
-    expect([a.sync.isSending, a.sync.awaitsStore]).toEqual([false, false])
+    expect([a.sync.isSendingTo(b.node, a.space.id), a.sync.awaitsStore]).toEqual([false, false])
   })
 
   test('[AE3] a node that returns takes shared deltas from one peer only, and the rest from the peers that have them', () => {
@@ -199,7 +199,7 @@ describe('exchange', () => {
     for (let i = 0; i < 30; i++) a.write(`k${i}`, register, 'set', { value: 'x'.repeat(100) })
     while (fleet.inFlight.length > 0) fleet.step()
     expect(b.space.vector.get(a.replica.origin)).toBe(30)
-    expect([a.sync.isSending, a.sync.awaitsStore]).toEqual([false, false])
+    expect([a.sync.isSendingTo(b.node, a.space.id), a.sync.awaitsStore]).toEqual([false, false])
   })
 
   test('[AE3] deltas that were held back until their predecessors arrive do not end the exchange and are not sent twice', () => {

@@ -77,6 +77,8 @@ export class DeltaExchange {
   /** Whether any delta from the peer has been applied since this node sent its request. */
   #hasProgressed = false
   #uselessBytes = 0
+  /** When the peer last sent a chunk that announced more. Undefined if none has since this node's request. */
+  #continuedMs: number | undefined
   /**
    * When this node began withholding flow-control credit from the peer, to let the local disk catch up. Undefined if no
    * credit is owed.
@@ -98,6 +100,7 @@ export class DeltaExchange {
 
   set isRequesting(isPending: boolean) {
     this.#isRequestPending = isPending
+    if (!isPending) this.#continuedMs = undefined
     this.#updateActiveSet()
   }
 
@@ -201,6 +204,17 @@ export class DeltaExchange {
     return this.busy && nowMs - this.progressMs > sessionTimeoutMs
   }
 
+  /** Extends the timeout of a request while a large chunk arrives, but not for ever. */
+  arriving(nowMs: number): void {
+    const sinceMs = this.#continuedMs ?? this.startedMs
+    if (this.isRequesting && nowMs - sinceMs < this.#context.limits.maxIdleTimeoutMs) this.#respondedMs = nowMs
+  }
+
+  /** Whether the peer is in the middle of a response. */
+  get expectsMore(): boolean {
+    return this.#continuedMs !== undefined
+  }
+
   get busy(): boolean {
     return this.isRequesting || this.isSending
   }
@@ -269,6 +283,9 @@ export class DeltaExchange {
     for (const { ends } of this.#inFlight) {
       for (const { origin, seq } of ends) if (seq > (theirs.get(origin) ?? 0)) theirs.set(origin, seq)
     }
+    const isAwaitingPushes = this.#addPushesInTransit(theirs)
+    // The peer saw in this node's vector that it is behind, and must learn it if no more than those pushes will follow.
+    if (isAwaitingPushes && !frame.wantsReply && !isLateCredit) this.#hasAnnouncedMore = true
     if (!isLateCredit) this.#theirs = theirs
     const behind = this.#hasBeyond(theirs)
     // Respond to a request even if the version vectors are equal, so that the requester knows that no deltas will
@@ -288,6 +305,19 @@ export class DeltaExchange {
       this.isRequesting = false
     }
     if (!isLateCredit) this.#pump(nowMs)
+  }
+
+  /** Advances the peer's vector by the pushes that it is about to receive. Returns whether there were any. */
+  #addPushesInTransit(theirs: Vector): boolean {
+    let isAdvanced = false
+    for (const { origin, seq, bodies } of this.#context.inTransit(this.peer, this.id)) {
+      const known = theirs.get(origin) ?? 0
+      const last = seq + bodies.length - 1
+      if (seq > known + 1 || last <= known) continue
+      theirs.set(origin, last)
+      isAdvanced = true
+    }
+    return isAdvanced
   }
 
   /** Reports whether this node has sendable deltas beyond the given vector. */
@@ -410,6 +440,7 @@ export class DeltaExchange {
       // deltas, because another peer may have delivered the same deltas first. Stop if the replica rejected the deltas,
       // or after too many useless bytes, because the peer would only send the same deltas again.
       if (applied > 0 || (!isRejected && this.#uselessBytes <= 2 * this.#context.limits.windowBytes)) {
+        this.#continuedMs = nowMs
         this.#creditOwedMs ??= nowMs
         this.stored(nowMs)
         return 'progress'

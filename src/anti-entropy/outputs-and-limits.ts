@@ -4,7 +4,7 @@ import { wireLimits } from '../base/wire-limits.ts'
 import type { Dot, OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
-import type { Frame, NodeId } from '../wire/frame-types.ts'
+import type { Frame, NodeId, Run, SpaceId } from '../wire/frame-types.ts'
 import type { CatchUpProgress } from './catch-up-progress.ts'
 import type { PeerBackoff } from './peer-backoff.ts'
 
@@ -142,6 +142,8 @@ export interface SyncContext {
   wall(nowMs: number): number
   /** Reports whether this node is a host and the peer is diskless. */
   isHostOf(peer: NodeId): boolean
+  /** Returns pushed deltas that will reach the peer before anything about the space that is sent now. */
+  inTransit(peer: NodeId, space: SpaceId): readonly Run[]
 }
 
 /** Default sizes and intervals; tests shrink them. Untuned unless a measurement is given. */

@@ -1,9 +1,11 @@
 /**
- * The send queue of deltas for one peer. It holds only dots, in order; the bytes are read from the log at send time.
+ * The send queue of deltas for one peer. It holds only dots, in order for each space; the bytes are read from the log at
+ * send time.
  *
  * A delta is sent immediately if the link is idle. While the link is busy, deltas accumulate and are then sent as a
- * batch. If the queue exceeds its limit, it is emptied and accepts nothing more, and the peer catches up through
- * anti-entropy instead. A slow peer thus costs a bounded amount of memory, and does not affect other peers.
+ * batch, for which the spaces take turns. If the queue exceeds its limit, it drops the space that has the most, and the
+ * peer catches up on that space through anti-entropy. A slow peer thus costs a bounded amount of memory, and does not
+ * affect other peers.
  */
 import type { Dot, OriginId, SpaceId } from '../wire/frame-types.ts'
 
@@ -22,29 +24,33 @@ const itemBytes = 64
 const flushBytes: number = 65_536
 
 interface Item {
-  readonly space: SpaceId
   readonly dot: Dot
   readonly sizeBytes: number
+}
+
+interface SpaceQueue {
+  readonly items: Item[]
+  heldBytes: number
 }
 
 /**
  * A batch of deltas from one space, to be sent in one frame. The deltas are grouped into runs of consecutive sequence
  * numbers, and the runs are in causal order.
  */
-interface DeltaBatch {
+export interface DeltaBatch {
   readonly space: SpaceId
   readonly runs: readonly { readonly origin: OriginId; readonly seq: number; readonly count: number }[]
 }
 
 export class PeerQueue {
   readonly #limitBytes: number
-  #items: Item[] = []
-  /** The index of the first unsent item. */
-  #firstWaiting = 0
+  /** The spaces with queued deltas, in the order of their turns. */
+  readonly #spaces = new Map<SpaceId, SpaceQueue>()
+  /** The spaces whose deltas were dropped. They accept no more until `takeOverflowed` is called. */
+  readonly #overflowed = new Set<SpaceId>()
   #heldBytes = 0
   /** Bytes that were handed to the link and may still be in its buffers. They count towards the limit. */
   #inFlightBytes = 0
-  #behind = false
   #busy = false
 
   constructor(limitBytes: number = maxPeerQueueBytes) {
@@ -58,23 +64,19 @@ export class PeerQueue {
     return this.#heldBytes
   }
 
-  get length(): number {
-    return this.#items.length - this.#firstWaiting
-  }
-
-  /** Whether the queue overflowed and dropped its deltas. No further deltas are queued until `catchUp` is called. */
-  get behind(): boolean {
-    return this.#behind
+  /** Whether there are neither deltas to send nor an overflow to report. */
+  get isEmpty(): boolean {
+    return this.#spaces.size === 0 && this.#overflowed.size === 0
   }
 
   /** Whether the link is idle and the queue needs attention: it either has deltas to send, or has overflowed. */
   get ready(): boolean {
-    return !this.#busy && (this.length > 0 || this.#behind)
+    return !this.#busy && !this.isEmpty
   }
 
-  /** Whether a new delta may be sent directly, because the link is idle and the queue is empty. */
-  get free(): boolean {
-    return !this.#busy && this.length === 0 && !this.#behind
+  /** Reports whether a new delta may be sent directly, because the link is idle and no delta of its space waits. */
+  isFreeFor(space: SpaceId): boolean {
+    return !this.#busy && !this.#spaces.has(space) && !this.#overflowed.has(space)
   }
 
   /** Whether the link has so much to send that optional messages should be left out. */
@@ -83,18 +85,28 @@ export class PeerQueue {
   }
 
   push(space: SpaceId, dot: Dot, sizeBytes: number): void {
-    if (this.#behind) return
-    const cost = sizeBytes + itemBytes
+    if (this.#overflowed.has(space)) return
+    const wasEmpty = this.#spaces.size === 0
+    let queue = this.#spaces.get(space)
+    if (queue === undefined) this.#spaces.set(space, (queue = { items: [], heldBytes: 0 }))
+    queue.items.push({ dot, sizeBytes })
+    queue.heldBytes += sizeBytes + itemBytes
+    this.#heldBytes += sizeBytes + itemBytes
     // Count at least a sixteenth of the limit as in flight. This reserves room on the link for anti-entropy, which
     // sends without checking this queue.
     const inFlightBytes = Math.max(this.#inFlightBytes, this.#limitBytes / 16)
-    if (this.#heldBytes + inFlightBytes + cost > this.#limitBytes && this.length > 0) {
-      this.#behind = true
-      this.#clear()
-      return
+    if (!wasEmpty && this.#heldBytes + inFlightBytes > this.#limitBytes) this.#dropLargest()
+  }
+
+  /** Drops the spaces that hold the most, until half of the queued bytes are gone. */
+  #dropLargest(): void {
+    const keptBytes = this.#heldBytes / 2
+    for (const [space, { heldBytes }] of [...this.#spaces].sort(([, a], [, b]) => b.heldBytes - a.heldBytes)) {
+      if (this.#heldBytes <= keptBytes) return
+      this.#spaces.delete(space)
+      this.#overflowed.add(space)
+      this.#heldBytes -= heldBytes
     }
-    this.#items.push({ space, dot, sizeBytes })
-    this.#heldBytes += cost
   }
 
   /** Records bytes sent on the link. Call this for every send, whether or not the bytes came from the queue. */
@@ -109,53 +121,47 @@ export class PeerQueue {
     this.#inFlightBytes = 0
   }
 
-  /** Dequeues the oldest deltas, up to `maxBytes` but at least one. The link then counts as busy. */
-  take(maxBytes: number = flushBytes): readonly DeltaBatch[] {
-    let bytes = 0
-    const from = this.#firstWaiting
-    while (this.#firstWaiting < this.#items.length) {
-      const { sizeBytes } = this.#items[this.#firstWaiting] as Item
-      if (this.#firstWaiting > from && bytes + sizeBytes > maxBytes) break
-      bytes += sizeBytes
-      this.#heldBytes -= sizeBytes + itemBytes
-      this.#firstWaiting++
-    }
-    const batches = toBatches(this.#items, from, this.#firstWaiting)
-    if (this.#firstWaiting > from) this.#busy = true
-    if (this.#firstWaiting === this.#items.length) this.#clear()
-    else if (this.#firstWaiting > this.#items.length / 2) {
-      this.#items = this.#items.slice(this.#firstWaiting)
-      this.#firstWaiting = 0
+  /**
+   * Dequeues the oldest deltas of the spaces whose turn it is, up to `maxBytes` but at least one. It skips a space unless
+   * `accepts` returns true for it and its queued bytes.
+   */
+  take(accepts: (space: SpaceId, sizeBytes: number) => boolean, maxBytes: number = flushBytes): readonly DeltaBatch[] {
+    const batches: DeltaBatch[] = []
+    let leftBytes = maxBytes
+    for (const [space, queue] of this.#spaces) {
+      if (!accepts(space, queue.heldBytes)) continue
+      let count = 0
+      for (const { sizeBytes } of queue.items) {
+        if (sizeBytes > leftBytes && leftBytes < maxBytes) break
+        leftBytes -= sizeBytes
+        queue.heldBytes -= sizeBytes + itemBytes
+        this.#heldBytes -= sizeBytes + itemBytes
+        count++
+      }
+      if (count === 0) break
+      batches.push({ space, runs: toRuns(queue.items.splice(0, count)) })
+      this.#spaces.delete(space)
+      if (queue.items.length === 0) continue
+      this.#spaces.set(space, queue)
+      break
     }
     return batches
   }
 
-  /** Reopens the queue after an overflow. The peer gets the dropped deltas through anti-entropy. */
-  catchUp(): void {
-    this.#behind = false
-  }
-
-  #clear(): void {
-    this.#items = []
-    this.#firstWaiting = 0
-    this.#heldBytes = 0
+  /** Returns the spaces whose deltas were dropped, and reopens the queue for them. */
+  takeOverflowed(): SpaceId[] {
+    const spaces = [...this.#overflowed]
+    this.#overflowed.clear()
+    return spaces
   }
 }
 
-function toBatches(items: readonly Item[], from: number, to: number): DeltaBatch[] {
-  const batches: DeltaBatch[] = []
-  let runs: { origin: OriginId; seq: number; count: number }[] = []
-  let space: SpaceId | undefined
-  for (let at = from; at < to; at++) {
-    const item = items[at] as Item
-    if (item.space !== space) {
-      runs = []
-      space = item.space
-      batches.push({ space, runs })
-    }
+function toRuns(items: readonly Item[]): DeltaBatch['runs'] {
+  const runs: { origin: OriginId; seq: number; count: number }[] = []
+  for (const { dot } of items) {
     const last = runs.at(-1)
-    if (last !== undefined && last.origin === item.dot.origin && last.seq + last.count === item.dot.seq) last.count++
-    else runs.push({ ...item.dot, count: 1 })
+    if (last !== undefined && last.origin === dot.origin && last.seq + last.count === dot.seq) last.count++
+    else runs.push({ ...dot, count: 1 })
   }
-  return batches
+  return runs
 }

@@ -77,6 +77,8 @@ interface BroadcastConfig {
   readonly roster: NeighbourRings
   /** Returns the highest sequence number of the origin that this node has applied, or 0. */
   readonly applied: (space: SpaceId, origin: OriginId) => number
+  /** Reports whether anti-entropy is in the middle of fetching the space. It then delivers what a pull would. */
+  readonly isFetching?: (space: SpaceId) => boolean
   readonly timing?: Partial<BroadcastTiming>
 }
 
@@ -161,6 +163,7 @@ export class Broadcast {
   readonly #self: RingMember
   readonly #roster: NeighbourRings
   readonly #applied: BroadcastConfig['applied']
+  readonly #isFetching: BroadcastConfig['isFetching']
   readonly #timing: BroadcastTiming
   readonly #views = new Map<SpaceId, OverlayView>()
   readonly #links = new Set<NodeId>()
@@ -180,10 +183,11 @@ export class Broadcast {
   /** When the next timer input is due. */
   wakeAt: number = Infinity
 
-  constructor({ self, roster, applied, timing }: BroadcastConfig) {
+  constructor({ self, roster, applied, isFetching, timing }: BroadcastConfig) {
     this.#self = self
     this.#roster = roster
     this.#applied = applied
+    this.#isFetching = isFetching
     this.#timing = { ...lanBroadcast, ...timing }
     this.hopMs = this.#timing.hopMs
     assert(this.#timing.meshMembers <= slots, 'meshMembers is at most the number of slots of a view')
@@ -631,7 +635,7 @@ export class Broadcast {
         // and grafts a link to rejoin it. Skip origins that were closed after a fork, which `seq` reports as Infinity,
         // because they get no more pushes.
         const isCutOff = isCaughtUp && seq < Infinity && view.tree(writerOf(origin)).missed()
-        if (source === undefined || (isCaughtUp && !isCutOff)) {
+        if (source === undefined || (isCaughtUp && !isCutOff) || this.#isFetching?.(view.space) === true) {
           view.gaps.delete(origin)
           continue
         }

@@ -16,6 +16,7 @@ import type { Frame } from './frame-types.ts'
 import { memberFrames, protocolVersion } from './hello-and-membership-frames.ts'
 import { channelFrames } from './channels.ts'
 import { memberKeyFrames } from './member-key-frames.ts'
+import { pacingFrames } from './pacing-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 import { writerNameFrames } from './writer-name-frames.ts'
@@ -45,6 +46,7 @@ export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
   ...memberKeyFrames,
   ...deltaFrames,
+  ...pacingFrames,
   ...syncFrames,
   ...presenceFrames,
   ...channelFrames,

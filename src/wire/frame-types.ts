@@ -24,6 +24,8 @@ export interface Hello {
   readonly version: number
   /** Whether the sender keeps its data only in memory. */
   readonly isDiskless: boolean
+  /** Whether the sender echoes a `mark`, and joins `fragment` frames. */
+  readonly acceptsPacing?: true
   /** 16 hexadecimal digits. Nodes of different fleets reject each other. */
   readonly fleet: string
   readonly node: NodeId
@@ -605,6 +607,24 @@ export interface NameFrame {
   readonly rights: readonly NameRights[]
 }
 
+/** A piece of a packet whose frames belong to one space. Other packets may arrive between the pieces. */
+export interface Fragment {
+  readonly kind: 'fragment'
+  readonly space: SpaceId
+  readonly isLast: boolean
+  /** Numbers the packets of a link. */
+  readonly packet: number
+  readonly offset: number
+  readonly bytes: Uint8Array
+}
+
+/** Measures the delay of a link. The receiver echoes it once it has handled all that came before. */
+interface Mark {
+  readonly kind: 'mark'
+  readonly isEcho: boolean
+  readonly seq: number
+}
+
 export type Frame =
   | Hello
   | RejectFrame
@@ -624,6 +644,8 @@ export type Frame =
   | IHave
   | Pull
   | Prune
+  | Fragment
+  | Mark
   | SyncDigest
   | VectorFrame
   | Stored

@@ -118,7 +118,7 @@ export const memberFrames: FrameCodecs<
     fields: 7,
     write(writer, frame) {
       writer.number(frame.version)
-      writeFlags(writer, frame.isDiskless)
+      writeFlags(writer, frame.isDiskless, frame.acceptsPacing === true)
       writeId(writer, frame.fleet)
       writeId(writer, frame.node)
       writeId(writer, frame.epoch)
@@ -128,10 +128,12 @@ export const memberFrames: FrameCodecs<
     read(reader) {
       const version = reader.uint()
       if (version !== protocolVersion) return foreignHello(version)
+      const flags = readFlags(reader)
       return {
         kind: 'hello',
         version,
-        isDiskless: bool.read(reader),
+        isDiskless: (flags & 1) !== 0,
+        ...((flags & 2) !== 0 && { acceptsPacing: true }),
         fleet: readId(reader),
         node: readId(reader) as NodeId,
         epoch: readId(reader),

@@ -300,6 +300,8 @@ function frames(): Frame[] {
     { kind: 'ihave', space: id, dots },
     { kind: 'pull', space: id, after: [{ origin: a, seq: 0 }], graft: true },
     { kind: 'prune', space: id, writers: [nodeA, nodeB] },
+    { kind: 'fragment', space: id, isLast: true, packet: 3, offset: 8192, bytes: bytes(4, 1) },
+    { kind: 'mark', isEcho: true, seq: 300 },
     {
       kind: 'digest',
       space: id,

@@ -26,6 +26,10 @@ interface DeltaGossipDeps {
   lender(): NodeId | undefined
   /** A delta from the peer does not continue the local history of its origin. */
   suspectFork(from: NodeId, space: Space, origin: OriginId, nowMs: number): void
+  /** Reports whether a delta exchange is sending the peer all that it lacks of the space. */
+  isCatchingUp(peer: NodeId, space: SpaceId): boolean
+  /** Reports whether this node is in the middle of a catch-up of the space. */
+  isFetching(space: SpaceId): boolean
 }
 
 export class DeltaGossip {
@@ -44,8 +48,15 @@ export class DeltaGossip {
       self: { node: config.node as NodeId, zone: config.zone, spaces: deps.ownSpaces, dialable: config.address !== '' },
       roster: deps.rings,
       applied: (space, origin) => replica.byId(space)?.history.reach.get(origin) ?? 0,
+      isFetching: (space) => deps.isFetching(space),
     })
-    this.sender = new DeltaSender({ ...config, replica, links, broadcast: this.broadcast })
+    this.sender = new DeltaSender({
+      ...config,
+      replica,
+      links,
+      broadcast: this.broadcast,
+      isCatchingUp: (peer, space) => deps.isCatchingUp(peer, space),
+    })
   }
 
   /** Whether a local delta must be durable before it is sent. */

@@ -9,7 +9,7 @@ import type { Dot, Frame, NodeId, Pull, Run, SpaceId } from '../../wire/frame-ty
 import type { MetricsHooks } from './input-output.ts'
 import { toPushFrames, type FreshDelta } from './push-frames.ts'
 import type { Links, Peer } from './links.ts'
-import { maxPeerQueueBytes } from '../../gossip/delta-send-queue.ts'
+import type { DeltaBatch } from '../../gossip/delta-send-queue.ts'
 import { isBusy } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 
@@ -32,6 +32,14 @@ interface DeltaSenderConfig {
   readonly links: Links
   readonly broadcast: Pick<Broadcast, 'hops'>
   readonly metrics?: MetricsHooks
+  /** Reports whether a delta exchange is sending the peer all that it lacks of the space, including new deltas. */
+  isCatchingUp(peer: NodeId, space: SpaceId): boolean
+}
+
+/** A peer that must catch up through anti-entropy, because its queue has dropped deltas of these spaces. */
+interface Overflow {
+  readonly node: NodeId
+  readonly spaces: readonly SpaceId[]
 }
 
 export class DeltaSender {
@@ -42,12 +50,6 @@ export class DeltaSender {
 
   constructor(config: DeltaSenderConfig) {
     this.#config = config
-  }
-
-  /** Whether any peer has a large backlog. */
-  get isBusy(): boolean {
-    for (const { queue } of this.#unsent) if (queue.heldBytes > maxPeerQueueBytes / 4) return true
-    return false
   }
 
   drained(peer: Peer): void {
@@ -65,8 +67,8 @@ export class DeltaSender {
   push({ to, space, dot, sizeBytes }: BroadcastOutput & { readonly kind: 'push' }, fresh?: FreshDelta): void {
     const { links } = this.#config
     const peer = links.peer(to)
-    if (peer === undefined) return
-    if (fresh !== undefined && peer.queue.free) {
+    if (peer === undefined || this.#leavesToExchange(peer, space)) return
+    if (fresh !== undefined && peer.queue.isFreeFor(space) && peer.pacer.accepts(space, sizeBytes)) {
       links.sendFresh(peer, fresh)
       return this.count(to, fresh.frame)
     }
@@ -80,6 +82,8 @@ export class DeltaSender {
     const space = this.#config.replica.byId(id)
     const undrainedBytes = this.#undrainedPullBytes.get(peer) ?? 0
     if (space === undefined || undrainedBytes >= maxUndrainedPullBytes) return
+    // What the peer asks for is probably on its way. If not, it will ask again.
+    if (peer.pacer.hasWaiting(id) || this.#config.isCatchingUp(peer.node, id)) return
     const runs: Run[] = []
     let leftBytes = pullBytes
     for (const { origin, seq } of after) {
@@ -91,34 +95,65 @@ export class DeltaSender {
     this.#send(peer, this.#framesOf(id, runs))
   }
 
-  /**
-   * Sends the queued deltas on every idle link. Returns the peers whose queue has overflowed, which must catch up
-   * through anti-entropy.
-   */
-  flush(): readonly Peer[] {
-    const behind: Peer[] = []
+  /** Sends queued deltas on every idle link, in the spaces for which nothing waits in its pacer. */
+  flush(): readonly Overflow[] {
+    const overflows: Overflow[] = []
     for (const peer of this.#unsent) {
-      const { queue } = peer
-      if (queue.length === 0 && !queue.behind) this.#unsent.delete(peer)
+      const { node, queue } = peer
+      if (queue.isEmpty) this.#unsent.delete(peer)
       if (!queue.ready) continue
-      if (queue.behind) {
-        queue.catchUp()
-        this.#config.metrics?.peerFellBehind?.(peer.node)
-        behind.push(peer)
-        continue
+      const spaces = queue.takeOverflowed()
+      if (spaces.length > 0) {
+        this.#config.metrics?.peerFellBehind?.(node)
+        overflows.push({ node, spaces })
       }
-      const frames = queue.take().flatMap(({ space: id, runs }) => {
-        const space = this.#config.replica.byId(id)
-        const sent = space === undefined ? [] : runs.map((run) => runOf(space, run, run.count, Infinity))
-        return this.#framesOf(
-          id,
-          sent.filter(({ bodies }) => bodies.length > 0),
-        )
-      })
-      if (frames.length > 0) this.#send(peer, frames)
-      else queue.drained()
+      this.#sendNext(peer)
     }
-    return behind
+    return overflows
+  }
+
+  /** Hands all that waits to the links. Call it before they close: a node without a disk has no other copy. */
+  sendRemaining(nowMs: number): void {
+    for (const { pacer } of this.#config.links.peers) pacer.stopPacing(nowMs)
+    for (const peer of this.#unsent) {
+      while (peer.queue.heldBytes > 0)
+        this.#sendBatches(
+          peer,
+          peer.queue.take(() => true),
+        )
+    }
+  }
+
+  #sendBatches(peer: Peer, batches: readonly DeltaBatch[]): void {
+    const frames = batches.flatMap(({ space: id, runs }) => {
+      const space = this.#config.replica.byId(id)
+      if (space === undefined || this.#leavesToExchange(peer, id)) return []
+      const sent = runs.map((run) => runOf(space, run, run.count, Infinity))
+      return this.#framesOf(
+        id,
+        sent.filter(({ bodies }) => bodies.length > 0),
+      )
+    })
+    this.#send(peer, frames)
+    // No `drained` follows if nothing was sent, so go on with the next batches.
+    if (frames.length === 0 && batches.length > 0) this.#sendNext(peer)
+  }
+
+  #sendNext(peer: Peer): void {
+    const { queue, pacer } = peer
+    // The deltas of a space in which the peer is catching up are taken too, and discarded.
+    const batches = queue.take(
+      (space, sizeBytes) => pacer.accepts(space, sizeBytes) || this.#leavesToExchange(peer, space),
+    )
+    this.#sendBatches(peer, batches)
+  }
+
+  /**
+   * Reports whether pushes to the peer would only repeat a delta exchange. They go on while the link has room for both,
+   * because the window of an exchange alone may be too small for the rate of new writes.
+   */
+  #leavesToExchange({ node, pacer }: Peer, space: SpaceId): boolean {
+    return pacer.hasWaiting(space) && this.#config.isCatchingUp(node, space)
   }
 
   #framesOf(space: SpaceId, runs: readonly Run[]): Frame[] {

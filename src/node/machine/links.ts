@@ -2,12 +2,14 @@
  * Maintains at most one link to each peer. This file dials addresses, exchanges `hello` frames, and sends the frames of
  * the other protocols without interpreting them.
  */
+import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { PeerQueue } from '../../gossip/delta-send-queue.ts'
 import type { Space } from '../../replica/space.ts'
 import type { WallClock } from '../../replica/wall-clock.ts'
 import { decodePacket, encodePackets, frameCodecs, protocolVersion } from '../../wire/codec.ts'
 import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'
+import { groupByLane, LinkPacer, Reassembly, type Lane } from './link-pacer.ts'
 import { isGated, OutputGate } from './output-gate.ts'
 import type { FreshDelta } from './push-frames.ts'
 import { firstRollCallSeq, type MachineConfig } from './input-output.ts'
@@ -77,6 +79,8 @@ export interface Peer {
   /** Names of spaces that this node wants from the peer but could not create. */
   unreplicatedSpaces: Set<string>
   readonly queue: PeerQueue
+  readonly pacer: LinkPacer
+  readonly fragments: Reassembly
   usedMs: number
   /** The round-trip time of the last membership probe that the peer acked directly. */
   roundTripMs?: number
@@ -88,6 +92,8 @@ interface LinksConfig extends Pick<
 > {
   readonly node: NodeId
   epoch(): string
+  /** The monotonic time of the current step. */
+  now(): number
   /**
    * Converts the monotonic time that timers use to wall-clock time. The two differ after the wall clock has been set
    * back.
@@ -195,6 +201,8 @@ export class Links {
    * link from this node to itself.
    */
   readonly #helloTimes = new Set<number>()
+  /** The peers whose pacers may be waiting for an echo. */
+  readonly #paced = new Set<Peer>()
   #nextLink = 1
   #sweepAt = 0
   #searchAt = 0
@@ -245,7 +253,9 @@ export class Links {
   }
 
   get wakeAt(): number {
-    return Math.min(this.#sweepAt, this.#searchAt, this.#nextDial)
+    let atMs = Math.min(this.#sweepAt, this.#searchAt, this.#nextDial)
+    for (const { pacer } of this.#paced) atMs = Math.min(atMs, pacer.wakeAt)
+    return atMs
   }
 
   get #nextDial(): number {
@@ -317,8 +327,9 @@ export class Links {
     if (peer.pendingFullDeltas > 0) peer.pendingFullDeltas--
     const bytes = fresh.packet(this.#config.compress(peer.node), isBrief)
     peer.queue.sent(bytes.length)
-    if (this.gate.isClosedTo(peer)) this.gate.hold(peer, bytes)
-    else this.outputs.push({ kind: 'send', link: peer.link, bytes })
+    const lane = peer.pacer.laneOf(fresh.frame, false)
+    if (this.gate.isClosedTo(peer)) this.gate.hold(peer, bytes, lane)
+    else this.#pace(peer, bytes, lane)
   }
 
   /** Sends a frame over the node's link, if there is one, ahead of the packets that wait in the gate. */
@@ -330,7 +341,7 @@ export class Links {
   /** Sends the packets that need not wait in the gate any longer. */
   flushGate(nowMs: number): void {
     this.gate.flush(
-      ({ link }, bytes) => this.outputs.push({ kind: 'send', link, bytes }),
+      (peer, bytes, lane) => this.#pace(peer, bytes, lane),
       ({ link }) => this.drop(link, nowMs),
     )
   }
@@ -356,7 +367,17 @@ export class Links {
     const wallMs = this.#config.wall(nowMs)
     this.#helloTimes.add(wallMs)
     this.#send(link, [
-      { kind: 'hello', version: protocolVersion, isDiskless, fleet, node, epoch, nowMs: wallMs, address },
+      {
+        kind: 'hello',
+        version: protocolVersion,
+        isDiskless,
+        acceptsPacing: true,
+        fleet,
+        node,
+        epoch,
+        nowMs: wallMs,
+        address,
+      },
     ])
   }
 
@@ -384,6 +405,7 @@ export class Links {
     this.#byLink.delete(link)
     this.#peers.delete(peer.node)
     this.gate.forget(peer)
+    this.#paced.delete(peer)
     this.outputs.push({ kind: 'down', peer })
   }
 
@@ -470,6 +492,8 @@ export class Links {
       spaces: undefined,
       unreplicatedSpaces: new Set(),
       queue,
+      pacer: new LinkPacer(hello.acceptsPacing === true, (bytes) => this.outputs.push({ kind: 'send', link, bytes })),
+      fragments: new Reassembly(),
       usedMs: nowMs,
     }
     if (other !== undefined) this.drop(other.link, nowMs)
@@ -565,6 +589,12 @@ export class Links {
     if (nowMs >= this.#nextDial) this.#dial(nowMs)
     if (nowMs >= this.#searchAt) this.#search(nowMs)
     if (nowMs >= this.#sweepAt) this.#sweep(nowMs)
+    for (const peer of this.#paced) {
+      const { pacer, link } = peer
+      if (pacer.wakeAt === Infinity) this.#paced.delete(peer)
+      else if (pacer.waitingBytes > limits.linkQueueBytes) this.drop(link, nowMs)
+      else pacer.timer(nowMs)
+    }
   }
 
   #dial(nowMs: number): void {
@@ -680,14 +710,25 @@ export class Links {
   #send(link: LinkId, frames: readonly Frame[], mayWait: boolean = true): void {
     if (frames.length === 0) return
     const peer = this.#byLink.get(link)
-    const mustWait = mayWait && peer !== undefined && this.gate.isClosedTo(peer) && frames.some(isGated)
-    const compressed = peer !== undefined && this.#config.compress(peer.node)
-    for (const bytes of encodePackets(frames, { compressed })) {
-      peer?.queue.sent(bytes.length)
-      if (mustWait) this.gate.hold(peer, bytes)
-      else if (frames.every(isProbe)) this.outputs.push({ kind: 'send', link, bytes, isUrgent: true })
-      else this.outputs.push({ kind: 'send', link, bytes })
+    if (peer === undefined) {
+      for (const bytes of encodePackets(frames)) this.outputs.push({ kind: 'send', link, bytes })
+      return
     }
+    const mustWait = mayWait && this.gate.isClosedTo(peer) && frames.some(isGated)
+    const compressed = this.#config.compress(peer.node)
+    for (const group of groupByLane(frames, (frame) => peer.pacer.laneOf(frame, mustWait))) {
+      for (const bytes of encodePackets(group.frames, { compressed })) {
+        peer.queue.sent(bytes.length)
+        if (mustWait) this.gate.hold(peer, bytes, group.lane)
+        else if (frames.every(isProbe)) this.outputs.push({ kind: 'send', link, bytes, isUrgent: true })
+        else this.#pace(peer, bytes, group.lane)
+      }
+    }
+  }
+
+  #pace(peer: Peer, bytes: Uint8Array, lane: Lane): void {
+    peer.pacer.send(bytes, lane, this.#config.now())
+    if (peer.pacer.wakeAt < Infinity) this.#paced.add(peer)
   }
 }
 

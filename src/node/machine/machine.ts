@@ -18,7 +18,7 @@ import { Replica, type ReplicaChange } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Blocker } from '../../replica/stable-frontier.ts'
 import { decodePacket } from '../../wire/codec.ts'
-import type { Frame, NodeId, SpaceChanges, Spaces } from '../../wire/frame-types.ts'
+import type { Fragment, Frame, NodeId, SpaceChanges, Spaces } from '../../wire/frame-types.ts'
 import { DeltaGossip } from './delta-gossip.ts'
 import { Expiry } from './expiry.ts'
 import { checkEveryMs, FleetMembers } from './fleet-members.ts'
@@ -90,6 +90,7 @@ export class Machine {
       node,
       random: random.links,
       epoch: () => replica.ownOrigin.slice(16),
+      now: () => this.#lastMs,
       wall,
       clock: replica.wall,
       compress: (peer) => config.compress === true && this.#members.isInOtherZone(peer),
@@ -130,12 +131,15 @@ export class Machine {
       ownSpaces: this.replicaSets.ownSpaces,
       lender: () => this.names.borrower?.gateway,
       suspectFork: (from, space, origin, nowMs) => this.#sync.suspect(from, space, origin, nowMs),
+      isCatchingUp: (peer, space) => this.#sync.isSendingTo(peer, space),
+      isFetching: (space) => this.#sync.isFetching(space),
     })
     this.#sync = new AntiEntropy({
       node,
       replica,
       random: random.sync,
       limits: config.syncLimits ?? {},
+      inTransit: (peer, space) => links.peer(peer)?.pacer.inTransit(space) ?? [],
       isHostOf: (peer) => !isDiskless && this.isDiskless(peer),
       wall,
     })
@@ -228,6 +232,7 @@ export class Machine {
       case 'problem':
         return this.#members.handle(input, nowMs)
       case 'leave':
+        this.#gossip.sender.sendRemaining(nowMs)
         this.names.leave()
         return this.#members.handle(input, nowMs)
       case 'departure':
@@ -289,7 +294,7 @@ export class Machine {
     this.#links.flushGate(nowMs)
     this.#links.timer(nowMs)
     this.#collect(nowMs)
-    for (const { node } of this.#gossip.sender.flush()) this.#sync.sendDigests(node)
+    for (const { node, spaces } of this.#gossip.sender.flush()) this.#sync.sendDigests(node, spaces)
     this.#collect(nowMs)
     if (this.replica.dirty) this.#emit({ kind: 'persist' })
   }
@@ -388,16 +393,18 @@ export class Machine {
     this.#gossip.handle({ kind: 'unlinked', node, failed: false }, nowMs)
   }
 
-  /** Handles a link whose send buffer has emptied. Returns whether there is more to send. */
+  /** Handles a link whose send buffer has emptied, or whose peer has confirmed bytes. Returns whether there is more to send. */
   #drained(link: LinkId, nowMs: number): boolean {
     const peer = this.#links.used(link, nowMs)
     if (peer === undefined) return false
     peer.queue.drained()
+    if (peer.pacer.isBacklogged) return peer.queue.ready
     this.#gossip.sender.drained(peer)
     return this.#sync.drained(peer.node, nowMs) || peer.queue.ready
   }
 
-  #message(link: LinkId, bytes: Uint8Array, nowMs: number): void {
+  /** Handles a packet. `isJoined` says that it arrived in fragments. */
+  #message(link: LinkId, bytes: Uint8Array, nowMs: number, isJoined: boolean = false): void {
     const links = this.#links
     if (!links.isOpen(link)) return
     const { frames, fault } = decodePacket(bytes)
@@ -409,12 +416,20 @@ export class Machine {
         this.#event({ kind: 'rejected', code: frame.code, reason: frame.reason })
         links.rejected(link, frame.reason, nowMs)
       } else if (peer === undefined) links.fault(link, 'protocol', 'the first frame must be a hello', nowMs)
-      else this.#unlessBusy(() => this.#frame(peer, frame, nowMs))
+      else if (frame.kind !== 'fragment') this.#unlessBusy(() => this.#frame(peer, frame, nowMs))
+      else if (isJoined) links.fault(link, 'protocol', 'a fragment must not contain fragments', nowMs)
+      else this.#fragment(peer, frame, nowMs)
       // Process the outputs after each frame. After a hello, this registers the peer with all components before its
       // next frame is handled.
       this.#collect(nowMs)
     }
     if (fault !== undefined) links.fault(link, fault.code, fault.message, nowMs)
+  }
+
+  #fragment(peer: Peer, frame: Fragment, nowMs: number): void {
+    this.#sync.arriving(peer.node, frame.space, nowMs)
+    const packet = peer.fragments.add(frame)
+    if (packet !== undefined) this.#message(peer.link, packet, nowMs, true)
   }
 
   #frame(peer: Peer, frame: Frame, nowMs: number): void {
@@ -431,6 +446,10 @@ export class Machine {
       case 'pull':
         this.#gossip.handle({ kind: 'message', from, frame }, nowMs)
         return this.#gossip.sender.pulled(peer, frame)
+      case 'mark':
+        if (!frame.isEcho) this.#links.sendAll(peer, [{ ...frame, isEcho: true }])
+        else if (peer.pacer.echoed(frame.seq, nowMs)) this.#drained(peer.link, nowMs)
+        return
       case 'ping':
         // The sender of a roll call relies on receiving this node's new spaces before the ack.
         if (frame.seq >= firstRollCallSeq) this.#announce(nowMs)

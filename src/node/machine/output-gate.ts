@@ -5,6 +5,7 @@
  */
 import type { Frame } from '../../wire/frame-types.ts'
 import { firstRollCallSeq } from './input-output.ts'
+import type { Lane } from './link-pacer.ts'
 import type { Peer } from './links.ts'
 import { limits } from '../../base/limits.ts'
 
@@ -13,6 +14,7 @@ const maxHeldBytes = limits.linkQueueBytes / 2
 
 interface HeldPacket {
   readonly bytes: Uint8Array
+  readonly lane: Lane
   /** The number of writes that must be settled before the packet may leave. */
   readonly writes: number
 }
@@ -44,10 +46,10 @@ export class OutputGate {
     return (this.#settled < this.#writes && peer !== this.exempt) || this.#held.has(peer)
   }
 
-  hold(peer: Peer, bytes: Uint8Array): void {
+  hold(peer: Peer, bytes: Uint8Array, lane: Lane): void {
     let held = this.#held.get(peer)
     if (held === undefined) this.#held.set(peer, (held = { packets: [], sizeBytes: 0 }))
-    held.packets.push({ bytes, writes: this.#writes })
+    held.packets.push({ bytes, lane, writes: this.#writes })
     held.sizeBytes += bytes.length
   }
 
@@ -56,12 +58,12 @@ export class OutputGate {
   }
 
   /** Passes the packets that may leave to `send`, in order. Calls `drop` for each peer with too many that may not. */
-  flush(send: (peer: Peer, bytes: Uint8Array) => void, drop: (peer: Peer) => void): void {
+  flush(send: (peer: Peer, bytes: Uint8Array, lane: Lane) => void, drop: (peer: Peer) => void): void {
     for (const [peer, held] of this.#held) {
       const firstWaiting = held.packets.findIndex(({ writes }) => writes > this.#settled)
-      for (const { bytes } of held.packets.splice(0, firstWaiting === -1 ? Infinity : firstWaiting)) {
+      for (const { bytes, lane } of held.packets.splice(0, firstWaiting === -1 ? Infinity : firstWaiting)) {
         held.sizeBytes -= bytes.length
-        send(peer, bytes)
+        send(peer, bytes, lane)
       }
       if (held.packets.length === 0) this.#held.delete(peer)
       else if (held.sizeBytes > maxHeldBytes) drop(peer)
@@ -80,6 +82,7 @@ export function isGated(frame: Frame): boolean {
     case 'members':
     case 'ping-request':
     case 'nack':
+    case 'mark':
     case 'name':
       return false
     case 'ping':

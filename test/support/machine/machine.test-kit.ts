@@ -11,7 +11,19 @@ import { rangeOfScan, type Input, type MachineConfig, type Output } from '../../
 import { BudgetRights } from '../../../src/budgets/escrow-transfer-scheduler.ts'
 import { ConflictProtocol } from '../../../src/conflicts/protocol.ts'
 
-/** Machines connected by instant, lossless links. */
+/** A link whose sender has a large send buffer: it takes all messages at once, and delivers them at its rate. */
+export interface SlowLink {
+  readonly bytesPerSecond: number
+  readonly delayMs: number
+}
+
+/** One direction of a slow link. */
+interface Pipe {
+  freeAtMs: number
+  readonly messages: { readonly arrivesAtMs: number; readonly at: number; readonly input: Input }[]
+}
+
+/** Machines connected by lossless links, which are instant unless `slowLink` is set. */
 export class TestCluster {
   readonly machines: Machine[] = []
   readonly #rows: MapRows[] = []
@@ -33,6 +45,11 @@ export class TestCluster {
   /** How many frames a node can handle in one time step. Further messages wait, as in a socket's receive buffer. */
   framesPerTick: number = Infinity
   readonly #inboxes = new Map<number, { handledFrames: number; readonly waiting: (Input & { kind: 'message' })[] }>()
+  /** Applies to all links, in both directions. */
+  slowLink: SlowLink | undefined
+  /** The bytes that were sent to each node. */
+  readonly receivedBytes: Map<number, number> = new Map<number, number>()
+  readonly #pipes = new Map<string, Pipe>()
   /** Resolves an address, as dialled by `from`, to a node index. */
   resolveAddress: (address: string, from: number) => number = (address) => Number(address.slice(5))
   readonly #later: { at: number; input: Input }[] = []
@@ -113,10 +130,14 @@ export class TestCluster {
     for (const input of waited) this.feed(at, input)
   }
 
-  /** Advances the time in steps of 100 ms. */
-  advanceMs(ms: number): void {
+  /** Advances the time in steps. */
+  advanceMs(ms: number, stepMs: number = 100): void {
     for (const until = this.nowMs + ms; this.nowMs < until;) {
-      this.nowMs += 100
+      this.nowMs += stepMs
+      for (const { messages } of this.#pipes.values()) {
+        const pending = messages.findIndex(({ arrivesAtMs }) => arrivesAtMs > this.nowMs)
+        this.#queue.push(...messages.splice(0, pending === -1 ? Infinity : pending))
+      }
       this.#queue.push(...this.#later.splice(0))
       for (const [at, inbox] of this.#inboxes) {
         inbox.handledFrames = Math.max(0, inbox.handledFrames - this.framesPerTick)
@@ -175,6 +196,16 @@ export class TestCluster {
     this.execute(at, machine.handle(input, this.nowMs + (this.skews[at] ?? 0)))
   }
 
+  #transmit(at: number, input: Input & { kind: 'message' }): void {
+    this.receivedBytes.set(at, (this.receivedBytes.get(at) ?? 0) + input.bytes.length)
+    if (this.slowLink === undefined) return void this.#queue.push({ at, input })
+    const name = `${at}/${input.link}`
+    const pipe = this.#pipes.get(name) ?? { freeAtMs: 0, messages: [] }
+    this.#pipes.set(name, pipe)
+    pipe.freeAtMs = Math.max(pipe.freeAtMs, this.nowMs) + (1000 * input.bytes.length) / this.slowLink.bytesPerSecond
+    pipe.messages.push({ arrivesAtMs: pipe.freeAtMs + this.slowLink.delayMs, at, input })
+  }
+
   execute(at: number, outputs: readonly Output[]): void {
     const machine = this.machines[at] as Machine
     for (const output of outputs) {
@@ -196,7 +227,7 @@ export class TestCluster {
         case 'send': {
           const end = this.#ends.get(`${at}/${output.link}`)
           if (end === undefined) break
-          this.#queue.push({ at: end.at, input: { kind: 'message', link: end.link, bytes: output.bytes } })
+          this.#transmit(end.at, { kind: 'message', link: end.link, bytes: output.bytes })
           this.#queue.push({ at, input: { kind: 'drained', link: output.link } })
           break
         }

@@ -186,6 +186,15 @@ export const framesOfKind: Kinds = {
     graft: fc.boolean(),
   }),
   prune: fc.record({ kind: fc.constant('prune'), space, writers: fc.array(node, { maxLength: 5 }) }),
+  fragment: fc.record({
+    kind: fc.constant('fragment'),
+    space,
+    isLast: fc.boolean(),
+    packet: seq,
+    offset: fc.nat(),
+    bytes: fc.uint8Array({ maxLength: 40 }),
+  }),
+  mark: fc.record({ kind: fc.constant('mark'), isEcho: fc.boolean(), seq }),
   digest: fc.record({
     kind: fc.constant('digest'),
     space,
