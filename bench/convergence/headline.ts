@@ -57,7 +57,7 @@ const sizes = {
 type Size = (typeof sizes)[keyof typeof sizes]
 
 /** Every write has a new key. */
-async function measureSlice(fleet: Fleet, phase: number, rate: number, seconds: number): Promise<Result> {
+export async function measureSlice(fleet: Fleet, phase: number, rate: number, seconds: number): Promise<Result> {
   const writes = rate * seconds
   const keys = { of: 'own', name: `lag${phase}`, count: Math.ceil(writes) } as const
   const before = await fleet.taken()

@@ -1,9 +1,9 @@
 /** A key-value bucket of NATS JetStream on one server or on three, which every process watches. */
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { packagesMissing, versions } from './packages.ts'
 import { freeAddresses, programVersion, replicatedHub, retryWhileStarting, running } from './program.ts'
-import type { Address, Hub, HubPlace, OpenNode, Place, System } from '../system.ts'
+import type { Address, Hub, HubPlace, OpenNode, Place, System, Variant } from '../system.ts'
 
 const bucket = 'entries'
 /** By default, the client gives up after ten attempts, 2 s apart. The partition of the benchmark is longer. */
@@ -22,13 +22,23 @@ function startServer(address: Address, dir: string, options: readonly string[] =
   return running('nats-server', [...args, ...options], address)
 }
 
-async function startCluster(listen: Address, dir: string): Promise<Hub> {
+/** Only the benchmark `growth` uses this variant, as the equal of Skein's default. */
+export const syncedCluster: Variant = {
+  name: 'r3 synced',
+  durability: 'disk',
+  description: 'three servers that sync each write (`sync_interval: always`)',
+  isReplicated: true,
+}
+
+async function startCluster(listen: Address, dir: string, isSynced: boolean): Promise<Hub> {
+  const config = join(dir, 'server.conf')
+  writeFileSync(config, isSynced ? 'jetstream { sync_interval: always }\n' : 'jetstream {}\n')
   const replicas = await freeAddresses(listen.host, 2)
   const routes = (await freeAddresses(listen.host, 3)).map(({ host, port }) => `nats://${host}:${port}`)
   const servers: Hub[] = []
   for (const [at, address] of [listen, ...replicas].entries()) {
     const cluster = ['--cluster_name', 'bench', '--cluster', routes[at] as string, '--routes', routes.join()]
-    servers.push(await startServer(address, join(dir, String(at)), ['-n', `server-${at}`, ...cluster]))
+    servers.push(await startServer(address, join(dir, String(at)), ['-c', config, '-n', `server-${at}`, ...cluster]))
   }
   return replicatedHub(servers, replicas)
 }
@@ -36,7 +46,9 @@ async function startCluster(listen: Address, dir: string): Promise<Hub> {
 async function openHub({ listen, dir, variant }: HubPlace): Promise<Hub> {
   const { jetstream } = await import('@nats-io/jetstream')
   const { Kvm } = await import('@nats-io/kv')
-  const hub = await (variant === 'r3' ? startCluster(listen, dir) : startServer(listen, dir))
+  const hub = await (variant === 'os'
+    ? startServer(listen, dir)
+    : startCluster(listen, dir, variant === syncedCluster.name))
   const connection = await connected(listen)
   const buckets = new Kvm(jetstream(connection, { timeout: readMs }))
   // A cluster does not respond until it has elected a leader.
