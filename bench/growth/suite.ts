@@ -2,9 +2,11 @@
 import type { Suite } from '../harness/scenario.ts'
 import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
+import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
+import { tail } from './tail.ts'
 
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
-  scenarios: [merkleSync, scrapes],
+  scenarios: [merkleSync, scrapes, busyLink, catchUpUnderWrites, simulatedLink, tail],
 }

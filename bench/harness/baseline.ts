@@ -4,6 +4,7 @@
  * that its diff shows it.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
+import { growth } from '../growth/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite, Unit } from './scenario.ts'
 import { sync } from '../replication/sync.ts'
@@ -21,6 +22,7 @@ const chosen: readonly (readonly [suite: Suite, scenario: string])[] = [
   [sync, 'pruned writes'],
   [scale, 'broadcast'],
   [scale, 'idle'],
+  [growth, 'simulated link'],
 ]
 
 const exact: readonly Unit[] = ['bytes', 'round trips', 'copies', 'frames', 'hops', 'steps']

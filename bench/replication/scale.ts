@@ -300,11 +300,8 @@ function deliver(slow: boolean, forMs: number): Delivered {
   const flush = (peer: number): void => {
     const queue = queues[peer] as PeerQueue
     if (!queue.ready) return
-    if (queue.behind) {
-      queue.catchUp()
-      caughtUp++
-    }
-    const taken = queue.take().flatMap(({ runs }) => runs)
+    if (queue.takeOverflowed().length > 0) caughtUp++
+    const taken = queue.take(() => true).flatMap(({ runs }) => runs)
     const bytes = deltaBytes * taken.reduce((sum, { count }) => sum + count, 0)
     const isSlow = slow && peer === peers - 1
     senderMs = Math.max(senderMs, nowMs) + sendMs
