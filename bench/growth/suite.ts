@@ -2,10 +2,13 @@
 import type { Suite } from '../harness/scenario.ts'
 import { firstJoin } from './first-join.ts'
 import { longLogJoin } from './long-log-join.ts'
+import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
+import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
+import { tail } from './tail.ts'
 
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
-  scenarios: [longLogJoin, firstJoin, scrapes],
+  scenarios: [longLogJoin, firstJoin, merkleSync, scrapes, busyLink, catchUpUnderWrites, simulatedLink, tail],
 }
