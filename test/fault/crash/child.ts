@@ -10,7 +10,7 @@ import { prng } from '../../../src/base/prng.ts'
 import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import type { InjectedFault } from './jobs.ts'
 import { openWithFault } from './inject.ts'
-import { make, pad, Workload, type Operation, type Outcome } from './workload.ts'
+import { largeWrite, make, pad, Workload, type Operation, type Outcome } from './workload.ts'
 
 export interface ChildOptions {
   readonly dir: string
@@ -20,7 +20,7 @@ export interface ChildOptions {
   readonly prunes: boolean
   readonly deletesSpaces: boolean
   /** An operation that is executed once, after a delay, to trigger the kill. */
-  readonly special?: 'prune' | 'delete-space'
+  readonly special?: 'prune' | 'delete-space' | 'delete-large'
   /** Closes cleanly after this time. Otherwise it writes until it is killed. */
   readonly closeAfterMs?: number
   readonly inject?: InjectedFault
@@ -64,7 +64,7 @@ async function main(orders: ChildOptions): Promise<void> {
   report({ is: 'open', origin: node.status().origin })
   const sessions = await Sessions.open(node)
   const chance = prng(seed)
-  const workload = new Workload(chance, runName, { prunes, deletesSpaces })
+  const workload = new Workload(chance, runName, { prunes, deletesSpaces, hasLargeEntry: true })
   let count = 0
   let stopping = false
 
@@ -111,7 +111,12 @@ async function main(orders: ChildOptions): Promise<void> {
   }
 
   const writing = chance.chance(0.5) ? [crowds()] : Array.from({ length: writers }, writer)
-  if (special !== undefined) {
+  if (special === 'delete-large') {
+    await write(largeWrite('append', runName))
+    await node.flush()
+    report({ is: 'special' })
+    await write(largeWrite('delete', runName))
+  } else if (special !== undefined) {
     await sleep(20 + chance.below(100))
     report({ is: 'special' })
     await write(special === 'prune' ? { kind: 'prune' } : { kind: 'delete-space', space: 'scratch' })

@@ -55,7 +55,7 @@ export async function runScript({ dir, scratch, commits, chance, name, job }: Sc
   const moments: Moment[] = []
   const synced = new Set<string>()
   const prunes = chance.chance(0.3)
-  const workload = new Workload(chance, name, { prunes: false, deletesSpaces: false })
+  const workload = new Workload(chance, name, { prunes: false, deletesSpaces: false, hasLargeEntry: true })
   const openIt = async (): Promise<[SkeinNode, Sessions]> => {
     const store = await openLevelStore({ dir, writeBufferBytes })
     const opened = await nodeOver(dir, faultyStore(store, job.inject))

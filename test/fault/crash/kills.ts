@@ -1,6 +1,6 @@
 /**
  * Kills. A real process with a real disk receives SIGKILL at a random point while opening, writing, pruning, deleting a
- * space or closing. One directory is reused for many runs, so that origins and interrupted recoveries accumulate.
+ * space or a large entry, or closing. One directory is reused for many runs, so that origins and interrupted recoveries accumulate.
  * Between runs, the directory or a copy of it is opened and fully checked.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
@@ -20,7 +20,7 @@ interface Plan {
   /** The process is killed after this line. */
   readonly after: 'opening' | 'open' | 'special' | 'closing'
   readonly delayMs: number
-  readonly special?: 'prune' | 'delete-space'
+  readonly special?: ChildOptions['special']
   readonly closeAfterMs?: number
 }
 
@@ -91,6 +91,7 @@ function planOf(chance: Prng, prunes: boolean, deletesSpaces: boolean): Plan {
   if (choice === 1) return { after: 'closing', delayMs: soon(12), closeAfterMs: chance.below(200) }
   if (choice === 2 && prunes) return { after: 'special', special: 'prune', delayMs: soon(12) }
   if (choice === 3 && deletesSpaces) return { after: 'special', special: 'delete-space', delayMs: soon(12) }
+  if (choice === 4) return { after: 'special', special: 'delete-large', delayMs: soon(40) }
   return { after: 'open', delayMs: soon(300) }
 }
 

@@ -29,6 +29,7 @@ const tables = {
   expiry: 11,
   local: 15,
   context: 17,
+  branch: 19,
 } as const
 
 export interface LogRow {
@@ -87,7 +88,10 @@ export interface StoredState {
 
 interface RawSpace extends StoredSpace {
   readonly entries: [key: string, row: Uint8Array][]
+  /** The rows of chunks and branches, which share their numbers. */
   readonly chunks: Map<string, Map<number, Uint8Array>>
+  /** By key, the branches that deletions have left to be removed, and a bound on the numbers in them. */
+  readonly dropped: Map<string, { readonly next: number; readonly ids: readonly number[] }>
   readonly leaves: Map<number, Uint8Array>
   readonly segments: Map<OriginId, Map<number, { last: number; bytes: number; time: number }>>
   readonly expiries: Set<string>
@@ -177,7 +181,8 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
           space.entries.push([text.decode(at.rest()), value])
           break
         }
-        case tables.chunk: {
+        case tables.chunk:
+        case tables.branch: {
           const space = spaceOf(at.short())
           const entry = text.decode(at.take(at.ordered()))
           const chunks = space.chunks.get(entry) ?? new Map<number, Uint8Array>()
@@ -284,6 +289,15 @@ function readSpace(number: number, value: Uint8Array): RawSpace {
   const places = deleted ? 0 : reader.uint()
   const entryCount = deleted ? 0 : reader.uint()
   const root = deleted ? new Uint32Array(5) : readSum(reader)
+  const dropped: RawSpace['dropped'] = new Map()
+  // These nodes have no peers, so the list of replicas is empty.
+  if (!deleted && !reader.done && reader.bin().length === 0) {
+    while (!reader.done) {
+      const [key, next] = [reader.string(), reader.uint()]
+      const heightsAndIds = Array.from({ length: reader.array() }, () => reader.uint())
+      dropped.set(key, { next, ids: heightsAndIds.filter((_, at) => at % 2 === 1) })
+    }
+  }
   reader.finish()
   return {
     number,
@@ -298,6 +312,7 @@ function readSpace(number: number, value: Uint8Array): RawSpace {
     cells: [],
     entries: [],
     chunks: new Map(),
+    dropped,
     leaves: new Map(),
     segments: new Map(),
     expiries: new Set(),
@@ -385,6 +400,56 @@ function readCells(
   return cells
 }
 
+interface Branch {
+  readonly height: number
+  readonly summary: Uint8Array
+  readonly children: readonly { first: string; id: number; count: number; summary: Uint8Array }[]
+}
+
+/** Only a directory that 0.5 has written may lack summaries. */
+function readBranch(reader: Reader): Branch {
+  const listed = Array.from({ length: reader.array() / 3 }, () => {
+    return { first: latin1(reader.bin()), id: reader.uint(), count: reader.uint() }
+  })
+  const [height, summary] = [reader.uint(), reader.bin()]
+  const children = listed.map((child) => ({ ...child, summary: reader.bin() }))
+  reader.finish()
+  return { height, summary, children }
+}
+
+/** Checks the Merkle sum in a summary, which a deletion subtracts without reading the cells. */
+function isSummaryOf(summary: Uint8Array, cells: readonly StoredCell[]): boolean {
+  const sum = new Uint32Array(5)
+  for (const cell of cells) for (const sibling of cell.siblings) addDigest(cell, sibling, [sum])
+  const reader = new Reader(summary)
+  // The size and the first expiry time.
+  for (let field = 0; field < 2; field++) reader.uint()
+  return sum.every((lane) => lane === reader.word())
+}
+
+function takeRow(chunks: Map<number, Uint8Array>, key: string, id: number): Uint8Array {
+  const row = chunks.get(id)
+  if (row === undefined) throw new RangeError(`chunk ${id} of ${key} has no row`)
+  chunks.delete(id)
+  return row
+}
+
+/** Sets aside the rows of deleted entries that have yet to be removed. No live entry may refer to them. */
+function takeDroppedRows({ dropped, chunks }: RawSpace): void {
+  for (const [key, { next, ids }] of dropped) {
+    const rows = chunks.get(key) ?? new Map<number, Uint8Array>()
+    const take = (id: number, isBranch: boolean): void => {
+      if (id >= next) throw new RangeError(`${key} may give the number of the dropped chunk ${id} out again`)
+      const row = takeRow(rows, key, id)
+      if (!isBranch) return
+      const { height, children } = readBranch(new Reader(row))
+      for (const child of children) take(child.id, height > 1)
+    }
+    for (const id of ids) take(id, true)
+    if (rows.size === 0) chunks.delete(key)
+  }
+}
+
 function readEntry(
   space: RawSpace,
   key: string,
@@ -403,22 +468,22 @@ function readEntry(
   const next = reader.uint()
   const types = new Map<number, number>()
   for (let left = reader.array(); left > 0; left -= 2) types.set(reader.uint(), reader.uint())
-  const cells: StoredCell[] = []
-  for (let left = reader.array(); left > 0; left -= 3) {
-    const first = latin1(reader.bin())
-    const [id, count] = [reader.uint(), reader.uint()] as const
-    const chunk = chunks.get(id)
-    chunks.delete(id)
-    if (chunk === undefined) throw new RangeError(`chunk ${id} of ${key} has no row`)
-    if (id >= next) findings.add('rows', `${key} will give chunk number ${id} out again`)
-    const held = readCells(chunk, key, originOf, agents)
-    if (held.length !== count)
-      findings.add('rows', `chunk ${id} of ${key} holds ${held.length} cells and is said to hold ${count}`)
-    if (held.some((cell) => nameOf(cell) < first))
-      findings.add('rows', `chunk ${id} of ${key} holds a cell before its first`)
-    cells.push(...held)
+  const cellsBelow = ({ height, children, summary }: Branch): StoredCell[] => {
+    const below = children.flatMap(({ first, id, count, summary: listed }) => {
+      const child = takeRow(chunks, key, id)
+      if (id >= next) findings.add('rows', `${key} will give chunk number ${id} out again`)
+      const held = height === 1 ? readCells(child, key, originOf, agents) : cellsBelow(readBranch(new Reader(child)))
+      if (held.length !== count)
+        findings.add('rows', `chunk ${id} of ${key} holds ${held.length} cells and is said to hold ${count}`)
+      if (held.some((cell) => nameOf(cell) < first))
+        findings.add('rows', `chunk ${id} of ${key} holds a cell before its first`)
+      if (!isSummaryOf(listed, held)) findings.add('tree', `chunk ${id} of ${key} does not match its summary`)
+      return held
+    })
+    if (!isSummaryOf(summary, below)) findings.add('tree', `a branch of ${key} does not match its summary`)
+    return below
   }
-  reader.finish()
+  const cells = cellsBelow(readBranch(reader))
   if (chunks.size > 0) findings.add('rows', `${key} has chunks that its directory does not name`)
   for (const [type, count] of types) {
     const held = cells.filter((cell) => cell.type === type).length
@@ -439,6 +504,11 @@ function checkSpace(
   findings: Findings,
 ): void {
   const where = `${space.name}#${space.generation}`
+  try {
+    takeDroppedRows(space)
+  } catch (error) {
+    findings.add('rows', `${where}: ${(error as Error).message}`)
+  }
   for (const [key, row] of space.entries) {
     try {
       const cells = readEntry(space, key, row, originOf, agents, findings)

@@ -166,6 +166,16 @@ const spaces = ['work', 'work', 'side', 'scratch'] as const
 export interface WorkloadOptions {
   readonly prunes: boolean
   readonly deletesSpaces: boolean
+  readonly hasLargeEntry?: true
+}
+
+const largeKey = 'log/large'
+
+/** Appends enough to give a log branches, or deletes that log. */
+export function largeWrite(kind: 'append' | 'delete', name: string): Write {
+  const values = Array.from({ length: 70 }, (_, at) => `${name}.${at}`.padEnd(2100, '.'))
+  const part: Part = kind === 'append' ? { kind, key: largeKey, values } : { kind, key: largeKey }
+  return { kind: 'write', space: 'work', agent: 'ann', durability: 'disk', parts: [part] }
 }
 
 interface Reservation {
@@ -193,6 +203,8 @@ export class Workload {
   next(node: SkeinNode): Operation {
     const chance = this.#chance
     const count = ++this.#count
+    if (this.#habits.hasLargeEntry === true && count % 40 === 0)
+      return largeWrite(node.space('work').has(largeKey) ? 'delete' : 'append', `${this.#name}.${count}`)
     if (this.#habits.prunes && chance.chance(0.01)) return { kind: 'prune' }
     if (this.#habits.deletesSpaces && chance.chance(0.008)) return { kind: 'delete-space', space: 'scratch' }
     const space = chance.pick(spaces)
