@@ -25,9 +25,21 @@ export async function startRedis(dir: string, ...options: string[]): Promise<Red
   return {
     port,
     async call(...command) {
-      const { stdout } = await promisify(execFile)('redis-cli', ['-h', host, '-p', String(port), ...command])
+      const { stdout } = await promisify(execFile)('redis-cli', ['-h', host, '-p', String(port), ...command], { maxBuffer: Infinity })
       return stdout.trim()
     },
     [Symbol.asyncDispose]: () => server.close(),
   }
+}
+
+/** Returns the processor time that the server spends on a command, which one client sends again and again. */
+export async function redisCostMs(redis: Redis, command: readonly string[]): Promise<number> {
+  const times = 2000
+  const usedMs = async (): Promise<number> => {
+    const seconds = (await redis.call('info', 'cpu')).matchAll(/^used_cpu_(?:sys|user):([\d.]+)/gm)
+    return seconds.reduce((sum, [, value]) => sum + 1000 * Number(value), 0)
+  }
+  const beforeMs = await usedMs()
+  await redis.call('-r', String(times), ...command)
+  return ((await usedMs()) - beforeMs) / times
 }
