@@ -1,9 +1,10 @@
 /** Outputs, reports and limits of anti-entropy. */
 import type { Prng } from '../base/prng.ts'
+import { wireLimits } from '../base/wire-limits.ts'
 import type { Dot, OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
-import type { Frame, NodeId } from '../wire/frame-types.ts'
+import type { Frame, NodeId, Run, SpaceId } from '../wire/frame-types.ts'
 import type { CatchUpProgress } from './catch-up-progress.ts'
 import type { PeerBackoff } from './peer-backoff.ts'
 
@@ -99,10 +100,10 @@ export type SyncEvent =
 export type SyncOutput =
   | { readonly kind: 'send'; readonly to: NodeId; readonly frame: Frame }
   /**
-   * Take a snapshot of the store now, to scan the entry rows of one space. `space` is the space's numeric id on this
+   * Take a snapshot of the store now, to scan the entries or leaves of a space. `space` is the space's numeric id on this
    * node. Each `more` output then requests one page of rows, or only a pause if it is `withoutRows`.
    */
-  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' }
+  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'leaf' }
   | { readonly kind: 'more'; readonly scan: number; readonly withoutRows?: true }
   | { readonly kind: 'end-scan'; readonly scan: number }
   | { readonly kind: 'report'; readonly report: AntiEntropyReport }
@@ -127,6 +128,11 @@ export interface SyncContext {
     hasTimedOut(nowMs: number): boolean
     end(outcome: 'timeout', nowMs: number): void
   }>
+  /**
+   * The spaces in which this process has found corrupt rows. Their stored Merkle leaves are no longer trusted: each
+   * snapshot transfer recomputes them from all entries.
+   */
+  readonly damaged: WeakSet<Space>
   /** Bytes of deltas sent to each peer since its link last drained, over all spaces. */
   readonly undrained: Map<NodeId, number>
   /**
@@ -136,6 +142,8 @@ export interface SyncContext {
   wall(nowMs: number): number
   /** Reports whether this node is a host and the peer is diskless. */
   isHostOf(peer: NodeId): boolean
+  /** Returns pushed deltas that will reach the peer before anything about the space that is sent now. */
+  inTransit(peer: NodeId, space: SpaceId): readonly Run[]
 }
 
 /** Default sizes and intervals; tests shrink them. Untuned unless a measurement is given. */
@@ -178,6 +186,11 @@ export const defaultSyncLimits = {
   requestTimeoutMs: 1000,
   /** Timeout of a session that makes no progress: several round trips of the worst link. */
   sessionTimeoutMs: 10_000,
+  /**
+   * How long both sides keep a snapshot transfer that has stopped halfway. It outlasts a restart of a host. Meanwhile
+   * the sender cannot prune its log beyond the snapshot or compact its store, so a purge has to wait.
+   */
+  interruptedTimeoutMs: 300_000,
   /**
    * How long a peer may scan a space before it responds, provided that it sends keepalives. Sized for ten million
    * cells.
@@ -226,6 +239,13 @@ export const defaultSyncLimits = {
    * keeps the link busy.
    */
   cellBytes: 65_536,
+  /**
+   * The average size of the blocks in which a large entry is compared. A block costs 6 bytes if it is equal. If it is
+   * not, its paths and dots are sent. Nodes with different values find few equal blocks.
+   */
+  blockBytes: 2048,
+  /** A requester that has more blocks than this in the leaves that differ gives up its list. */
+  maxBlocks: wireLimits.snapshotBlocks as number,
   /** An empty replica requests a snapshot instead of deltas if the peer has more siblings than this. */
   bootstrapSiblings: 1000,
   /**
@@ -242,6 +262,10 @@ export const defaultSyncLimits = {
   stepCells: 2048,
   /** Maximum number of snapshots sent concurrently. */
   maxSnapshotSenders: 4,
+  /** Interrupted snapshots that a sender keeps besides those. Each holds a window of chunks and a snapshot of the store. */
+  maxInterruptedSenders: 8,
+  /** Staged chunks that are validated again per step, after a restart. */
+  reloadChunks: 4,
   /** Minimum interval between snapshots of a space for one peer, since each scans the whole space. */
   snapshotIntervalMs: 1000,
   /**

@@ -36,6 +36,7 @@ import type { Position } from './origin-delta-log.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import { rowsOfChunk, type SnapshotRow } from './snapshot-rows.ts'
 import type { Space } from './space.ts'
+import { StaleCells } from './stale-cells.ts'
 import { stepCost } from './step-cost.ts'
 import { leafCount, leafOf, type Sum } from './merkle-tree.ts'
 
@@ -167,6 +168,8 @@ export interface SnapshotCommit {
   readonly mine: ReadonlyVector
   readonly theirs: ReadonlyVector
   readonly ranges: LeafRanges
+  /** Set if the snapshot omits cells in `ranges` that this node has. Only for the rule `join`. */
+  readonly stale?: StaleCells | undefined
   readonly lastKeys: readonly string[]
   /**
    * The change that the merge is expected to make to each 32-bit word of the Merkle root, if known. It is used to
@@ -240,9 +243,15 @@ export class SnapshotMerge {
     this.#isNew = isNew
     this.#marked = isNew ? new BloomFilter() : undefined
     this.#remainingSum = commit.expectedSum?.slice()
-    const { rule, mine, theirs } = commit
-    this.#merge =
+    const { rule, mine, theirs, stale } = commit
+    const merge =
       rule === 'join' ? joinRule(mine, theirs) : rule === 'replace' ? replaceRule(theirs) : reconcileRule(theirs)
+    this.#merge = stale?.restrict(merge, theirs) ?? merge
+  }
+
+  /** Which local entries the snapshot may change: those in `ranges`, or, if it is set, only those in `stale`. */
+  get scope(): Pick<SnapshotCommit, 'ranges' | 'stale'> {
+    return this.#commit
   }
 
   /** Merges the snapshot's cells into an entry, unless they are already merged. */
@@ -337,6 +346,9 @@ export class SnapshotMerge {
     const { key, leaf } = entry
     if (entry.snapshotMerge === this || this.#finished.has(key)) return true
     if (compareUtf8(key, this.#cursor) <= 0 || !this.#commit.ranges.has(leaf)) return true
+    const isOmitted =
+      this.#commit.stale?.has(key) === false && this.#stagedRow(key, this.#firstChunkOf(key)) === undefined
+    if (isOmitted) return true
     if (!this.#mayHaveMarker(entry)) return false
     return this.#markersToWrite.has(key) || this.#owner.rows.get(markerKey(this.#owner.number, key)) !== undefined
   }
@@ -509,6 +521,7 @@ export class SnapshotMerge {
     row.number(rules.indexOf(rule))
     row.array(lastKeys.length)
     for (const key of lastKeys) row.string(key)
+    this.#commit.stale?.write(row)
     return row.bytes.subarray(0, row.at)
   }
 
@@ -526,8 +539,9 @@ export class SnapshotMerge {
     const rule = rules[reader.uint()] ?? 'join'
     const lastKeys: string[] = []
     for (let left = reader.array(); left > 0; left--) lastKeys.push(reader.string())
+    const stale = reader.done ? undefined : StaleCells.read(reader)
     reader.finish()
-    return new SnapshotMerge(owner, { mine, theirs, ranges, lastKeys, expectedSum: undefined, rule }, false)
+    return new SnapshotMerge(owner, { mine, theirs, ranges, stale, lastKeys, expectedSum: undefined, rule }, false)
   }
 
   resume(bytes: Uint8Array): void {
@@ -545,7 +559,8 @@ export class SnapshotMerge {
 
 /**
  * Writes the chunks of an incoming snapshot to temporary rows, until the snapshot is committed. A header row stores an
- * upper bound on the number of chunks, so that they can be deleted if the transfer is abandoned.
+ * upper bound on the number of chunks, so that they can be deleted if the transfer is abandoned, and the offer with which
+ * the transfer can continue after a restart. Skein 0.5 ignores the offer, and abandons the transfer.
  */
 export class SnapshotStaging {
   readonly #space: number
@@ -555,6 +570,8 @@ export class SnapshotStaging {
   storedCount = 0
   #reserved = 0
   #abandoned = false
+  /** The sender's offer, if the transfer can continue after a restart. It must be set before the first chunk is added. */
+  offer: Uint8Array | undefined = undefined
 
   constructor(space: number, reserved: number = 0) {
     this.#space = space
@@ -563,6 +580,11 @@ export class SnapshotStaging {
 
   add(cells: Uint8Array): void {
     this.#pending.push(cells)
+  }
+
+  /** Counts a chunk that an earlier run has stored. */
+  reloaded(): void {
+    this.storedCount = ++this.#flushed
   }
 
   get count(): number {
@@ -593,6 +615,7 @@ export class SnapshotStaging {
       this.#reserved = this.count + 256
       row.rewind()
       row.number(this.#reserved)
+      if (this.offer !== undefined) row.bin(this.offer)
       sink.put(snapshotMergeKey(this.#space, part.staging), row.bytes.subarray(0, row.at))
     }
     for (const cells of this.#pending) sink.put(chunkKey(this.#space, this.#flushed++), cells)
@@ -601,7 +624,10 @@ export class SnapshotStaging {
   }
 
   static load(space: number, bytes: Uint8Array): SnapshotStaging {
-    return new SnapshotStaging(space, new Reader(bytes).uint())
+    const reader = new Reader(bytes)
+    const staging = new SnapshotStaging(space, reader.uint())
+    if (!reader.done) staging.offer = reader.bin().slice()
+    return staging
   }
 }
 
