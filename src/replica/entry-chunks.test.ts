@@ -193,6 +193,14 @@ describe('a long log', () => {
   })
 })
 
+test('[R50] the newest items are read without a large append that shares their chunk', () => {
+  const side = new Side()
+  side.write(log, 'append', { values: Array.from({ length: 5000 }, (_, at) => at) })
+  side.write(log, 'append', { values: ['last'] })
+  side.restart()
+  expect(side.costOf(() => expect(newest(side, 1)).toEqual(['last'])).reads).toBeLessThan(4)
+})
+
 test('[R50] expired items are hidden without reading the others', () => {
   const side = new Side()
   side.append(0, 1, 1000)
@@ -253,12 +261,12 @@ test('[R52] a directory of 0.5 is summarised in steps, once, and may be written 
 function randomWrite(random: Prng, side: Side): void {
   const key = random.pick(['log', 'set', 'record'])
   const ttlMs = random.chance(0.2) ? 1e9 : 0
-  const from = random.below(600)
-  const numbers = Array.from({ length: random.below(random.pick([4, 250])) + 1 }, (_, at) => from + at)
+  const from = random.below(300)
+  const numbers = Array.from({ length: random.below(random.pick([4, 4, 150])) + 1 }, (_, at) => from + at)
   if (random.chance(0.08)) side.delete(key)
   else if (key === 'log') {
     const keep = random.chance(0.2) && { keep: 1 + random.below(200) }
-    side.write(log, 'append', { values: numbers.map((at) => item(at).slice(0, 1 + 4 * at)), ...keep }, ttlMs, key)
+    side.write(log, 'append', { values: numbers.map((at) => item(at).slice(0, 1 + 8 * at)), ...keep }, ttlMs, key)
   } else if (key === 'set') {
     const values = numbers.map((at) => `${at}`.padStart(900, '0'))
     side.write(set, random.chance(0.6) ? 'add' : 'remove', { values }, ttlMs, key)

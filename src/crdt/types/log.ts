@@ -78,7 +78,10 @@ function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
 function newestOf(cells: Cells, count: number): readonly Item[] {
   let last = cells.last?.(count)
   for (const _ of cells.all(smallTimes)) last = undefined
-  const items = last?.flatMap((cell) => itemsAt(...cell)) ?? []
+  const tail = last?.flatMap((cell) => itemsAt(...cell)) ?? []
+  // `last` may have more cells than were asked for, and those may belong to a large earlier append.
+  const since = tail.at(-count)?.time ?? 0
+  const items = tail.filter(({ time }) => time >= since)
   const [first] = items
   if (first === undefined) return itemsOf(cells).slice(-count)
   // Also read the earlier cells that have the same timestamp as `first`. Items with equal timestamps are not ordered by
