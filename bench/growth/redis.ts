@@ -25,7 +25,9 @@ export async function startRedis(dir: string, ...options: string[]): Promise<Red
   return {
     port,
     async call(...command) {
-      const { stdout } = await promisify(execFile)('redis-cli', ['-h', host, '-p', String(port), ...command], { maxBuffer: Infinity })
+      const { stdout } = await promisify(execFile)('redis-cli', ['-h', host, '-p', String(port), ...command], {
+        maxBuffer: Infinity,
+      })
       return stdout.trim()
     },
     [Symbol.asyncDispose]: () => server.close(),

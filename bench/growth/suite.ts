@@ -1,5 +1,6 @@
 /** Whether cost follows the change and not the size. Each scenario measures two sizes that are ten times apart or more. */
 import type { Suite } from '../harness/scenario.ts'
+import { longLogRows, longLogs } from './long-logs.ts'
 import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
 import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
@@ -8,5 +9,5 @@ import { tail } from './tail.ts'
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
-  scenarios: [merkleSync, scrapes, busyLink, catchUpUnderWrites, simulatedLink, tail],
+  scenarios: [longLogs, longLogRows, merkleSync, scrapes, busyLink, catchUpUnderWrites, simulatedLink, tail],
 }

@@ -22,6 +22,7 @@ const chosen: readonly (readonly [suite: Suite, scenario: string])[] = [
   [sync, 'pruned writes'],
   [scale, 'broadcast'],
   [scale, 'idle'],
+  [growth, 'rows of a long log'],
   [growth, 'simulated link'],
 ]
 
