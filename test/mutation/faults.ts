@@ -176,8 +176,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: a clear removes values that its writer had not seen',
     file: 'src/replica/space.ts',
-    find: 'covers(context, sibling) || covers(log.context, sibling)',
-    replace: 'covers(context, sibling) || sibling.seq >= 0',
+    find: '(earlier !== undefined && covers(earlier, dot))',
+    replace: '(earlier?.size ?? 0) >= 0',
     tests: replica,
   },
   {
@@ -369,8 +369,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'sim: a clear removes values that its writer had not seen, identically on all nodes',
     file: 'src/replica/space.ts',
-    find: 'covers(context, sibling) || covers(log.context, sibling)',
-    replace: 'covers(context, sibling) || sibling.seq >= 0',
+    find: '(earlier !== undefined && covers(earlier, dot))',
+    replace: '(earlier?.size ?? 0) >= 0',
     tests: fleet,
   },
   {

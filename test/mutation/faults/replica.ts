@@ -239,8 +239,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: a clear removes values that its writer had not seen',
     file: 'src/replica/space.ts',
-    find: 'covers(context, sibling) || covers(log.context, sibling)',
-    replace: 'covers(context, sibling) || sibling.seq <= (log.context.get(sibling.origin) ?? Infinity)',
+    find: '(earlier !== undefined && covers(earlier, dot))',
+    replace: 'dot.seq <= (earlier?.get(dot.origin) ?? Infinity)',
     sim: { seeds: 300 },
   },
   {
