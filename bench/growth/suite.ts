@@ -2,6 +2,7 @@
 import type { Suite } from '../harness/scenario.ts'
 import { firstJoin } from './first-join.ts'
 import { longLogJoin } from './long-log-join.ts'
+import { longLogRows, longLogs } from './long-logs.ts'
 import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
 import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
@@ -10,5 +11,16 @@ import { tail } from './tail.ts'
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
-  scenarios: [longLogJoin, firstJoin, merkleSync, scrapes, busyLink, catchUpUnderWrites, simulatedLink, tail],
+  scenarios: [
+    longLogJoin,
+    firstJoin,
+    longLogs,
+    longLogRows,
+    merkleSync,
+    scrapes,
+    busyLink,
+    catchUpUnderWrites,
+    simulatedLink,
+    tail,
+  ],
 }
