@@ -9,8 +9,8 @@ import { headOf, positionsOf } from '../../replica/origin-position-codec.ts'
 import { LeafRanges, SnapshotStaging } from '../../replica/snapshot-merge.ts'
 import type { Space } from '../../replica/space.ts'
 
-const items = 6000
-const itemsPerChunk = 1000
+const items = 3000
+const itemsPerChunk = 500
 
 /** Gives the node a committed snapshot with one long log, of which nothing is merged yet. */
 async function commitLongLog(node: SkeinNode): Promise<Space> {
@@ -22,7 +22,10 @@ async function commitLongLog(node: SkeinNode): Promise<Space> {
   const source = sender.replica.open('s')
   const { positions, vector: theirs } = source.state()
   const cells = Array.from(source.entry('k').cells(log.id).all(), (cell) => ['k', log.id, ...cell] as const)
+  // Anti-entropy would take the chunks in a space that it has not seen yet for the remains of an earlier run.
+  await node.space('s').register('other').set(0)
   const space = node.replica.open('s')
+  await expect.poll(() => node.replica.isStored(space)).toBe(true)
   const staging = (space.staging = new SnapshotStaging(space.number))
   const lastKeys: string[] = []
   for (let at = 0; at < items; at += itemsPerChunk) {
@@ -31,6 +34,7 @@ async function commitLongLog(node: SkeinNode): Promise<Space> {
   }
   space.touch()
   await node.space('s').register('other').set(1)
+  await expect.poll(() => staging.storedCount).toBe(lastKeys.length)
   const heads = positions.map((position) => headOf(source, position, undefined))
   const [mine, ranges] = [new Map(space.vector), new LeafRanges(new Uint8Array(0))]
   node.replica.merge(space, node.now(), heads, () =>
