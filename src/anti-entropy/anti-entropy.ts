@@ -4,8 +4,8 @@
  * 1. Digest: send hashes of the causal context and the Merkle root to a random peer, every round and after bursts of
  *    changes. Equal digests prove equal state.
  * 2. Delta exchange: if the contexts differ, exchange version vectors, then send the missing deltas from the log.
- * 3. Snapshot transfer: if the log no longer has the deltas, or the replica is empty, send the cells of the leaf ranges
- *    that differ, all from one snapshot.
+ * 3. Snapshot transfer: if the log no longer has the deltas, or the replica is empty, compare the Merkle trees, and send the
+ *    cells that differ, all from one snapshot.
  * 4. Integrity repair: equal contexts with different roots indicate corruption or a bug. Compare cells as in step 3,
  *    then report and repair the difference.
  *
@@ -47,6 +47,7 @@ interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'rand
   /** The wall clock, if it differs from the clock that drives the timers. */
   wall?(nowMs: number): number
   isHostOf?(peer: NodeId): boolean
+  readonly inTransit?: SyncContext['inTransit']
 }
 
 export class AntiEntropy {
@@ -96,9 +97,11 @@ export class AntiEntropy {
       progress: this.progress,
       outputs: this.outputs,
       activeExchanges: new Set(),
+      damaged: new WeakSet(),
       undrained: new Map(),
       wall,
       isHostOf: (peer) => config.isHostOf?.(peer) === true,
+      inTransit: (peer, space) => config.inTransit?.(peer, space) ?? [],
     }
     this.#changedSpaces = replica.trackSpaces()
     this.#scans = new Scans(this.outputs, limits.stepCells)
@@ -388,13 +391,20 @@ export class AntiEntropy {
     return this.#appliers.size > 0 || this.#senders.some(({ paused }) => !paused)
   }
 
-  /**
-   * Whether a delta exchange still has deltas to send to some peer. If so, a delta that is pushed now could reach that
-   * peer before the older deltas that it depends on.
-   */
-  get isSending(): boolean {
-    for (const { isSending } of this.#context.activeExchanges) if (isSending) return true
-    return false
+  /** Reports whether a delta exchange is sending to the peer. It goes on until the peer has the newest delta too. */
+  isSendingTo(node: NodeId, id: SpaceId): boolean {
+    return this.#context.activeExchanges.size > 0 && this.#peers.get(node)?.exchanges.get(id)?.isSending === true
+  }
+
+  /** Reports whether a snapshot of the space is arriving, or deltas of which the sender has announced more. */
+  isFetching(id: SpaceId): boolean {
+    if (this.#context.replica.byId(id)?.catchingUp === true) return true
+    return [...this.#peers.values()].some(({ exchanges }) => exchanges.get(id)?.expectsMore === true)
+  }
+
+  /** Notes that a part of a large packet about the space has arrived, so the peer is not silent. */
+  arriving(node: NodeId, id: SpaceId, nowMs: number): void {
+    this.#peers.get(node)?.exchanges.get(id)?.arriving(nowMs)
   }
 
   /** Sends a peer the digest of a space and requests its digest in return. */
@@ -423,6 +433,7 @@ export class AntiEntropy {
       peer.exchanges.get(frame.space)?.end('rejected', nowMs)
       const receiver = this.#receivers.get(space)
       if (receiver?.peer === from) receiver.end('rejected', nowMs)
+      if (frame.kind === 'snapshot-blocks') this.#findSender(from, space)?.end('rejected', nowMs)
     }
     this.#reapSessions(nowMs)
   }
@@ -467,6 +478,10 @@ export class AntiEntropy {
         return this.durability.onRequest(peer, space, frame)
       case 'snapshot-request':
         return this.#onSnapshotRequest(peer, space, frame, nowMs)
+      case 'snapshot-sums':
+        return this.#findReceiver(peer, space, frame.session)?.sums(frame, nowMs)
+      case 'snapshot-blocks':
+        return this.#findSender(peer.node, space)?.blocks(frame, nowMs)
       case 'snapshot-begin':
         return this.#findReceiver(peer, space, frame.session)?.begin(frame, nowMs)
       case 'snapshot-chunk':
@@ -476,7 +491,7 @@ export class AntiEntropy {
         if (sender?.session === frame.session) return sender.ack(frame, nowMs)
         const receiver = this.#findReceiver(peer, space, frame.session)
         if (frame.stop) receiver?.end('stopped', nowMs)
-        else receiver?.keepalive(nowMs)
+        else receiver?.keepalive(frame.seq, nowMs)
         return
       }
       default:
