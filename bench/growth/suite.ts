@@ -1,5 +1,6 @@
 /** Whether cost follows the change and not the size. Each scenario measures two sizes that are ten times apart or more. */
 import type { Suite } from '../harness/scenario.ts'
+import { interruptedJoin } from './interrupted-join.ts'
 import { firstJoin } from './first-join.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
@@ -12,6 +13,7 @@ export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
   scenarios: [
+    interruptedJoin,
     longLogJoin,
     firstJoin,
     longLogs,

@@ -206,8 +206,10 @@ export class SnapshotReceiver {
     return isChunkDue && nowMs - this.#lastReceivedMs > this.#timeoutMs
   }
 
-  start(storedStates: StoredStates): void {
-    const isNew = this.space.tree.root[4] === 0 && this.#cause === 'behind'
+  /** A replica that `isNearlyEmpty` requests everything like an empty one, because that transfer outlasts a restart. */
+  start(storedStates: StoredStates, isNearlyEmpty: boolean = false): void {
+    const isEmpty = this.space.tree.root[4] === 0 || (isNearlyEmpty && !this.#context.damaged.has(this.space))
+    const isNew = isEmpty && this.#cause === 'behind'
     if (this.isFromWinner || isNew) return this.#requestSnapshot(new Uint8Array(0))
     // Defer all remote deltas until the peer's offer arrives. Applying them would change the local cells, and
     // invalidate the Merkle digests that this node is about to compute and send.
@@ -461,6 +463,7 @@ export class SnapshotReceiver {
     if (this.#heads.length > limits.frameOrigins) malformed('snapshot has too many origins')
     if (!isFirst) return
     this.#root = decodeSum(offer.root, offer.count)
+    this.#context.progress.expects(space, offer.count)
     this.#ranges = this.#endComparison() ?? new LeafRanges(offer.ranges.slice())
     this.#state = 'receive'
     this.#staging ??= space.staging = new SnapshotStaging(space.number)
@@ -550,6 +553,7 @@ export class SnapshotReceiver {
     this.#received = seq
     this.#lastReceivedMs = nowMs
     if (cells.length > 0 || last) this.#progressed(nowMs)
+    this.#context.progress.arrived(cells.length, nowMs)
     if (cells.length > 0) this.#stageCells(cells.slice())
     if (last) this.#complete(nowMs, omitted)
     else this.#acknowledge()
@@ -574,6 +578,7 @@ export class SnapshotReceiver {
     })
     if ((this.#sum[4] as number) > (this.#root?.[4] ?? 0)) malformed('snapshot has more cells than announced')
     this.#lastKeys.push(this.#last?.key ?? '')
+    this.#context.progress.staged(this.space, cells.length, this.#sum[4] as number)
   }
 
   #checkKey(key: string): void {
