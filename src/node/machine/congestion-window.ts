@@ -13,6 +13,11 @@ const maxBytes = 4_194_304
 const queueShare = 1 / 2
 /** The least delay to aim for. It keeps a fast link full while either process is busy with something else. Untuned. */
 const minQueueMs = 20
+/**
+ * A queue spreads the echoes evenly, while a busy process delivers them in bunches. So the delay may also be this many
+ * times the longest pause in the echoes: one at each end. BBR makes a similar allowance for aggregated acknowledgements.
+ */
+const pausesPerRoundTrip = 2
 /** The most by which the window grows in one round trip. */
 const maxGrowth = 4
 const marksPerWindow = 8
@@ -31,6 +36,8 @@ interface Mark {
   readonly offset: number
   readonly inFlightBytes: number
   readonly cause: MarkCause
+  /** The longest pause in the echoes since the mark was sent. */
+  longestPauseMs: number
 }
 
 export class CongestionWindow {
@@ -40,6 +47,7 @@ export class CongestionWindow {
   #echoedBytes = 0
   #baseRoundTripMs = Infinity
   #lastSeq = 0
+  #echoedMs = -Infinity
   /** The marks whose echoes are outstanding, oldest first. */
   readonly #marks: Mark[] = []
 
@@ -78,8 +86,9 @@ export class CongestionWindow {
   mark(nowMs: number, cause: MarkCause): number {
     const inFlightBytes = this.#sentBytes - this.#echoedBytes
     this.#markedBytes = this.#sentBytes
-    this.#marks.push({ seq: ++this.#lastSeq, sentMs: nowMs, offset: this.#sentBytes, inFlightBytes, cause })
-    return this.#lastSeq
+    const seq = ++this.#lastSeq
+    this.#marks.push({ seq, sentMs: nowMs, offset: this.#sentBytes, inFlightBytes, cause, longestPauseMs: 0 })
+    return seq
   }
 
   /** Handles an echo, which also stands for those of all earlier marks. Returns false if it was not outstanding. */
@@ -87,18 +96,28 @@ export class CongestionWindow {
     const at = this.#marks.findIndex((mark) => mark.seq === seq)
     const mark = this.#marks[at]
     if (mark === undefined) return false
+    this.#notePause(mark, nowMs)
     this.#marks.splice(0, at + 1)
     this.#adjust(mark, Math.max(1, nowMs - mark.sentMs))
     this.#echoedBytes = mark.offset
     return true
   }
 
-  #adjust({ offset, inFlightBytes, cause }: Mark, roundTripMs: number): void {
+  /** Records the part of the wait for this echo that the transmission of its bytes does not explain. */
+  #notePause({ offset, sentMs }: Mark, nowMs: number): void {
+    const confirmedShare = (offset - this.#echoedBytes) / Math.max(1, this.#sentBytes - this.#echoedBytes)
+    const pauseMs = nowMs - Math.max(this.#echoedMs, sentMs) - confirmedShare * (nowMs - sentMs)
+    for (const mark of this.#marks) mark.longestPauseMs = Math.max(mark.longestPauseMs, pauseMs)
+    this.#echoedMs = nowMs
+  }
+
+  #adjust({ offset, inFlightBytes, cause, longestPauseMs }: Mark, roundTripMs: number): void {
     const isUnloaded = cause === 'leading' || inFlightBytes <= minBytes
     // If the route gets longer, the window shrinks until its marks are unloaded, and these then raise the base.
     if (isUnloaded || roundTripMs < this.#baseRoundTripMs) this.#baseRoundTripMs = roundTripMs
     if (cause !== 'limited') return
-    const targetMs = this.#baseRoundTripMs + Math.max(minQueueMs, queueShare * this.#baseRoundTripMs)
+    const queueMs = Math.max(minQueueMs, queueShare * this.#baseRoundTripMs, pausesPerRoundTrip * longestPauseMs)
+    const targetMs = this.#baseRoundTripMs + queueMs
     // The link delivered `inFlightBytes` during this round trip. At that rate, this many bytes take the target time.
     const fittingBytes = inFlightBytes * Math.min(maxGrowth, targetMs / roundTripMs)
     // A late echo takes away no more than the bytes that it confirms, so that one pause of the peer costs little.
