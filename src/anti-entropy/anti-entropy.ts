@@ -405,6 +405,9 @@ export class AntiEntropy {
   /** Notes that a part of a large packet about the space has arrived, so the peer is not silent. */
   arriving(node: NodeId, id: SpaceId, nowMs: number): void {
     this.#peers.get(node)?.exchanges.get(id)?.arriving(nowMs)
+    const space = this.#context.replica.byId(id)
+    const receiver = space && this.#receivers.get(space)
+    if (receiver?.peer === node) receiver.arriving(nowMs)
   }
 
   /** Sends a peer the digest of a space and requests its digest in return. */

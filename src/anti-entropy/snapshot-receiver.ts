@@ -186,6 +186,11 @@ export class SnapshotReceiver {
     if (this.#cause !== 'repair') this.#context.progress.advanced(this.space)
   }
 
+  /** A part of a large packet has arrived. Like a keepalive, it ends the peer's silence, but only up to `scanTimeoutMs`. */
+  arriving(nowMs: number): void {
+    this.#lastReceivedMs = nowMs
+  }
+
   #progressed(nowMs: number): void {
     this.progressMs = nowMs
     if (this.#cause !== 'repair') this.#context.progress.advanced(this.space)
