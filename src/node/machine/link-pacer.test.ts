@@ -12,6 +12,7 @@ import {
 } from '../../../test/support/machine/slow-link.test-kit.ts'
 import { limits } from '../../base/limits.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
+import { compressPacket } from '../../wire/compression.ts'
 import type { Fragment, Frame, SpaceId } from '../../wire/frame-types.ts'
 import { firstRollCallSeq } from './input-output.ts'
 import { LinkPacer, Reassembly } from './link-pacer.ts'
@@ -43,6 +44,16 @@ describe('on a slow link', () => {
     expect(medianLagMs).toBeLessThan(3 * slowLink.delayMs)
   })
 
+  test('a snapshot does not start over while a large chunk is arriving', () => {
+    const cluster = clusterOf(2)
+    cluster.partition(1)
+    for (let piece = 0; piece < 5; piece++) put(cluster, 0, 'archive', `piece/${piece}`, 250_000)
+    cluster.slowLink = { ...slowLink, bytesPerSecond: 30_000 }
+    cluster.heal(1)
+    timeUntil(cluster, () => has(cluster, 1, 'archive', 'piece/4'))
+    expect(cluster.receivedBytes.get(1)).toBeLessThan(1.15 * 5 * 250_000)
+  })
+
   test('[G22] the window follows a link that becomes slower and longer', () => {
     const cluster = clusterOf(2)
     timeUntil(cluster, writeFile(cluster, 2, 200_000))
@@ -65,6 +76,41 @@ describe('on a slow link', () => {
     cluster.stopped.set(0, [])
     cluster.advanceMs(3000)
     expect(hasArrived()).toBe(true)
+  })
+})
+
+test('[G22] a fast link stays full while the nodes pause for irregular times', () => {
+  const cluster = clusterOf(2)
+  cluster.slowLink = { bytesPerSecond: 100_000_000, delayMs: 0 }
+  const hasArrived = writeFile(cluster, 12, 250_000)
+  let turns = 0
+  for (; !hasArrived() && turns < 1000; turns++) {
+    const pauseMs = [1, 1, 150, 40, 200, 90, 120][turns % 7] as number
+    cluster.advanceMs(pauseMs, pauseMs)
+  }
+  expect(turns).toBeLessThan(50)
+})
+
+describe('[G8] a fragment cannot multiply the limits of a packet', () => {
+  const fragmentOf = (bytes: Uint8Array): Fragment => ({
+    kind: 'fragment',
+    space: files,
+    isLast: true,
+    packet: 1,
+    offset: 0,
+    bytes,
+  })
+  const marks = encodePacket(Array.from({ length: 300 }, (_, seq) => ({ kind: 'mark', isEcho: true, seq: seq % 9 })))
+
+  test.each<[string, () => Uint8Array]>([
+    ['beside another', () => encodePacket([fragmentOf(marks), fragmentOf(marks)])],
+    ['in a compressed packet', () => compressPacket(encodePacket([fragmentOf(marks)]))],
+    ['inside another', () => encodePacket([fragmentOf(encodePacket([fragmentOf(marks)]))])],
+  ])('%s', (_name, packet) => {
+    const cluster = clusterOf(2)
+    const [peer] = cluster.machines[0]?.links.peers ?? []
+    cluster.feed(0, { kind: 'message', link: peer?.link ?? 0, bytes: packet() })
+    expect(cluster.faults()).toEqual(['0 protocol'])
   })
 })
 

@@ -417,7 +417,9 @@ export class Machine {
         links.rejected(link, frame.reason, nowMs)
       } else if (peer === undefined) links.fault(link, 'protocol', 'the first frame must be a hello', nowMs)
       else if (frame.kind !== 'fragment') this.#unlessBusy(() => this.#frame(peer, frame, nowMs))
-      else if (isJoined) links.fault(link, 'protocol', 'a fragment must not contain fragments', nowMs)
+      // The packet inside has limits of its own, which would otherwise multiply with those of this packet.
+      else if (isJoined || frames.length > 1 || frame.bytes.length > bytes.length)
+        links.fault(link, 'protocol', 'a fragment must be alone in a plain packet', nowMs)
       else this.#fragment(peer, frame, nowMs)
       // Process the outputs after each frame. After a hello, this registers the peer with all components before its
       // next frame is handled.
