@@ -7,12 +7,14 @@ import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
 import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
 import { tail } from './tail.ts'
+import { transferSteps } from './transfer-steps.ts'
 
 export const growth: Suite = {
   name: 'growth',
   description: 'how the cost of calls, joins and syncs grows with long logs, large spaces and slow links',
   scenarios: [
     longLogJoin,
+    transferSteps,
     firstJoin,
     longLogs,
     longLogRows,

@@ -23,6 +23,7 @@ const chosen: readonly (readonly [suite: Suite, scenario: string])[] = [
   [scale, 'broadcast'],
   [scale, 'idle'],
   [growth, 'rows of a long log'],
+  [growth, 'merge of a long log'],
   [growth, 'simulated link'],
 ]
 
