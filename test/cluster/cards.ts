@@ -12,19 +12,30 @@
  * | `hot/`, which all hosts write at the same moments | see `HotCards` | never |
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { defineSpace, type Conflict, type SpaceDefinition } from '../../src/index.ts'
+import { defineSpace, SkeinError, type Conflict, type SpaceDefinition } from '../../src/index.ts'
 import { ifAnswered, noResult, type Activity, type Caller, type Space } from './caller.ts'
-import type { CardChoice, Fields, FieldValue, ListedConflict, Recipient, Result } from './history.ts'
+import type { TestCluster } from './cluster.ts'
+import type { CardChoice, Fields, FieldValue, History, ListedConflict, Recipient, Result } from './history.ts'
+import type { TestMember } from './member.ts'
 import { space as spaceName } from './workload.ts'
 
 /** Each kind gets a new card at this interval. Agents write the last few, and any that is in conflict. */
 const cardIntervalMs = 3_000
 const writtenCards = 3
 const writtenKinds = ['card', 'card', 'draft', 'ticket', 'ticket', 'order', 'refund']
-const reviewedKinds = ['card', 'card', 'card', 'draft', 'draft', 'ticket', 'order', 'refund']
+const reviewedKinds = ['card', 'card', 'card', 'draft', 'draft', 'ticket', 'order', 'order', 'refund']
+const contestedKinds = ['card', 'order', 'draft', 'card']
+const contestMs = 700
 const removedShares: Readonly<Record<string, number>> = { card: 0.1, order: 0.25 }
+/** How often a reviewer removes what is in conflict. */
+const tidiedShares: Readonly<Record<string, number>> = { card: 0.2, order: 0.5 }
 const cardFields = ['owner', 'status', 'note']
 const hotIntervalMs = 100
+const planKey = 'hot/plan.'
+/** In each round, all hosts but one leave a hidden value. A field keeps 64. */
+const overfillRounds = 50
+/** Long enough for all hosts to write before any of their writes arrives. */
+const overfillDelayMs = 30
 
 export const resolverName = 'reviewer'
 
@@ -48,9 +59,18 @@ export function cardRules({ hasPolicies }: { readonly hasPolicies: boolean }): S
 }
 
 /** Spells the card's number in letters. Notifications about keys that differ only in digits are batched for a minute. */
-function recentCard({ nowMs, random }: Caller, kind: string): string {
-  const number = Math.max(0, Math.floor(nowMs / cardIntervalMs) - random.below(writtenCards))
+function cardKey(kind: string, number: number): string {
   return `${kind}/${String(number).replaceAll(/\d/g, (digit) => 'abcdefghij'.charAt(Number(digit)))}.`
+}
+
+function recentCard({ nowMs, random }: Caller, kind: string): string {
+  return cardKey(kind, Math.max(0, Math.floor(nowMs / cardIntervalMs) - random.below(writtenCards)))
+}
+
+/** Returns the card that all hosts write at this moment. Ordinary updates take turns, and collide only during faults. */
+function contestedCard({ nowMs }: Caller): string {
+  const kind = contestedKinds[Math.floor(nowMs / contestMs) % contestedKinds.length] as string
+  return cardKey(kind, Math.floor(nowMs / cardIntervalMs))
 }
 
 export function writeCard(caller: Caller): Promise<unknown> {
@@ -104,12 +124,15 @@ async function betweenReads(space: Space, key: string, send: () => PromiseLike<u
 /** Reads an open conflict, often writes to its card, and decides if the card is of a kind for that. */
 export async function reviewCard(caller: Caller): Promise<void> {
   const { random, client } = caller
-  const kind = random.pick(reviewedKinds)
-  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: spaceName, prefix: `${kind}/` })))
-  if (open === undefined || open.length === 0) return
-  const key = cardOf(random.pick(open))
+  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: spaceName })))
+  const keysByKind = Map.groupBy((open ?? []).map(cardOf), (key) => key.split('/')[0])
+  const kinds = reviewedKinds.filter((each) => keysByKind.has(each))
+  if (kinds.length === 0) return
+  const kind = random.pick(kinds)
+  const key = random.pick(keysByKind.get(kind) as string[])
   const conflict = await review(caller, key, 'open')
   if (conflict === undefined) return
+  if (random.chance(tidiedShares[kind] ?? 0)) return void (await remove(caller, key))
   if (random.chance(0.6)) await write(caller, key)
   else if (random.chance(0.7))
     await ifAnswered(noResult(client.space(spaceName).record(key).set({ seenAt: caller.nowMs })))
@@ -120,7 +143,11 @@ export async function reviewCard(caller: Caller): Promise<void> {
     await caller.do({ f: 'decide-all', key }, () => noResult(client.conflicts.resolveAll(options)))
     // Shows what this decision, or the policy, has discarded.
     await review(caller, key, 'closed')
-  } else if (kind === 'card' && !(await decide(caller, key, conflict))) await review(caller, key, 'open')
+  } else if (kind === 'card' && !(await decide(caller, key, conflict))) {
+    // The reviewer's own write may have made the decision stale.
+    const present = await review(caller, key, 'open')
+    if (present !== undefined) await decide(caller, key, present)
+  }
 }
 
 async function review(caller: Caller, key: string, state: Conflict['state']): Promise<Conflict | undefined> {
@@ -149,7 +176,34 @@ async function decide(caller: Caller, key: string, conflict: Conflict): Promise<
 
 /** Cards that never stop changing, as a plan that all agents share. Their writes are local, and collide without any fault. */
 export class HotCards {
-  readonly #keys = ['hot/plan.']
+  readonly #keys = [planKey]
+
+  /**
+   * Makes the first card collide until it has more hidden values than a field may keep, so that the faults meet a full
+   * conflict. Left to the agents, that would take minutes. Call it before the faults, while all links work.
+   */
+  async overfill(cluster: TestCluster, history: History): Promise<void> {
+    const { hosts, network } = cluster
+    for (const from of hosts) for (const to of hosts) network.set(from.index, to.index, { delayMs: overfillDelayMs })
+    for (let round = 0; round < overfillRounds; round++) {
+      const update = async ({ index, run, handle }: TestMember): Promise<void> => {
+        const card = await handle.space(spaceName).as({ local: true }).record(planKey).get()
+        const fields = { status: `overfill-${index}.${round}` }
+        const work = { f: 'update', key: planKey, read: card.value ?? {}, fields } as const
+        const id = history.invoke(`overfill-${index}`, index, run, work)
+        try {
+          await card.update(fields)
+          history.end(id, 'ok', {})
+        } catch (error) {
+          if (!(error instanceof SkeinError) || error.code !== 'version_mismatch') throw error
+          history.end(id, 'fail', { reason: error.code })
+        }
+      }
+      await Promise.all(hosts.map(update))
+      await sleep(2 * overfillDelayMs)
+    }
+    network.clear()
+  }
 
   /** Adds a new card for each recipient, and returns their keys. */
   addRecipients(): Readonly<Record<Recipient, string>> {
@@ -158,7 +212,7 @@ export class HotCards {
     return keys
   }
 
-  /** Updates each card once, at the same moment as the other agents. */
+  /** Updates each hot card and one of the others, at the same moment as the other agents. */
   readonly write: Activity = async (caller) => {
     const untilTick = (offsetMs: number): Promise<void> =>
       sleep(hotIntervalMs - ((caller.nowMs + offsetMs) % hotIntervalMs))
@@ -170,7 +224,7 @@ export class HotCards {
       await caller.do({ f: 'update', key, read: card.value ?? {}, fields }, () => noResult(card.update(fields)))
     }
     await untilTick(hotIntervalMs / 4)
-    await Promise.all(this.#keys.map(update))
+    await Promise.all([...this.#keys, contestedCard(caller)].map(update))
   }
 }
 
