@@ -8,6 +8,7 @@ import { merkleSync } from './merkle-sync.ts'
 import { scrapes } from './scrapes.ts'
 import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
 import { tail } from './tail.ts'
+import { transferSteps } from './transfer-steps.ts'
 
 export const growth: Suite = {
   name: 'growth',
@@ -15,6 +16,7 @@ export const growth: Suite = {
   scenarios: [
     interruptedJoin,
     longLogJoin,
+    transferSteps,
     firstJoin,
     longLogs,
     longLogRows,
