@@ -1,7 +1,7 @@
 /** Whether cost follows the change and not the size. Each scenario measures two sizes that are ten times apart or more. */
 import type { Suite } from '../harness/scenario.ts'
-import { interruptedJoin } from './interrupted-join.ts'
 import { firstJoin } from './first-join.ts'
+import { interruptedJoin } from './interrupted-join.ts'
 import { longLogJoin } from './long-log-join.ts'
 import { longLogRows, longLogs } from './long-logs.ts'
 import { merkleSync } from './merkle-sync.ts'

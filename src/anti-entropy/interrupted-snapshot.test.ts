@@ -141,13 +141,20 @@ describe('[AE9] a transfer keeps what has arrived, while writes continue', () =>
   })
 
   test('and meanwhile syncs with a peer that lacks the same data', () => {
-    const [fleet, sender, joiner, other] = fleetOf(3, { bootstrapLogBytes: 10_000 })
+    const [fleet, sender, joiner, other] = fleetOf(4, { bootstrapLogBytes: 10_000 })
+    const holder = fleet.members[3] as Member
+    connect(fleet, sender, holder)
+    fleet.pass(3000)
+    holder.prune()
     fetchPart(fleet, sender, joiner)
     fleet.unlink(sender, joiner)
     fleet.link(other, joiner)
     passWhileWriting(fleet, other, 15)
     fleet.pass(45_000)
     expect([joiner.space.catchingUp, joiner.read('k14', register)]).toEqual([false, other.read('k14', register)])
+    // The partition heals, and the sender is not the first to return.
+    connect(fleet, holder, joiner)
+    fleet.pass(5000)
     fleet.link(sender, joiner)
     fleet.pass(10_000)
     expectResumed(fleet, joiner)
