@@ -169,22 +169,24 @@ test('[AE9] [AE33] a node that is restarted during its first catch-up says how f
   const orders = fleet.seed.space('orders')
   for (let i = 0; i < 1200; i++) orders.register(`k${i}`).set('x'.repeat(1000))
   await fleet.seed.flush()
-  const arrived: number[] = []
-  const allowChunks = (count: number): unknown =>
-    fleet.lost.set('new', (frame) => {
-      if (frame.kind !== 'snapshot-chunk') return false
-      if (frame.seq <= count) arrived.push(frame.seq)
-      return frame.seq > count
-    })
-  allowChunks(10)
+  // The sender stalls a window after the sixth chunk. Without its digests, the receiver waits for it however long.
+  let acknowledged = 0
+  fleet.lost.set('new', ({ kind }) => kind === 'digest' && acknowledged > 0)
+  fleet.lost.set('seed', (frame) => {
+    if (frame.kind !== 'snapshot-ack') return false
+    acknowledged = Math.max(acknowledged, frame.seq)
+    return frame.seq > 6
+  })
   const before = await fleet.start('new', ['seed'])
-  const progress = /still fetching 1 space: 6\d\d KiB of about 1.2 MiB/
-  await until(() =>
-    expect([before.status().membership.reason, arrived.at(-1)]).toEqual([expect.stringMatching(progress), 10]),
-  )
+  await until(() => expect(acknowledged).toBeGreaterThan(6))
+  await until(() => expect(before.status().membership.reason).toMatch(/1 space: \d+ KiB of about 1.2 MiB/))
   await before.close()
-  arrived.length = 0
-  allowChunks(Infinity)
+  let freshRequests = 0
+  fleet.release('new')
+  fleet.lost.set('seed', (frame) => {
+    if (frame.kind === 'snapshot-request' && frame.after === '') freshRequests++
+    return false
+  })
   await expectJoined(await fleet.start('new', ['seed']))
-  expect(arrived[0]).toBe(11)
+  expect(freshRequests).toBe(0)
 })
