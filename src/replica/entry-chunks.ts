@@ -65,6 +65,8 @@ export class Chunks {
   #weight = 0
   /** The weight beyond which nodes are unloaded. */
   #maxWeight = maxLoadedBytes
+  /** The result of the last `#descend`, until nodes move or are unloaded. A write looks up its cell several times. */
+  #lastPath: ChunkPath | undefined = undefined
   #flushes = 0
   #storedFlushes = 0
   /** Nodes that have left the tree, and whose rows the next flush removes. */
@@ -336,6 +338,8 @@ export class Chunks {
   #descend(name: string, isBelow: boolean = false): ChunkPath {
     // Unload only here, where no other method holds nodes.
     if (this.#weight > this.#maxWeight) this.#unload()
+    const last = isBelow ? undefined : this.#lastPath
+    if (last !== undefined && name >= last.start && (last.end === undefined || name < last.end)) return last
     let node = this.#root
     const nodes = [node]
     let start = ''
@@ -351,7 +355,7 @@ export class Chunks {
       if (next > 1) start = node.first
       end = children[next]?.first ?? end
     }
-    return { page: this.#pageOf(node), start, end, nodes }
+    return (this.#lastPath = { page: this.#pageOf(node), start, end, nodes })
   }
 
   #childrenOf(branch: DirectoryNode): DirectoryNode[] {
@@ -403,6 +407,7 @@ export class Chunks {
       else node.children?.forEach(visit)
     }
     visit(this.#root)
+    this.#lastPath = undefined
     this.#weight = weightBelow(this.#root)
     // Grow the limit with what remains, so that a large change does not pay for this pass again and again.
     this.#maxWeight = 2 * this.#weight + maxLoadedBytes
@@ -413,6 +418,7 @@ export class Chunks {
     let node = nodes.at(-1) as DirectoryNode
     const first = node.page?.middle(written)
     if (first === undefined) return
+    this.#lastPath = undefined
     const page = new CellPage()
     node.page?.giveFrom(first, page)
     let next = DirectoryNode.chunk(first, page)
@@ -439,6 +445,7 @@ export class Chunks {
    * its row instead and returns its cells, which belong in the entry's own row.
    */
   flush(sink: RowSink): CellPage | undefined {
+    this.#lastPath = undefined
     this.#rebalance(this.#root)
     const page = this.#shrinkRoot()
     for (const node of this.#obsolete) if (node.id !== 0) sink.del(nodeKey(this.#owner.number, this.#key, node))
