@@ -74,12 +74,14 @@ function rescued(steps: readonly Step[], keys: readonly string[], waitingBytes =
   const rows = new MapRows()
   const here = openReplica(rows, 'c'.repeat(16))
   const there = openReplica(new MapRows(), 'd'.repeat(16))
-  const [lost, stays] = [1, 2].map(() => openReplica(new MapRows(), 'a'.repeat(16), { epoch })) as [Replica, Replica]
+  const lostRows = new MapRows()
+  const lost = openReplica(lostRows, 'a'.repeat(16), { epoch })
+  const stays = openReplica(new MapRows(), 'a'.repeat(16), { epoch })
   for (const step of steps) {
     const from = lost.open('s')
     const { dot } = lost.transact(from, { nowMs, agent: 'a', reason: undefined }, (change) => step(change, from))
     give(dot as Dot, lost, here)
-    commit(lost, new MapRows())
+    commit(lost, lostRows)
     commit(here, rows)
   }
   give(put(stays, 1), stays, there)

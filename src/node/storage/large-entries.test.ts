@@ -20,7 +20,8 @@ async function chunkRows({ store }: SkeinNode): Promise<number> {
 test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of a large entry', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('s')
-  for (const value of values) void space.log('log').append(value)
+  await space.log('log').append(...values)
+  await space.log('log').append(...values.slice(0, 10))
   await space.set('set').add(...values)
   await space.record('record').set(Object.fromEntries(values.entries()))
   await space.list('list').insert(0, ...values)
@@ -77,6 +78,9 @@ test('[R51] the rows of a deleted entry are removed after a restart, and before 
     .set('k')
     .add(...values)
   await node.flush()
+  // The removal takes as many steps as that of a much larger entry.
+  const removal = vi.spyOn(node.replica.open('s'), 'removeDroppedRows')
+  for (let step = 0; step < 200; step++) removal.mockReturnValueOnce(true)
   const compact = node.store.compact.bind(node.store)
   const rowsAtCompaction: number[] = []
   vi.spyOn(node.store, 'compact').mockImplementation(async () => {
