@@ -78,7 +78,7 @@ test('[AE33] the estimate follows a transfer and its merge, and outlasts a cut a
   expect(Math.abs((halfway.remainingMs ?? 0) / 500 - chunksLeft)).toBeLessThan(1)
   const percents = new Set([mergedPercent])
   while (fleet.step()) percents.add(estimate().mergedPercent)
-  expect([...percents].length).toBeGreaterThan(10)
+  expect(percents.size).toBeGreaterThan(10)
   expect(estimate()).toEqual({ receivedBytes, totalBytes: receivedBytes })
 })
 
