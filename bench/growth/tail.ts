@@ -1,5 +1,5 @@
 /** The slowest writes of the default setup, soon after the daemons have started and once V8 has compiled their code. */
-import { syncedCluster } from '../convergence/competitors/nats.ts'
+import { canSyncEachWrite, syncedCluster } from '../convergence/competitors/nats.ts'
 import { installPackages } from '../convergence/competitors/packages.ts'
 import { contestants, type Contestant } from '../convergence/contestant.ts'
 import { Fleet } from '../convergence/fleet.ts'
@@ -57,12 +57,14 @@ async function run({ quick, progress }: Plan): Promise<Outcome> {
     rounds: [] as number[][],
   }
   const unsynced = { name: 'JetStream R3, not synced', contestant: nats, rounds: [] as number[][] }
+  // The goal applies to the first of these.
+  const others = canSyncEachWrite ? [synced, unsynced] : [unsynced]
   const { rounds, share } = sizes[quick ? 'quick' : 'full']
   const nodeOptions = process.env['NODE_OPTIONS'] ?? ''
   try {
     if (!quick) runBuilt()
     for (let round = 0; round < rounds; round++) {
-      for (const system of [ours, synced, unsynced]) {
+      for (const system of [ours, ...others]) {
         progress(`${system.name}, round ${round + 1} of ${rounds}`)
         system.rounds.push(await measureFleet(system.contestant, share))
       }
@@ -79,13 +81,15 @@ async function run({ quick, progress }: Plan): Promise<Outcome> {
       value: spread(lagsOf(ours).map((lagMs, round) => lagMs / (lagsOf(other)[round] ?? NaN))),
     })
     return [
-      ...[ours, synced, unsynced].map((system): Figure => ({
+      ...[ours, ...others].map((system): Figure => ({
         name: `${name}, ${system.name}`,
         unit: 'ms',
         value: spread(lagsOf(system)),
       })),
-      { ...beside(synced), ...(atMost !== undefined && !quick && { goal: { atMost } }) },
-      beside(unsynced),
+      ...others.map((other, rank) => ({
+        ...beside(other),
+        ...(rank === 0 && !quick && atMost !== undefined && { goal: { atMost } }),
+      })),
     ]
   })
   return {
@@ -97,6 +101,6 @@ async function run({ quick, progress }: Plan): Promise<Outcome> {
 export const tail: Scenario = {
   name: 'tail',
   measures:
-    'The 99th percentile of the lag from one client to the others, among three daemons that sync each write. JetStream R3 runs with `sync_interval: always`, which is equally durable, and with its default, which does not sync.',
+    'The 99th percentile of the lag from one client to the others, among three daemons that sync each write. JetStream R3 runs with `sync_interval: always`, which is equally durable and needs nats-server 2.10, and with its default, which does not sync.',
   run,
 }

@@ -110,6 +110,9 @@ async function openNode({ nearest }: Place): Promise<OpenNode> {
 
 const program = programVersion('nats-server')
 
+/** `sync_interval` exists since nats-server 2.10. */
+export const canSyncEachWrite: boolean = program !== undefined && !/^2\.\d\./.test(program)
+
 export const system: System = {
   name: 'nats kv',
   kind: 'server',
