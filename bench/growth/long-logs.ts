@@ -43,10 +43,8 @@ async function fill(space: SpaceClient, prefix: string, logs: Logs): Promise<voi
   const perCall = Math.min(2000, Math.floor(500_000 / logs.itemBytes))
   for (let at = 0; at < logs.count; at++) {
     const handle = space.log(`${prefix}/${at}`)
-    for (let left = logs.items - shortItems; left > 0; left -= perCall)
+    for (let left = logs.items; left > 0; left -= perCall)
       await handle.append(...Array.from({ length: Math.min(left, perCall) }, () => itemOf(logs)))
-    // A conversation grows item by item. `newest` also reads the items that were appended together with its oldest.
-    for (let left = shortItems; left > 0; left--) await handle.append(itemOf(logs))
   }
 }
 

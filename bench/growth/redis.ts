@@ -39,7 +39,7 @@ export async function redisCostMs(redis: Redis, command: readonly string[]): Pro
   const times = 2000
   const usedMs = async (): Promise<number> => {
     const seconds = (await redis.call('info', 'cpu')).matchAll(/^used_cpu_(?:sys|user):([\d.]+)/gm)
-    return seconds.reduce((sum, [, value]) => sum + 1000 * Number(value), 0)
+    return [...seconds].reduce((sum, [, value]) => sum + 1000 * Number(value), 0)
   }
   const beforeMs = await usedMs()
   await redis.call('-r', String(times), ...command)
