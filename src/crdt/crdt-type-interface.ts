@@ -49,6 +49,11 @@ export interface Cells {
   /** Returns at least the last `count` cells, in path order, or undefined if that would require reading all cells. */
   last?(count: number): readonly (readonly [path: Path, siblings: Siblings])[] | undefined
   /**
+   * Returns, in path order, at least those cells from `from` and before `to` that have a sibling newer than `write`. It
+   * may return later cells too. Undefined if `all` is as cheap.
+   */
+  newerThan?(write: SiblingWrite, from: Path, to: Path): Iterable<readonly [path: Path, siblings: Siblings]> | undefined
+  /**
    * A faster way to read every cell, if each has one sibling and a valid value. Returns false as soon as that is not
    * so, or `visit` returns false.
    */

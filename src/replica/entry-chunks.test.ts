@@ -193,12 +193,23 @@ describe('a long log', () => {
   })
 })
 
-test('[R50] the newest items are read without a large append that shares their chunk', () => {
+test('[R50] the newest items are read without the rest of a large append', () => {
   const side = new Side()
   side.write(log, 'append', { values: Array.from({ length: 5000 }, (_, at) => at) })
   side.write(log, 'append', { values: ['last'] })
   side.restart()
-  expect(side.costOf(() => expect(newest(side, 1)).toEqual(['last'])).reads).toBeLessThan(4)
+  expect(side.costOf(() => expect(newest(side, 3)).toEqual([4998, 4999, 'last'])).reads).toBeLessThan(4)
+})
+
+test('the newest items of appends with equal timestamps are those of the newer write, wherever their cells are', () => {
+  const [a, b] = [new Side('a'), new Side('b')]
+  a.write(log, 'append', { values: items(0, 100) })
+  nowMs--
+  b.write(log, 'append', { values: ['b1', 'b2'] })
+  a.pull(b)
+  a.restart()
+  expect(newest(a, 3)).toEqual([item(99), 'b1', 'b2'])
+  expect(log.read(a.entry.cells(log.id)).value.slice(-3)).toEqual(newest(a, 3))
 })
 
 test('[R50] expired items are hidden without reading the others', () => {

@@ -10,7 +10,7 @@ import { assert } from '../base/assert.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
-import type { Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
+import { compareSiblings, type Siblings, type SiblingWrite, type TypeId } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { assertIntact } from './assert-intact.ts'
@@ -242,6 +242,23 @@ export class Chunks {
       below = start
     }
     return pages.reverse().flat()
+  }
+
+  /** Returns the cells from `from` on, of those chunks before `to` that may have a sibling newer than `write`. */
+  newerThan(
+    write: SiblingWrite,
+    from: string,
+    to: string,
+    node: DirectoryNode = this.#root,
+  ): readonly (readonly StoredSibling[])[] {
+    const summary = node.summary(this.#owner)
+    const last = summary?.ofType(from.charCodeAt(0))?.latest.last
+    if (summary !== undefined && (last === undefined || compareSiblings(last, write) <= 0)) return []
+    if (node.height === 0) return this.#peek(node).from(from, this.#owner)
+    return this.#childrenOf(node).flatMap((child, at, children) => {
+      const isInRange = (at === 0 || child.first < to) && (children[at + 1]?.first ?? to) > from
+      return isInRange ? this.newerThan(write, from, to, child) : []
+    })
   }
 
   set(name: string, siblings: Siblings): void {

@@ -6,7 +6,7 @@ import { Writer } from '../base/encoding/msgpack.ts'
 import type { Value } from '../base/encoding/value.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { cellKey, nextVersion, type Entry } from '../crdt/change-set.ts'
-import { hasExpired, type Path, type Siblings, type TypeId } from '../crdt/cell-model-and-merge.ts'
+import { hasExpired, type Path, type Siblings, type SiblingWrite, type TypeId } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { notesTypeId, type Cells } from '../crdt/crdt-type-interface.ts'
@@ -238,6 +238,11 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks?.last(type, count)
   }
 
+  /** See `Cells.newerThan`. Both names must be of one type. */
+  newerThan(write: SiblingWrite, from: string, to: string): readonly (readonly StoredSibling[])[] | undefined {
+    return this.#chunks?.newerThan(write, from, to)
+  }
+
   /** Replaces the siblings of a cell. They must be sorted. The caller updates the Merkle tree. */
   set(name: string, siblings: Siblings): void {
     this.version = nextVersion()
@@ -434,6 +439,10 @@ class EntryCells implements Cells {
 
   last(count: number): readonly (readonly [Path, Siblings])[] | undefined {
     return this.#entry.last(this.#type, count)?.map(withPath)
+  }
+
+  newerThan(write: SiblingWrite, from: Path, to: Path): Iterable<readonly [Path, Siblings]> | undefined {
+    return this.#entry.newerThan(write, cellKey(this.#type, from), cellKey(this.#type, to))?.map(withPath)
   }
 
   latest(): SiblingSummary | undefined {

@@ -84,10 +84,13 @@ function newestOf(cells: Cells, count: number): readonly Item[] {
   const items = tail.filter(({ time }) => time >= since)
   const [first] = items
   if (first === undefined) return itemsOf(cells).slice(-count)
-  // Also read the earlier cells that have the same timestamp as `first`. Items with equal timestamps are not ordered by
-  // path, so those cells may hold some of the newest `count` items.
-  for (const [path, siblings] of cells.all(pathOf([first.time, 0]))) {
-    if (path === first.path) break
+  // Also read the earlier cells that have the same timestamp as `first`. Items with equal timestamps are ordered by their
+  // writes, so those cells may hold some of the newest `count` items, but only from a newer write than the oldest so far.
+  const from = pathOf([first.time, 0])
+  const oldest = items.sort(compareItems).at(-count)
+  const earlier = (oldest && cells.newerThan?.(oldest.sibling, from, first.path)) ?? cells.all(from)
+  for (const [path, siblings] of earlier) {
+    if (path >= first.path) break
     items.push(...itemsAt(path, siblings))
   }
   return items.sort(compareItems).slice(-count)
