@@ -90,3 +90,21 @@ test('[AE33] the bytes of a transfer that starts over no longer count', () => {
   fleet.settle()
   expect(b.sync.progress.estimate([b.space]).receivedBytes).toBe(0)
 })
+
+test('[AE30] scans for requests that are always refused stop counting as progress, until data arrives', () => {
+  const [fleet, a, b] = pair(200)
+  for (let i = 0; i < 20; i++) b.write(`own${i}`, register, 'set', { value: i })
+  a.prune()
+  fleet.filter = ({ frame }) => {
+    if (frame.kind === 'snapshot-request') Object.assign(frame, { after: 'no such session' })
+    return true
+  }
+  fleet.pass(8000)
+  const [{ steps }, requests] = [b.sync.progress, fleet.frames('snapshot-request').length]
+  fleet.pass(3000)
+  expect(fleet.frames('snapshot-request').length).toBeGreaterThan(requests)
+  expect(b.sync.progress.steps).toBe(steps)
+  fleet.filter = () => true
+  fleet.pass(3000)
+  expect(b.sync.progress.steps - steps).toBeGreaterThan(fleet.frames('snapshot-chunk').length)
+})

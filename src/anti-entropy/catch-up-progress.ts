@@ -32,6 +32,8 @@ interface Transfer {
   stagedBytes: number
   stagedCells: number
   failures: number
+  /** The requests for a snapshot that have brought nothing, since data last arrived. */
+  fruitless: number
 }
 
 export class CatchUpProgress {
@@ -45,14 +47,15 @@ export class CatchUpProgress {
   #transferOf(space: Space): Transfer {
     let transfer = this.#transfers.get(space)
     if (transfer === undefined) {
-      transfer = { expectedCells: 0, receivedBytes: 0, stagedBytes: 0, stagedCells: 0, failures: 0 }
+      transfer = { expectedCells: 0, receivedBytes: 0, stagedBytes: 0, stagedCells: 0, failures: 0, fruitless: 0 }
       this.#transfers.set(space, transfer)
     }
     return transfer
   }
 
   advanced(space: Space): void {
-    if (this.#transferOf(space).failures < maxFailedSnapshots) this.steps++
+    const { failures, fruitless } = this.#transferOf(space)
+    if (Math.max(failures, fruitless) < maxFailedSnapshots) this.steps++
   }
 
   /** A peer has reported the size of its replica. */
@@ -63,7 +66,9 @@ export class CatchUpProgress {
 
   /** Counts bytes of the space that this node now has. */
   received(space: Space, sizeBytes: number): void {
-    this.#transferOf(space).receivedBytes += sizeBytes
+    const transfer = this.#transferOf(space)
+    transfer.receivedBytes += sizeBytes
+    transfer.fruitless = 0
     this.#receivedBytes += sizeBytes
   }
 
@@ -92,10 +97,15 @@ export class CatchUpProgress {
     transfer.failures++
   }
 
+  /** A request for a snapshot has ended before its first chunk. */
+  fruitless(space: Space): void {
+    this.#transferOf(space).fruitless++
+  }
+
   /** A snapshot was received completely. */
   committed(space: Space): void {
     const transfer = this.#transferOf(space)
-    transfer.stagedBytes = transfer.stagedCells = transfer.failures = 0
+    transfer.stagedBytes = transfer.stagedCells = transfer.failures = transfer.fruitless = 0
   }
 
   /** Adds what is still missing of these spaces to everything that has arrived. */

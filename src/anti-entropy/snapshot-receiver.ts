@@ -810,6 +810,7 @@ export class SnapshotReceiver {
       this.#lister?.end()
       if (this.#staging !== undefined) this.space.abandonStaging()
       if (this.#received > 0) this.#context.progress.failed(this.space)
+      else this.#context.progress.fruitless(this.space)
       const isExpected = outcome === 'done' || outcome === 'lost' || outcome === 'stopped'
       if (!isExpected) this.#send({ kind: 'snapshot-ack', seq: 0, stop: true })
     }
