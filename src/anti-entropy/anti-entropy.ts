@@ -493,6 +493,7 @@ export class AntiEntropy {
         const sender = this.#findSender(peer.node, space)
         if (sender?.session === frame.session) return sender.ack(frame, nowMs)
         const receiver = this.#findReceiver(peer, space, frame.session)
+        if (frame.isBusy && receiver !== undefined) this.progress.queued(space)
         if (frame.stop) receiver?.end('stopped', nowMs)
         else receiver?.keepalive(frame.seq, nowMs)
         return
@@ -590,15 +591,14 @@ export class AntiEntropy {
     // each transfer scans the whole space. Also refuse it while this node is catching up, because its cells then do not
     // match its version vector.
     const isValid = request.after === '' && (ranges === 0 || (Number.isInteger(Math.log2(ranges)) && ranges >= 8))
-    if (
-      !isValid ||
-      !this.#maySendSnapshot(peer, space, request, nowMs) ||
-      since < snapshotIntervalMs ||
-      this.#senders.length - interrupted.length >= maxSnapshotSenders ||
-      this.#isCatchingUp(space)
-    ) {
+    const isAcceptable =
+      isValid &&
+      this.#maySendSnapshot(peer, space, request, nowMs) &&
+      since >= snapshotIntervalMs &&
+      !this.#isCatchingUp(space)
+    if (!isAcceptable || this.#senders.length - interrupted.length >= maxSnapshotSenders) {
       const frame = { kind: 'snapshot-ack', space: space.id, session: request.session, seq: 0, stop: true } as const
-      this.outputs.push({ kind: 'send', to: peer.node, frame })
+      this.outputs.push({ kind: 'send', to: peer.node, frame: isAcceptable ? { ...frame, isBusy: true } : frame })
       return
     }
     if (this.#senders.length >= maxSnapshotSenders + maxInterruptedSenders)

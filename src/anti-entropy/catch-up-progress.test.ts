@@ -108,3 +108,26 @@ test('[AE30] scans for requests that are always refused stop counting as progres
   fleet.pass(3000)
   expect(b.sync.progress.steps - steps).toBeGreaterThan(fleet.frames('snapshot-chunk').length)
 })
+
+test('[AE30] waiting for a sender that serves others counts as progress', () => {
+  const limits = { maxSnapshotSenders: 1, cellBytes: 900, chunkBytes: 900, windowBytes: 3000, bootstrapLogBytes: 0 }
+  const fleet = new Fleet({ members: 3, limits })
+  const [a, first, second] = fleet.members as readonly [Member, Member, Member]
+  for (let i = 0; i < 2000; i++) a.write(`k${i}`, register, 'set', { value: 'x'.repeat(50) })
+  fleet.link(a, first)
+  fleet.sendDigest(a, first)
+  const receiveChunk = (): void => {
+    for (const before = fleet.frames('snapshot-chunk').length; fleet.frames('snapshot-chunk').length === before;)
+      fleet.step()
+  }
+  receiveChunk()
+  fleet.link(a, second)
+  for (let attempt = 0; attempt < 6; attempt++) {
+    const { steps } = second.sync.progress
+    fleet.nowMs += 1000
+    fleet.sendDigest(a, second)
+    for (let chunk = 0; chunk < 20; chunk++) receiveChunk()
+    expect([second.space.staging, second.space.entries.count]).toEqual([undefined, 0])
+    expect(second.sync.progress.steps).toBeGreaterThan(steps)
+  }
+})

@@ -58,6 +58,12 @@ export class CatchUpProgress {
     if (Math.max(failures, fruitless) < maxFailedSnapshots) this.steps++
   }
 
+  /** A peer will send the space once it has served others. They advance, or it would have dropped them. */
+  queued(space: Space): void {
+    this.#transferOf(space).fruitless = 0
+    this.advanced(space)
+  }
+
   /** A peer has reported the size of its replica. */
   expects(space: Space, cells: number): void {
     const transfer = this.#transferOf(space)

@@ -525,6 +525,8 @@ export interface SnapshotAck {
   readonly seq: number
   /** Ends the session at once. Either side may send it. */
   readonly stop: boolean
+  /** With `stop`: the request was refused only because the sender is serving as many others as it can. */
+  readonly isBusy?: true
 }
 
 /**

@@ -506,7 +506,24 @@ export const syncFrames: FrameCodecs<
       return { kind: 'snapshot-chunk', space, last, session, seq, cells, ...(omitted.length > 0 && { omitted }) }
     },
   },
-  'snapshot-ack': frameOf('snapshot-ack', 0x23, { space: spaceId, stop: bool, session: uint, seq: uint }),
+  'snapshot-ack': {
+    code: 0x23,
+    fields: 4,
+    write(writer, { space, stop, isBusy, session, seq }) {
+      spaceId.write(writer, space)
+      writeFlags(writer, stop, isBusy === true)
+      writer.number(session)
+      writer.number(seq)
+    },
+    read(reader) {
+      const space = spaceId.read(reader)
+      const flags = readFlags(reader)
+      const session = reader.uint()
+      const seq = reader.uint()
+      const stop = (flags & 1) !== 0
+      return { kind: 'snapshot-ack', space, stop, session, seq, ...((flags & 2) !== 0 && { isBusy: true }) }
+    },
+  },
   'snapshot-sums': frameOf('snapshot-sums', 0x24, { space: spaceId, session: uint, ranges: bin, fingerprints: bin }),
   'snapshot-blocks': frameOf('snapshot-blocks', 0x25, {
     space: spaceId,

@@ -297,13 +297,17 @@ export const framesOfKind: Kinds = {
     },
     { requiredKeys: ['kind', 'space', 'session', 'seq', 'cells', 'last'] },
   ),
-  'snapshot-ack': fc.record({
-    kind: fc.constant('snapshot-ack'),
-    space,
-    session: count,
-    seq: count,
-    stop: fc.boolean(),
-  }),
+  'snapshot-ack': fc.record(
+    {
+      kind: fc.constant('snapshot-ack'),
+      space,
+      session: count,
+      seq: count,
+      stop: fc.boolean(),
+      isBusy: fc.constant(true),
+    },
+    { requiredKeys: ['kind', 'space', 'session', 'seq', 'stop'] },
+  ),
   presence: fc.record({
     kind: fc.constant('presence'),
     space,
