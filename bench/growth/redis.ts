@@ -30,7 +30,7 @@ export async function startRedis(dir: string, ...options: string[]): Promise<Red
       })
       return stdout.trim()
     },
-    [Symbol.asyncDispose]: () => server.close(),
+    [Symbol.asyncDispose]: async () => server.close(),
   }
 }
 

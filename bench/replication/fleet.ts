@@ -26,6 +26,7 @@ function optionsOf(seed: number, nodes: number): SimOptions {
     nodes,
     holders: [all],
     types: ['register'],
+    largeEntries: false,
     writes: 0,
     faultsMs: 0,
     faults: { crash: 0, network: 0, netem: 0, clock: 0, freeze: 0, disk: 0, directory: 0, corruption: 0, twin: 0 },

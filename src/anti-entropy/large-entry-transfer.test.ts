@@ -2,7 +2,7 @@
 import { expect, test, vi } from 'vitest'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import { bodyOf } from '../../test/support/replica/rows.test-kit.ts'
-import { seeds, sized } from '../../test/support/random-runs.ts'
+import { seeds } from '../../test/support/random-runs.ts'
 import { set } from '../crdt/types/set.ts'
 import { CellPacker } from './row-scan.ts'
 
@@ -125,7 +125,7 @@ test('[AE8] a merge that starts over after a crash remembers that it has changed
 
 test('[AE7] [AE8] writes and crashes amid the merge of a large entry leave the join of both sides', () => {
   let disturbances = 0
-  for (const seed of seeds(sized(4, 200))) {
+  for (const seed of seeds(4, 200)) {
     const [fleet, a, b] = pairThatDiffers((member) => {
       member.write('large', set, 'remove', { values: elements(1100, 1300) })
       member.write('large', set, 'add', { values: elements(1500, 1800) })
