@@ -102,6 +102,8 @@ export class LinkPacer {
       case 'deltas':
         if (frame.cause === 'push') return { kind: 'push', space: frame.space, runs: frame.runs }
         return { kind: 'bulk', space: frame.space }
+      case 'snapshot-sums':
+      case 'snapshot-blocks':
       case 'snapshot-chunk':
         return { kind: 'bulk', space: frame.space }
       case 'ping':

@@ -66,6 +66,20 @@ export const antiEntropyFaults: readonly Fault[] = [
     sim: { seeds: 300 },
   },
   {
+    name: 'anti-entropy: a block matches although a cell of it has a new sibling',
+    file: 'src/anti-entropy/block-matcher.ts',
+    find: 'return compareCells(sibling, next) === 0',
+    replace: 'return compareCells(sibling, next) > 0',
+    tests: ['src/anti-entropy/block-lister'],
+  },
+  {
+    name: 'anti-entropy: a restart forgets which cells a snapshot omits',
+    file: 'src/replica/snapshot-merge.ts',
+    find: '    this.#commit.stale?.write(row)\n',
+    replace: '',
+    tests: ['src/anti-entropy/block-lister'],
+  },
+  {
     name: 'anti-entropy: an offer omits the chain links before its heads',
     file: 'src/anti-entropy/snapshot-sender.ts',
     find: 'return links.length === 0 ? undefined : links',
