@@ -163,3 +163,30 @@ test('[AE30] openNode outlasts joinTimeoutMs while its catch-up advances, and fa
   isAdvancing = false
   expect(await stalled).toContain('could not join the fleet, after 1 ms without progress')
 })
+
+test('[AE9] [AE33] a node that is restarted during its first catch-up says how far it is, and fetches only the rest', async () => {
+  await using fleet = await createFleet()
+  const orders = fleet.seed.space('orders')
+  for (let i = 0; i < 1200; i++) orders.register(`k${i}`).set('x'.repeat(1000))
+  await fleet.seed.flush()
+  // The sender stalls a window after the sixth chunk. Without its digests, the receiver waits for it however long.
+  let acknowledged = 0
+  fleet.lost.set('new', ({ kind }) => kind === 'digest' && acknowledged > 0)
+  fleet.lost.set('seed', (frame) => {
+    if (frame.kind !== 'snapshot-ack') return false
+    acknowledged = Math.max(acknowledged, frame.seq)
+    return frame.seq > 6
+  })
+  const before = await fleet.start('new', ['seed'])
+  await until(() => expect(acknowledged).toBeGreaterThan(6))
+  await until(() => expect(before.status().membership.reason).toMatch(/1 space: \d+ KiB of about 1.2 MiB/))
+  await before.close()
+  let freshRequests = 0
+  fleet.release('new')
+  fleet.lost.set('seed', (frame) => {
+    if (frame.kind === 'snapshot-request' && frame.after === '') freshRequests++
+    return false
+  })
+  await expectJoined(await fleet.start('new', ['seed']))
+  expect(freshRequests).toBe(0)
+})
