@@ -334,6 +334,24 @@ class StagedCells implements Cells {
     }
   }
 
+  get count(): number | undefined {
+    const staged = this.#staged
+    let { count } = this.#base
+    if (count === undefined || staged.keptByClear(this.#type) !== undefined) return undefined
+    for (const cell of staged.pending.items)
+      if (cell.type === this.#type) count += Math.sign(staged.after(cell).length) - Math.sign(cell.base.length)
+    return count
+  }
+
+  last(count: number): readonly (readonly [Path, Siblings])[] | undefined {
+    const staged = this.#staged
+    if (staged.keptByClear(this.#type) !== undefined) return undefined
+    // Each staged write may have removed one of the last cells.
+    const needed = count + staged.pending.items.length
+    const tail = this.#base.last?.(needed)
+    return tail && [...this.all(tail.at(-needed)?.[0])]
+  }
+
   get empty(): boolean {
     const { cleared, pending } = this.#staged
     // The entry is not empty if it has more live cells than staged writes, since each write removes at most one cell.

@@ -55,14 +55,14 @@ const smallTimes = '\x92\xcc'
 
 /**
  * The fast path for trimming a log to `keep` items. Returns the oldest items, which must be removed, without reading
- * the whole log. Returns undefined if the fast path does not apply.
+ * the whole log. Returns undefined if the fast path does not apply, or if a clear would remove the items more cheaply.
  *
  * The fast path assumes one item per cell. If concurrent appends have put two items in one cell, the log temporarily
  * keeps one item too many.
  */
-function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
+function oldestBeyond(cells: Cells, keep: number, maxRemovals: number): readonly Item[] | undefined {
   const { count } = cells
-  if (count === undefined || count - keep > clearThreshold) return undefined
+  if (count === undefined || isClearShorter(count - keep, keep, maxRemovals)) return undefined
   for (const _ of cells.all(smallTimes)) return undefined
   const old: Item[] = []
   for (const [path, siblings] of cells.all()) {
@@ -110,6 +110,10 @@ const clearThreshold = 32
 /** Maximum number of dots that a clear can list as surviving. Each takes about eight bytes of the delta. */
 const maxListedDots = limits.deltaBytes / 10
 
+function isClearShorter(removed: number, surviving: number, maxRemovals: number): boolean {
+  return removed > clearThreshold && removed > Math.min(surviving, maxRemovals)
+}
+
 /**
  * Removes the `old` items from the log, in one of two ways. If there are many, it clears the entry and lists the
  * `survivors` as exceptions, which makes a smaller delta. Otherwise it removes each item with its own write, up to
@@ -117,9 +121,8 @@ const maxListedDots = limits.deltaBytes / 10
  */
 function removeItems(change: Change, old: readonly Item[], survivors: readonly Item[], maxRemovals: number): void {
   const own = (dot: Dot): boolean => dot.origin === change.origin && dot.seq === change.seq
-  const isShorter = old.length > clearThreshold && old.length > Math.min(survivors.length, maxRemovals)
   let single = old
-  if (isShorter && survivors.length <= maxListedDots) {
+  if (isClearShorter(old.length, survivors.length, maxRemovals) && survivors.length <= maxListedDots) {
     const keep = new Map<string, Dot>()
     for (const { sibling } of survivors) {
       if (!own(sibling)) keep.set(dotKey(sibling), { origin: sibling.origin, seq: sibling.seq })
@@ -129,7 +132,11 @@ function removeItems(change: Change, old: readonly Item[], survivors: readonly I
     // item of the current delta, and every item that was appended in the same delta as a survivor.
     single = old.filter(({ sibling }) => own(sibling) || keep.has(dotKey(sibling)))
   }
-  for (const { path, sibling } of single.slice(0, maxRemovals)) change.remove(path, [sibling])
+  removeEach(change, single, maxRemovals)
+}
+
+function removeEach(change: Change, old: readonly Item[], maxRemovals: number): void {
+  for (const { path, sibling } of old.slice(0, maxRemovals)) change.remove(path, [sibling])
 }
 
 function dotKey(dot: Dot): string {
@@ -137,8 +144,8 @@ function dotKey(dot: Dot): string {
 }
 
 function dropBeyond(cells: Cells, change: Change, keep: number, maxRemovals: number): void {
-  const old = oldestBeyond(cells, keep)
-  if (old !== undefined) return removeItems(change, old, [], maxRemovals)
+  const old = oldestBeyond(cells, keep, maxRemovals)
+  if (old !== undefined) return removeEach(change, old, maxRemovals)
   const all = itemsOf(cells)
   const excess = all.length - keep
   if (excess > 0) removeItems(change, all.slice(0, excess), all.slice(excess), maxRemovals)

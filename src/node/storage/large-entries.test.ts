@@ -11,6 +11,8 @@ import type { SkeinNode } from '../node.ts'
 
 /** Enough for 80 chunks or more. */
 const values = Array.from({ length: 360 }, (_, at) => `${at}`.padEnd(900, '.'))
+const shortItems = (from: number, to: number): string[] =>
+  Array.from({ length: to - from }, (_, at) => `${from + at}`.padEnd(100, '.'))
 
 async function chunkRows({ store }: SkeinNode): Promise<number> {
   const pages = await Promise.all([table.chunk, table.branch].map((id) => Array.fromAsync(store.range(tableRange(id)))))
@@ -22,6 +24,7 @@ test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of 
   const space = node.space('s')
   await space.log('log').append(...values)
   await space.log('log').append(...values.slice(0, 10))
+  await space.log('short items').append(...shortItems(0, 2000))
   await space.set('set').add(...values)
   await space.record('record').set(Object.fromEntries(values.entries()))
   await space.list('list').insert(0, ...values)
@@ -30,6 +33,13 @@ test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of 
   const calls: Readonly<Record<string, () => unknown>> = {
     append: () => space.log('log').append('last'),
     newest: () => (space.read('log', 'log', { newest: 10 }), space.flag('read').enable()),
+    trim: () => space.log('short items').appendKeeping(2000, ...shortItems(2000, 2040)),
+    transaction: () =>
+      space.transact((tx) => {
+        const log = tx.log('short items')
+        for (const value of shortItems(2040, 2042)) log.appendKeeping(2000, value)
+        expect(log.newest(3)).toEqual(shortItems(2039, 2042))
+      }),
     add: () => space.set('set').add('new'),
     remove: () => space.set('set').remove(values[7] as string),
     field: () => space.record('record').set({ 7: 'new' }),
@@ -52,6 +62,7 @@ test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of 
     const reads = get.mock.calls.filter(([key]) => key[0] === table.chunk || key[0] === table.branch)
     expect(reads.length, name).toBeLessThan(12)
   }
+  expect(space.log('short items').get().value).toEqual(shortItems(42, 2042))
   await watch.return()
 })
 
