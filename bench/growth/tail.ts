@@ -1,5 +1,5 @@
 /** The slowest writes of the default setup, soon after the daemons have started and once V8 has compiled their code. */
-import { canSyncEachWrite, syncedCluster } from '../convergence/competitors/nats.ts'
+import { canSyncEachWrite, syncedCluster } from '../convergence/competitors/nats-durability.ts'
 import { installPackages } from '../convergence/competitors/packages.ts'
 import { contestants, type Contestant } from '../convergence/contestant.ts'
 import { Fleet } from '../convergence/fleet.ts'
@@ -58,7 +58,7 @@ async function run({ quick, progress }: Plan): Promise<Outcome> {
   }
   const unsynced = { name: 'JetStream R3, not synced', contestant: nats, rounds: [] as number[][] }
   // The goal applies to the first of these.
-  const others = canSyncEachWrite ? [synced, unsynced] : [unsynced]
+  const others = canSyncEachWrite() ? [synced, unsynced] : [unsynced]
   const { rounds, share } = sizes[quick ? 'quick' : 'full']
   const nodeOptions = process.env['NODE_OPTIONS'] ?? ''
   try {

@@ -1,9 +1,10 @@
 /** A key-value bucket of NATS JetStream on one server or on three, which every process watches. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { syncedCluster } from './nats-durability.ts'
 import { packagesMissing, versions } from './packages.ts'
 import { freeAddresses, programVersion, replicatedHub, retryWhileStarting, running } from './program.ts'
-import type { Address, Hub, HubPlace, OpenNode, Place, System, Variant } from '../system.ts'
+import type { Address, Hub, HubPlace, OpenNode, Place, System } from '../system.ts'
 
 const bucket = 'entries'
 /** By default, the client gives up after ten attempts, 2 s apart. The partition of the benchmark is longer. */
@@ -20,14 +21,6 @@ function startServer(address: Address, dir: string, options: readonly string[] =
   mkdirSync(dir, { recursive: true })
   const args = ['-js', '-sd', dir, '-l', join(dir, 'log'), '-a', address.host, '-p', String(address.port)]
   return running('nats-server', [...args, ...options], address)
-}
-
-/** Only the benchmark `growth` uses this variant, as the equal of Skein's default. */
-export const syncedCluster: Variant = {
-  name: 'r3 synced',
-  durability: 'disk',
-  description: 'three servers that sync each write (`sync_interval: always`)',
-  isReplicated: true,
 }
 
 async function startCluster(listen: Address, dir: string, isSynced: boolean): Promise<Hub> {
@@ -109,9 +102,6 @@ async function openNode({ nearest }: Place): Promise<OpenNode> {
 }
 
 const program = programVersion('nats-server')
-
-/** `sync_interval` exists since nats-server 2.10. */
-export const canSyncEachWrite: boolean = program !== undefined && !/^2\.\d\./.test(program)
 
 export const system: System = {
   name: 'nats kv',
