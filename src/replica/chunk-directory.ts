@@ -91,7 +91,11 @@ export function countCells(nodes: readonly DirectoryNode[]): number {
 const keys = new KeyWriter()
 
 /** Returns the row key of a node of the entry `key`. It is valid until the next call. */
-export function nodeKey(space: number, key: string, { height, id }: Pick<DirectoryNode, 'height' | 'id'>): Uint8Array {
+export function directoryRowKey(
+  space: number,
+  key: string,
+  { height, id }: Pick<DirectoryNode, 'height' | 'id'>,
+): Uint8Array {
   keys.start(height === 0 ? table.chunk : table.branch)
   return keys.short(space).ordered(utf8Length(key)).text(key).ordered(id).bytes
 }

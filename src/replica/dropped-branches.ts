@@ -6,7 +6,7 @@
 import { Reader, type Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { CellPage, type StoredSibling } from './cell-page.ts'
-import { nodeKey, readBranch, type DirectoryNode } from './chunk-directory.ts'
+import { directoryRowKey, readBranch, type DirectoryNode } from './chunk-directory.ts'
 import type { SpaceBase } from './space-base.ts'
 
 type Branch = Pick<DirectoryNode, 'height' | 'id'>
@@ -61,7 +61,8 @@ export class DroppedBranches {
         for (const sibling of expiring) visit(key, sibling)
         branches.pop()
         if (branch.height > 1) branches.push(...children.map(({ height, id }) => ({ height, id })))
-        for (const node of [branch, ...chunks]) this.#removed.push(nodeKey(this.#space.number, key, node).slice())
+        for (const node of [branch, ...chunks])
+          this.#removed.push(directoryRowKey(this.#space.number, key, node).slice())
         rows += 1 + chunks.length + expiring.length
       }
       this.#byKey.delete(key)
@@ -69,7 +70,7 @@ export class DroppedBranches {
   }
 
   #read(key: string, node: Branch): Uint8Array | undefined {
-    return this.#space.rows.get(nodeKey(this.#space.number, key, node))
+    return this.#space.rows.get(directoryRowKey(this.#space.number, key, node))
   }
 
   #expiringIn(key: string, chunk: DirectoryNode): readonly StoredSibling[] {

@@ -16,7 +16,7 @@ import { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { assertIntact } from './assert-intact.ts'
 import type { EntryOwner } from './entry.ts'
 import { CellPage, type StoredSibling } from './cell-page.ts'
-import { DirectoryNode, countCells, nodeKey, readBranch, writeBranch } from './chunk-directory.ts'
+import { DirectoryNode, countCells, directoryRowKey, readBranch, writeBranch } from './chunk-directory.ts'
 import { ChunkSummary } from './chunk-summary.ts'
 
 /** Encoded size at which the cells of an entry are split into chunks. From the design: about a page. */
@@ -402,7 +402,7 @@ export class Chunks {
   }
 
   #rowOf(node: DirectoryNode): Uint8Array {
-    const bytes = this.#owner.rows.get(nodeKey(this.#owner.number, this.#key, node))
+    const bytes = this.#owner.rows.get(directoryRowKey(this.#owner.number, this.#key, node))
     assertIntact(bytes !== undefined, 'a chunk in a directory has no row')
     return bytes
   }
@@ -465,7 +465,7 @@ export class Chunks {
     this.#lastPath = undefined
     this.#rebalance(this.#root)
     const page = this.#shrinkRoot()
-    for (const node of this.#obsolete) if (node.id !== 0) sink.del(nodeKey(this.#owner.number, this.#key, node))
+    for (const node of this.#obsolete) if (node.id !== 0) sink.del(directoryRowKey(this.#owner.number, this.#key, node))
     this.#obsolete = []
     if (page !== undefined) return page
     this.#flushes++
@@ -481,7 +481,7 @@ export class Chunks {
       child.isDirty = false
       child.writtenIn = this.#flushes
       if (child.id === 0) child.id = this.#nextId++
-      sink.put(nodeKey(this.#owner.number, this.#key, child), child.page?.bytes ?? this.#encodeBranch(child))
+      sink.put(directoryRowKey(this.#owner.number, this.#key, child), child.page?.bytes ?? this.#encodeBranch(child))
     }
     if (canSummarize(node)) this.#summaryOf(node)
   }

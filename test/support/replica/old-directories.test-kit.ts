@@ -1,6 +1,6 @@
 import { fromBinaryString } from '../../../src/base/encoding/bytes.ts'
 import { Reader, Writer } from '../../../src/base/encoding/msgpack.ts'
-import { nodeKey, readBranch, type DirectoryNode } from '../../../src/replica/chunk-directory.ts'
+import { directoryRowKey, readBranch, type DirectoryNode } from '../../../src/replica/chunk-directory.ts'
 import { isChunkDirectory } from '../../../src/replica/entry.ts'
 import { entryKeyOf, spaceNumberOf, table, tableRange } from '../../../src/replica/row-keys.ts'
 import { openLevelStore } from '../../../src/store/level.ts'
@@ -15,7 +15,7 @@ export function writeDirectoriesOf05(rows: MapRows): void {
       children.flatMap((child, at) => {
         if (at === 0) child.first = first
         if (child.height === 0) return [child]
-        const key = nodeKey(spaceNumberOf(rowKey).value, entryKeyOf(rowKey), child)
+        const key = directoryRowKey(spaceNumberOf(rowKey).value, entryKeyOf(rowKey), child)
         const branch = readBranch(new Reader(rows.get(key) as Uint8Array))
         rows.del(key)
         return chunksBelow(branch, child.first)
