@@ -56,14 +56,14 @@ export function readInteger(reader: Reader): number {
   return value
 }
 
-function digit(unit: number): number {
-  return unit < 0x3a ? unit - 0x30 : unit - 0x57
-}
+/** The value of each lowercase hexadecimal digit, by its character code. */
+const digitValues = Uint8Array.from({ length: 0x80 }, (_, unit) => (unit < 0x3a ? unit - 0x30 : unit - 0x57))
 
 /** Writes the bytes of hexadecimal digits, without a header. */
 export function writeHex(writer: Writer, hex: string): void {
   for (let i = 0; i < hex.length; i += 2) {
-    writer.byte((digit(hex.charCodeAt(i)) << 4) | digit(hex.charCodeAt(i + 1)))
+    const high = digitValues[hex.charCodeAt(i)] as number
+    writer.byte((high << 4) | (digitValues[hex.charCodeAt(i + 1)] as number))
   }
 }
 
