@@ -36,6 +36,8 @@ interface Mark {
   readonly offset: number
   readonly inFlightBytes: number
   readonly cause: MarkCause
+  /** Whether so little is ahead of the mark that its round trip is that of the empty link. */
+  readonly isUnloaded: boolean
   /** The longest pause in the echoes since the mark was sent. */
   longestPauseMs: number
 }
@@ -51,6 +53,10 @@ export class CongestionWindow {
   /** The marks whose echoes are outstanding, oldest first. */
   readonly #marks: Mark[] = []
 
+  get isMeasured(): boolean {
+    return this.#baseRoundTripMs < Infinity
+  }
+
   get hasRoom(): boolean {
     return this.#sentBytes - this.#echoedBytes < this.#windowBytes
   }
@@ -62,14 +68,13 @@ export class CongestionWindow {
 
   /** Reports whether a packet can be sent whole. Before the first echo, it would distort the base round trip. */
   fits(sizeBytes: number): boolean {
-    const share = this.#baseRoundTripMs === Infinity ? 1 / marksPerWindow : 1 / 2
+    const share = this.isMeasured ? 1 / 2 : 1 / marksPerWindow
     return sizeBytes <= share * this.#windowBytes && this.#sentBytes - this.#echoedBytes < this.#windowBytes
   }
 
   /** Each mark costs the peer a message, so a link that has been measured gets none until its window is half full. */
   get isMarkDue(): boolean {
-    const isNeeded =
-      this.#baseRoundTripMs === Infinity || 2 * (this.#sentBytes - this.#echoedBytes) >= this.#windowBytes
+    const isNeeded = !this.isMeasured || 2 * (this.#sentBytes - this.#echoedBytes) >= this.#windowBytes
     return isNeeded && this.#sentBytes - this.#markedBytes >= this.quantumBytes
   }
 
@@ -82,12 +87,21 @@ export class CongestionWindow {
     this.#sentBytes += sizeBytes
   }
 
-  /** Records a mark, and returns its number. */
-  mark(nowMs: number, cause: MarkCause): number {
+  /** Records a mark, and returns its number. `uncountedBytes` may be ahead of it, although `sent` was not told. */
+  mark(nowMs: number, cause: MarkCause, uncountedBytes: number): number {
     const inFlightBytes = this.#sentBytes - this.#echoedBytes
     this.#markedBytes = this.#sentBytes
     const seq = ++this.#lastSeq
-    this.#marks.push({ seq, sentMs: nowMs, offset: this.#sentBytes, inFlightBytes, cause, longestPauseMs: 0 })
+    const isUnloaded = uncountedBytes + (cause === 'leading' ? 0 : inFlightBytes) <= minBytes
+    this.#marks.push({
+      seq,
+      sentMs: nowMs,
+      offset: this.#sentBytes,
+      inFlightBytes,
+      cause,
+      isUnloaded,
+      longestPauseMs: 0,
+    })
     return seq
   }
 
@@ -111,8 +125,7 @@ export class CongestionWindow {
     this.#echoedMs = nowMs
   }
 
-  #adjust({ offset, inFlightBytes, cause, longestPauseMs }: Mark, roundTripMs: number): void {
-    const isUnloaded = cause === 'leading' || inFlightBytes <= minBytes
+  #adjust({ offset, inFlightBytes, cause, isUnloaded, longestPauseMs }: Mark, roundTripMs: number): void {
     // If the route gets longer, the window shrinks until its marks are unloaded, and these then raise the base.
     if (isUnloaded || roundTripMs < this.#baseRoundTripMs) this.#baseRoundTripMs = roundTripMs
     if (cause !== 'limited') return

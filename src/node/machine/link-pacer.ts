@@ -14,6 +14,12 @@ import { firstRollCallSeq } from './input-output.ts'
 const maxPartialPackets = 4
 /** Bytes of small pushes that may be sent beyond the window between two echoes. Untuned. */
 const overdraftBytes = 8192
+/**
+ * Pushes within this rate (1 Mbit/s) and burst are not counted while nothing waits, so that a link without bulk data
+ * needs marks only until it is measured. Untuned.
+ */
+const freeBytesPerMs = 125
+const freeBurstBytes = 16_384
 /** With this many bytes waiting, the senders of deltas should hold back. */
 const backlogBytes = 1_048_576
 /** A link that waits for an echo repeats its last mark this often, so that progress does not depend on any one message. */
@@ -64,6 +70,8 @@ export class LinkPacer {
   #waitingPackets = 0
   #overdrawnBytes = 0
   #markedMs = 0
+  /** When the pushes that were not counted will have left at `freeBytesPerMs`. */
+  #freeFromMs = -Infinity
   waitingBytes: number = 0
 
   /** `isPacing` is false for a peer that neither echoes marks nor joins fragments. Nothing waits then. */
@@ -130,8 +138,13 @@ export class LinkPacer {
       return
     }
     const window = this.#window
-    if (this.#queues.size === 0 && window.fits(bytes.length)) {
-      return this.#sendCounted(bytes, nowMs)
+    if (this.#queues.size === 0) {
+      const freeFromMs = Math.max(this.#freeFromMs, nowMs) + bytes.length / freeBytesPerMs
+      if (lane.kind === 'push' && window.isMeasured && freeFromMs <= nowMs + freeBurstBytes / freeBytesPerMs) {
+        this.#freeFromMs = freeFromMs
+        return this.#transmit(bytes)
+      }
+      if (window.fits(bytes.length)) return this.#sendCounted(bytes, nowMs)
     }
     if (lane.kind === 'push' && !this.hasWaiting(lane.space) && this.#mayOverdraw(bytes.length)) {
       this.#overdrawnBytes += bytes.length
@@ -226,7 +239,8 @@ export class LinkPacer {
   }
 
   #mark(nowMs: number, cause: MarkCause = this.#queues.size > 0 ? 'limited' : 'routine'): number {
-    const seq = this.#window.mark(nowMs, cause)
+    const uncountedBytes = Math.max(0, this.#freeFromMs - nowMs) * freeBytesPerMs
+    const seq = this.#window.mark(nowMs, cause, uncountedBytes)
     this.#sendMark(seq, nowMs)
     return seq
   }
