@@ -181,7 +181,7 @@ export const settings = {
   documentCacheBytes: {
     reader: bytes,
     fallback: '512MiB',
-    help: 'Memory for the documents that editors have open, in addition to the entry cache.',
+    help: 'Memory for the documents that editors have open and for long lists, in addition to the entry cache.',
   },
   documentBytes: {
     reader: bytes,

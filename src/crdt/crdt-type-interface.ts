@@ -21,7 +21,7 @@ export const notesTypeId: TypeId = systemTypes.notes
 export interface MemoValue {
   /** The approximate size in bytes, which counts against the cache's size limit. */
   readonly weight: number
-  /** Set if every write to a document needs the value, and rebuilding it is slow. It is then cached like an open document. */
+  /** Set if every write to the entry needs the value, and rebuilding it is slow. It is then cached like an open document. */
   readonly isCostly?: boolean
   /** Frees memory outside the JavaScript heap, such as that of a WebAssembly module. The memo is not used afterwards. */
   release?(): void

@@ -69,7 +69,7 @@ export interface OpenOptions {
   readonly log?: Partial<Retention> & { readonly auditMs?: number; readonly tasksMs?: number }
   /** Memory for the cache of entries, for all spaces together. */
   readonly cacheBytes?: number
-  /** Memory for the documents that editors have open or that are pinned, and for long edit journals, in addition to `cacheBytes`. */
+  /** Memory for the documents that editors have open or that are pinned, and for long edit journals and lists, in addition to `cacheBytes`. */
   readonly documentCacheBytes?: number
   /** The memory that one `text` or `doc` may take: 64 MiB by default. Use the same value on every node. */
   readonly documentBytes?: number

@@ -10,7 +10,7 @@
  *
  * Pinned entries, which are the documents that editors have open, are in a third ring with a budget of its own. Other
  * entries therefore never displace them. If they exceed that budget, the same second-chance eviction applies. Long
- * edit journals are in that ring too.
+ * edit journals and long lists that are being edited are in that ring too.
  *
  * Eviction happens only in `trim`, which is called between operations, so an entry in use is never removed.
  */

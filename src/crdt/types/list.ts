@@ -322,6 +322,8 @@ type Cell = readonly [Path, Siblings]
  */
 const itemWeight = 560
 const stepWeight = 8
+/** A list of at most this weight, or about 500 short items, is sorted again in a few milliseconds. Untuned. */
+const maxCheapWeight = 300_000
 /** The most items that one `splice` inserts. They are passed as arguments, whose number the stack limits. */
 const maxRunLength = 10_000
 
@@ -347,7 +349,19 @@ class SortedItems implements MemoValue {
   #previousCells: readonly Cell[] = []
   /** The frozen value shared by all readers. */
   #cachedValues: readonly Value[] | undefined
+  #isEdited = false
   weight = 0
+
+  /** Lists that are only read stay in the entry cache, or an export would fill the memory of documents. */
+  get isCostly(): boolean {
+    return this.#isEdited && this.weight > maxCheapWeight
+  }
+
+  static toEdit(cells: Cells): SortedItems {
+    const sorted = SortedItems.of(cells)
+    sorted.#isEdited = true
+    return sorted
+  }
 
   static of(cells: Cells): SortedItems {
     const { memo, version } = cells
@@ -589,7 +603,7 @@ export const list: CrdtType<readonly Value[]> = {
       parameters: ['at', 'values'],
       spread: true,
       run(cells, change, args) {
-        const sorted = SortedItems.of(cells)
+        const sorted = SortedItems.toEdit(cells)
         const { items } = sorted
         const at = indexArgument(args, 'at', items.length, items.length)
         const inserted = valueArguments(args, 'values')
@@ -613,7 +627,7 @@ export const list: CrdtType<readonly Value[]> = {
     remove: {
       parameters: ['at', 'count'],
       run(cells, change, args) {
-        const sorted = SortedItems.of(cells)
+        const sorted = SortedItems.toEdit(cells)
         const { items } = sorted
         const at = indexArgument(args, 'at', items.length, items.length)
         const count = integerArgument(args, 'count', { min: 0 })
@@ -640,7 +654,7 @@ export const list: CrdtType<readonly Value[]> = {
     move: {
       parameters: ['from', 'to'],
       run(cells, change, args) {
-        const sorted = SortedItems.of(cells)
+        const sorted = SortedItems.toEdit(cells)
         const { items } = sorted
         const from = indexArgument(args, 'from', items.length, items.length - 1)
         const to = indexArgument(args, 'to', items.length, items.length - 1)

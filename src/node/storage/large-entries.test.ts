@@ -66,6 +66,22 @@ test('[R50] [R51] with an empty cache and a watcher, a call reads a few rows of 
   await watch.return()
 })
 
+test('long lists that are being edited do not displace each other from a small cache', async () => {
+  await using node = await openNode({ memory: true, cacheBytes: 1 << 20 })
+  const lists = ['a', 'b', 'c', 'd', 'e', 'f'].map((key) => node.space('s').list(key))
+  const insertInEach = async (): Promise<void> => {
+    for (const list of lists) {
+      await list.insert(100, 'new')
+      await node.flush()
+    }
+  }
+  for (const list of lists) await list.insert(0, ...values)
+  await insertInEach()
+  const get = vi.spyOn(node.store, 'get')
+  await insertInEach()
+  expect(get.mock.calls.length).toBeLessThan(4 * lists.length)
+})
+
 test('[R51] the rows of a deleted entry are removed after a restart, and before a purge completes', async () => {
   await using folder = await temporaryDir()
   const dir = folder.path('data')
