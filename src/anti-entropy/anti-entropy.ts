@@ -305,7 +305,7 @@ export class AntiEntropy {
 
   get wakeAt(): number {
     let atMs = Math.min(this.#roundAt, this.#burstAt)
-    for (const { keepaliveAt } of this.#senders) atMs = Math.min(atMs, keepaliveAt)
+    for (const { keepaliveAt, offerAt } of this.#senders) atMs = Math.min(atMs, keepaliveAt, offerAt)
     for (const { reloadAt } of this.#receivers.values()) atMs = Math.min(atMs, reloadAt)
     return atMs
   }
@@ -326,6 +326,7 @@ export class AntiEntropy {
     for (const sender of this.#senders) {
       if (sender.hasTimedOut(nowMs)) sender.end('timeout', nowMs)
       else if (nowMs >= sender.keepaliveAt) sender.keepalive(nowMs)
+      if (nowMs >= sender.offerAt) sender.continueOffer(nowMs)
     }
     for (const receiver of this.#receivers.values()) {
       if (nowMs >= receiver.reloadAt) receiver.reloadChunks(nowMs)

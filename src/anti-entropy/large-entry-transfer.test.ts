@@ -3,7 +3,10 @@ import { expect, test, vi } from 'vitest'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import { bodyOf } from '../../test/support/replica/rows.test-kit.ts'
 import { seeds } from '../../test/support/random-runs.ts'
+import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
+import { chainHashesOf } from '../replica/fork-detection.ts'
+import { OriginLog } from '../replica/origin-delta-log.ts'
 import { CellPacker } from './row-scan.ts'
 
 const limits = { stepCells: 100, cellBytes: 2000, bootstrapSiblings: 20 }
@@ -33,6 +36,23 @@ test('[AE20] the sender reads a large entry in bounded steps', () => {
   fleet.sendDigest(a, b)
   expect(largestStep(fleet, () => packed.mock.calls.length)).toBeLessThan(2 * limits.stepCells)
   expect(packed.mock.calls.length).toBeGreaterThanOrEqual(2000)
+  expect(differences(fleet)).toEqual([])
+})
+
+test('[AE20] the sender reads the chain hashes of large deltas in bounded steps, and sends them all', () => {
+  const fleet = new Fleet({ members: 2, limits: { bootstrapLogBytes: 0 } })
+  const [a, b] = fleet.members as readonly [Member, Member]
+  const deltas = 40
+  for (let at = 0; at < deltas; at++) a.write('k', register, 'set', { value: `${at}`.padEnd(200_000, '.') })
+  a.commit()
+  const expected = chainHashesOf(a.space, a.replica.origin, deltas - 1).links
+  using read = vi.spyOn(OriginLog.prototype, 'chainHashAt')
+  fleet.link(a, b)
+  fleet.sendDigest(a, b)
+  fleet.settle()
+  expect(read.mock.calls.length).toBeLessThan(deltas / 2)
+  fleet.pass(1000)
+  expect(fleet.frames('snapshot-begin')).toMatchObject([{ heads: [{ links: expected }] }])
   expect(differences(fleet)).toEqual([])
 })
 

@@ -6,7 +6,7 @@
  * The digest of the sent cells must match the Merkle tree. A mismatch means that the local data is corrupt, and aborts
  * the transfer.
  */
-import { equalBytes } from '../base/encoding/bytes.ts'
+import { concatBytes, equalBytes } from '../base/encoding/bytes.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import { SkeinError } from '../base/errors.ts'
 import { chainHashBytes } from '../crdt/delta.ts'
@@ -34,6 +34,9 @@ function fitsInPacket(frame: SnapshotBegin): boolean {
   encodeFrame(writer, frame)
   return writer.finish().length <= limits.packetBytes
 }
+
+/** The deltas of one origin that a step reads for their chain hashes: a few milliseconds. Untuned. */
+const stepLogBytes = 2_097_152
 
 interface SentChunk {
   readonly seq: number
@@ -63,6 +66,8 @@ export class SnapshotSender {
   #leaves: LeafRanges | undefined
   /** What the offer needs, while the peer lists its blocks. */
   #awaited: { readonly stored: SpaceState; readonly sums: MerkleSums } | undefined
+  /** The remaining steps of the offer. */
+  #offering: Generator<void, void, void> | undefined
   #matcher: BlockMatcher | undefined
   #packer: CellPacker | undefined
   #pin: ReadonlyVector | undefined
@@ -154,9 +159,30 @@ export class SnapshotSender {
   }
 
   #offer(stored: SpaceState, leaves: LeafRanges, expected: Sum): void {
-    this.#leaves = leaves
     this.#expected = expected
-    this.#sendBegin(stored)
+    this.#offering = this.#offerInSteps(stored, leaves)
+    this.continueOffer(this.progressMs)
+  }
+
+  /** When to call `continueOffer`. */
+  get offerAt(): number {
+    return this.ended || this.#offering === undefined ? Infinity : this.progressMs + 1
+  }
+
+  continueOffer(nowMs: number): void {
+    this.progressMs = nowMs
+    if (this.#offering?.next().done === true) this.#offering = undefined
+  }
+
+  *#offerInSteps({ positions, root }: SpaceState, leaves: LeafRanges): Generator<void, void, void> {
+    const maxHashes = Math.min(maxForkChainHashes, Math.floor(wireLimits.snapshotChainHashes / positions.length))
+    const begin: Position[] = []
+    for (const position of positions) {
+      const links = yield* this.#chainHashesBefore(position, maxHashes)
+      begin.push({ ...position, ...(links && { links }) })
+    }
+    this.#leaves = leaves
+    this.#sendBeginFrame(begin, { count: root[4] as number, root: rootBytes(root, 16) })
     this.#pump()
   }
 
@@ -208,15 +234,6 @@ export class SnapshotSender {
     this.#offer(stored, leaves, sums.within(leaves))
   }
 
-  #sendBegin({ positions, root }: SpaceState): void {
-    const maxHashes = Math.min(maxForkChainHashes, Math.floor(wireLimits.snapshotChainHashes / positions.length))
-    const begin = positions.map((position): Position => {
-      const links = this.#chainHashesBefore(position, maxHashes)
-      return { ...position, ...(links && { links }) }
-    })
-    this.#sendBeginFrame(begin, { count: root[4] as number, root: rootBytes(root, 16) })
-  }
-
   /**
    * Sends the `snapshot-begin` frame, split into as many frames as are needed to fit in packets. The first origin in
    * each frame carries its full causal context, which may fill half a packet.
@@ -240,15 +257,30 @@ export class SnapshotSender {
 
   /**
    * Returns the hashes that precede the given position in its origin's hash chain. The receiver stores them so that it
-   * can detect a later fork among deltas that it received only through the snapshot.
+   * can detect a later fork among deltas that it received only through the snapshot. Each hash is read with its delta,
+   * so this pauses between large ones.
    */
-  #chainHashesBefore({ origin, seq, chain }: Position, maxHashes: number): Uint8Array | undefined {
-    const localHash = this.space.logs.get(origin)?.chainHashAt(seq)
-    // Send no hashes if the log no longer matches the snapshot's position. That happens if fork recovery has replaced
-    // the origin's history since the snapshot was taken.
-    if (localHash === undefined || !equalBytes(localHash, chain.subarray(0, chainHashBytes))) return undefined
-    const { links } = chainHashesOf(this.space, origin, seq - 1, maxHashes)
-    return links.length === 0 ? undefined : links
+  *#chainHashesBefore(
+    { origin, seq, chain }: Position,
+    maxHashes: number,
+  ): Generator<void, Uint8Array | undefined, void> {
+    const parts: Uint8Array[] = []
+    for (let from = seq; ;) {
+      const log = this.space.logs.get(origin)
+      const localHash = log?.chainHashAt(seq)
+      // Send no hashes if the log no longer matches the snapshot's position. That happens if fork recovery has replaced
+      // the origin's history since the snapshot was taken.
+      if (log === undefined || localHash === undefined || !equalBytes(localHash, chain.subarray(0, chainHashBytes)))
+        return undefined
+      const deltaBytes = log.bytes / Math.max(1, log.seq - log.floor + 1)
+      const count = Math.min(maxHashes - (seq - from), Math.ceil(stepLogBytes / deltaBytes))
+      const run = chainHashesOf(this.space, origin, from - 1, count)
+      parts.unshift(run.links)
+      from -= run.links.length / chainHashBytes
+      if (run.links.length < count * chainHashBytes || seq - from >= maxHashes)
+        return from === seq ? undefined : concatBytes(parts)
+      yield
+    }
   }
 
   #packEntry(siblings: readonly EncodedSibling[], stored: SpaceState): void {
