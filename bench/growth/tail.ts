@@ -26,15 +26,19 @@ const phases: readonly Phase[] = [
   { name: 'warm at 2,000 a second', rate: 2000, writes: 8000 },
 ]
 const warmingRate = 2000
+/** JetStream cannot sync 2,000 writes a second here, and needs no warming. */
+const maxSyncedRate = 500
 const sizes = { full: { rounds: 3, share: 1 }, quick: { rounds: 1, share: 0.02 } }
 
 /** Starts a new fleet, and returns its 99th percentile of lag in each phase. */
 async function measureFleet(contestant: Contestant, share: number): Promise<number[]> {
   await using fleet = await Fleet.open(contestant, { nodes: 3 })
   const lagsMs: number[] = []
+  const maxRate = contestant.variant === syncedCluster ? maxSyncedRate : Infinity
   let slice = 0
   for (const { rate, writes, warmingWrites } of phases) {
-    if (warmingWrites !== undefined)
+    if (rate > maxRate) break
+    if (warmingWrites !== undefined && warmingRate <= maxRate)
       await measureSlice(fleet, slice++, warmingRate, (share * warmingWrites) / warmingRate)
     const { figures } = await measureSlice(fleet, slice++, rate, (share * writes) / rate)
     lagsMs.push(figures.p99 ?? NaN)
@@ -80,13 +84,14 @@ async function run({ quick, progress }: Plan): Promise<Outcome> {
       unit: 'x',
       value: spread(lagsOf(ours).map((lagMs, round) => lagMs / (lagsOf(other)[round] ?? NaN))),
     })
+    const measured = others.filter((other) => other.rounds[0]?.[at] !== undefined)
     return [
-      ...[ours, ...others].map((system): Figure => ({
+      ...[ours, ...measured].map((system): Figure => ({
         name: `${name}, ${system.name}`,
         unit: 'ms',
         value: spread(lagsOf(system)),
       })),
-      ...others.map((other, rank) => ({
+      ...measured.map((other, rank) => ({
         ...beside(other),
         ...(rank === 0 && !quick && atMost !== undefined && { goal: { atMost } }),
       })),
