@@ -51,8 +51,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/node/machine/links.ts',
-        from: "else this.outputs.push({ kind: 'send', link, bytes })",
-        to: "else this.outputs.push({ kind: 'send', link, bytes: withUnknownFrame(bytes) })",
+        from: "(bytes) => this.outputs.push({ kind: 'send', link, bytes })",
+        to: "(bytes) => this.outputs.push({ kind: 'send', link, bytes: withUnknownFrame(bytes) })",
       },
       {
         file: 'src/node/machine/links.ts',
