@@ -34,7 +34,8 @@ async function partitionedPair(): Promise<{
     await heal()
     partition([0])
     for (const [side, node] of nodes.entries()) {
-      write(node.space('s'), side)
+      // A conditional write is made only once its node has given up on a turn.
+      await write(node.space('s'), side)
       // The next side's writes must have later timestamps.
       const nowMs = Date.now()
       await until(() => Date.now() > nowMs + 1 || undefined)
