@@ -219,22 +219,27 @@ test('a caller that reads none of its responses is disconnected', async () => {
   await using it = await serveNode(await memory(), { stalledMs: 200 })
   const space = it.node.space('s')
   for (let i = 0; i < 60; i++) space.register(`k${i}`).set('x'.repeat(60_000))
-  const socket = connect(it.server.port, '127.0.0.1')
-  socket.on('error', () => undefined)
-  const closed = new Promise((resolve) => socket.once('close', resolve))
-  let read = 0
-  socket.on('data', (chunk) => (read += chunk.length))
   const requestText = 'GET /v1/spaces/s/entries?limit=60 HTTP/1.1\r\nhost: localhost\r\n\r\n'
   // More than the kernel's socket buffers hold.
   const requestCount = 40
+  using entered = vi.spyOn(Connections.prototype, 'enter')
   using admitted = vi.spyOn(Connections.prototype, 'assign')
-  socket.write(requestText.repeat(requestCount))
-  socket.pause()
-  await expect.poll(() => admitted.mock.calls.length).toBeGreaterThan(0)
-  await expect.poll(() => it.server.usage()).toEqual([])
-  socket.resume()
-  await closed
-  expect(read).toBeLessThan(requestCount * 60 * 60_000)
+  // If this process stalls right after the accept, the connection times out before its first request is read.
+  for (let attempt = 0; admitted.mock.calls.length === 0; attempt++) {
+    expect(attempt).toBeLessThan(10)
+    const socket = connect(it.server.port, '127.0.0.1')
+    socket.on('error', () => undefined)
+    const closed = new Promise((resolve) => socket.once('close', resolve))
+    let read = 0
+    socket.on('data', (chunk) => (read += chunk.length))
+    socket.write(requestText.repeat(requestCount))
+    socket.pause()
+    await expect.poll(() => entered.mock.calls[attempt]?.[0].destroyed).toBe(true)
+    await expect.poll(() => it.server.usage()).toEqual([])
+    socket.resume()
+    await closed
+    expect(read).toBeLessThan(requestCount * 60 * 60_000)
+  }
   // A client that waits longer than that for its response still gets it.
   const waits = '/v1/spaces/s/transact?wait=peers:1&timeout=1000'
   const operations = [{ key: 'k', type: 'register', op: 'set', value: 1 }]
