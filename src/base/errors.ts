@@ -143,7 +143,7 @@ const requests = {
   },
   too_large: {
     meaning: 'A value, a delta or a collection is larger, or nested deeper, than its limit.',
-    action: 'Split or flatten it. Keep a file in an object store, and write its address. See docs/reference/limits.md.',
+    action: 'Split or flatten it; see docs/reference/limits.md.',
   },
   response_too_large: {
     meaning: 'The entry is too large for one response.',
