@@ -82,8 +82,8 @@ export const antiEntropyFaults: readonly Fault[] = [
   {
     name: 'anti-entropy: an offer omits the chain links before its heads',
     file: 'src/anti-entropy/snapshot-sender.ts',
-    find: 'return links.length === 0 ? undefined : links',
-    replace: 'return links.length < 0 ? links : undefined',
+    find: 'return from === seq ? undefined : concatBytes(parts)',
+    replace: 'return from > seq ? concatBytes(parts) : undefined',
     tests: ['src/anti-entropy/fork-resolution'],
   },
   {
