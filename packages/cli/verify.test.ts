@@ -23,7 +23,7 @@ test('verify names the peer that differs, and the keys', async () => {
     )
   })
   // The repair would be faster than the question.
-  for (const node of [one, two]) node.replica.open('s').mergeEntry = ({ key }) => key === 'k-2'
+  for (const node of [one, two]) node.replica.open('s').mergeCells = ({ key }) => key === 'k-2'
   const { fleet } = one
   const verify = fleet.verify.bind(fleet)
   // A busy machine may answer late.
