@@ -4,8 +4,8 @@
  * 1. Digest: send hashes of the causal context and the Merkle root to a random peer, every round and after bursts of
  *    changes. Equal digests prove equal state.
  * 2. Delta exchange: if the contexts differ, exchange version vectors, then send the missing deltas from the log.
- * 3. Snapshot transfer: if the log no longer has the deltas, or the replica is empty, send the cells of the leaf ranges
- *    that differ, all from one snapshot.
+ * 3. Snapshot transfer: if the log no longer has the deltas, or the replica is empty, compare the Merkle trees, and send the
+ *    cells that differ, all from one snapshot.
  * 4. Integrity repair: equal contexts with different roots indicate corruption or a bug. Compare cells as in step 3,
  *    then report and repair the difference.
  *
@@ -22,7 +22,7 @@ import type { OriginId } from '../crdt/version-vector.ts'
 import type { Row, RowReader } from '../base/row-interfaces.ts'
 import { compareHeads } from '../replica/fork-detection.ts'
 import type { Space } from '../replica/space.ts'
-import type { Chains, Frame, SyncDigest, NodeId, SpaceId, SnapshotRequest } from '../wire/frame-types.ts'
+import type { Chains, Deltas, Frame, SyncDigest, NodeId, SpaceId, SnapshotRequest } from '../wire/frame-types.ts'
 import { SnapshotReceiver, type SnapshotCause } from './snapshot-receiver.ts'
 import { rootBytes } from './merkle-digest-arithmetic.ts'
 import { DeltaExchange } from './delta-exchange.ts'
@@ -37,6 +37,8 @@ import {
   type SyncContext,
   type SyncOutput,
 } from './outputs-and-limits.ts'
+import { CatchUpProgress } from './catch-up-progress.ts'
+import { decodeOffer } from './interrupted-snapshot.ts'
 import { PeerBackoff } from './peer-backoff.ts'
 import { Scans } from './row-scan.ts'
 
@@ -45,11 +47,13 @@ interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'rand
   /** The wall clock, if it differs from the clock that drives the timers. */
   wall?(nowMs: number): number
   isHostOf?(peer: NodeId): boolean
+  readonly inTransit?: SyncContext['inTransit']
 }
 
 export class AntiEntropy {
   /** Pending outputs, in order. The caller drains the list. */
   readonly outputs: SyncOutput[] = []
+  readonly progress: CatchUpProgress = new CatchUpProgress()
   readonly #context: SyncContext
   readonly #peers = new Map<NodeId, SyncPeer>()
   readonly durability: DurabilityReports
@@ -90,14 +94,17 @@ export class AntiEntropy {
       random,
       limits,
       backoff: new PeerBackoff(limits.maxBackoffMs),
+      progress: this.progress,
       outputs: this.outputs,
       activeExchanges: new Set(),
+      damaged: new WeakSet(),
       undrained: new Map(),
       wall,
       isHostOf: (peer) => config.isHostOf?.(peer) === true,
+      inTransit: (peer, space) => config.inTransit?.(peer, space) ?? [],
     }
     this.#changedSpaces = replica.trackSpaces()
-    this.#scans = new Scans(this.outputs)
+    this.#scans = new Scans(this.outputs, limits.stepCells)
     this.#storedStates = new StoredStates(replica)
     this.#forks = new Forks(this.#context)
     this.durability = new DurabilityReports(this.#context, (id) => replica.byId(id))
@@ -105,8 +112,10 @@ export class AntiEntropy {
 
   linkUp(node: NodeId, nowMs: number): void {
     if (!this.#peers.has(node)) this.#peers.set(node, new SyncPeer(node, nowMs))
+    this.#endDeleted(nowMs)
     for (const receiver of this.#receivers.values())
       if (receiver.peer === node && receiver.paused) receiver.resume(nowMs)
+    this.#reapSessions(nowMs)
   }
 
   /** Records the spaces that a peer replicates. The set is not copied, so the caller may update it in place. */
@@ -134,7 +143,7 @@ export class AntiEntropy {
     for (const exchange of peer.exchanges.values()) exchange.end('lost', nowMs)
     for (const receiver of this.#receivers.values()) {
       if (receiver.peer !== node) continue
-      receiver.paused = true
+      receiver.pause()
       // If the peer had not offered a snapshot yet, end the session instead of pausing it, so that another peer can be
       // asked.
       if (receiver.isWaiting && !receiver.hasTarget) receiver.end('lost', nowMs)
@@ -190,7 +199,7 @@ export class AntiEntropy {
     this.#endDeleted(nowMs)
     this.#storedStates.stored()
     for (const receiver of this.#receivers.values()) receiver.stored(nowMs)
-    for (const applier of this.#appliers.values()) applier.step()
+    for (const applier of this.#appliers.values()) applier.step(nowMs)
     this.durability.stored()
     for (const exchange of this.#context.activeExchanges) exchange.stored(nowMs)
     this.#reapSessions(nowMs)
@@ -221,8 +230,29 @@ export class AntiEntropy {
       if (space.deleted) this.#forgetExchanges(space)
       // A space that was just loaded may have a snapshot to finish applying.
       else if (space.snapshotMerge !== undefined) this.#unsettled.add(space)
+      else if (space.staging !== undefined && !this.#receivers.has(space)) this.#reloadSnapshot(space, nowMs)
     }
     this.#changedSpaces.clear()
+  }
+
+  /** Takes up the snapshot transfer that a restart has interrupted. */
+  #reloadSnapshot(space: Space, nowMs: number): void {
+    const offer = decodeOffer(space.staging?.offer ?? new Uint8Array(0))
+    if (offer === undefined) return space.abandonStaging()
+    const { peer, session } = offer
+    const receiver = new SnapshotReceiver(
+      this.#context,
+      this.#scans,
+      this.#forks,
+      space,
+      peer,
+      nowMs,
+      'behind',
+      session,
+    )
+    this.#receivers.set(space, receiver)
+    receiver.reload(offer, nowMs)
+    if (!this.#peers.has(peer)) receiver.pause()
   }
 
   #forgetExchanges({ id }: Space): void {
@@ -275,7 +305,8 @@ export class AntiEntropy {
 
   get wakeAt(): number {
     let atMs = Math.min(this.#roundAt, this.#burstAt)
-    for (const { keepaliveAt } of this.#senders) atMs = Math.min(atMs, keepaliveAt)
+    for (const { keepaliveAt, offerAt } of this.#senders) atMs = Math.min(atMs, keepaliveAt, offerAt)
+    for (const { reloadAt } of this.#receivers.values()) atMs = Math.min(atMs, reloadAt)
     return atMs
   }
 
@@ -293,15 +324,18 @@ export class AntiEntropy {
     // Also advance sessions that are waiting for the store, in case a batch was stored without a notification.
     this.stored(nowMs)
     for (const sender of this.#senders) {
-      if (nowMs - sender.progressMs > limits.sessionTimeoutMs) sender.end('timeout', nowMs)
+      if (sender.hasTimedOut(nowMs)) sender.end('timeout', nowMs)
       else if (nowMs >= sender.keepaliveAt) sender.keepalive(nowMs)
+      if (nowMs >= sender.offerAt) sender.continueOffer(nowMs)
     }
     for (const receiver of this.#receivers.values()) {
+      if (nowMs >= receiver.reloadAt) receiver.reloadChunks(nowMs)
       if (!receiver.hasTimedOut(nowMs)) continue
       const waitedMs = nowMs - receiver.progressMs
       const isLost = receiver.paused && waitedMs <= limits.scanTimeoutMs
       if (!isLost) backoff.failed(receiver.peer, receiver.space.id, waitedMs, nowMs)
-      receiver.end(isLost ? 'lost' : 'timeout', nowMs)
+      if (receiver.isResumable) receiver.pause()
+      else receiver.end(isLost ? 'lost' : 'timeout', nowMs)
     }
     this.#reapSessions(nowMs)
   }
@@ -326,6 +360,12 @@ export class AntiEntropy {
         peer.spaces.has(id) && !peer.isQuiescent(id, state, nowMs - quiescentMs)
       for (const { node } of peers.filter(isDue).slice(0, roundPeers)) this.#sendDigest(node, space, id)
     }
+    // An interrupted transfer is set aside only once other peers are heard, and a quiescent peer would stay silent.
+    for (const [space, { paused, isResumable, isSetAside, peer: sender }] of this.#receivers) {
+      if (!paused || !isResumable || isSetAside) continue
+      const other = peers.find(({ node, spaces: held }) => node !== sender && held.has(space.id))
+      if (other !== undefined) this.compare(other.node, space)
+    }
     for (const peer of peers.slice(0, roundPeers)) this.durability.report(peer, spaces, nowMs)
   }
 
@@ -348,16 +388,27 @@ export class AntiEntropy {
   /** Whether a delta exchange or snapshot transfer may be waiting for the next batch of rows to be stored. */
   get awaitsStore(): boolean {
     for (const { awaitsStore } of this.#context.activeExchanges) if (awaitsStore) return true
-    return this.#receivers.size + this.#appliers.size + this.#senders.length > 0
+    for (const { paused } of this.#receivers.values()) if (!paused) return true
+    return this.#appliers.size > 0 || this.#senders.some(({ paused }) => !paused)
   }
 
-  /**
-   * Whether a delta exchange still has deltas to send to some peer. If so, a delta that is pushed now could reach that
-   * peer before the older deltas that it depends on.
-   */
-  get isSending(): boolean {
-    for (const { isSending } of this.#context.activeExchanges) if (isSending) return true
-    return false
+  /** Reports whether a delta exchange is sending to the peer. It goes on until the peer has the newest delta too. */
+  isSendingTo(node: NodeId, id: SpaceId): boolean {
+    return this.#context.activeExchanges.size > 0 && this.#peers.get(node)?.exchanges.get(id)?.isSending === true
+  }
+
+  /** Reports whether a snapshot of the space is arriving, or deltas of which the sender has announced more. */
+  isFetching(id: SpaceId): boolean {
+    if (this.#context.replica.byId(id)?.catchingUp === true) return true
+    return [...this.#peers.values()].some(({ exchanges }) => exchanges.get(id)?.expectsMore === true)
+  }
+
+  /** Notes that a part of a large packet about the space has arrived, so the peer is not silent. */
+  arriving(node: NodeId, id: SpaceId, nowMs: number): void {
+    this.#peers.get(node)?.exchanges.get(id)?.arriving(nowMs)
+    const space = this.#context.replica.byId(id)
+    const receiver = space && this.#receivers.get(space)
+    if (receiver?.peer === node) receiver.arriving(nowMs)
   }
 
   /** Sends a peer the digest of a space and requests its digest in return. */
@@ -386,6 +437,7 @@ export class AntiEntropy {
       peer.exchanges.get(frame.space)?.end('rejected', nowMs)
       const receiver = this.#receivers.get(space)
       if (receiver?.peer === from) receiver.end('rejected', nowMs)
+      if (frame.kind === 'snapshot-blocks') this.#findSender(from, space)?.end('rejected', nowMs)
     }
     this.#reapSessions(nowMs)
   }
@@ -406,6 +458,7 @@ export class AntiEntropy {
         const exchange = this.#exchange(peer, space, frame.space)
         if (frame.more && !this.#hasPendingRequest(frame.space, space, nowMs)) exchange.resume()
         const arrival = exchange.deltas(frame, nowMs)
+        if (arrival === 'progress' || arrival === 'done') this.#countDeltas(space, frame, nowMs)
         if (arrival === 'done') this.#sendDigest(peer.node, space, frame.space)
         else if (arrival === 'pruned') this.#requestSnapshot(peer, space, nowMs)
         else if (arrival === 'forked') this.#exchange(peer, space, frame.space).startChains(nowMs)
@@ -429,6 +482,10 @@ export class AntiEntropy {
         return this.durability.onRequest(peer, space, frame)
       case 'snapshot-request':
         return this.#onSnapshotRequest(peer, space, frame, nowMs)
+      case 'snapshot-sums':
+        return this.#findReceiver(peer, space, frame.session)?.sums(frame, nowMs)
+      case 'snapshot-blocks':
+        return this.#findSender(peer.node, space)?.blocks(frame, nowMs)
       case 'snapshot-begin':
         return this.#findReceiver(peer, space, frame.session)?.begin(frame, nowMs)
       case 'snapshot-chunk':
@@ -437,13 +494,24 @@ export class AntiEntropy {
         const sender = this.#findSender(peer.node, space)
         if (sender?.session === frame.session) return sender.ack(frame, nowMs)
         const receiver = this.#findReceiver(peer, space, frame.session)
+        if (frame.isBusy && receiver !== undefined) this.progress.queued(space)
         if (frame.stop) receiver?.end('stopped', nowMs)
-        else receiver?.keepalive(nowMs)
+        else receiver?.keepalive(frame.seq, nowMs)
         return
       }
       default:
         return
     }
+  }
+
+  #countDeltas(space: Space, { runs, more }: Deltas, nowMs: number): void {
+    let sizeBytes = 0
+    for (const { bodies } of runs) for (const body of bodies) sizeBytes += body.length
+    this.progress.received(space, sizeBytes)
+    // An exchange of a single chunk only repairs live writes, which go on for ever.
+    if (!more) return
+    this.progress.advanced(space)
+    this.progress.arrived(sizeBytes, nowMs)
   }
 
   /** Handles a peer that has applied the same deltas as this node but has different cells. */
@@ -486,15 +554,25 @@ export class AntiEntropy {
    * this node lost a fork, and the snapshot replaces the local state instead of being merged.
    */
   #requestSnapshot(peer: SyncPeer, space: Space, nowMs: number, cause: SnapshotCause = 'behind'): void {
-    if (this.#receivers.has(space) || space.catchingUp || this.#isAvoided(peer, space, nowMs)) return
+    if (!this.#mayReceive(peer, space, nowMs) || space.catchingUp || this.#isAvoided(peer, space, nowMs)) return
     // If a fork is suspected, compare hash chains first. The receiver rejects any snapshot whose history has forked
     // from the local history, so requesting one now would be wasted.
     if (cause !== 'fork' && this.#forks.hasSuspects(space)) {
       return this.#exchange(peer, space, space.id).startChains(nowMs)
     }
+    this.#receivers.get(space)?.end('timeout', nowMs)
     const receiver = new SnapshotReceiver(this.#context, this.#scans, this.#forks, space, peer.node, nowMs, cause)
     this.#receivers.set(space, receiver)
-    receiver.start(this.#storedStates)
+    receiver.start(this.#storedStates, peer.farAhead.has(space.id))
+  }
+
+  /**
+   * Reports whether a snapshot from this peer may start. It may replace a transfer that was set aside, but not over a
+   * new link: when a partition heals, the sender of that transfer is probably about to return as well.
+   */
+  #mayReceive({ sinceMs }: SyncPeer, space: Space, nowMs: number): boolean {
+    const receiver = this.#receivers.get(space)
+    return receiver === undefined || (receiver.isSetAside && nowMs - sinceMs >= this.#context.limits.sessionTimeoutMs)
   }
 
   #onSnapshotRequest(peer: SyncPeer, space: Space, request: SnapshotRequest, nowMs: number): void {
@@ -507,23 +585,25 @@ export class AntiEntropy {
     current?.end('lost', nowMs)
     this.#reapSessions(nowMs)
     const since = nowMs - (peer.snapshotRequestedMs.get(space.id) ?? -Infinity)
-    const { maxSnapshotSenders, snapshotIntervalMs } = this.#context.limits
+    const { maxSnapshotSenders, maxInterruptedSenders, snapshotIntervalMs } = this.#context.limits
+    const interrupted = this.#senders.filter((sender) => sender.isInterrupted(nowMs))
     const ranges = request.sums.length / 8
     // Refuse the request if it is invalid, comes too soon, or would exceed the limit on concurrent transfers, since
     // each transfer scans the whole space. Also refuse it while this node is catching up, because its cells then do not
     // match its version vector.
     const isValid = request.after === '' && (ranges === 0 || (Number.isInteger(Math.log2(ranges)) && ranges >= 8))
-    if (
-      !isValid ||
-      !this.#maySendSnapshot(peer, space, request, nowMs) ||
-      since < snapshotIntervalMs ||
-      this.#senders.length >= maxSnapshotSenders ||
-      this.#isCatchingUp(space)
-    ) {
+    const isAcceptable =
+      isValid &&
+      this.#maySendSnapshot(peer, space, request, nowMs) &&
+      since >= snapshotIntervalMs &&
+      !this.#isCatchingUp(space)
+    if (!isAcceptable || this.#senders.length - interrupted.length >= maxSnapshotSenders) {
       const frame = { kind: 'snapshot-ack', space: space.id, session: request.session, seq: 0, stop: true } as const
-      this.outputs.push({ kind: 'send', to: peer.node, frame })
+      this.outputs.push({ kind: 'send', to: peer.node, frame: isAcceptable ? { ...frame, isBusy: true } : frame })
       return
     }
+    if (this.#senders.length >= maxSnapshotSenders + maxInterruptedSenders)
+      interrupted.sort((a, b) => a.progressMs - b.progressMs)[0]?.end('lost', nowMs)
     peer.snapshotRequestedMs.set(space.id, nowMs)
     const sender = new SnapshotSender(
       this.#context,
@@ -555,11 +635,16 @@ export class AntiEntropy {
   }
 
   #onDigest(peer: SyncPeer, space: Space, frame: SyncDigest, nowMs: number): void {
+    this.#receivers.get(space)?.digestArrived(peer.node, nowMs)
     if (frame.wantsReply) this.#sendDigest(peer.node, space, frame.space)
     // Record that the peer is responsive and can supply this space; `#isAvoided` uses this to find alternatives to a
     // peer that timed out. A peer that is itself catching up cannot supply the space, so remove its record.
     if (frame.catchingUp) peer.digestReceivedMs.delete(space.id)
     else peer.digestReceivedMs.set(space.id, nowMs)
+    const cells = space.tree.root[4] as number
+    if (!frame.catchingUp && frame.count > cells) this.progress.expects(space, frame.count)
+    if (cells < frame.count * this.#context.limits.nearlyEmptyShare) peer.farAhead.add(space.id)
+    else peer.farAhead.delete(space.id)
     const found = this.#compareDigest(space, frame)
     const { durable, root } = frame
     this.outputs.push({ kind: 'report', report: { kind: 'compared', space, peer: peer.node, found, durable, root } })
@@ -610,7 +695,7 @@ export class AntiEntropy {
   }
 
   #compareDigest(space: Space, { context, root, count, catchingUp }: SyncDigest): Comparison {
-    if (catchingUp || space.catchingUp || this.#receivers.has(space)) return 'catching-up'
+    if (catchingUp || space.catchingUp || this.#receivers.get(space)?.isSetAside === false) return 'catching-up'
     if (!equalBytes(context, space.history.contextDigest())) return 'lagging'
     const localRoot = space.tree.root
     return count === localRoot[4] && equalBytes(root, rootBytes(localRoot)) ? 'equal' : 'unequal'

@@ -1,7 +1,7 @@
 /**
  * Merges a snapshot that was received from a peer, and is already stored, into the entries of its space. The merge
  * proceeds in steps of bounded size, one after each batch of rows is stored. A scan of the store supplies the keys of
- * the local entries.
+ * the local entries, unless the comparison before the snapshot has found them.
  */
 import type { SnapshotMerge } from '../replica/snapshot-merge.ts'
 import type { Space } from '../replica/space.ts'
@@ -15,6 +15,7 @@ export class SnapshotApplier {
   readonly #context: SyncContext
   readonly #scans: Scans
   readonly #merge: SnapshotMerge
+  #isStarted = false
   #scan = 0
   /** The batch that has the entries of the previous step. */
   #batch = 0
@@ -28,22 +29,33 @@ export class SnapshotApplier {
   }
 
   start(storedStates: StoredStates): void {
+    const { ranges, stale } = this.#merge.scope
+    if (stale !== undefined) {
+      this.#merge.feed(stale.keys(), true)
+      this.#isStarted = true
+      this.#batch = this.#context.replica.requestBatch()
+      return
+    }
     storedStates.next(this.space, () => {
+      this.#isStarted = true
       this.#scan = this.#scans.start(this.space, {
         // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
         isPaced: true,
-        entry: ({ key }) => this.#merge.feed([key], false),
-        page: (done) => {
+        wants: (leaf) => ranges.has(leaf),
+        entry: ({ key }, _, isFirstPart) => {
+          if (isFirstPart) this.#merge.feed([key], false)
+        },
+        page: (done, nowMs) => {
           this.#isPageRequested = false
           this.#merge.feed([], done)
-          this.step()
+          this.step(nowMs)
         },
         failed: (message) => {
           const event = { kind: 'integrity', space: this.space, peer: undefined, message, keys: [] } as const
           this.#context.outputs.push({ kind: 'event', event })
         },
       })
-      this.step()
+      this.#requestPage()
     })
   }
 
@@ -51,23 +63,22 @@ export class SnapshotApplier {
    * Applies the next entries once the previous ones are stored, so that memory use is bounded by the step size rather
    * than the snapshot size. It must not wait until the whole space is stored, which under steady writes it never is.
    */
-  step(): void {
+  step(nowMs: number): void {
     const { replica, limits } = this.#context
     const { space } = this
     if (space.deleted) {
       this.#scans.end(this.#scan)
       this.done = true
     }
-    if (this.done || this.#scan === 0 || replica.storedBatch < this.#batch) return
-    if (this.#merge.wantsKeys) {
-      if (!this.#isPageRequested) this.#scans.more(this.#scan)
-      this.#isPageRequested = true
-      return
-    }
-    const isComplete = this.#merge.advance(limits.applyEntries)
+    if (this.done || !this.#isStarted || replica.storedBatch < this.#batch) return
+    if (this.#merge.wantsKeys) return this.#requestPage()
+    const isComplete = this.#merge.advance(limits.stepCells)
+    // Deltas may have been waiting for an entry that is now merged.
+    replica.vectorMoved(space, this.#context.wall(nowMs))
     replica.read(space)
+    this.#context.progress.advanced(space)
     if (!isComplete) {
-      if (replica.isStored(space)) this.step()
+      if (replica.isStored(space)) this.step(nowMs)
       else this.#batch = replica.requestBatch()
       return
     }
@@ -80,5 +91,10 @@ export class SnapshotApplier {
       })
     }
     space.finishSnapshotMerge()
+  }
+
+  #requestPage(): void {
+    if (!this.#isPageRequested) this.#scans.more(this.#scan)
+    this.#isPageRequested = true
   }
 }

@@ -7,36 +7,57 @@
  * space does not report itself as equal to any replica.
  *
  * The main states are:
- * - `sum`: recompute the local Merkle tree from the stored rows, unless the space is empty.
- * - `request`: send a digest of each leaf range. The peer answers with an offer, which gives the snapshot's version
- *   vector and the ranges that differ.
+ * - `sum`: read the stored Merkle tree, unless the space is empty. If it may be corrupt, recompute it from the entries.
+ * - `request`: send a digest of each leaf range, and then list the local cells in those that differ (see
+ *   `BlockLister`). The peer answers with an offer, which gives the snapshot's version vector.
  * - `receive`: validate chunks as they arrive, and stage them as rows.
+ * - `reload`: after a restart, validate the chunks that are already staged, and then receive the rest.
  * - `store`: commit the snapshot once all rows are stored. It is then applied incrementally (see `SnapshotMerge`).
  *
- * The peer is not trusted, so the receiver validates cell order, ranges and dots. If the snapshot covers the local
- * version vector, the receiver also validates the resulting Merkle root.
+ * The peer is not trusted, so the receiver validates cell order, ranges and dots. The received cells and those that
+ * were found equal must add up to the peer's Merkle root.
  *
  * Anti-entropy step 4 uses the same protocol to repair two replicas with equal vectors but different cells, which only
  * corruption or a bug can cause. The recomputed Merkle tree reveals corruption. If both sides are intact, a
  * deterministic rule gives both the same cells (`reconcileRule`).
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
-import { SkeinError } from '../base/errors.ts'
+import { isBusy, SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import { compareSiblings } from '../crdt/cell-model-and-merge.ts'
 import { decodeDelta, chainHashBytes } from '../crdt/delta.ts'
 import { compareCells, type EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
 import { readSnapshot } from '../crdt/canonical-snapshot.ts'
-import { LeafRanges, SnapshotStaging, noCells, type SnapshotMerge, type SpaceState } from '../replica/snapshot-merge.ts'
+import {
+  LeafRanges,
+  SnapshotStaging,
+  chunkKey,
+  noCells,
+  type SnapshotMerge,
+  type SpaceState,
+} from '../replica/snapshot-merge.ts'
 import { compareHeads, chainHashesBefore } from '../replica/fork-detection.ts'
 import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/fork-recovery.ts'
 import type { LeafCorrection, Space } from '../replica/space.ts'
 import { positionsOf } from '../replica/origin-position-codec.ts'
 import { addDigest, digestEncoded, leafOf, type Sum } from '../replica/merkle-tree.ts'
-import type { Head, NodeId, SnapshotAck, SnapshotRequest, SnapshotChunk, SnapshotBegin } from '../wire/frame-types.ts'
-import { replaceInSum, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
+import type {
+  Head,
+  NodeId,
+  SnapshotAck,
+  SnapshotRequest,
+  SnapshotChunk,
+  SnapshotBegin,
+  SnapshotBlocks,
+  SnapshotSums,
+} from '../wire/frame-types.ts'
+import type { StaleCells } from '../replica/stale-cells.ts'
+import { BlockLister } from './block-lister.ts'
+import { subrangesPerRange } from './leaf-comparison.ts'
+import { replaceInSum, rootBytes, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
 import type { Forks } from './fork-resolution.ts'
+import { encodeOffer, Interruption, type StoredOffer } from './interrupted-snapshot.ts'
 import type { StoredStates } from './await-stored-state.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
 import { MerkleSums, leafRangeCount, type Scans } from './row-scan.ts'
@@ -48,7 +69,9 @@ import { wireLimits } from '../base/wire-limits.ts'
  */
 const maxDots = 16 * wireLimits.frameDots
 
-type State = 'sum' | 'request' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
+type InSession<Frame> = Omit<Frame, 'space' | 'session'>
+
+type State = 'sum' | 'request' | 'reload' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
 
 /**
  * The reason for a snapshot transfer: this node is far behind, it is on the losing side of a fork, or its cells differ
@@ -61,11 +84,6 @@ export class SnapshotReceiver {
   readonly peer: NodeId
   readonly session: number
   progressMs: number
-  /**
-   * Whether the link to the peer is down. The session waits, because the transfer may be able to resume after a
-   * reconnect.
-   */
-  paused: boolean = false
   outcome: SessionReport['outcome'] | 'committed' | undefined
   /**
    * Set if the peer's offer shows that this node is on the losing side of a fork. The snapshot cannot be merged then.
@@ -81,11 +99,17 @@ export class SnapshotReceiver {
   /** When the peer last sent anything about this session, even if only a keepalive. */
   #lastReceivedMs: number
   readonly #timeoutMs: number
+  #interruption: Interruption | undefined
+  /** When this node asked the peer to resume, if no new chunk has arrived since. */
+  #resumedMs: number | undefined
   #state: State = 'sum'
   #scan = 0
   #local:
     | { readonly vector: ReadonlyVector; readonly root: Sum; readonly sums: MerkleSums; readonly width: number }
     | undefined
+  /** Set from the start of a comparison until the last chunk, unless the peer makes its offer without comparing. */
+  #lister: BlockLister | undefined
+  #stale: StaleCells | undefined
   /**
    * Whether the local cells fail to match the local Merkle root. If so, the peer's cells replace the local cells
    * instead of being merged with them.
@@ -138,6 +162,7 @@ export class SnapshotReceiver {
     peer: NodeId,
     nowMs: number,
     cause: SnapshotCause,
+    session: number = shared.random.uint32(),
   ) {
     this.#context = shared
     this.#scans = scans
@@ -146,7 +171,7 @@ export class SnapshotReceiver {
     this.isFromWinner = cause === 'fork'
     this.space = space
     this.peer = peer
-    this.session = shared.random.uint32()
+    this.session = session
     this.progressMs = nowMs
     this.#lastReceivedMs = nowMs
     const { idleTimeoutMs, maxIdleTimeoutMs } = shared.limits
@@ -154,9 +179,21 @@ export class SnapshotReceiver {
     this.#stats = new SessionStats(nowMs)
   }
 
-  /** The peer sent a keepalive: it is still working on the snapshot. */
-  keepalive(nowMs: number): void {
+  /** The peer is still working on the snapshot, and has received the list of blocks up to the part `seq`. */
+  keepalive(seq: number, nowMs: number): void {
+    this.#lister?.acknowledged(seq)
     this.#lastReceivedMs = nowMs
+    if (this.#cause !== 'repair') this.#context.progress.advanced(this.space)
+  }
+
+  /** A part of a large packet has arrived. Like a keepalive, it ends the peer's silence, but only up to `scanTimeoutMs`. */
+  arriving(nowMs: number): void {
+    this.#lastReceivedMs = nowMs
+  }
+
+  #progressed(nowMs: number): void {
+    this.progressMs = nowMs
+    if (this.#cause !== 'repair') this.#context.progress.advanced(this.space)
   }
 
   /**
@@ -164,9 +201,9 @@ export class SnapshotReceiver {
    * reconnect.
    */
   hasTimedOut(nowMs: number): boolean {
-    if (!this.isWaiting) return false
+    if (!this.isWaiting || (this.paused && this.isResumable)) return false
     const { sessionTimeoutMs, scanTimeoutMs } = this.#context.limits
-    if (nowMs - this.progressMs > scanTimeoutMs) return true
+    if (nowMs - (this.#resumedMs ?? this.progressMs) > scanTimeoutMs) return true
     if (this.paused) return nowMs - Math.max(this.progressMs, this.#lastReceivedMs) > sessionTimeoutMs
     // The peer's silence counts only if it owes this node a response or a chunk. If this node has not acknowledged all
     // chunks yet, flow control may be keeping the peer from sending.
@@ -174,28 +211,60 @@ export class SnapshotReceiver {
     return isChunkDue && nowMs - this.#lastReceivedMs > this.#timeoutMs
   }
 
-  start(storedStates: StoredStates): void {
-    const isNew = this.space.tree.root[4] === 0 && this.#cause === 'behind'
+  /** A replica that `isNearlyEmpty` requests everything like an empty one, because that transfer outlasts a restart. */
+  start(storedStates: StoredStates, isNearlyEmpty: boolean = false): void {
+    const isEmpty = this.space.tree.root[4] === 0 || (isNearlyEmpty && !this.#context.damaged.has(this.space))
+    const isNew = isEmpty && this.#cause === 'behind'
     if (this.isFromWinner || isNew) return this.#requestSnapshot(new Uint8Array(0))
     // Defer all remote deltas until the peer's offer arrives. Applying them would change the local cells, and
     // invalidate the Merkle digests that this node is about to compute and send.
     this.space.target = allDots
     storedStates.next(this.space, (stored) => {
       if (this.outcome !== undefined) return
+      if (this.#cause === 'behind' && !this.#context.damaged.has(this.space)) return this.#compare(stored)
       const sums = new MerkleSums()
       let entries = 0
       this.#scan = this.#scans.start(this.space, {
-        entry: ({ leaf }, siblings) => {
-          entries++
+        entry: ({ leaf }, siblings, isFirstPart) => {
+          if (isFirstPart) entries++
           sums.add(leaf, siblings)
         },
         page: (done, nowMs) => {
-          this.progressMs = nowMs
+          this.#progressed(nowMs)
           if (done) this.#onSummed(stored, sums, entries, storedStates)
         },
         failed: (reason) => this.#failCorrupt(reason),
       })
     })
+  }
+
+  /** Requests a snapshot of only the difference, with the sums of the stored Merkle leaves. */
+  #compare(stored: SpaceState): void {
+    const failed = (reason: string): void => this.#failCorrupt(reason)
+    this.#lister = new BlockLister(this.#context.limits, this.#scans, this.space, stored, {
+      id: this.session,
+      send: (part) => this.#send(part),
+      progressed: (nowMs) => this.#progressed(nowMs),
+      failed,
+    })
+    const sums = new MerkleSums()
+    const page = (done: boolean, nowMs: number): void => {
+      this.#progressed(nowMs)
+      if (!done) return
+      if (!sameSum(sums.root, stored.root)) return failed('the Merkle leaves on disk do not match the root')
+      const width = leafRangeCount(sums.root[4] as number) / subrangesPerRange
+      this.#local = { vector: stored.vector, root: stored.root, sums, width }
+      this.#requestSnapshot(sums.rangeSums(width))
+    }
+    this.#scan = this.#scans.startLeaves(this.space, { sums, page, failed })
+  }
+
+  /** Handles the peer's sums of the subranges, and starts to list the blocks in those that differ. Throws `malformed`. */
+  sums(frame: SnapshotSums, nowMs: number): void {
+    if (this.#state !== 'request' || this.#local === undefined || this.#lister?.ranges !== undefined) return
+    this.#lastReceivedMs = nowMs
+    this.#stats.roundTrips++
+    this.#lister?.start(frame, this.#local.sums, this.#local.width, nowMs)
   }
 
   #onSummed(stored: SpaceState, sums: MerkleSums, entries: number, storedStates: StoredStates): void {
@@ -223,6 +292,7 @@ export class SnapshotReceiver {
   }
 
   #failCorrupt(reason: string): void {
+    this.#context.damaged.add(this.space)
     this.#reportIntegrity(reason)
     this.end('rejected', this.progressMs)
   }
@@ -231,12 +301,121 @@ export class SnapshotReceiver {
     this.#state = 'request'
     this.#lastReceivedMs = this.progressMs
     this.#stats.roundTrips++
-    this.#send({ kind: 'snapshot-request', vector: this.space.history.chainHeads(), sums, after: '' })
+    const vector = this.space.history.chainHeads()
+    this.#lister?.requested(vector)
+    this.#send({ kind: 'snapshot-request', vector, sums, after: '', ...(this.#lister && { compares: true }) })
   }
 
-  #send(part: Omit<SnapshotRequest, 'space' | 'session'> | Omit<SnapshotAck, 'space' | 'session'>): void {
+  #send(part: InSession<SnapshotRequest> | InSession<SnapshotBlocks> | InSession<SnapshotAck>): void {
     const frame = { ...part, space: this.space.id, session: this.session }
     this.#context.outputs.push({ kind: 'send', to: this.peer, frame })
+  }
+
+  /** Whether the link to the peer is down, or the peer has gone silent. The session waits for it to return. */
+  get paused(): boolean {
+    return this.#interruption !== undefined
+  }
+
+  pause(): void {
+    this.#interruption ??= new Interruption(this.space, this.#vector, this.#context.limits)
+  }
+
+  /** Whether a part of the snapshot has arrived, and is kept through a long interruption. Repairs start over instead. */
+  get isResumable(): boolean {
+    const isHalfway = this.#state === 'reload' || (this.#state === 'receive' && this.#received > 0)
+    return isHalfway && this.#cause === 'behind' && !this.#isCorrupt
+  }
+
+  /** Whether the transfer is paused, and no longer keeps the space from syncing with other peers. */
+  get isSetAside(): boolean {
+    return this.isResumable && this.#interruption?.isSetAside === true
+  }
+
+  /** Reports whether the part that has arrived is no longer worth keeping. */
+  #isObsolete(nowMs: number): boolean {
+    const isExpired = nowMs - this.progressMs > this.#context.limits.interruptedTimeoutMs
+    return this.isResumable && (isExpired || this.#interruption?.isOvertaken === true)
+  }
+
+  /** A digest from the sender of a paused transfer shows that it can be reached again. It gets one chance to resume. */
+  digestArrived(from: NodeId, nowMs: number): void {
+    if (!this.paused || !this.isResumable) return
+    if (from !== this.peer) this.#interruption?.otherHeard(nowMs)
+    else if (this.#resumedMs === undefined) this.resume(nowMs)
+    else this.end('timeout', nowMs)
+  }
+
+  /** Ends a pause. Returns false if the session has ended instead. */
+  #unpause(nowMs: number): boolean {
+    if (this.#isObsolete(nowMs)) {
+      this.end('timeout', nowMs)
+      return false
+    }
+    if (this.isSetAside) this.space.target = this.#vector
+    this.#interruption = undefined
+    return true
+  }
+
+  /** Continues the transfer whose chunks an earlier run has staged. Call this instead of `start`. */
+  reload({ frames }: StoredOffer, nowMs: number): void {
+    this.#staging = this.space.staging
+    this.#state = 'request'
+    this.#unlessUnreadable(nowMs, () => {
+      for (const frame of frames) this.begin(frame, nowMs)
+    })
+    if (this.outcome === undefined) this.#state = 'reload'
+  }
+
+  get reloadAt(): number {
+    return this.#state === 'reload' ? this.progressMs + 1 : Infinity
+  }
+
+  /** Validates the next staged chunks as if they had just arrived. After the last one, asks the peer for the rest. */
+  reloadChunks(nowMs: number): void {
+    const { space } = this
+    this.#unlessUnreadable(nowMs, () => {
+      for (let left = this.#context.limits.reloadChunks; left > 0; left--) {
+        const cells = space.rows.get(chunkKey(space.number, this.#received))
+        if (cells === undefined) return this.#reloaded(nowMs)
+        this.#checkCells(cells)
+        this.#staging?.reloaded()
+        this.#acknowledged = ++this.#received
+        this.#progressed(nowMs)
+      }
+    })
+  }
+
+  /** Drops the transfer if `work` finds its stored part invalid. The peer is not to blame for that. */
+  #unlessUnreadable(nowMs: number, work: () => void): void {
+    try {
+      work()
+    } catch (error) {
+      if (!(error instanceof SkeinError) || isBusy(error)) throw error
+      this.end('rejected', nowMs)
+    }
+  }
+
+  #reloaded(nowMs: number): void {
+    this.#state = 'receive'
+    if (this.#sum[4] === this.#root?.[4]) {
+      if (this.#unpause(nowMs)) this.#complete(nowMs)
+    } else if (!this.paused) this.resume(nowMs)
+  }
+
+  /** Stores the offer with the chunks, if they are the whole space and so can be validated again from it alone. */
+  #storeOffer(): void {
+    const { space, peer, session } = this
+    const [root, staging] = [this.#root, this.#staging]
+    if (this.#cause !== 'behind' || this.#local !== undefined || root === undefined || staging === undefined) return
+    const proof = { ranges: this.#ranges.bits, count: root[4] as number, root: rootBytes(root, 16) }
+    const frames = this.#headsByFrame.map((heads): SnapshotBegin => ({
+      kind: 'snapshot-begin',
+      space: space.id,
+      session,
+      heads,
+      ...proof,
+    }))
+    staging.offer = encodeOffer({ peer, frames })
   }
 
   /**
@@ -244,12 +423,13 @@ export class SnapshotReceiver {
    * the request was still unanswered, the session ends.
    */
   resume(nowMs: number): void {
-    this.paused = false
+    if (!this.#unpause(nowMs)) return
     this.#lastReceivedMs = nowMs
     // The snapshot request may have been lost with the link, so end the session. Nothing has been transferred yet, so
     // starting a new session is cheap.
     if (this.#state === 'request') return this.end('lost', nowMs)
     if (this.#state !== 'receive') return
+    this.#resumedMs = nowMs
     // Resend the last acknowledgement. It may have been lost with the link, and the peer may be waiting for it.
     if (this.#acknowledged > 0) this.#send({ kind: 'snapshot-ack', seq: this.#acknowledged, stop: false })
     const after = this.#last?.key ?? ' '
@@ -288,13 +468,23 @@ export class SnapshotReceiver {
     if (this.#heads.length > limits.frameOrigins) malformed('snapshot has too many origins')
     if (!isFirst) return
     this.#root = decodeSum(offer.root, offer.count)
-    this.#ranges = new LeafRanges(offer.ranges.slice())
+    this.#context.progress.expects(space, offer.count)
+    this.#ranges = this.#endComparison() ?? new LeafRanges(offer.ranges.slice())
     this.#state = 'receive'
-    this.#staging = space.staging = new SnapshotStaging(space.number)
+    this.#staging ??= space.staging = new SnapshotStaging(space.number)
     // Choose which remote deltas to defer during the transfer, by setting `space.target`. A node that is merely behind
     // defers only the deltas that the snapshot includes. A repair keeps deferring all deltas, as set in `start`. A node
     // that lost a fork defers none.
     if (this.#cause === 'behind' && !this.#isCorrupt) space.target = this.#vector
+  }
+
+  /** Returns the leaf ranges that the comparison found, or undefined if the peer took no part in one. */
+  #endComparison(): LeafRanges | undefined {
+    const lister = this.#lister
+    lister?.end()
+    if (lister?.ranges === undefined) this.#lister = undefined
+    else if (!lister.isDone) malformed('snapshot begins before the comparison has ended')
+    return lister?.ranges
   }
 
   /**
@@ -350,11 +540,16 @@ export class SnapshotReceiver {
   }
 
   /** Handles a chunk of cells. Throws `malformed`. */
-  cells({ seq, cells, last }: SnapshotChunk, nowMs: number): void {
+  cells({ seq, cells, last, omitted }: SnapshotChunk, nowMs: number): void {
     if (this.#state !== 'receive' || seq <= this.#received) return
+    // The acknowledgement that precedes a request to resume may release a new chunk before the lost ones are resent.
+    if (seq !== this.#received + 1 && this.#resumedMs !== undefined) return
     if (seq !== this.#received + 1) malformed('snapshot chunk out of order')
+    if (!this.#unpause(nowMs)) return
+    this.#resumedMs = undefined
     if (seq === 1) {
       this.#checkContexts()
+      this.#storeOffer()
       // A repair compares replicas with equal version vectors. If either side has applied more deltas in the meantime,
       // give up. A later digest will show whether the replicas still differ.
       if (this.#isRepair && !isEqual(this.#local?.vector ?? this.space.vector, this.#vector))
@@ -362,13 +557,21 @@ export class SnapshotReceiver {
     }
     this.#received = seq
     this.#lastReceivedMs = nowMs
-    if (cells.length > 0 || last) this.progressMs = nowMs
+    if (cells.length > 0 || last) this.#progressed(nowMs)
+    this.#context.progress.arrived(cells.length, nowMs)
     if (cells.length > 0) this.#stageCells(cells.slice())
-    if (last) this.#complete(nowMs)
+    if (last) this.#complete(nowMs, omitted)
     else this.#acknowledge()
   }
 
   #stageCells(cells: Uint8Array): void {
+    this.#checkCells(cells)
+    this.#stats.bytesIn += cells.length
+    this.#staging?.add(cells)
+    this.space.touch()
+  }
+
+  #checkCells(cells: Uint8Array): void {
     readSnapshot(cells, new Map(), (sibling) => {
       if (sibling.key !== this.#last?.key) this.#checkKey(sibling.key)
       if (!isAfter(this.#last, sibling)) malformed('snapshot cells out of order')
@@ -376,12 +579,11 @@ export class SnapshotReceiver {
       if (!covers(this.#vector, sibling)) malformed('snapshot has a dot beyond its version vector')
       digestEncoded(sibling)
       addDigest(this.#sum, 0, 1)
+      this.#lister?.received(sibling)
     })
     if ((this.#sum[4] as number) > (this.#root?.[4] ?? 0)) malformed('snapshot has more cells than announced')
-    this.#stats.bytesIn += cells.length
     this.#lastKeys.push(this.#last?.key ?? '')
-    this.#staging?.add(cells)
-    this.space.touch()
+    this.#context.progress.staged(this.space, cells.length, this.#sum[4] as number)
   }
 
   #checkKey(key: string): void {
@@ -402,10 +604,13 @@ export class SnapshotReceiver {
 
   stored(nowMs: number): void {
     if (this.#staging === undefined) return
+    if (this.#isObsolete(nowMs)) return this.end('timeout', nowMs)
     if (this.#state === 'receive') {
       // When an acknowledgement is sent, restart the timeout, because only then can the peer send its next chunk.
       if (this.#acknowledge()) this.#lastReceivedMs = nowMs
     } else if (this.#state === 'store' && this.#staging.storedCount === this.#lastKeys.length) {
+      // The last acknowledgement lets the sender forget the snapshot, so it also waits for the store.
+      this.#send({ kind: 'snapshot-ack', seq: this.#received, stop: false })
       if (this.isFromWinner) this.#findAtRisk(nowMs)
       else this.#finalize(nowMs)
     }
@@ -462,17 +667,17 @@ export class SnapshotReceiver {
     this.outcome = 'committed'
   }
 
-  #complete(nowMs: number): void {
+  #complete(nowMs: number, omitted?: Uint8Array): void {
     const local = this.#local
-    // Verify the received cells against the peer's Merkle root. This is possible only if the snapshot includes all
-    // local deltas, because only then must the merged state equal the peer's state.
-    if (local === undefined || isCovered(local.vector, this.#vector)) {
-      const zero = new Uint32Array(5)
-      const root = replaceInSum(local?.root ?? zero, local?.sums.within(this.#ranges) ?? zero, this.#sum)
-      if (this.#root === undefined || !sameSum(root, this.#root))
-        malformed('snapshot cells do not match the announced Merkle root')
-    }
-    this.#send({ kind: 'snapshot-ack', seq: this.#received, stop: false })
+    const zero = new Uint32Array(5)
+    const unsent = this.#lister?.resolve(omitted)
+    this.#lister = undefined
+    this.#stale = unsent?.stale
+    // The peer's cells are the local ones in the leaves that are equal, those that it omitted, and those that it sent.
+    const inRanges = replaceInSum(this.#sum, zero, unsent?.sum ?? zero)
+    const root = replaceInSum(local?.root ?? zero, local?.sums.within(this.#ranges) ?? zero, inRanges)
+    if (this.#root === undefined || !sameSum(root, this.#root))
+      malformed('snapshot cells do not match the announced Merkle root')
     this.#state = 'store'
     this.stored(nowMs)
   }
@@ -505,10 +710,11 @@ export class SnapshotReceiver {
           : undefined
       const [theirs, ranges, lastKeys] = [this.#vector, this.#ranges, this.#lastKeys]
       space.commitSnapshot(
-        { mine, theirs, ranges, lastKeys, expectedSum, rule },
+        { mine, theirs, ranges, stale: this.#stale, lastKeys, expectedSum, rule },
         positionsOf(space, this.#headsByFrame),
       )
     })
+    this.#context.progress.committed(space)
     this.#merge = space.snapshotMerge
     this.#staging = undefined
     this.#state = 'done'
@@ -525,6 +731,8 @@ export class SnapshotReceiver {
    *
    * The peer has applied the delta, yet its range looks as it did before the write. So the peer must have removed the
    * value again.
+   *
+   * The same can happen to a block that the peer omits. Those keys are added to `#stale`, and left to the merge.
    *
    * The keys are taken from the deltas applied since the digests were computed. If the log no longer has one of those
    * deltas, ends the session and returns undefined.
@@ -543,6 +751,7 @@ export class SnapshotReceiver {
         }
         const { writes } = decodeDelta(log.origin, seq, entry.body)
         for (const { key } of writes) if (!this.#ranges.has(leafOf(key))) keys.add(key)
+        for (const { key } of writes) if (this.#ranges.has(leafOf(key))) this.#stale?.addWritten(key)
       }
     }
     return keys
@@ -598,7 +807,10 @@ export class SnapshotReceiver {
     if (this.outcome === undefined) {
       this.space.target = undefined
       this.#scans.end(this.#scan)
+      this.#lister?.end()
       if (this.#staging !== undefined) this.space.abandonStaging()
+      if (this.#received > 0) this.#context.progress.failed(this.space)
+      else this.#context.progress.fruitless(this.space)
       const isExpected = outcome === 'done' || outcome === 'lost' || outcome === 'stopped'
       if (!isExpected) this.#send({ kind: 'snapshot-ack', seq: 0, stop: true })
     }

@@ -8,7 +8,7 @@
  */
 import { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/encoding/value.ts'
-import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
+import type { Path, Sibling, Siblings, SiblingWrite, TypeId } from './cell-model-and-merge.ts'
 import { timeToMs } from './hybrid-clock.ts'
 import type { Dot, OriginId } from './version-vector.ts'
 import type { SiblingSummary } from './sibling-summary.ts'
@@ -21,7 +21,7 @@ export const notesTypeId: TypeId = systemTypes.notes
 export interface MemoValue {
   /** The approximate size in bytes, which counts against the cache's size limit. */
   readonly weight: number
-  /** Set if every write to a document needs the value, and rebuilding it is slow. It is then cached like an open document. */
+  /** Set if every write to the entry needs the value, and rebuilding it is slow. It is then cached like an open document. */
   readonly isCostly?: boolean
   /** Frees memory outside the JavaScript heap, such as that of a WebAssembly module. The memo is not used afterwards. */
   release?(): void
@@ -48,6 +48,11 @@ export interface Cells {
   readonly count?: number | undefined
   /** Returns at least the last `count` cells, in path order, or undefined if that would require reading all cells. */
   last?(count: number): readonly (readonly [path: Path, siblings: Siblings])[] | undefined
+  /**
+   * Returns, in path order, at least those cells from `from` and before `to` that have a sibling newer than `write`. It
+   * may return later cells too. Undefined if `all` is as cheap.
+   */
+  newerThan?(write: SiblingWrite, from: Path, to: Path): Iterable<readonly [path: Path, siblings: Siblings]> | undefined
   /**
    * A faster way to read every cell, if each has one sibling and a valid value. Returns false as soon as that is not
    * so, or `visit` returns false.
@@ -312,7 +317,7 @@ export interface CrdtType<T = unknown> {
   delete?(cells: Cells, change: Change): void
 }
 
-export function written<T>(sibling: Sibling, value: T): Written<T> {
+export function written<T>(sibling: SiblingWrite, value: T): Written<T> {
   return {
     value,
     agent: sibling.agent,

@@ -35,6 +35,11 @@ export function leafOf(key: string): number {
   return keyHash(key) >>> 16
 }
 
+/** Returns the number of the leaf whose row has this key. */
+export function leafOfRow(rowKey: Uint8Array): number {
+  return (rowKey.at(-2) as number) * 256 + (rowKey.at(-1) as number)
+}
+
 const digested = new Writer()
 /**
  * Remembers which cell's key and name are already encoded at the start of the `digested` buffer, and how many bytes
@@ -161,12 +166,21 @@ export class MerkleTree {
     addDigest(this.root, 0, -1)
   }
 
+  /** Subtracts the sum of many siblings from a leaf and from the root. */
+  subtractSum(leaf: number, sum: Sum): void {
+    assertIntact((this.leaf(leaf)[4] as number) >= (sum[4] as number), 'a Merkle leaf does not count its cells')
+    this.shift(
+      leaf,
+      sum.map((lane) => -lane),
+    )
+  }
+
   /**
    * Loads a leaf from a row that a range scan returned, which costs a tenth of reading the row by key. Does nothing if
    * the leaf is already in memory, because that copy is newer.
    */
   loadLeaf(key: Uint8Array, row: Uint8Array): void {
-    const leaf = (key.at(-2) as number) * 256 + (key.at(-1) as number)
+    const leaf = leafOfRow(key)
     if (this.#slots[this.#find(leaf)] === 0) this.#insert(leaf, row)
   }
 

@@ -171,6 +171,8 @@ export const required: readonly string[] = [
   'session: snapshot-receive, lost',
   'session: snapshot-receive, timeout',
   'snapshot: a committed snapshot is applied',
+  'snapshot: completed after a restart',
+  'snapshot: only the difference is applied',
   'log: a part of it was pruned',
   'member: suspect',
   'member: dead',
@@ -183,6 +185,7 @@ export const required: readonly string[] = [
   'write: claim_held',
   'write: stale_fence',
   'check: an agent is present',
+  'snapshot: a large entry is half merged',
 ]
 
 export function missingMarks(counts: ReadonlyMap<string, number>): string[] {

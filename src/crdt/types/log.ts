@@ -55,14 +55,14 @@ const smallTimes = '\x92\xcc'
 
 /**
  * The fast path for trimming a log to `keep` items. Returns the oldest items, which must be removed, without reading
- * the whole log. Returns undefined if the fast path does not apply.
+ * the whole log. Returns undefined if the fast path does not apply, or if a clear would remove the items more cheaply.
  *
  * The fast path assumes one item per cell. If concurrent appends have put two items in one cell, the log temporarily
  * keeps one item too many.
  */
-function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
+function oldestBeyond(cells: Cells, keep: number, maxRemovals: number): readonly Item[] | undefined {
   const { count } = cells
-  if (count === undefined || count - keep > clearThreshold) return undefined
+  if (count === undefined || isClearShorter(count - keep, keep, maxRemovals)) return undefined
   for (const _ of cells.all(smallTimes)) return undefined
   const old: Item[] = []
   for (const [path, siblings] of cells.all()) {
@@ -78,13 +78,19 @@ function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
 function newestOf(cells: Cells, count: number): readonly Item[] {
   let last = cells.last?.(count)
   for (const _ of cells.all(smallTimes)) last = undefined
-  const items = last?.flatMap((cell) => itemsAt(...cell)) ?? []
+  const tail = last?.flatMap((cell) => itemsAt(...cell)) ?? []
+  // `last` may have more cells than were asked for, and those may belong to a large earlier append.
+  const since = tail.at(-count)?.time ?? 0
+  const items = tail.filter(({ time }) => time >= since)
   const [first] = items
   if (first === undefined) return itemsOf(cells).slice(-count)
-  // Also read the earlier cells that have the same timestamp as `first`. Items with equal timestamps are not ordered by
-  // path, so those cells may hold some of the newest `count` items.
-  for (const [path, siblings] of cells.all(pathOf([first.time, 0]))) {
-    if (path === first.path) break
+  // Also read the earlier cells that have the same timestamp as `first`. Items with equal timestamps are ordered by their
+  // writes, so those cells may hold some of the newest `count` items, but only from a newer write than the oldest so far.
+  const from = pathOf([first.time, 0])
+  const oldest = items.sort(compareItems).at(-count)
+  const earlier = (oldest && cells.newerThan?.(oldest.sibling, from, first.path)) ?? cells.all(from)
+  for (const [path, siblings] of earlier) {
+    if (path >= first.path) break
     items.push(...itemsAt(path, siblings))
   }
   return items.sort(compareItems).slice(-count)
@@ -107,6 +113,10 @@ const clearThreshold = 32
 /** Maximum number of dots that a clear can list as surviving. Each takes about eight bytes of the delta. */
 const maxListedDots = limits.deltaBytes / 10
 
+function isClearShorter(removed: number, surviving: number, maxRemovals: number): boolean {
+  return removed > clearThreshold && removed > Math.min(surviving, maxRemovals)
+}
+
 /**
  * Removes the `old` items from the log, in one of two ways. If there are many, it clears the entry and lists the
  * `survivors` as exceptions, which makes a smaller delta. Otherwise it removes each item with its own write, up to
@@ -114,9 +124,8 @@ const maxListedDots = limits.deltaBytes / 10
  */
 function removeItems(change: Change, old: readonly Item[], survivors: readonly Item[], maxRemovals: number): void {
   const own = (dot: Dot): boolean => dot.origin === change.origin && dot.seq === change.seq
-  const isShorter = old.length > clearThreshold && old.length > Math.min(survivors.length, maxRemovals)
   let single = old
-  if (isShorter && survivors.length <= maxListedDots) {
+  if (isClearShorter(old.length, survivors.length, maxRemovals) && survivors.length <= maxListedDots) {
     const keep = new Map<string, Dot>()
     for (const { sibling } of survivors) {
       if (!own(sibling)) keep.set(dotKey(sibling), { origin: sibling.origin, seq: sibling.seq })
@@ -126,7 +135,11 @@ function removeItems(change: Change, old: readonly Item[], survivors: readonly I
     // item of the current delta, and every item that was appended in the same delta as a survivor.
     single = old.filter(({ sibling }) => own(sibling) || keep.has(dotKey(sibling)))
   }
-  for (const { path, sibling } of single.slice(0, maxRemovals)) change.remove(path, [sibling])
+  removeEach(change, single, maxRemovals)
+}
+
+function removeEach(change: Change, old: readonly Item[], maxRemovals: number): void {
+  for (const { path, sibling } of old.slice(0, maxRemovals)) change.remove(path, [sibling])
 }
 
 function dotKey(dot: Dot): string {
@@ -134,8 +147,8 @@ function dotKey(dot: Dot): string {
 }
 
 function dropBeyond(cells: Cells, change: Change, keep: number, maxRemovals: number): void {
-  const old = oldestBeyond(cells, keep)
-  if (old !== undefined) return removeItems(change, old, [], maxRemovals)
+  const old = oldestBeyond(cells, keep, maxRemovals)
+  if (old !== undefined) return removeEach(change, old, maxRemovals)
   const all = itemsOf(cells)
   const excess = all.length - keep
   if (excess > 0) removeItems(change, all.slice(0, excess), all.slice(excess), maxRemovals)

@@ -3,10 +3,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test, vi } from 'vitest'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
+import { CatchUpProgress } from '../../anti-entropy/catch-up-progress.ts'
 import { openNode, type OpenOptions } from '../../open/open.ts'
 import type { Connection, Transport } from '../../transport/transport-interface.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { Frame, NodeId } from '../../wire/frame-types.ts'
+import { Machine } from '../machine/machine.ts'
 import type { SkeinNode } from '../node.ts'
 
 const dataFrames: ReadonlySet<Frame['kind']> = new Set(['deltas', 'snapshot-begin', 'snapshot-chunk'])
@@ -141,4 +143,50 @@ describe.concurrent('[S12] a new node waits for the data', () => {
     fleet.release('new')
     await expectJoined(node)
   })
+})
+
+test('[AE30] openNode outlasts joinTimeoutMs while its catch-up advances, and fails once that stalls', async () => {
+  await using fleet = await createFleet()
+  const progress = new CatchUpProgress()
+  let isAdvancing = true
+  using _ = vi.spyOn(Machine.prototype, 'catchUpProgress', 'get').mockImplementation(() => {
+    if (isAdvancing) progress.steps++
+    return progress
+  })
+  const [slow, stalled] = ['slow', 'stalled'].map((name) => {
+    fleet.lost.set(name, ({ kind }) => dataFrames.has(kind))
+    return fleet.start(name, ['seed'], { joinTimeoutMs: 1 }).then(read, (error: Error) => error.message)
+  })
+  await until(() => expect(progress.steps).toBeGreaterThan(40))
+  fleet.release('slow')
+  expect(await slow).toBe('paid')
+  isAdvancing = false
+  expect(await stalled).toContain('could not join the fleet, after 1 ms without progress')
+})
+
+test('[AE9] [AE33] a node that is restarted during its first catch-up says how far it is, and fetches only the rest', async () => {
+  await using fleet = await createFleet()
+  const orders = fleet.seed.space('orders')
+  for (let i = 0; i < 1200; i++) orders.register(`k${i}`).set('x'.repeat(1000))
+  await fleet.seed.flush()
+  // The sender stalls a window after the sixth chunk. Without its digests, the receiver waits for it however long.
+  let acknowledged = 0
+  fleet.lost.set('new', ({ kind }) => kind === 'digest' && acknowledged > 0)
+  fleet.lost.set('seed', (frame) => {
+    if (frame.kind !== 'snapshot-ack') return false
+    acknowledged = Math.max(acknowledged, frame.seq)
+    return frame.seq > 6
+  })
+  const before = await fleet.start('new', ['seed'])
+  await until(() => expect(acknowledged).toBeGreaterThan(6))
+  await until(() => expect(before.status().membership.reason).toMatch(/1 space: \d+ KiB of about 1.2 MiB/))
+  await before.close()
+  let freshRequests = 0
+  fleet.release('new')
+  fleet.lost.set('seed', (frame) => {
+    if (frame.kind === 'snapshot-request' && frame.after === '') freshRequests++
+    return false
+  })
+  await expectJoined(await fleet.start('new', ['seed']))
+  expect(freshRequests).toBe(0)
 })

@@ -13,10 +13,11 @@
  * from its local state, so that the node keeps working in a partition.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { CatchUpEstimate } from '../../anti-entropy/catch-up-progress.ts'
 import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
-import { countText, listText } from '../../base/text/format.ts'
+import { countText, durationText, listText, sizeText } from '../../base/text/format.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Joining, NodeId } from '../../wire/frame-types.ts'
@@ -44,11 +45,14 @@ const pollIntervalMs = 5
 const searchIntervalMs = 500
 const maxSearchDials = 4
 const maxNamedHolders = 3
+/** A join that is smaller than this reports no progress. */
+const minReportedBytes = 262_144
 
 /** Why a node has not joined its fleet yet. */
 interface JoinObstacle {
   readonly state: 'waiting' | 'refused' | 'catching-up'
   readonly reason: string
+  readonly progress?: CatchUpEstimate
 }
 
 /** The part of a node's network configuration that joining depends on. */
@@ -90,6 +94,7 @@ export class FirstCatchUp {
   /** The seeds that the peers were last told of. */
   #announcedSeeds: readonly NodeId[] = []
   readonly #incomplete = new Set<Space>()
+  #completedCount = 0
   /** The incomplete spaces for which a call of `Fleet.fetch` is running. */
   readonly #fetching = new Set<Space>()
 
@@ -153,7 +158,11 @@ export class FirstCatchUp {
     }
     if (absence !== undefined) return { state: 'waiting', reason: absence }
     const spaces = this.#isDiscovering ? 'the list of spaces' : countText(this.#unfetched().length, 'space')
-    return { state: 'catching-up', reason: `it is still fetching ${spaces}` }
+    const reason = `it is still fetching ${spaces}`
+    const progress = this.#node.machine.catchUpProgress.estimate(this.#incomplete)
+    if (progress.totalBytes < minReportedBytes && progress.mergedPercent === undefined)
+      return { state: 'catching-up', reason }
+    return { state: 'catching-up', reason: `${reason}: ${describeProgress(progress)}`, progress }
   }
 
   /** What the peers must be told while this node has never joined. */
@@ -163,12 +172,37 @@ export class FirstCatchUp {
 
   /** Waits until this node has joined. Rejects with `replication_timeout`, which says why it has not. */
   async whenJoined(timeoutMs: number, signal?: AbortSignal): Promise<void> {
+    await this.#waitUntil(() => this.#hasJoinedOrBroken, timeoutMs, signal)
+    this.#checkJoinedAfter(`could not join the fleet within ${timeoutMs} ms`)
+  }
+
+  /** Like `whenJoined`, but waits for as long as the join advances: only time without progress counts. */
+  async whenJoinedOrStalled(timeoutMs: number): Promise<void> {
+    let last = { steps: this.#steps, atMs: performance.now() }
+    const hasStalled = (): boolean => {
+      const now = { steps: this.#steps, atMs: performance.now() }
+      if (now.steps > last.steps) last = now
+      return now.atMs - last.atMs >= timeoutMs
+    }
+    await this.#waitUntil(() => this.#hasJoinedOrBroken || hasStalled(), Infinity, undefined)
+    this.#checkJoinedAfter(`could not join the fleet, after ${timeoutMs} ms without progress`)
+  }
+
+  get #hasJoinedOrBroken(): boolean {
+    return this.hasJoined || this.#node.replica.broken !== undefined
+  }
+
+  /** Grows whenever the join advances. A small space arrives in one piece, and counts when it is complete. */
+  get #steps(): number {
+    return this.#node.machine.catchUpProgress.steps + this.#completedCount
+  }
+
+  #checkJoinedAfter(failure: string): void {
     const { replica } = this.#node
-    await this.#waitUntil(() => this.hasJoined || replica.broken !== undefined, timeoutMs, signal)
     if (replica.broken !== undefined) throw replica.broken
     const { obstacle } = this
     if (obstacle === undefined) return
-    const message = `could not join the fleet within ${timeoutMs} ms: ${obstacle.reason}`
+    const message = `${failure}: ${obstacle.reason}`
     throw new SkeinError('replication_timeout', message, { nodes: [] }, this.#node.driver.lastConnectError)
   }
 
@@ -465,6 +499,7 @@ export class FirstCatchUp {
     const sources = this.#incomplete.has(space) ? this.#sourcesOf(space) : []
     if (sources.length === 0 || !sources.every(isInSync)) return
     this.#incomplete.delete(space)
+    this.#completedCount++
     this.#save()
   }
 
@@ -490,6 +525,16 @@ export class FirstCatchUp {
       waitedMs = performance.now() - startMs
     }
   }
+}
+
+function describeProgress({ receivedBytes, totalBytes, remainingMs, mergedPercent }: CatchUpEstimate): string {
+  // After a restart during the merge, nothing has been received in this run.
+  if (mergedPercent !== undefined)
+    return `${receivedBytes === 0 ? 'all' : sizeText(receivedBytes)} received, ${mergedPercent} % merged`
+  const sizes = `${sizeText(receivedBytes)} of about ${sizeText(totalBytes)}`
+  if (remainingMs === undefined) return sizes
+  const time = remainingMs < 60_000 ? `${Math.ceil(remainingMs / 1000)} s` : durationText(remainingMs)
+  return `${sizes}, about ${time} left to receive`
 }
 
 function readState(rows: RowReader): ReturnType<typeof asFields> {

@@ -77,8 +77,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: a merged entry is not written',
     file: 'src/replica/space.ts',
-    find: 'if (hasChanged) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
-    replace: 'if (hasChanged && wasEmpty) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
+    find: 'this.entries.changed(entry, wasEmpty, this.#deps.batch)',
+    replace: 'if (wasEmpty) this.entries.changed(entry, wasEmpty, this.#deps.batch)',
     sim: { seeds: 300 },
   },
   {
@@ -239,8 +239,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'sim replica: a clear removes values that its writer had not seen',
     file: 'src/replica/space.ts',
-    find: 'covers(context, sibling) || covers(log.context, sibling)',
-    replace: 'covers(context, sibling) || sibling.seq <= (log.context.get(sibling.origin) ?? Infinity)',
+    find: '(earlier !== undefined && covers(earlier, dot))',
+    replace: 'dot.seq <= (earlier?.get(dot.origin) ?? Infinity)',
     sim: { seeds: 300 },
   },
   {

@@ -186,6 +186,15 @@ export const framesOfKind: Kinds = {
     graft: fc.boolean(),
   }),
   prune: fc.record({ kind: fc.constant('prune'), space, writers: fc.array(node, { maxLength: 5 }) }),
+  fragment: fc.record({
+    kind: fc.constant('fragment'),
+    space,
+    isLast: fc.boolean(),
+    packet: seq,
+    offset: fc.nat(),
+    bytes: fc.uint8Array({ maxLength: 40 }),
+  }),
+  mark: fc.record({ kind: fc.constant('mark'), isEcho: fc.boolean(), seq }),
   digest: fc.record({
     kind: fc.constant('digest'),
     space,
@@ -231,15 +240,36 @@ export const framesOfKind: Kinds = {
         return isThere ? [{ origin: of, from, links: new Uint8Array(8 * Math.min(many, last)).fill(at) }] : []
       }),
     })),
-  'snapshot-request': fc.record({
-    kind: fc.constant('snapshot-request'),
+  'snapshot-request': fc.record(
+    {
+      kind: fc.constant('snapshot-request'),
+      space,
+      session: count,
+      vector: fc
+        .uniqueArray(fc.record({ origin, seq, chain: bytes(16) }), { maxLength: 5, selector: originOf })
+        .map(ascending),
+      sums: eights(4),
+      after: text(30),
+      compares: fc.constant(true as const),
+    },
+    { requiredKeys: ['kind', 'space', 'session', 'vector', 'sums', 'after'] },
+  ),
+  'snapshot-sums': fc.record({
+    kind: fc.constant('snapshot-sums'),
     space,
     session: count,
-    vector: fc
-      .uniqueArray(fc.record({ origin, seq, chain: bytes(16) }), { maxLength: 5, selector: originOf })
-      .map(ascending),
-    sums: eights(4),
-    after: text(30),
+    ranges: anyBytes(8),
+    fingerprints: anyBytes(64),
+  }),
+  'snapshot-blocks': fc.record({
+    kind: fc.constant('snapshot-blocks'),
+    space,
+    session: count,
+    seq: count,
+    fingerprints: anyBytes(60),
+    subranges: anyBytes(8),
+    isVoid: fc.boolean(),
+    last: fc.boolean(),
   }),
   'snapshot-begin': fc.record({
     kind: fc.constant('snapshot-begin'),
@@ -255,21 +285,29 @@ export const framesOfKind: Kinds = {
     count,
     root: bytes(16),
   }),
-  'snapshot-chunk': fc.record({
-    kind: fc.constant('snapshot-chunk'),
-    space,
-    session: count,
-    seq: count,
-    cells: anyBytes(60),
-    last: fc.boolean(),
-  }),
-  'snapshot-ack': fc.record({
-    kind: fc.constant('snapshot-ack'),
-    space,
-    session: count,
-    seq: count,
-    stop: fc.boolean(),
-  }),
+  'snapshot-chunk': fc.record(
+    {
+      kind: fc.constant('snapshot-chunk'),
+      space,
+      session: count,
+      seq: count,
+      cells: anyBytes(60),
+      last: fc.boolean(),
+      omitted: bytes(17),
+    },
+    { requiredKeys: ['kind', 'space', 'session', 'seq', 'cells', 'last'] },
+  ),
+  'snapshot-ack': fc.record(
+    {
+      kind: fc.constant('snapshot-ack'),
+      space,
+      session: count,
+      seq: count,
+      stop: fc.boolean(),
+      isBusy: fc.constant(true),
+    },
+    { requiredKeys: ['kind', 'space', 'session', 'seq', 'stop'] },
+  ),
   presence: fc.record({
     kind: fc.constant('presence'),
     space,
