@@ -35,25 +35,20 @@ export interface BatchRow {
   readonly chain: Uint8Array
 }
 
-const keyBytes = new Uint8Array(BATCH_KEY_BYTES)
-const keyView = new DataView(keyBytes.buffer)
-const valueBytes = new Uint8Array(BATCH_VALUE_BYTES)
-const valueView = new DataView(valueBytes.buffer)
-
-/** Returns the key of the row that describes a batch. The result is in a shared buffer, valid until the next call. */
+/** Returns the key of the row that describes a batch. */
 export function batchKey(number: number): Uint8Array {
-  keyView.setUint16(0, (reservedByte << 8) | BATCH_ROW)
-  keyView.setUint32(2, Math.floor(number / 2 ** 32))
-  keyView.setUint32(6, number >>> 0)
-  return keyBytes
+  const key = new Uint8Array(BATCH_KEY_BYTES)
+  const view = new DataView(key.buffer)
+  view.setUint16(0, (reservedByte << 8) | BATCH_ROW)
+  view.setUint32(2, Math.floor(number / 2 ** 32))
+  view.setUint32(6, number >>> 0)
+  return key
 }
 
-/**
- * Encodes the row that describes a batch, including its chain hash and checksum. The result is in a shared buffer,
- * valid until the next call.
- */
+/** Encodes the row that describes a batch, including its chain hash and checksum. */
 export function batchValue(row: Omit<BatchRow, 'chain'>, previousChain: Uint8Array, key: Uint8Array): Uint8Array {
-  const view = valueView
+  const valueBytes = new Uint8Array(BATCH_VALUE_BYTES)
+  const view = new DataView(valueBytes.buffer)
   view.setFloat64(0, row.number, true)
   view.setFloat64(8, row.timeMs, true)
   view.setFloat64(16, row.redoPosition, true)
