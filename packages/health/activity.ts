@@ -79,6 +79,7 @@ export const activityOperations = [
     summary:
       'Lists the agents of all spaces and their activity, stuck agents first. The sources are presence, tasks, and reconcilers whose kind starts with `agent`.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: agentQuerySchema,
     response: object({ agents: listOf(activity), ...agentPageFields }),
     codes: ['not_found', 'invalid_argument', 'invalid_token'],

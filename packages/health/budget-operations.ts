@@ -2,17 +2,30 @@
 import { SkeinError } from '@skein/core/base'
 import { describeBudget, listBudgets } from './budget-reports.ts'
 import { operation } from '@skein/core/plugin'
-import { anything, integer, listOf, object, string, type Schema } from '@skein/core/schema'
+import { integer, listOf, mapOf, object, string, type Schema } from '@skein/core/schema'
 import type { BudgetValue } from '@skein/core'
+
+const budgetValue: Schema<BudgetValue> = object({
+  granted: integer,
+  spent: integer,
+  held: { ...integer, description: 'The amount in open reservations.' },
+  revoked: integer,
+  available: { ...integer, description: 'The unspent amount in the whole fleet.' },
+  spendable: { ...integer, description: 'The part of `available` that is held by nodes that are up.' },
+  stranded: { ...integer, description: 'The rights and reservations of nodes that are gone.' },
+  overspent: { ...integer, description: 'The amount spent beyond the escrow rights.' },
+  rights: mapOf(integer, 'What each origin may spend.'),
+  reservations: mapOf(object({ amount: integer, origin: string }), 'The open reservations, by id.'),
+  'refill?': object(
+    { amount: integer, every: { ...string, description: 'A cron expression.' }, timeZone: string },
+    'The schedule of a refilling budget. The amounts then describe the current period.',
+  ),
+})
 
 const fields = {
   space: string,
   key: string,
-  value: {
-    ...anything,
-    description:
-      'The value of the budget entry: `granted`, `spent`, `held`, `revoked`, `available` (unspent), `spendable` (held by nodes that are up), `stranded` (held by nodes that are gone), `overspent`, `rights` and `reservations`.',
-  } as Schema<BudgetValue>,
+  value: budgetValue,
   'emptySince?': { ...integer, description: 'Since when the budget has been unable to satisfy a request.' },
 }
 
@@ -34,6 +47,7 @@ export const budgetOperations = [
     http: 'GET /v1/budgets',
     summary: 'Lists the budgets that the caller may read, exhausted ones first.',
     permission: 'any',
+    repeat: 'read',
     parameters: object({ 'space?': { ...string, description: 'Only this space. By default, all spaces.' } }),
     response: object({ budgets: listOf(budgetView) }),
     codes: ['not_found'],
@@ -46,6 +60,7 @@ export const budgetOperations = [
     summary:
       'Returns a budget with the agents that spend from it, the tasks blocked on it, and the nodes that hold its escrow rights.',
     permission: 'read',
+    repeat: 'read',
     parameters: object({ space: string, key: string }),
     response: budgetDetail,
     codes: ['not_found'],

@@ -43,6 +43,7 @@ export const healthOperations = [
     summary:
       'Lists current problems with their impact and remedies, most severe first. All nodes that can reach each other report the same problems.',
     permission: 'any',
+    repeat: 'read',
     parameters: object({}),
     response: health,
     codes: [],

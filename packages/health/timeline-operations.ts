@@ -31,6 +31,7 @@ export const timelineOperations = [
     http: 'GET /v1/timeline',
     summary: 'Returns the recent history of the fleet as this node observed it: unreachable nodes, drift and budgets.',
     permission: 'any',
+    repeat: 'read',
     parameters: object({
       'from?': count('In milliseconds since the epoch. The default is six hours ago. The journal retains 7 days.'),
     }),

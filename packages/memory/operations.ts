@@ -127,6 +127,7 @@ export const memoryOperations = [
     body: ['memories', 'remove', 'reads', 'agent', 'reason'],
     summary: 'Adds, sets and removes memories in one transaction. Identical facts are deduplicated.',
     permission: 'checked-inside',
+    repeat: 'numbered',
     parameters: memoryChanges,
     response: object({ ...writeResponseFields, result: changedMemories }),
     statuses: writeStatuses,
@@ -150,6 +151,7 @@ export const memoryOperations = [
     http: 'GET /v1/memory/{space}',
     summary: 'Lists memories in id order, which groups them by subject.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: memoryQuery,
     response: object(
       { memories: listOf(memoryView), 'cursor?': string },
@@ -169,6 +171,7 @@ export const memoryOperations = [
     summary:
       'Returns the memories that best match a query, by keyword search and, if the node has an embedding model, by semantic search.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: memorySearchQuery,
     response: object(
       {
@@ -195,6 +198,7 @@ export const memoryOperations = [
     body: [],
     summary: 'Switches the space to the embedding model of this node. All embeddings are recomputed in the background.',
     permission: 'checked-inside',
+    repeat: 'never',
     parameters: object({ space: string }),
     response: object({ model: string }),
     codes: [...codes, 'dependency_failed', 'busy', 'store_full', 'store_failed'],

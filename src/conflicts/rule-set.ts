@@ -111,7 +111,7 @@ export interface LostRuleSet extends RuleSet {
 
 const kindNames = ruleKinds.map(({ name }) => name)
 
-const common = {
+export const commonRuleSettings = {
   rule: oneOf(kindNames),
   name: ruleName,
   'prefix?': string,
@@ -120,7 +120,7 @@ const common = {
   'safe?': oneOf(safeOutcomes),
   'decides?': oneOf(deciders),
 }
-const commonSettings = object(common)
+const commonSettings = object(commonRuleSettings)
 
 export const defaultKinds = ['field', 'delete', 'claim', 'stale', 'text', 'meaning'] as const
 
@@ -169,7 +169,7 @@ export function declareRules(declared: unknown, version: unknown = 1, options: R
     }
     const label = `rules[${at}]`
     const kind = requireKind(declaration.rule, `${label}.rule`)
-    const schema = object({ ...common, ...kind.settings })
+    const schema = object({ ...commonRuleSettings, ...kind.settings })
     check(schema, declaration, label)
     checkPrefix(kind, declaration.prefix ?? '', `${label}.prefix`)
     if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'unique within the space')
@@ -287,7 +287,8 @@ function parseRule(name: string, declaration: RuleSettings): ConflictRule | unde
   const kind = typeof declaration['rule'] === 'string' ? ruleKind(declaration['rule']) : undefined
   if (kind === undefined || Number(declaration['judged']) > kind.version) return undefined
   const isOwn = (setting: string): boolean => setting in kind.settings || `${setting}?` in kind.settings
-  const isCommon = (setting: string): boolean => setting === 'judged' || setting in common || `${setting}?` in common
+  const isCommon = (setting: string): boolean =>
+    setting === 'judged' || setting in commonRuleSettings || `${setting}?` in commonRuleSettings
   const own = Object.entries(declaration).filter(([setting]) => isOwn(setting) || !isCommon(setting))
   const settings = Object.fromEntries(own)
   try {

@@ -11,6 +11,7 @@ test('an operation must respond according to its schema', () => {
   const row = {
     summary: '',
     permission: 'any',
+    repeat: 'read',
     parameters: object({}),
     response: object({ name: string }),
     codes: [],

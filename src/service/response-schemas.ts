@@ -8,12 +8,14 @@ import {
   boolean,
   integer,
   anything,
+  type FieldsOf,
   type Schema,
   type ValueOf,
 } from '../base/schema.ts'
 import { peerFields } from '../node/fleet/peer-status.ts'
 import { nodeStatus, type NodeStatus } from '../node/status.ts'
 import { latencies } from '../node/fleet/write-latency.ts'
+import type { EntryChanged, WatchGap } from '../node/watch/watch.ts'
 import { dot } from '../crdt/entry-version.ts'
 
 export const peer = object({
@@ -99,3 +101,31 @@ export const historyFields = {
   'purged?': boolean,
   changes: listOf(object({ type: string, path: anything, 'value?': anything, supersedes: listOf(dot) })),
 }
+
+const entryChanged = object({
+  kind: oneOf(['change']),
+  space: string,
+  key: string,
+  'type?': { ...string, description: 'Absent if the entry was deleted.' },
+  deleted: boolean,
+  agent: string,
+  'reason?': string,
+  at: { ...integer, description: 'The time of the write, in milliseconds.' },
+  dot,
+  local: { ...boolean, description: 'Written through this node, not received from a peer.' },
+  conflict: { ...boolean, description: 'The entry now has concurrent writes, or is involved in an open conflict.' },
+  token: { ...string, description: 'A watch with this as `since` resumes after the change.' },
+  'value?': { ...anything, description: 'With `values`: the value of the entry when the event was delivered.' },
+} satisfies FieldsOf<EntryChanged>)
+
+const watchGap = object(
+  {
+    kind: oneOf(['gap']),
+    space: string,
+    cause: oneOf(['slow', 'pruned', 'restored']),
+    token: { ...string, description: 'Where to resume. Unless the cause is `slow`, read the entries again.' },
+  } satisfies FieldsOf<WatchGap>,
+  'Changes are missing from the watch.',
+)
+
+export const watchEvent: Schema = { anyOf: [entryChanged, watchGap] }

@@ -15,6 +15,7 @@ export const benchOperations = [
     summary:
       'Measures [convergence lag](../guide/benchmarking.md) from this node, in a temporary space. The run ends if the caller disconnects.',
     permission: 'admin',
+    repeat: 'never',
     parameters: settingsSchema,
     response: resultSchema,
     codes: ['peer_unreachable', 'busy', 'store_full', 'store_failed'],
@@ -36,6 +37,7 @@ export const benchOperations = [
     http: 'GET /v1/bench',
     summary: 'Returns the progress of the running benchmark, once it has begun to measure.',
     permission: 'admin',
+    repeat: 'read',
     parameters: object({}),
     response: object({ running: boolean, 'progress?': progressSchema }),
     codes: [],
@@ -46,6 +48,7 @@ export const benchOperations = [
     http: 'DELETE /v1/bench',
     summary: 'Ends the running benchmark early. Its caller gets the result so far.',
     permission: 'admin',
+    repeat: 'never',
     parameters: object({}),
     response: object({ stopped: boolean }),
     codes: [],

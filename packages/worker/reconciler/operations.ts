@@ -14,6 +14,7 @@ export const driftOperations = [
     names: { resource: 'id' },
     summary: 'Lists external resources that differed from their desired state when they were last observed.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: object({
       space: string,
       'kind?': { ...keyPart, description: 'Only resources of this kind.' },
@@ -38,6 +39,7 @@ export const driftOperations = [
     summary:
       'Returns the desired, baseline and observed state of a resource, what is blocking it, and the scheduled actions.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: object({ space: string, kind: keyPart, resource: keyPart }),
     response: resourceDetails,
     codes: ['not_found', 'invalid_argument'],
@@ -51,6 +53,8 @@ export const driftOperations = [
     waits: () => 1,
     summary: 'Returns an escalated task with a fresh observation from its provider or adapters. Nothing is changed.',
     permission: 'checked-inside',
+    // The task that it adds only queries the provider.
+    repeat: 'read',
     parameters: object({ space: string, task: taskId }),
     response: taskView,
     codes: [

@@ -16,6 +16,7 @@ export const budgetReclaimOperations = [
     summary:
       'Moves the budget rights and reservations of nodes that are gone to this node. If such a node is still running, or spent without telling a peer, the budget can be overspent by that amount.',
     permission: 'admin',
+    repeat: 'never',
     parameters: object({
       'space?': { ...string, description: 'Only this space. By default, all spaces that this node holds.' },
       'key?': { ...string, description: 'Only this budget.' },

@@ -58,6 +58,7 @@ export const conflictOperations = [
     names,
     summary: 'Lists conflicts with their evidence, ordered by space and id or by due time.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: object({
       ...conflictFilters,
       'conflict?': { ...string, description: 'Only conflicts whose id starts with this prefix.' },
@@ -76,6 +77,7 @@ export const conflictOperations = [
     http: 'GET /v1/conflicts/stats',
     summary: 'Counts the conflicts in each space, and lists the rules that this node cannot evaluate.',
     permission: 'read',
+    repeat: 'read',
     parameters: object({
       'space?': inSpace,
       'since?': count('Also count the conflicts closed since this time, in milliseconds, by kind of decider.'),
@@ -90,6 +92,7 @@ export const conflictOperations = [
     summary:
       'Lists the actions that a `compensate` decision can name: those of this node, and those named by policies.',
     permission: 'any',
+    repeat: 'read',
     parameters: object({}),
     response: object({
       actions: listOf(object({ name: string, isLocal: { ...boolean, description: 'This node can run it.' } })),
@@ -102,6 +105,7 @@ export const conflictOperations = [
     names,
     summary: 'Returns a conflict with its surrounding history: all the evidence needed for a decision.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: conflictParameters,
     response: object({ ...conflictFields, history: conflictHistory }),
     codes: ['not_found'],
@@ -120,6 +124,7 @@ export const conflictOperations = [
     name: 'conflict',
     summary: 'Returns a conflict.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: conflictParameters,
     response: conflict,
     codes: ['not_found'],
@@ -129,6 +134,7 @@ export const conflictOperations = [
     name: 'conflictHistory',
     summary: 'Returns the history around a conflict.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: conflictParameters,
     response: object({ items: conflictHistory }),
     codes: ['not_found'],
@@ -144,6 +150,7 @@ export const conflictOperations = [
     summary:
       'Reports a contradiction between entries. Reporting the same writes again does not create a second conflict.',
     permission: 'checked-inside',
+    repeat: 'numbered',
     parameters: object({ ...raiseFields, ...raiseAuthorship, ...writeConcernParameters }),
     response: object({ ...actionFields, result: { ...string, description: 'The id of the conflict.' } }),
     statuses: writeStatuses,
@@ -162,6 +169,7 @@ export const conflictOperations = [
     body: [...Object.keys(bulkFilters).map((field) => field.replace('?', '')), 'choice', 'reason'],
     summary: 'Decides all open conflicts that match the filters. Those to which the choice does not apply stay open.',
     permission: 'checked-inside',
+    repeat: 'never',
     parameters: object({
       ...bulkFilters,
       choice: bulkChoice,
@@ -195,6 +203,7 @@ export const conflictOperations = [
     summary:
       "Returns this node's audit log of conflicts and external resources, oldest first, or newest first with `before`.",
     permission: 'read',
+    repeat: 'read',
     parameters: object({
       'space?': {
         ...string,
@@ -222,6 +231,7 @@ export const conflictOperations = [
     http: 'GET /v1/audit/verify',
     summary: "Verifies the hash chain of this node's audit log.",
     permission: 'read',
+    repeat: 'read',
     parameters: object({}),
     response: auditReport,
     codes: [],
@@ -243,6 +253,7 @@ function action<Name extends ConflictAction, Fields extends SchemaFields>(
     body: [...Object.keys(fields).map((field) => field.replace('?', '')), 'reason'],
     summary,
     permission: 'checked-inside',
+    repeat: 'numbered',
     parameters: object({ conflict: keyPart, 'space?': inSpace, ...fields, ...authorship, ...writeConcernParameters }),
     response: actionResponse,
     statuses: writeStatuses,

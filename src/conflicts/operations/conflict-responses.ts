@@ -1,5 +1,17 @@
 /** Response schemas for conflicts. */
-import { listOf, object, oneOf, string, boolean, jsonValue, integer } from '../../base/schema.ts'
+import {
+  listOf,
+  object,
+  oneOf,
+  string,
+  boolean,
+  jsonValue,
+  integer,
+  type FieldsOf,
+  type Schema,
+} from '../../base/schema.ts'
+import type { ConflictEvent } from '../record/conflict-events.ts'
+import { severities } from '../rules/rule-interface.ts'
 import { conflict } from '../resolve/evidence.ts'
 import { historyFields, writeResponseFields } from '../../service/response-schemas.ts'
 
@@ -54,3 +66,21 @@ export const actionResponse = object({
   ...actionFields,
   'result?': oneOf(['open', 'closed'], 'For `resolve`: `open` if the entries still show a reason for the conflict.'),
 })
+
+/** An event of `watchConflicts`, other than a gap. */
+export const conflictEvent = object({
+  space: string,
+  id: string,
+  rule: string,
+  severity: oneOf(severities),
+  keys: listOf(string),
+  change: {
+    ...(string as Schema<ConflictEvent['change']>),
+    description: '`opened`, `changed` or `closed`, or what was done about the conflict, such as `assigned`.',
+  },
+  'escalationReason?': { ...string, description: 'For a task escalation: the reason for it.' },
+  local: { ...boolean, description: 'An agent on this node made the change.' },
+  'by?': oneOf(['policy', 'person', 'agent'], 'For `closed`: the kind of agent that decided, if there was a decision.'),
+  'waitedMs?': { ...integer, description: 'For `closed`: how long the conflict was open on this node.' },
+  'repeats?': { ...integer, description: 'For `opened`: the number of earlier decisions on the same subject.' },
+} satisfies FieldsOf<ConflictEvent>)

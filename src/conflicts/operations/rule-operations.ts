@@ -52,6 +52,7 @@ export const ruleOperations = [
     body: ['rules', ...withRules],
     summary: 'Creates a space, declares its rules, or both. The first write to a space also creates it.',
     permission: 'any',
+    repeat: 'idempotent',
     parameters: {
       ...object({
         space: string,
@@ -87,6 +88,7 @@ export const ruleOperations = [
     http: 'GET /v1/spaces/{space}',
     summary: 'Returns the counts, the Merkle root and the rules of a space.',
     permission: 'any',
+    repeat: 'read',
     parameters: object({ space: string }),
     response: object(ruledSpace),
     codes: ['invalid_argument', 'not_found'],
@@ -99,6 +101,7 @@ export const ruleOperations = [
     summary:
       'Adds or removes fields, keys and key prefixes in which the last write wins. The rules and their version stay as they are.',
     permission: 'any',
+    repeat: 'idempotent',
     parameters: object({ space: string, ...lastWriteWinsChangeFields, 'agent?': authorship['agent?'] }),
     response: object({ lastWriteWins: { ...lastWriteWinsList, description: 'All items in force.' } }),
     codes: ['invalid_argument', 'too_large', ...storeCodes],
@@ -119,6 +122,7 @@ export const ruleOperations = [
     body: ['schemas', 'version'],
     summary: 'Declares the schemas of some key prefixes, for all writers on all nodes. Other prefixes keep theirs.',
     permission: 'any',
+    repeat: 'idempotent',
     parameters: object({
       space: string,
       schemas: schemasByPrefix,
@@ -161,6 +165,7 @@ export const ruleOperations = [
     http: 'GET /v1/spaces/{space}/schemas',
     summary: 'Returns the schemas of a space.',
     permission: 'any',
+    repeat: 'read',
     parameters: object({ space: string }),
     response: object({ schemas: schemasByPrefix, versions: mapOf(integer, 'The version of each prefix.') }),
     codes: ['invalid_argument', 'not_found'],

@@ -105,6 +105,7 @@ export const queryOperations = [
     body: ['prefix', 'where', 'orderBy', 'order', 'limit', 'cursor', 'select'],
     summary: 'Returns a page of the records that match a filter, in order. It uses an index if one fits.',
     permission: 'read',
+    repeat: 'read',
     parameters: object({
       ...filter,
       'orderBy?': { ...fieldNames, description: 'The fields to sort by. Ties are sorted by key.' },
@@ -144,6 +145,7 @@ export const queryOperations = [
     body: ['prefix', 'where'],
     summary: 'Counts the records that match a filter. It uses an index if one fits.',
     permission: 'read',
+    repeat: 'read',
     parameters: object(filter),
     response: object({ count: integer, ...planReport }),
     codes: readCodes,
@@ -159,6 +161,7 @@ export const queryOperations = [
     http: 'GET /v1/spaces/{space}/indexes',
     summary: 'Lists the indexes of a space, with the progress of those that this node is building.',
     permission: 'any',
+    repeat: 'read',
     parameters: object({ space: string }),
     response: object({
       indexes: listOf(
@@ -183,6 +186,7 @@ export const queryOperations = [
     body: ['prefix', 'fields'],
     summary: 'Declares an index. Every node that holds the space builds it in the background.',
     permission: 'any',
+    repeat: 'idempotent',
     parameters: indexParameters,
     response: object({ created: { ...boolean, description: 'False if the index existed.' } }),
     statuses: { 201: 'The index was created.' },
@@ -197,6 +201,7 @@ export const queryOperations = [
     body: ['prefix', 'fields'],
     summary: 'Removes an index from all nodes.',
     permission: 'any',
+    repeat: 'idempotent',
     parameters: indexParameters,
     response: object({ dropped: { ...boolean, description: 'False if there was no such index.' } }),
     codes: ['not_found', ...writeCodes],

@@ -20,6 +20,7 @@ export const joinTokenOperations = [
     http: 'GET /v1/join-token',
     summary: 'Returns the fingerprint of the join token, and the members that have confirmed the last rotation.',
     permission: 'admin',
+    repeat: 'read',
     parameters: object({}),
     response: joinTokenStatus,
     codes: ['misconfigured', 'catching_up'],
@@ -31,6 +32,7 @@ export const joinTokenOperations = [
     body: ['token'],
     summary: 'Replaces the join token, and waits for the live members to confirm.',
     permission: 'admin',
+    repeat: 'never',
     parameters: object(rotateParameters),
     response: joinTokenStatus,
     codes: rotateCodes,
@@ -41,6 +43,7 @@ export const joinTokenOperations = [
     http: 'POST /v1/join-token/export',
     summary: "Returns the token that a new node needs, if this node has it. Only on the node's socket.",
     permission: 'admin',
+    repeat: 'read',
     parameters: object({}),
     response: object({ token: string }),
     codes: ['misconfigured', 'not_found'],
@@ -55,6 +58,7 @@ export const joinTokenOperations = [
     body: ['nodes', 'token'],
     summary: 'Removes the keys of these members, closes their links, retires them, and replaces the join token.',
     permission: 'admin',
+    repeat: 'never',
     parameters: object({
       nodes: {
         ...listOf({ ...string, minLength: 1 }),

@@ -16,6 +16,7 @@ export const signedTokenOperations = [
     body: ['id', 'subject'],
     summary: 'Revokes one signed token, or all that an agent was issued so far, on every node.',
     permission: 'admin',
+    repeat: 'never',
     parameters: object({
       'id?': { ...string, description: 'The `jti` claim of the token.' },
       'subject?': { ...string, description: 'The agent in the `sub` claim. Tokens issued later are valid.' },

@@ -18,6 +18,8 @@ export const arbiterOperations = [
     http: 'POST /v1/arbiter/check',
     summary: 'Checks that the arbiter rejects conflicting writes, and measures its write latency.',
     permission: 'admin',
+    // It writes only a probe to the arbiter.
+    repeat: 'read',
     parameters: object({}),
     response: object({ ...arbiterCheckFields, status: arbiterStatus }),
     codes: ['misconfigured', 'dependency_failed'],
@@ -32,6 +34,7 @@ export const arbiterOperations = [
     summary:
       "Accepts this node's configured storage as the fleet's arbiter, after a migration, a restore from a backup, or data loss.",
     permission: 'admin',
+    repeat: 'never',
     parameters: object({
       'force?': {
         ...boolean,

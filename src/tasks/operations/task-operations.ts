@@ -173,6 +173,7 @@ export const taskOperations = [
     body: ['task', ...newTaskFields, 'for', 'agent', 'reason'],
     summary: 'Adds a task. Adding it again with the same input has no effect.',
     permission: 'checked-inside',
+    repeat: 'idempotent',
     parameters: object(addition),
     response: object({ task, added: { ...boolean, description: 'False if the task already existed.' }, version }),
     codes: [...codes, 'idempotency_conflict'],
@@ -192,6 +193,7 @@ export const taskOperations = [
     waits: ({ names, waitMs: timeoutMs = 0 }) => (timeoutMs === 0 ? 0 : Math.ceil(names.length / namesPerSlot)),
     summary: 'Takes the next task. Send a `heartbeat` at least every third of the lease, and end with `finish`.',
     permission: 'checked-inside',
+    repeat: 'idempotent',
     parameters: object({
       space: string,
       names: {
@@ -240,6 +242,7 @@ export const taskOperations = [
     body: ['task', ...newTaskFields, 'for', 'request', 'versions', 'agent', 'reason'],
     summary: 'Adds a task unless it exists, and takes it if that is possible now, in one transaction.',
     permission: 'checked-inside',
+    repeat: 'same-node',
     parameters: object({ ...addition, 'request?': request, 'versions?': versions }),
     response: object({ 'task?': takenTaskSchema }, '`task` is absent if it cannot be taken now.'),
     codes: [...attemptCodes, 'idempotency_conflict', 'budget_exceeded'],
@@ -264,6 +267,7 @@ export const taskOperations = [
     body: ['task', 'attempt', 'note', 'agent'],
     summary: 'Renews the lease of an attempt, and optionally leaves a note for the next attempt.',
     permission: 'checked-inside',
+    repeat: 'idempotent',
     parameters: object({ space: string, task, attempt, 'note?': anything, 'agent?': authorship['agent?'] }),
     response: object({ renewed: boolean }),
     codes: attemptCodes,
@@ -283,6 +287,7 @@ export const taskOperations = [
     summary:
       'Ends an attempt with a `result`, an `error`, `isUnknown`, or `laterMs` if it did nothing. `operations` are applied in the same transaction.',
     permission: 'checked-inside',
+    repeat: { argument: 'operations', present: 'same-node', absent: 'idempotent' },
     parameters: object({
       space: string,
       task,
@@ -313,6 +318,7 @@ export const taskOperations = [
     body: ['task', 'attempt', 'operations', 'basedOn', 'request', 'agent'],
     summary: 'Writes in one transaction, which is rejected unless the attempt still holds its task.',
     permission: 'checked-inside',
+    repeat: { argument: 'request', present: 'same-node', absent: 'never' },
     parameters: object({
       space: string,
       task,
@@ -343,6 +349,8 @@ export const taskOperations = [
     body: ['task', 'choice', 'reason', 'agent'],
     summary: 'Decides a task: `retry`, `drop` to cancel it, or another option of its escalation.',
     permission: 'checked-inside',
+    // The node recognizes a decision only until the next attempt begins. A later `retry` would run the task again.
+    repeat: 'never',
     parameters: object({ space: string, task, choice: string, ...authorship }),
     response: object({ decided: boolean, 'effect?': { ...string, description: 'What the decision does.' }, version }),
     codes: [...codes, 'not_found', 'conflict_closed', 'not_permitted'],
@@ -361,6 +369,7 @@ export const taskOperations = [
     body: ['task', 'for', 'agent'],
     summary: 'Compensates a step of a cancelled workflow, unless another workflow needs it.',
     permission: 'checked-inside',
+    repeat: 'same-node',
     parameters: object({
       space: string,
       task,
@@ -386,6 +395,7 @@ export const taskOperations = [
     summary:
       'Force-releases an exclusive task from a node that will never act again. Its effects are treated as having unknown outcomes.',
     permission: 'checked-inside',
+    repeat: 'same-node',
     parameters: object({
       space: string,
       task,
@@ -405,6 +415,7 @@ export const taskOperations = [
     names: { by: 'agent' },
     summary: 'Lists tasks with their states.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: object({
       space: string,
       'name?': keyPart,
@@ -448,6 +459,7 @@ export const taskOperations = [
     waits: ({ waitMs: timeoutMs = 0 }) => (timeoutMs === 0 ? 0 : 1),
     summary: 'Returns a task. With `waitMs`, waits until it is done, cancelled or escalated.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: object({ space: string, task, 'waitMs?': waitMs }),
     response: object({
       ...taskFields,
@@ -471,6 +483,7 @@ export const taskOperations = [
     http: 'GET /v1/tasks',
     summary: 'Counts the tasks of all spaces by state. Done and cancelled tasks are excluded.',
     permission: 'checked-inside',
+    repeat: 'read',
     parameters: object({
       'space?': { ...string, description: 'Only in this space.' },
       'name?': { ...string, description: 'Only tasks with this name.' },
