@@ -63,6 +63,7 @@ const lockPollMs = 200
 const checks = [
   { title: 'format', command: ['oxfmt', '--check', '.'] },
   { title: 'lint', command: ['oxlint'] },
+  { title: 'generated', command: ['scripts/generate/run.ts', '--check'] },
   { title: 'types', command: ['tsc', '--noEmit'] },
   { title: 'console', command: ['tsc', '--noEmit', '-p', 'packages/console'] },
   // Applications check our types under their own settings, which are usually less strict about this.
@@ -128,7 +129,10 @@ const tasks = {
     summary: 'run a collaborative editor on two nodes, with an agent',
     run: (args) => pass(['examples/editor/start.ts', ...args]),
   },
-  docs: { summary: 'regenerate the reference tables; `site [DIR]` builds the web site instead', run: docs },
+  docs: {
+    summary: 'regenerate source files and reference tables; `site [DIR]` builds the web site instead',
+    run: docs,
+  },
   build: { summary: 'bundle the sources, and pack the published packages as dist/*.tgz', run: build },
   release: {
     summary: 'with --dry-run: build the release artifacts, and install each on a minimal system',
@@ -369,9 +373,11 @@ function test(/** @type {string[]} */ args) {
   return passWithCache(['vitest', 'run', ...(hasPath ? [] : ['--project', 'core*']), ...args])
 }
 
-function docs(/** @type {string[]} */ [target, ...args]) {
+async function docs(/** @type {string[]} */ [target, ...args]) {
   if (target === 'site') return pass(['docs/site/build.ts', ...args])
   if (target !== undefined) throw new UserError(`unknown argument ${target}; usage: npm run docs [-- site [DIR]]`)
+  const code = await pass(['scripts/generate/run.ts'])
+  if (code !== 0) return code
   process.env['UPDATE_DOCS'] = '1'
   return pass(['vitest', 'run', 'test/repo/docs.test.ts', '-t', 'generated tables'])
 }

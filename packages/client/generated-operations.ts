@@ -1,0 +1,110 @@
+// Generated from the definitions of the operations by `npm run docs`. Do not edit.
+import type { ConditionalRepetition } from '@skein/core/plugin'
+
+/** The operations that change no data. */
+export const reads: ReadonlySet<unknown> = new Set([
+  'activity',
+  'agent',
+  'agentHistory',
+  'agents',
+  'audit',
+  'authors',
+  'barrier',
+  'benchProgress',
+  'budget',
+  'budgets',
+  'changes',
+  'checkArbiter',
+  'conflict',
+  'conflictActions',
+  'conflictHistory',
+  'conflictStats',
+  'conflicts',
+  'count',
+  'customers',
+  'docChanges',
+  'drift',
+  'driftResource',
+  'explainAgent',
+  'exportJoinToken',
+  'find',
+  'get',
+  'health',
+  'history',
+  'indexes',
+  'joinTokenStatus',
+  'list',
+  'listPresence',
+  'listTasks',
+  'me',
+  'memories',
+  'peers',
+  'prefixes',
+  'purged',
+  'query',
+  'readText',
+  'replication',
+  'roster',
+  'schemas',
+  'searchMemories',
+  'space',
+  'spaces',
+  'status',
+  'sync',
+  'synced',
+  'task',
+  'taskCounts',
+  'timeline',
+  'verify',
+  'verifyAudit',
+  'verifyTask',
+  'versions',
+  'visibility',
+])
+
+/** The changes that do no harm if two nodes both execute them. */
+export const idempotentChanges: ReadonlySet<unknown> = new Set([
+  'addTask',
+  'createIndex',
+  'declare',
+  'declareSchemas',
+  'dropIndex',
+  'heartbeatTask',
+  'lastWriteWins',
+  'nextTask',
+  'setPresence',
+])
+
+/** The writes that a node recognizes by their number in the session. */
+export const numberedWrites: ReadonlySet<unknown> = new Set([
+  'ack',
+  'assign',
+  'changeMemories',
+  'delete',
+  'deleteSpace',
+  'op',
+  'propose',
+  'raise',
+  'resolve',
+  'snooze',
+  'transact',
+])
+
+/** The writes that a node recognizes by their other arguments. */
+export const sameNodeWrites: ReadonlySet<unknown> = new Set([
+  'beginTask',
+  'compensateTask',
+  'holdAgent',
+  'releaseAgent',
+  'releaseTask',
+])
+
+/** The changes whose repetition depends on an optional argument. */
+export const conditionalChanges: ReadonlyMap<unknown, ConditionalRepetition> = new Map([
+  ['finishTask', { argument: 'operations', present: 'same-node', absent: 'idempotent' }],
+  ['ops', { argument: 'once', present: 'same-node', absent: 'never' }],
+  ['writeForTask', { argument: 'request', present: 'same-node', absent: 'never' }],
+])
+
+/** The writes that a node applies only until their `deadline`. */
+export const writesWithDeadline: ReadonlySet<unknown> = new Set(['changeMemories', 'delete', 'op', 'ops', 'transact'])
