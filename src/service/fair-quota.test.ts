@@ -13,7 +13,7 @@ import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 import { maxHttpPendingConnections } from './http/connection-tracker.ts'
 
 // With the real limits, the tests would take a minute.
-Object.assign(limits, { httpConnections: 256, httpStreams: 128, httpWatches: 2048 })
+Object.assign(limits, { httpConnections: 256, httpStreams: 128, httpWatches: 2048, streamWatches: 256 })
 
 const agents = ['greedy', 'modest'] as const
 

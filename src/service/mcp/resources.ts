@@ -96,8 +96,8 @@ export function watchResources(
   signal: AbortSignal,
   changed: (uri: string) => void,
 ): void {
-  if (uris.length > limits.streamWatches) {
-    throw new SkeinError('invalid_argument', `a request must subscribe to at most ${limits.streamWatches} resources`)
+  if (uris.length > limits.mcpResources) {
+    throw new SkeinError('invalid_argument', `a request must subscribe to at most ${limits.mcpResources} resources`)
   }
   const kinds = kindsOf(extensions)
   const watches = uris.map((uri) => ({ uri, events: watch(parseResourceUri(uri, kinds), signal) }))
