@@ -18,6 +18,7 @@ install_tools() {
   install_conda_packages helm helm kubernetes-helm=4.2.0
   install_go_tool stripe-mock github.com/stripe/stripe-mock@v0.203.0
   prepare_go_module test/cluster/porcupine
+  install_python_environment
 }
 
 # What the scheduled suites `kubernetes` and `compose` need in addition.
@@ -42,6 +43,16 @@ install_conda_packages() {
   if conda=$(command -v micromamba || command -v conda) && [ ! -x "$tools/$1/bin/$2" ]; then
     "$conda" create -q -y -p "$tools/$1" --override-channels -c conda-forge "${@:3}" >/dev/null 2>&1 ||
       echo "could not install ${*:3}"
+  fi
+}
+
+# Creates the virtual environment of the Python tests, unless it already has the pinned packages.
+install_python_environment() {
+  local pinned
+  pinned=$(dirname "${BASH_SOURCE[0]}")/../clients/python/tests/requirements.txt
+  if command -v python3 >/dev/null && ! cmp -s "$pinned" "$tools/python/requirements.txt"; then
+    { python3 -m venv "$tools/python" && "$tools/python/bin/python" -m pip install -q -r "$pinned" &&
+      cp "$pinned" "$tools/python/requirements.txt"; } >/dev/null 2>&1 || echo "could not install the Python packages"
   fi
 }
 

@@ -1,29 +1,41 @@
-/** A Python interpreter with the client, which a test drives line by line. */
-import { spawn, spawnSync } from 'node:child_process'
+/** The Python of the tests, and an interpreter with the client, which a test drives line by line. */
+import { spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 
-export const hasPython: boolean =
-  spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
+/** The virtual environment that `install_tools` of .ci/tools.sh creates. */
+const environmentDir = join(homedir(), '.cache/skein-tools/python')
+
+/** The interpreter that has the packages of clients/python/tests/requirements.txt. */
+export const pythonCommand: string = join(environmentDir, 'bin/python')
+export const hasPython: boolean = existsSync(join(environmentDir, 'requirements.txt'))
+export const pythonClientDir: string = join(import.meta.dirname, '../../clients/python')
+
+/** The variables with which Python imports the client from its sources, and none that name a node. */
+export const pythonEnvironment: Readonly<Record<string, string | undefined>> = {
+  PATH: process.env['PATH'],
+  PYTHONPATH: pythonClientDir,
+  PYTHONDONTWRITEBYTECODE: '1',
+}
 
 /** Runs each line of its input, and prints the value of an expression or the `SkeinError` that the line raises. */
 const interpreter = `
 import asyncio, json, sys, threading, time
 from skein_client import *
-incr = {"type": "counter", "op": "incr", "by": 1}
 for line in sys.stdin:
     source = json.loads(line)
     try: code = compile(source, "test", "eval")
     except SyntaxError: code = compile(source, "test", "exec")
-    try: print(json.dumps(eval(code)), flush=True)
+    try: print(json.dumps(eval(code), default=lambda result: result.to_dict()), flush=True)
     except SkeinError as error: print(json.dumps({"code": error.code, "message": str(error)}), flush=True)`
 
 type Python = ((source: string) => Promise<unknown>) & Disposable
 
 export function python(environment: Readonly<Record<string, string>> = {}): Python {
-  const path = join(import.meta.dirname, '../../clients/python')
-  const env = { PATH: process.env['PATH'], PYTHONPATH: path, PYTHONDONTWRITEBYTECODE: '1', ...environment }
-  const child = spawn('python3', ['-c', interpreter], { env, stdio: ['pipe', 'pipe', 'inherit'] })
+  const env = { ...pythonEnvironment, ...environment }
+  const child = spawn(pythonCommand, ['-c', interpreter], { env, stdio: ['pipe', 'pipe', 'inherit'] })
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
   const run = async (source: string): Promise<unknown> => {
     child.stdin.write(`${JSON.stringify(source)}\n`)
