@@ -30,6 +30,7 @@ const clientLimits: readonly (keyof typeof limits)[] = [
   'streamWatches',
   'transactOperations',
   'ttlMs',
+  'valueBytes',
   'valueDepth',
   'waitMs',
   'watchBuffer',

@@ -1,4 +1,4 @@
-/** Generates Python's `TypedDict`s from the schemas of the operations. */
+/** Generates Python's types from the schemas of the operations: a `View` for a result, and a `TypedDict` for an argument. */
 import { object, oneOf, type Schema } from '../../src/base/schema.ts'
 import { conflictEvent } from '../../src/conflicts/operations/conflict-responses.ts'
 import { commonRuleSettings } from '../../src/conflicts/rule-set.ts'
@@ -68,6 +68,7 @@ const typeSources: Readonly<Record<string, string>> = {
   BulkChoice: 'resolveAll(arguments).choice',
   ConflictHistoryItem: 'conflictHistory.items',
   ConflictStats: 'conflictStats.spaces',
+  ActionStatus: 'conflictActions.actions',
   RaiseResponse: 'raise',
   ConflictActionResponse: 'resolve',
   ResolveAllResponse: 'resolveAll',
@@ -149,7 +150,8 @@ export async function pythonTypes(): Promise<GeneratedFile[]> {
     ]),
   )
   const types = new Map([...listed, ...rules, ['ConflictEvent', conflictEvent]])
-  const module = new PythonModule(types)
+  const inArguments = Object.entries(typeSources).filter(([, path]) => path.includes('(arguments)'))
+  const module = new PythonModule(types, new Set([...inArguments.map(([name]) => name), ...rules.keys()]))
   // The operation accepts any settings in a rule, and leaves it to the rule's kind to check them.
   module.define('Rule', { anyOf: [...rules.values()] })
   for (const [name, shape] of types) module.define(name, shape)
@@ -174,25 +176,35 @@ class PythonModule {
   /** By `fingerprintOf`. */
   readonly #names = new Map<string, string>()
   readonly #definitions = new Map<string, string>()
+  /** The types that callers write, as dictionaries. */
+  readonly #argumentTypes: ReadonlySet<string>
 
-  constructor(types: ReadonlyMap<string, Shape>) {
+  constructor(types: ReadonlyMap<string, Shape>, argumentTypes: ReadonlySet<string>) {
+    this.#argumentTypes = argumentTypes
     for (const [name, shape] of types) this.#name(shape, name)
   }
 
   define(name: string, shape: Shape): void {
     if (this.#definitions.has(name)) return
     const members = shape.anyOf?.map((member) => `    ${this.#typeOf(member, name)},\n`)
-    this.#definitions.set(name, members ? `${name} = Union[\n${members.join('')}]` : this.#typedDict(name, shape))
+    if (members !== undefined) this.#definitions.set(name, `${name} = Union[\n${members.join('')}]`)
+    else
+      this.#definitions.set(
+        name,
+        this.#argumentTypes.has(name) ? this.#typedDict(name, shape) : this.#view(name, shape),
+      )
   }
 
   text(): string {
     const names = [...this.#definitions.keys()].sort().map((name) => `    "${name}",\n`)
     return `# ${notice('the schemas of the operations')}
-"""The shapes of responses and arguments. Their keys are those of the node's API."""
+"""Results, whose attributes are in snake case, and arguments, whose keys are those of the node's API."""
 
 from typing import Any, Literal, Union
 
 from typing_extensions import NotRequired, TypedDict
+
+from ._view import View
 
 __all__ = [
 ${names.join('')}]
@@ -232,6 +244,16 @@ ${[...this.#definitions.values()].join('\n\n\n')}
     const name = this.#names.get(fingerprintOf(shape)) ?? this.#name(shape, newName)
     this.define(name, shape)
     return name
+  }
+
+  #view(name: string, { description, properties = {}, required = [] }: Shape): string {
+    const lines = Object.entries(properties).flatMap(([key, shape]) => {
+      const type = this.#typeOf(shape, name + pascalCase(key))
+      const isOptional = !required.includes(key) && type !== 'Any' && !type.endsWith('| None')
+      return [`    ${attributeOf(key)}: ${type}${isOptional ? ' | None' : ''}`, ...docstring(shape.description)]
+    })
+    const heading = description === undefined ? [] : [...docstring(description), '']
+    return [`class ${name}(View):`, ...heading, ...lines].join('\n')
   }
 
   #typedDict(name: string, { description, properties = {}, required = [] }: Shape): string {
@@ -276,6 +298,12 @@ function docstring(description: string | undefined, indent = '    '): string[] {
 function wrap(text: string, prefix: string): string[] {
   const line = new RegExp(`\\S.{0,${lineWidth - prefix.length - 1}}(?= |$)|\\S+`, 'g')
   return (text.match(line) ?? []).map((words) => prefix + words)
+}
+
+/** `View` derives the name of a field from that of its attribute, by the inverse rule. */
+function attributeOf(key: string): string {
+  if (!/^[a-z][a-zA-Z0-9]*$/.test(key)) throw new Error(`the field ${key} must be named in camel case`)
+  return pythonKeywords.has(key) ? `${key}_` : key.replaceAll(/[A-Z]/g, '_$&').toLowerCase()
 }
 
 function pascalCase(name: string): string {

@@ -5,9 +5,10 @@
 import { join } from 'node:path'
 import { clientTables } from './client-tables.ts'
 import { staleFiles, writeFiles, type Generator } from './generated-files.ts'
+import { blockingHandles } from './python-blocking.ts'
 import { pythonTypes } from './python-types.ts'
 
-const generators: readonly Generator[] = [clientTables, pythonTypes]
+const generators: readonly Generator[] = [clientTables, pythonTypes, blockingHandles]
 
 const root = join(import.meta.dirname, '../..')
 const files = (await Promise.all(generators.map(async (generate) => generate()))).flat()
