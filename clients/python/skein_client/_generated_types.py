@@ -1,11 +1,14 @@
 # Generated from the schemas of the operations by `npm run docs`. Do not edit.
-"""The shapes of responses and arguments. Their keys are those of the node's API."""
+"""Results, whose attributes are in snake case, and arguments, whose keys are those of the node's API."""
 
 from typing import Any, Literal, Union
 
 from typing_extensions import NotRequired, TypedDict
 
+from ._view import View
+
 __all__ = [
+    "ActionStatus",
     "AddTaskResponse",
     "Attempt",
     "Attribution",
@@ -416,26 +419,26 @@ Rule = Union[
 ]
 
 
-class Dot(TypedDict):
+class Dot(View):
     origin: str
     seq: int
 
 
-class Attribution(TypedDict):
+class Attribution(View):
     """The agent and time, in milliseconds, of the newest write."""
 
     agent: str
     at: int
 
 
-class ConcurrentValue(TypedDict):
+class ConcurrentValue(View):
     value: Any
     agent: str
     at: int
     dot: Dot
 
 
-class Sibling(TypedDict):
+class Sibling(View):
     value: Any
     agent: str
     at: int
@@ -444,124 +447,124 @@ class Sibling(TypedDict):
     expires: int
 
 
-class Entry(TypedDict):
+class Entry(View):
     key: str
     type: str
-    value: NotRequired[Any]
+    value: Any
     by: Attribution
     """The agent and time, in milliseconds, of the newest write."""
-    concurrent: NotRequired[list[ConcurrentValue]]
+    concurrent: list[ConcurrentValue] | None
     """Concurrent writes that `value` does not show."""
-    roots: NotRequired[dict[str, Any]]
+    roots: dict[str, Any] | None
     """For a text written in an editor: the other roots by name, such as `default`. Maps and arrays are JSON."""
-    conflicts: NotRequired[list[str]]
+    conflicts: list[str] | None
     """The ids of open conflicts that involve the entry."""
-    siblings: NotRequired[list[Sibling]]
+    siblings: list[Sibling] | None
     """Every live value of every cell."""
-    failure: NotRequired[str]
+    failure: str | None
     """In a listing: the error code if this node cannot read the value."""
     version: str
-    cursor: NotRequired[str]
+    cursor: str | None
     """The cursor for the next page of a large entry. Absent on the last page."""
-    isLarge: NotRequired[bool]
+    is_large: bool | None
     """In a listing: the value is omitted because the entry is too large. Read it in pages."""
 
 
-class EntryPage(TypedDict):
+class EntryPage(View):
     """A page of entries."""
 
     entries: list[Entry]
-    cursor: NotRequired[str]
+    cursor: str | None
 
 
-class ChildPrefix(TypedDict):
+class ChildPrefix(View):
     prefix: str
     entries: int
-    hasMore: NotRequired[bool]
+    has_more: bool | None
     """`entries` is a lower bound."""
 
 
-class PrefixPage(TypedDict):
+class PrefixPage(View):
     prefixes: list[ChildPrefix]
     entries: int
     """The number of entries with no further delimiter in their key. Sum it over all pages."""
-    cursor: NotRequired[str]
+    cursor: str | None
 
 
-class CellChange(TypedDict):
+class CellChange(View):
     type: str
     path: Any
-    value: NotRequired[Any]
+    value: Any
     supersedes: list[Dot]
 
 
-class HistoryItem(TypedDict):
+class HistoryItem(View):
     dot: Dot
     at: int
     agent: str
-    reason: NotRequired[str]
+    reason: str | None
     cleared: bool
-    purged: NotRequired[bool]
+    purged: bool | None
     changes: list[CellChange]
 
 
-class HistoryPage(TypedDict):
+class HistoryPage(View):
     items: list[HistoryItem]
-    cursor: NotRequired[str]
+    cursor: str | None
 
 
-class Reached(TypedDict):
+class Reached(View):
     met: bool
     reached: list[str]
     missing: list[str]
 
 
-class WriteResponse(TypedDict):
+class WriteResponse(View):
     version: str
     """A causal token of this write."""
     durable: bool
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: NotRequired[bool]
+    confirmed: bool | None
     """For a conditional write: false if it went ahead although another node may have won too."""
-    replayed: NotRequired[bool]
+    replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
-    reached: NotRequired[Reached]
-    result: NotRequired[Any]
+    reached: Reached | None
+    result: Any
 
 
-class EntryVersion(TypedDict):
+class EntryVersion(View):
     key: str
     version: str
 
 
-class TransactResponse(TypedDict):
+class TransactResponse(View):
     version: str
     """A causal token of this write."""
     durable: bool
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: NotRequired[bool]
+    confirmed: bool | None
     """For a conditional write: false if it went ahead although another node may have won too."""
-    replayed: NotRequired[bool]
+    replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
-    reached: NotRequired[Reached]
+    reached: Reached | None
     results: list[Any]
     """The result of each operation; null if it has none."""
     entries: list[EntryVersion]
 
 
-class EntryChanged(TypedDict):
+class EntryChanged(View):
     kind: Literal["change"]
     space: str
     key: str
-    type: NotRequired[str]
+    type: str | None
     """Absent if the entry was deleted."""
     deleted: bool
     agent: str
-    reason: NotRequired[str]
+    reason: str | None
     at: int
     """The time of the write, in milliseconds."""
     dot: Dot
@@ -571,11 +574,11 @@ class EntryChanged(TypedDict):
     """The entry now has concurrent writes, or is involved in an open conflict."""
     token: str
     """A watch with this as `since` resumes after the change."""
-    value: NotRequired[Any]
+    value: Any
     """With `values`: the value of the entry when the event was delivered."""
 
 
-class WatchGap(TypedDict):
+class WatchGap(View):
     """Changes are missing from the watch."""
 
     kind: Literal["gap"]
@@ -591,64 +594,64 @@ WatchEvent = Union[
 ]
 
 
-class AuthorRun(TypedDict):
+class AuthorRun(View):
     root: str
     paragraph: int
     text: str
-    agent: NotRequired[str]
+    agent: str | None
 
 
-class TextContent(TypedDict):
+class TextContent(View):
     content: str
     """A Yjs update is in base64."""
-    version: NotRequired[str]
+    version: str | None
     """The version of the entry, for `basedOn`. Absent with `versionName`."""
 
 
-class TextVersion(TypedDict):
+class TextVersion(View):
     name: str
     agent: str
     at: int
     bytes: int
-    isIncomplete: NotRequired[bool]
+    is_incomplete: bool | None
 
 
-class DocChanges(TypedDict):
+class DocChanges(View):
     changes: str
     """Automerge chunks, in base64."""
-    isWhole: bool
+    is_whole: bool
     """The chunks are the whole document, because the node lacks a head."""
 
 
-class Presence(TypedDict):
+class Presence(View):
     agent: str
     node: str
     value: Any
-    leftMs: float
+    left_ms: float
 
 
-class PurgeStatus(TypedDict):
+class PurgeStatus(View):
     """The nodes that have executed the purge, and the live nodes that have not confirmed it yet."""
 
     done: list[str]
     waiting: list[str]
 
 
-class Reservation(TypedDict):
+class Reservation(View):
     amount: int
     origin: str
 
 
-class Refill(TypedDict):
+class Refill(View):
     """The schedule of a refilling budget. The amounts then describe the current period."""
 
     amount: int
     every: str
     """A cron expression."""
-    timeZone: str
+    time_zone: str
 
 
-class BudgetValue(TypedDict):
+class BudgetValue(View):
     granted: int
     spent: int
     held: int
@@ -666,32 +669,32 @@ class BudgetValue(TypedDict):
     """What each origin may spend."""
     reservations: dict[str, Reservation]
     """The open reservations, by id."""
-    refill: NotRequired[Refill]
+    refill: Refill | None
     """The schedule of a refilling budget. The amounts then describe the current period."""
 
 
-class BudgetReportHolder(TypedDict):
+class BudgetReportHolder(View):
     node: str
     name: str
     state: str
     rights: int
 
 
-class BudgetReportSpender(TypedDict):
+class BudgetReportSpender(View):
     agent: str
     amount: int
 
 
-class BudgetReportWaiting(TypedDict):
+class BudgetReportWaiting(View):
     id: str
     summary: str
 
 
-class BudgetReport(TypedDict):
+class BudgetReport(View):
     space: str
     key: str
     value: BudgetValue
-    emptySince: NotRequired[int]
+    empty_since: int | None
     """Since when the budget has been unable to satisfy a request."""
     holders: list[BudgetReportHolder]
     spenders: list[BudgetReportSpender]
@@ -700,68 +703,68 @@ class BudgetReport(TypedDict):
     """Tasks blocked on this budget."""
 
 
-class QueryRow(TypedDict):
+class QueryRow(View):
     key: str
     value: dict[str, Any]
     version: str
     """The version of the record, for `If-Match` or `basedOn`."""
-    invalid: NotRequired[str]
+    invalid: str | None
     """Set if the record violates its schema, and says how."""
-    isLarge: NotRequired[bool]
+    is_large: bool | None
     """`value` is empty because it is too large. Use `select`, or select less."""
 
 
-class QueryPage(TypedDict):
+class QueryPage(View):
     rows: list[QueryRow]
-    cursor: NotRequired[str]
+    cursor: str | None
     """Where the next page begins. Absent on the last page."""
     index: str | None
     """The index that was used, or null if the query scanned the entries under its prefix."""
     scanned: int
     """The number of entries or index rows that were examined."""
-    building: NotRequired[str]
+    building: str | None
     """An index that suits the query better, but is still being built."""
-    missingFields: NotRequired[list[str]]
+    missing_fields: list[str] | None
     """The fields that the query names, but that no schema lists and no examined record has. They may be misspelt."""
 
 
-class CountResponse(TypedDict):
+class CountResponse(View):
     count: int
     index: str | None
     """The index that was used, or null if the query scanned the entries under its prefix."""
     scanned: int
     """The number of entries or index rows that were examined."""
-    building: NotRequired[str]
+    building: str | None
     """An index that suits the query better, but is still being built."""
-    missingFields: NotRequired[list[str]]
+    missing_fields: list[str] | None
     """The fields that the query names, but that no schema lists and no examined record has. They may be misspelt."""
 
 
-class IndexStatus(TypedDict):
+class IndexStatus(View):
     name: str
     prefix: str
     fields: list[str]
     state: Literal["building", "ready"]
-    indexed: NotRequired[int]
+    indexed: int | None
     """While building: the entries indexed so far."""
-    total: NotRequired[int]
+    total: int | None
     """While building: the entries in the space, an upper bound."""
 
 
-class SpaceStatus(TypedDict):
+class SpaceStatus(View):
     name: str
     generation: int
     entries: int
     siblings: int
     origins: int
-    logBytes: int
+    log_bytes: int
     root: str
     """The Merkle root. Replicas with equal roots have equal content."""
 
 
-class SpacePage(TypedDict):
+class SpacePage(View):
     spaces: list[SpaceStatus]
-    cursor: NotRequired[str]
+    cursor: str | None
 
 
 class LastWriteWinsEntries(TypedDict):
@@ -802,40 +805,40 @@ Policy = TypedDict(
 )
 
 
-class SpaceRules(TypedDict):
-    disable: NotRequired[list[Literal["field", "delete", "claim", "stale", "text", "meaning"]]]
+class SpaceRules(View):
+    disable: list[Literal["field", "delete", "claim", "stale", "text", "meaning"]] | None
     """The default rules that do not apply."""
-    lastWriteWins: NotRequired[list[str | LastWriteWinsEntries]]
+    last_write_wins: list[str | LastWriteWinsEntries] | None
     """The values in which concurrent writes are no conflict: a field, such as `updatedAt` or `value.updatedAt`, an
     entry `{key}`, or all entries under `{prefix}`."""
-    approvers: NotRequired[list[str]]
+    approvers: list[str] | None
     """The agents that count as persons: names, or prefixes that end in `*`."""
-    due: NotRequired[DueTimes]
+    due: DueTimes | None
     """How long a conflict may stay open before it is overdue, by severity, in milliseconds."""
-    policies: NotRequired[list[Policy]]
+    policies: list[Policy] | None
     """Policies for automatic resolution. The first one that applies decides."""
     version: int
     """0 if the space declares no rules."""
     rules: list[Rule]
-    addedLastWriteWins: NotRequired[list[str | LastWriteWinsEntries]]
+    added_last_write_wins: list[str | LastWriteWinsEntries] | None
     """What was added apart from the rules."""
-    notEvaluated: list[str]
+    not_evaluated: list[str]
     """Rules of a newer version that this node cannot evaluate."""
 
 
-class SpaceDetails(TypedDict):
+class SpaceDetails(View):
     name: str
     generation: int
     entries: int
     siblings: int
     origins: int
-    logBytes: int
+    log_bytes: int
     root: str
     """The Merkle root. Replicas with equal roots have equal content."""
     rules: SpaceRules
 
 
-class SpaceSchemas(TypedDict):
+class SpaceSchemas(View):
     schemas: dict[str, dict[str, Any]]
     """For each key prefix, a JSON Schema for each of the types `record`, `register`, `set`, `log` and `list` that has
     one."""
@@ -843,7 +846,7 @@ class SpaceSchemas(TypedDict):
     """The version of each prefix."""
 
 
-class RuleImpact(TypedDict):
+class RuleImpact(View):
     rule: str
     flagged: int
     """The number of existing entries that would be in a conflict under this rule."""
@@ -851,14 +854,14 @@ class RuleImpact(TypedDict):
     """How many of them would reject writes until their conflict is decided."""
 
 
-class DeclareResponse(TypedDict):
+class DeclareResponse(View):
     created: bool
     name: str
     generation: int
     entries: int
     siblings: int
     origins: int
-    logBytes: int
+    log_bytes: int
     root: str
     """The Merkle root. Replicas with equal roots have equal content."""
     rules: SpaceRules
@@ -866,194 +869,194 @@ class DeclareResponse(TypedDict):
     """What each rule does to the existing entries. Empty for a new space, and if the rules were in force already."""
 
 
-class ConflictReason(TypedDict):
+class ConflictReason(View):
     rule: str
     kind: str
     severity: Literal["low", "medium", "high", "critical"]
     description: str
 
 
-class Attempt(TypedDict):
+class Attempt(View):
     attempt: str
     by: str
     at: int
     end: Literal["done", "failed", "unknown", "later", "lost", "running"]
-    error: NotRequired[str]
-    note: NotRequired[Any]
-    receipt: NotRequired[str]
+    error: str | None
+    note: Any
+    receipt: str | None
 
 
-class EscalationChoice(TypedDict):
+class EscalationChoice(View):
     choice: str
-    when: NotRequired[str]
+    when: str | None
     """When this choice is appropriate."""
     effect: str
     """What the choice does."""
-    isExternal: NotRequired[bool]
+    is_external: bool | None
     """The choice causes a call to an external system."""
-    takesReceipt: NotRequired[bool]
+    takes_receipt: bool | None
     """The choice may be followed by the receipt, which is the provider's id for the resource."""
-    isRecommended: NotRequired[bool]
+    is_recommended: bool | None
 
 
-class EscalationObservation(TypedDict):
+class EscalationObservation(View):
     """The current state at the provider. Only in the response of `verify`."""
 
     at: int
     summary: str
-    state: NotRequired[Any]
-    receipt: NotRequired[str]
-    isMissing: NotRequired[bool]
+    state: Any
+    receipt: str | None
+    is_missing: bool | None
 
 
-class Escalation(TypedDict):
+class Escalation(View):
     reason: Literal["approve", "ask", "unknown", "duplicate_effect", "input", "attempts_exhausted"]
     options: list[str]
     """The valid choices."""
-    inputs: NotRequired[list[Any]]
-    conflict: NotRequired[str]
+    inputs: list[Any] | None
+    conflict: str | None
     """The id of the conflict that a decision resolves."""
     choices: list[EscalationChoice]
     """The same choices with their consequences, the recommended one first."""
     advice: str
-    duplicateRisk: Literal["none", "high"]
+    duplicate_risk: Literal["none", "high"]
     """`high`: the effect may already have happened."""
-    canVerify: NotRequired[bool]
+    can_verify: bool | None
     """A worker for this task can query the provider: see `verify`."""
-    observation: NotRequired[EscalationObservation]
+    observation: EscalationObservation | None
     """The current state at the provider. Only in the response of `verify`."""
-    owner: NotRequired[str]
+    owner: str | None
     """The agent or operator who should decide."""
 
 
-class TaskLink(TypedDict):
+class TaskLink(View):
     receipt: str
     url: str
 
 
-class TaskDecision(TypedDict):
+class TaskDecision(View):
     """The most recent decision on the task."""
 
     choice: str
     by: str
     at: int
-    reason: NotRequired[str]
+    reason: str | None
 
 
-class TaskSpend(TypedDict):
+class TaskSpend(View):
     """The amount that is spent from a budget when the task is done."""
 
     budget: str
     amount: int
-    nonRefundable: NotRequired[bool]
-    isReserved: NotRequired[bool]
+    non_refundable: bool | None
+    is_reserved: bool | None
     """Whether the amount is currently reserved. Not included in listings."""
 
 
-class Task(TypedDict):
+class Task(View):
     """For an open task escalation: the task, with its attempts and the available options."""
 
     id: str
     """The task name and key, such as `review/40`."""
     title: str
     """The `title` of the task's input, or one derived from its name and key."""
-    kind: NotRequired[Literal["effect", "workflow"]]
+    kind: Literal["effect", "workflow"] | None
     """An `effect` changes external state. A `workflow` runs other tasks as steps."""
     state: Literal["ready", "waiting", "blocked", "running", "escalated", "done", "cancelled"]
     label: Literal["queued", "running", "awaiting_approval", "action_attempted", "pending_receipt", "verification_required", "unknown_outcome", "needs_reconciliation", "escalated", "receipt_recorded", "complete", "resolved_with_explanation", "failed"]
     """A more detailed state."""
     summary: str
     """Explains why the task is in this state."""
-    stuckMs: NotRequired[int]
+    stuck_ms: int | None
     """How long the task has made no progress. Set only if that is much longer than is typical."""
     input: Any
-    context: NotRequired[Any]
+    context: Any
     """What the caller that added the task observed."""
     priority: int
-    notBefore: NotRequired[int]
-    waitsUntil: NotRequired[int]
+    not_before: int | None
+    waits_until: int | None
     """When a `waiting` task becomes ready."""
-    after: NotRequired[list[str]]
+    after: list[str] | None
     attempts: list[Attempt]
-    escalation: NotRequired[Escalation]
-    result: NotRequired[Any]
-    doneAt: NotRequired[int]
-    receipt: NotRequired[str]
-    links: NotRequired[list[TaskLink]]
+    escalation: Escalation | None
+    result: Any
+    done_at: int | None
+    receipt: str | None
+    links: list[TaskLink] | None
     """The provider's page for each resource that the task created."""
-    decision: NotRequired[TaskDecision]
+    decision: TaskDecision | None
     """The most recent decision on the task."""
-    guarantee: NotRequired[str]
+    guarantee: str | None
     """For an effect: what is guaranteed after a crash and during a partition."""
-    idempotencyKey: NotRequired[str]
+    idempotency_key: str | None
     """For an effect: the idempotency key of the last attempt."""
-    steps: NotRequired[list[str]]
-    spend: NotRequired[TaskSpend]
+    steps: list[str] | None
+    spend: TaskSpend | None
     """The amount that is spent from a budget when the task is done."""
 
 
-class DisputedValueOriginal(TypedDict):
+class DisputedValueOriginal(View):
     """For a later write: the value of this side that had collided."""
 
-    value: NotRequired[Any]
+    value: Any
     dot: Dot
     at: int
 
 
-class DisputedValue(TypedDict):
+class DisputedValue(View):
     key: str
     type: str
     path: Any
     """For a record: the names that lead to the field."""
-    value: NotRequired[Any]
+    value: Any
     """For a counter: `{ added, subtracted }`, the totals of the writing node."""
-    omittedBytes: int
+    omitted_bytes: int
     """The size of a value that is too long to show, otherwise 0."""
     dot: Dot
     at: int
     agent: str
     """Its author. A later write stays on the side whose value it has replaced."""
-    original: NotRequired[DisputedValueOriginal]
+    original: DisputedValueOriginal | None
     """For a later write: the value of this side that had collided."""
-    repeated: NotRequired[bool]
+    repeated: bool | None
     """A conditional write named the value that the field had. No read shows it."""
 
 
-class EntryState(TypedDict):
+class EntryState(View):
     key: str
     exists: bool
-    value: NotRequired[Any]
+    value: Any
     """What a read returns. Omitted for a document and for a large entry."""
 
 
-class ConflictSide(TypedDict):
+class ConflictSide(View):
     name: str
     """Pass it to `pick`. It is the agent's name, or `deletion`."""
-    agent: NotRequired[str]
-    at: NotRequired[int]
+    agent: str | None
+    at: int | None
     """The time of its newest value that collided."""
     values: list[DisputedValue]
     """Its values that are in dispute."""
-    canPick: bool
-    discards: NotRequired[list[DisputedValue]]
+    can_pick: bool
+    discards: list[DisputedValue] | None
     """What was written after the collision had merged, and picking this side would undo."""
-    result: NotRequired[list[EntryState]]
+    result: list[EntryState] | None
     """The entries as picking this side would leave them."""
 
 
-class ConflictPremise(TypedDict):
+class ConflictPremise(View):
     key: str
     path: Any
-    read: NotRequired[Any]
+    read: Any
     """The value that was read. Omitted if there was none, or the log no longer has it."""
-    actual: NotRequired[Any]
+    actual: Any
     """The value that had replaced it by the time of the write."""
     agent: str
     """The agent that wrote `actual`."""
     at: int
 
 
-class ConflictPassageSide(TypedDict):
+class ConflictPassageSide(View):
     agent: str
     dots: list[Dot]
     """This writer's conflicting edits, oldest first."""
@@ -1063,21 +1066,21 @@ class ConflictPassageSide(TypedDict):
     deleted: str
 
 
-class ConflictPassage(TypedDict):
+class ConflictPassage(View):
     key: str
     merged: str
     """The passage as it reads now."""
     sides: list[ConflictPassageSide]
 
 
-class ConflictVerdict(TypedDict):
+class ConflictVerdict(View):
     agent: str
     """An agent, or `detector:NAME`."""
     at: int
-    reason: NotRequired[str]
-    model: NotRequired[str]
+    reason: str | None
+    model: str | None
     """The model that the detector called."""
-    score: NotRequired[float]
+    score: float | None
     """From 0 (compatible) to 1 (contradictory)."""
 
 
@@ -1098,10 +1101,10 @@ class Choice(TypedDict):
     action: NotRequired[str]
 
 
-class ConflictDecision(TypedDict):
+class ConflictDecision(View):
     agent: str
     at: int
-    reason: NotRequired[str]
+    reason: str | None
     dot: Dot
     choice: Choice
     """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
@@ -1111,23 +1114,23 @@ class ConflictDecision(TypedDict):
     """The revision of the conflict on which it is based."""
 
 
-class Triage(TypedDict):
+class Triage(View):
     agent: str
     at: int
-    reason: NotRequired[str]
+    reason: str | None
 
 
-class ConflictSnoozed(TypedDict):
+class ConflictSnoozed(View):
     agent: str
     at: int
-    reason: NotRequired[str]
-    untilMs: int
+    reason: str | None
+    until_ms: int
 
 
-class ConflictProposal(TypedDict):
+class ConflictProposal(View):
     agent: str
     at: int
-    reason: NotRequired[str]
+    reason: str | None
     dot: Dot
     choice: Choice
     """`pick` keeps one side in the disputed fields. `write` corrects the entries, with one of `value`, `entries` and
@@ -1135,35 +1138,35 @@ class ConflictProposal(TypedDict):
     reason."""
     revision: str
     """The revision of the conflict on which it is based."""
-    confidence: NotRequired[float]
+    confidence: float | None
     """The proposer's confidence, from 0 to 1."""
-    isStale: bool
+    is_stale: bool
     """What the proposal would change has changed since it was made."""
 
 
-class ConflictNotification(TypedDict):
+class ConflictNotification(View):
     level: int
     state: str
     node: str
     at: int
 
 
-class ConflictCompensation(TypedDict):
+class ConflictCompensation(View):
     key: str
     state: str
     node: str
     at: int
-    receipt: NotRequired[Any]
-    failure: NotRequired[str]
+    receipt: Any
+    failure: str | None
 
 
-class ConflictMissing(TypedDict):
+class ConflictMissing(View):
     kind: Literal["resolver", "action"]
     name: str
     at: int
 
 
-class Conflict(TypedDict):
+class Conflict(View):
     space: str
     id: str
     """The same on every node, and for every conflict on the same entry."""
@@ -1184,29 +1187,29 @@ class Conflict(TypedDict):
     revision: str
     """Identifies what is shown. A decision on it stays valid until the dispute changes, or what the decision would
     overwrite."""
-    task: NotRequired[Task]
+    task: Task | None
     """For an open task escalation: the task, with its attempts and the available options."""
     keys: list[str]
     """The keys of the entries involved."""
     sides: list[ConflictSide]
     """Ordered by their times, oldest first."""
-    isTruncated: bool
+    is_truncated: bool
     """More values are in dispute than are shown."""
-    droppedValues: int
+    dropped_values: int
     """At least so many hidden values were dropped, because a field keeps 64."""
     current: list[EntryState]
     """The entries of an open conflict as they are now, and as `keep-both` and `dismiss` leave them."""
-    premises: NotRequired[list[ConflictPremise]]
+    premises: list[ConflictPremise] | None
     """For a `stale` conflict that is read by its id: what the author read, and what was true by then."""
-    passages: NotRequired[list[ConflictPassage]]
+    passages: list[ConflictPassage] | None
     """For an open `text` conflict that is read by its id: each disputed paragraph, with every writer's version."""
-    verdicts: NotRequired[list[ConflictVerdict]]
+    verdicts: list[ConflictVerdict] | None
     """The agents or detector that raised the conflict, with their reasons."""
-    duplicateRisk: Literal["none", "high"]
+    duplicate_risk: Literal["none", "high"]
     """`high`: each side may have had an external effect."""
     advice: str
     """What to do next."""
-    canWriteValue: bool
+    can_write_value: bool
     """`write` with a value is allowed: the conflict is about a single value."""
     decisions: list[ConflictDecision]
     """The decisions on this subject that are still on record, oldest first."""
@@ -1214,15 +1217,15 @@ class Conflict(TypedDict):
     """The conflict is open because two concurrent decisions differ."""
     repeats: int
     """The number of earlier decisions on this subject."""
-    isEscalated: bool
+    is_escalated: bool
     """The conflict blocks writes and no policy or resolver will decide it, so it needs an approver."""
-    isRepeated: bool
+    is_repeated: bool
     """The conflict recurs so often that its cause should be fixed."""
     stage: Literal["open", "acknowledged", "assigned", "proposed", "snoozed", "resolved", "dismissed"]
-    owner: NotRequired[str]
-    assigned: NotRequired[Triage]
-    acknowledged: NotRequired[Triage]
-    snoozed: NotRequired[ConflictSnoozed]
+    owner: str | None
+    assigned: Triage | None
+    acknowledged: Triage | None
+    snoozed: ConflictSnoozed | None
     proposals: list[ConflictProposal]
     notifications: list[ConflictNotification]
     """The notifications sent. Level 0 is the first target; later targets are notified once the conflict is overdue."""
@@ -1230,15 +1233,15 @@ class Conflict(TypedDict):
     """Compensating actions and their outcomes. `key` is the idempotency key of the action."""
     missing: list[ConflictMissing]
     """Resolvers and actions that a policy or decision names, but that no live node provides."""
-    raisedAt: int
+    raised_at: int
     """When this node first saw the conflict open. Due times count from then."""
-    dueAt: int
+    due_at: int
     overdue: bool
 
 
-class ConflictPage(TypedDict):
+class ConflictPage(View):
     conflicts: list[Conflict]
-    cursor: NotRequired[str]
+    cursor: str | None
 
 
 class BulkChoice(TypedDict):
@@ -1250,20 +1253,20 @@ class BulkChoice(TypedDict):
     """For `pick`: the name of the side, which is an agent or `deletion`."""
 
 
-class ConflictHistoryItem(TypedDict):
+class ConflictHistoryItem(View):
     key: str
     dot: Dot
     at: int
     agent: str
-    reason: NotRequired[str]
+    reason: str | None
     cleared: bool
-    purged: NotRequired[bool]
+    purged: bool | None
     changes: list[CellChange]
-    isDisputed: bool
-    seenBy: list[str]
+    is_disputed: bool
+    seen_by: list[str]
 
 
-class ConflictStatsClosedBy(TypedDict):
+class ConflictStatsClosedBy(View):
     """With `since`: the number of conflicts closed by policies, persons and agents."""
 
     policy: int
@@ -1271,7 +1274,7 @@ class ConflictStatsClosedBy(TypedDict):
     agent: int
 
 
-class ConflictStats(TypedDict):
+class ConflictStats(View):
     space: str
     open: int
     closed: int
@@ -1280,57 +1283,63 @@ class ConflictStats(TypedDict):
     """Changes that this node has yet to evaluate."""
     unexamined: int
     """Writes that a detector failed on, or had no room for."""
-    rulesVersion: int
+    rules_version: int
     rules: list[str]
-    notEvaluated: list[str]
+    not_evaluated: list[str]
     """Rules that this node cannot evaluate: they need a newer version, or a detector that this node does not have."""
-    closedBy: NotRequired[ConflictStatsClosedBy]
+    closed_by: ConflictStatsClosedBy | None
     """With `since`: the number of conflicts closed by policies, persons and agents."""
 
 
-class RaiseResponse(TypedDict):
+class ActionStatus(View):
+    name: str
+    is_local: bool
+    """This node can run it."""
+
+
+class RaiseResponse(View):
     version: str
     """A causal token of this write."""
     durable: bool
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: NotRequired[bool]
+    confirmed: bool | None
     """For a conditional write: false if it went ahead although another node may have won too."""
-    replayed: NotRequired[bool]
+    replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
-    reached: NotRequired[Reached]
+    reached: Reached | None
     space: str
-    conflict: NotRequired[Conflict]
+    conflict: Conflict | None
     result: str
     """The id of the conflict."""
 
 
-class ConflictActionResponse(TypedDict):
+class ConflictActionResponse(View):
     version: str
     """A causal token of this write."""
     durable: bool
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: NotRequired[bool]
+    confirmed: bool | None
     """For a conditional write: false if it went ahead although another node may have won too."""
-    replayed: NotRequired[bool]
+    replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
-    reached: NotRequired[Reached]
+    reached: Reached | None
     space: str
-    conflict: NotRequired[Conflict]
-    result: NotRequired[Literal["open", "closed"]]
+    conflict: Conflict | None
+    result: Literal["open", "closed"] | None
     """For `resolve`: `open` if the entries still show a reason for the conflict."""
 
 
-class ResolveAllResponseProblem(TypedDict):
+class ResolveAllResponseProblem(View):
     space: str
     id: str
     message: str
 
 
-class ResolveAllResponse(TypedDict):
+class ResolveAllResponse(View):
     resolved: int
     """The number of conflicts that were decided and are closed."""
     remaining: int
@@ -1339,7 +1348,7 @@ class ResolveAllResponse(TypedDict):
     """Why the first of the remaining conflicts are still open."""
 
 
-class AuditLine(TypedDict):
+class AuditLine(View):
     number: int
     """The sequence number, starting at 1, without gaps."""
     at: int
@@ -1355,10 +1364,10 @@ class AuditLine(TypedDict):
     rule: str
     """The rule of the conflict. Empty for other events."""
     agent: str
-    reason: NotRequired[str]
+    reason: str | None
     revision: str
     """For a decision: the revision that it was based on."""
-    dot: NotRequired[str]
+    dot: str | None
     """The delta that caused the event."""
     details: Any
     previous: str
@@ -1370,99 +1379,99 @@ class AuditLine(TypedDict):
     """The agent's action, as a phrase."""
 
 
-class AuditPage(TypedDict):
+class AuditPage(View):
     lines: list[AuditLine]
-    after: NotRequired[int]
+    after: int | None
     """The `after` value for the next page."""
-    before: NotRequired[int]
+    before: int | None
     """The `before` value for the next page, if the request had `before`."""
 
 
-class AuditReportBroken(TypedDict):
+class AuditReportBroken(View):
     number: int
     reason: str
 
 
-class AuditReport(TypedDict):
+class AuditReport(View):
     """Store `last` elsewhere to be able to prove later that no earlier line was changed."""
 
     node: str
     """The node that this audit log belongs to."""
-    isIntact: bool
+    is_intact: bool
     lines: int
-    broken: NotRequired[AuditReportBroken]
+    broken: AuditReportBroken | None
     first: int
     next: int
     anchor: str
     last: str
 
 
-class TaskDetailsProgress(TypedDict):
+class TaskDetailsProgress(View):
     id: str
-    state: NotRequired[Literal["ready", "waiting", "blocked", "running", "escalated", "done", "cancelled"]]
-    summary: NotRequired[str]
+    state: Literal["ready", "waiting", "blocked", "running", "escalated", "done", "cancelled"] | None
+    summary: str | None
 
 
-class TaskDetails(TypedDict):
+class TaskDetails(View):
     id: str
     """The task name and key, such as `review/40`."""
     title: str
     """The `title` of the task's input, or one derived from its name and key."""
-    kind: NotRequired[Literal["effect", "workflow"]]
+    kind: Literal["effect", "workflow"] | None
     """An `effect` changes external state. A `workflow` runs other tasks as steps."""
     state: Literal["ready", "waiting", "blocked", "running", "escalated", "done", "cancelled"]
     label: Literal["queued", "running", "awaiting_approval", "action_attempted", "pending_receipt", "verification_required", "unknown_outcome", "needs_reconciliation", "escalated", "receipt_recorded", "complete", "resolved_with_explanation", "failed"]
     """A more detailed state."""
     summary: str
     """Explains why the task is in this state."""
-    stuckMs: NotRequired[int]
+    stuck_ms: int | None
     """How long the task has made no progress. Set only if that is much longer than is typical."""
     input: Any
-    context: NotRequired[Any]
+    context: Any
     """What the caller that added the task observed."""
     priority: int
-    notBefore: NotRequired[int]
-    waitsUntil: NotRequired[int]
+    not_before: int | None
+    waits_until: int | None
     """When a `waiting` task becomes ready."""
-    after: NotRequired[list[str]]
+    after: list[str] | None
     attempts: list[Attempt]
-    escalation: NotRequired[Escalation]
-    result: NotRequired[Any]
-    doneAt: NotRequired[int]
-    receipt: NotRequired[str]
-    links: NotRequired[list[TaskLink]]
+    escalation: Escalation | None
+    result: Any
+    done_at: int | None
+    receipt: str | None
+    links: list[TaskLink] | None
     """The provider's page for each resource that the task created."""
-    decision: NotRequired[TaskDecision]
+    decision: TaskDecision | None
     """The most recent decision on the task."""
-    guarantee: NotRequired[str]
+    guarantee: str | None
     """For an effect: what is guaranteed after a crash and during a partition."""
-    idempotencyKey: NotRequired[str]
+    idempotency_key: str | None
     """For an effect: the idempotency key of the last attempt."""
-    steps: NotRequired[list[str]]
-    spend: NotRequired[TaskSpend]
+    steps: list[str] | None
+    spend: TaskSpend | None
     """The amount that is spent from a budget when the task is done."""
-    progress: NotRequired[list[TaskDetailsProgress]]
+    progress: list[TaskDetailsProgress] | None
     """The steps of a workflow, in order. Steps that were deleted, or that the caller may not read, have no state."""
 
 
-class Breaker(TypedDict):
+class Breaker(View):
     name: str
     agent: str
     state: Literal["open", "half_open"]
     """`open`: the agent gets no tasks of this name for `leftMs`. `half_open`: it gets them again, and the next failure
     reopens the breaker."""
-    leftMs: NotRequired[int]
+    left_ms: int | None
 
 
-class TaskPage(TypedDict):
+class TaskPage(View):
     """A page. It may be empty and still have a cursor."""
 
     tasks: list[Task]
-    breakers: NotRequired[list[Breaker]]
+    breakers: list[Breaker] | None
     """Circuit breakers: agents that this node has paused for a task name after repeated failures."""
-    waitingMs: NotRequired[int]
+    waiting_ms: int | None
     """How long the oldest ready task of this name has been waiting."""
-    cursor: NotRequired[str]
+    cursor: str | None
 
 
 class Effect(TypedDict):
@@ -1487,22 +1496,22 @@ class Spend(TypedDict):
     """The amount is not refunded if the task is undone."""
 
 
-class TaskSettings(TypedDict):
+class TaskSettings(View):
     """The settings in the task record. If the worker requires others, finish with `laterMs` and `settings`."""
 
-    effect: NotRequired[Effect]
+    effect: Effect | None
     """Marks the task as an external effect, so a lost attempt is not retried blindly."""
-    exclusive: NotRequired[bool]
+    exclusive: bool | None
     """Only one node at a time works on the task, even during a partition. Requires an arbiter."""
-    approve: NotRequired[bool]
+    approve: bool | None
     """The task needs approval before its first attempt."""
-    spend: NotRequired[Spend]
+    spend: Spend | None
     """Reserved when the task starts, and spent when it is done."""
-    undo: NotRequired[bool]
+    undo: bool | None
     """The result can be compensated by the task `NAME:undo`."""
 
 
-class TakenTask(TypedDict):
+class TakenTask(View):
     id: str
     """The task name and key, such as `review/40`."""
     attempt: str
@@ -1510,23 +1519,23 @@ class TakenTask(TypedDict):
     fence: int
     """The fencing token, which increases with each attempt. A resource can reject a token lower than one it has
     seen."""
-    leaseMs: float
+    lease_ms: float
     input: Any
-    context: NotRequired[Any]
-    previousAttempts: list[Attempt]
+    context: Any
+    previous_attempts: list[Attempt]
     """Earlier attempts that failed or were lost, oldest first."""
-    idempotencyKey: str
+    idempotency_key: str
     """The key to pass with every mutating call to the provider. It stays the same until it is certain that the call had
     no effect."""
-    settings: NotRequired[TaskSettings]
+    settings: TaskSettings | None
     """The settings in the task record. If the worker requires others, finish with `laterMs` and `settings`."""
-    isDoubtful: NotRequired[bool]
+    is_doubtful: bool | None
     """An earlier attempt may have taken effect. Check the provider before calling it, or finish with `isUnknown`."""
-    isAccepted: NotRequired[bool]
+    is_accepted: bool | None
     """The provider has accepted an earlier call. Check for its result, and do not call again."""
-    isApproved: NotRequired[bool]
+    is_approved: bool | None
     """The task has been approved."""
-    hasWaited: NotRequired[bool]
+    has_waited: bool | None
     """The last check did not find the resource at the provider, and the visibility delay has passed since."""
 
 
@@ -1551,7 +1560,7 @@ class Schedule(TypedDict):
     """Which missed runs to make up for: `last` by default."""
 
 
-class AddTaskResponse(TypedDict):
+class AddTaskResponse(View):
     task: str
     """The task name and key, such as `review/40`."""
     added: bool
@@ -1560,15 +1569,15 @@ class AddTaskResponse(TypedDict):
     """The version of the task's entry after the write, for `after`."""
 
 
-class DecideTaskResponse(TypedDict):
+class DecideTaskResponse(View):
     decided: bool
-    effect: NotRequired[str]
+    effect: str | None
     """What the decision does."""
     version: str
     """The version of the task's entry after the write, for `after`."""
 
 
-class MemoryDisputedBy(TypedDict):
+class MemoryDisputedBy(View):
     conflict: str
     """The id of the open conflict between the two memories."""
     id: str
@@ -1581,7 +1590,7 @@ class MemoryDisputedBy(TypedDict):
     at: int
 
 
-class Memory(TypedDict):
+class Memory(View):
     id: str
     """The entry key of the memory, used to correct or remove it."""
     about: str
@@ -1593,39 +1602,39 @@ class Memory(TypedDict):
     """The agent that last modified it."""
     at: int
     """When it was last modified, in milliseconds since the epoch."""
-    createdAt: int
+    created_at: int
     """When it was added."""
-    version: NotRequired[str]
+    version: str | None
     """For `reads` in a later write. A line of a file has none."""
-    expires: NotRequired[int]
+    expires: int | None
     """When it expires."""
-    reason: NotRequired[str]
-    replaces: NotRequired[str]
+    reason: str | None
+    replaces: str | None
     """The memory that this one corrected."""
-    isUnconfirmed: NotRequired[bool]
+    is_unconfirmed: bool | None
     """It mentions a subject for which its writer is not an [authorized author](../guide/memory.md#authors-of-facts)."""
-    disputedBy: NotRequired[list[MemoryDisputedBy]]
+    disputed_by: list[MemoryDisputedBy] | None
     """Up to four memories that may [contradict this one](../guide/memory.md#contradictions)."""
-    score: NotRequired[float]
+    score: float | None
     """Relevance to the query. Comparable only within one response."""
 
 
-class MemoryPage(TypedDict):
+class MemoryPage(View):
     """A page. It may be empty and still have a cursor."""
 
     memories: list[Memory]
-    cursor: NotRequired[str]
+    cursor: str | None
 
 
-class MemorySearch(TypedDict):
+class MemorySearch(View):
     """Best match first."""
 
     memories: list[Memory]
     by: list[Literal["keyword", "semantic"]]
     """The search methods that were used."""
-    fallbackReason: NotRequired[str]
+    fallback_reason: str | None
     """Why semantic search was not used, although the node has a model."""
-    pendingEmbeddings: NotRequired[int]
+    pending_embeddings: int | None
     """The number of memories that have no embedding yet, and so match only by keyword."""
 
 
@@ -1647,243 +1656,243 @@ class NewMemory(TypedDict):
     """Write the value only if there is none under its key."""
 
 
-class StoredMemory(TypedDict):
+class StoredMemory(View):
     id: str
     """The entry key of the memory, used to correct or remove it."""
-    isNew: bool
-    isFound: NotRequired[bool]
+    is_new: bool
+    is_found: bool | None
     """False if the memory is not searchable on this node, because its writer has exhausted its index quota."""
-    version: NotRequired[str]
+    version: str | None
     """If `reads` has the id: the version for the next write to it."""
 
 
-class RemovedMemory(TypedDict):
+class RemovedMemory(View):
     id: str
     """The entry key of the memory, used to correct or remove it."""
-    wasThere: bool
-    version: NotRequired[str]
+    was_there: bool
+    version: str | None
     """If `reads` has the id: the version for the next write to it."""
 
 
-class MemoryChanges(TypedDict):
+class MemoryChanges(View):
     memories: list[StoredMemory]
     removed: list[RemovedMemory]
 
 
-class ChangeMemoriesResponse(TypedDict):
+class ChangeMemoriesResponse(View):
     version: str
     """A causal token of this write."""
     durable: bool
     """The write is as durable as requested."""
     changed: bool
     """False if the write changed nothing."""
-    confirmed: NotRequired[bool]
+    confirmed: bool | None
     """For a conditional write: false if it went ahead although another node may have won too."""
-    replayed: NotRequired[bool]
+    replayed: bool | None
     """The response was replayed from an earlier request with the same `Idempotency-Key`."""
-    reached: NotRequired[Reached]
+    reached: Reached | None
     result: MemoryChanges
 
 
-class Grant(TypedDict):
+class Grant(View):
     space: str
     """A space name, or `*` for all spaces."""
     prefix: str
-    isKey: NotRequired[bool]
+    is_key: bool | None
     """The grant covers only the entry whose key equals `prefix`."""
     permissions: list[Literal["read", "write", "work", "spend", "resolve", "run", "admin"]]
 
 
-class Identity(TypedDict):
+class Identity(View):
     id: str
     """`token:` followed by the token id; `jwt:` followed by the agent of a signed token; `local` or `socket` for a
     caller that needs no token; or `agent:` followed by the name of an agent with its own socket."""
-    agent: NotRequired[str]
+    agent: str | None
     """The agent to which its writes are attributed. If absent, each request may name one."""
     grants: list[Grant]
 
 
-class NodeStatusUnreachableSeed(TypedDict):
+class NodeStatusUnreachableSeed(View):
     address: str
     reason: str
 
 
-class NodeStatusMembershipProgress(TypedDict):
+class NodeStatusMembershipProgress(View):
     """How far a large first catch-up is."""
 
-    receivedBytes: int
-    totalBytes: int
+    received_bytes: int
+    total_bytes: int
     """An estimate, from the share of the cells that has arrived."""
-    remainingMs: NotRequired[int]
+    remaining_ms: int | None
     """The estimated time until all data has arrived. Merging follows."""
-    mergedPercent: NotRequired[int]
+    merged_percent: int | None
     """Present once all data has arrived."""
 
 
-class NodeStatusMembership(TypedDict):
+class NodeStatusMembership(View):
     state: Literal["waiting", "refused", "catching-up", "member", "evicted"]
     """Only a `member` is ready. `waiting`: no seed has answered. `refused`: the fleet does not admit the node.
     `catching-up`: it is fetching the data for the first time. `evicted`: it has stopped serving."""
-    reason: NotRequired[str]
+    reason: str | None
     """Why the node is not a member."""
-    progress: NotRequired[NodeStatusMembershipProgress]
+    progress: NodeStatusMembershipProgress | None
     """How far a large first catch-up is."""
 
 
-class NodeStatusLastScrub(TypedDict):
+class NodeStatusLastScrub(View):
     """The most recent scrub of the store."""
 
-    atMs: int
+    at_ms: int
     damages: int
 
 
-class NodeStatusVerified(TypedDict):
+class NodeStatusVerified(View):
     """The most recent comparison of all spaces with all peers; see `GET /v1/verify`."""
 
-    atMs: int
+    at_ms: int
     equal: bool
 
 
-class NodeStatusLatencyDisk(TypedDict):
+class NodeStatusLatencyDisk(View):
     """Time until a batch of writes was on this node's disk."""
 
-    medianMs: float
-    p99Ms: float
-    maxMs: float
+    median_ms: float
+    p99_ms: float
+    max_ms: float
     count: int
     """The number of samples."""
 
 
-class NodeStatusLatency(TypedDict):
+class NodeStatusLatency(View):
     """Latencies of the writes in the last ten minutes. `GET /v1/replication` reports the replication lag."""
 
-    disk: NotRequired[NodeStatusLatencyDisk]
+    disk: NodeStatusLatencyDisk | None
     """Time until a batch of writes was on this node's disk."""
 
 
-class PeerMissing(TypedDict):
+class PeerMissing(View):
     """Known missing changes: `locally` those that only the peer has, `onPeer` those that only this node has."""
 
     locally: int
-    onPeer: int
+    on_peer: int
 
 
-class Peer(TypedDict):
+class Peer(View):
     node: str
-    name: NotRequired[str]
+    name: str | None
     """The peer's `--name`, or its host name. Absent if this node has never learned it."""
     state: Literal["alive", "suspect", "dead", "left", "unknown"]
     """`unknown`: the peer is on the roster, but this node has not heard of it since starting."""
-    nameCollisions: list[str]
+    name_collisions: list[str]
     """Spaces for which the peer has a different space with the same name."""
-    unreplicatedSpaces: int
+    unreplicated_spaces: int
     """The number of the peer's spaces that this node could not create. The log has the reasons."""
     zone: str
-    problem: NotRequired[str]
+    problem: str | None
     """The problem that the peer advertises: `full` or `failing` while its store rejects writes."""
-    aheadMs: NotRequired[float]
+    ahead_ms: float | None
     """The peer's clock minus this node's, if the skew makes them reject each other."""
-    refusal: NotRequired[str]
+    refusal: str | None
     """For an unreachable peer, why it and this node refused each other at their last contact."""
     version: str
     """The Skein version that the peer runs."""
     linked: bool
-    diskless: NotRequired[bool]
+    diskless: bool | None
     """The peer keeps its data only in memory. It is dropped once it has closed or is unreachable."""
-    onRoster: bool
+    on_roster: bool
     """Whether log pruning waits for the peer."""
-    unreachableForMs: NotRequired[float]
+    unreachable_for_ms: float | None
     """For a `dead` peer, the time since it was first suspected. For an `unknown` one, since it was last linked."""
-    address: NotRequired[str]
-    lastSeenAgoMs: NotRequired[float]
+    address: str | None
+    last_seen_ago_ms: float | None
     """Time since its last message."""
     missing: PeerMissing
     """Known missing changes: `locally` those that only the peer has, `onPeer` those that only this node has."""
-    queueBytes: int
+    queue_bytes: int
     """Bytes queued for it."""
-    pruning: NotRequired[str]
+    pruning: str | None
     """How long its missing changes have blocked log pruning. Absent if they block none."""
 
 
-class NodeStatusFleet(TypedDict):
+class NodeStatusFleet(View):
     gaps: int
-    lagMs: float
-    queueBytes: int
-    resuming: NotRequired[bool]
+    lag_ms: float
+    queue_bytes: int
+    resuming: bool | None
     """The node has restarted, and is fetching what it missed."""
 
 
-class NodeStatusArbiter(TypedDict):
+class NodeStatusArbiter(View):
     name: str
     """The arbiter's address, without secrets."""
     state: Literal["up", "unreachable", "disabled"]
     """`unreachable`: the arbiter does not respond. `disabled`: this node must not use it. Exclusive tasks wait in both
     cases."""
-    sinceMs: int
-    reason: NotRequired[str]
-    waiting: NotRequired[int]
+    since_ms: int
+    reason: str | None
+    waiting: int | None
     """The number of exclusive tasks that are waiting for the arbiter."""
 
 
-class NodeStatus(TypedDict):
+class NodeStatus(View):
     node: str
     version: str
     """The Skein version that the node runs."""
     origin: str
     state: Literal["open", "full", "failing", "closed"]
     """`full` or `failing` while the store rejects writes. Accepted writes stay in memory and are retried."""
-    waitingBytes: int
+    waiting_bytes: int
     """Bytes that have not been written to disk yet."""
     addresses: list[str]
     """Where other nodes can dial this one."""
     listening: list[str]
     """The bound addresses. They differ from `addresses` only if the node advertises others."""
     join: list[str]
-    unreachableSeeds: list[NodeStatusUnreachableSeed]
+    unreachable_seeds: list[NodeStatusUnreachableSeed]
     """Join addresses that currently lead to no peer, with the reason why the last attempt failed."""
     membership: NodeStatusMembership
-    lastMember: NotRequired[bool]
+    last_member: bool | None
     """All other members have left or were forgotten."""
     opening: dict[str, Any]
-    lastScrub: NotRequired[NodeStatusLastScrub]
+    last_scrub: NodeStatusLastScrub | None
     """The most recent scrub of the store."""
-    verified: NotRequired[NodeStatusVerified]
+    verified: NodeStatusVerified | None
     """The most recent comparison of all spaces with all peers; see `GET /v1/verify`."""
     spaces: list[SpaceStatus]
     name: str
     """The node's name: `--name`, or else its host name."""
-    socket: NotRequired[str]
+    socket: str | None
     """The path of the node's socket. Only a caller with `admin` sees it."""
     latency: NodeStatusLatency
     """Latencies of the writes in the last ten minutes. `GET /v1/replication` reports the replication lag."""
     peers: list[Peer]
     fleet: NodeStatusFleet
-    arbiter: NotRequired[NodeStatusArbiter]
+    arbiter: NodeStatusArbiter | None
 
 
-class Visibility(TypedDict):
+class Visibility(View):
     here: bool
     reached: list[str]
     missing: list[str]
-    waited: NotRequired[Reached]
+    waited: Reached | None
 
 
-class SpaceVerdictPeer(TypedDict):
+class SpaceVerdictPeer(View):
     node: str
     verdict: Literal["equal", "different", "undecided", "unreachable", "name_collision"]
     """`undecided`: the peer has applied other writes than this node, so their roots cannot match yet."""
-    root: NotRequired[str]
+    root: str | None
     keys: list[str]
     """The keys that are known to differ."""
 
 
-class SpaceVerdict(TypedDict):
+class SpaceVerdict(View):
     space: str
     root: str
     peers: list[SpaceVerdictPeer]
 
 
-class ConflictEvent(TypedDict):
+class ConflictEvent(View):
     space: str
     id: str
     rule: str
@@ -1891,13 +1900,13 @@ class ConflictEvent(TypedDict):
     keys: list[str]
     change: str
     """`opened`, `changed` or `closed`, or what was done about the conflict, such as `assigned`."""
-    escalationReason: NotRequired[str]
+    escalation_reason: str | None
     """For a task escalation: the reason for it."""
     local: bool
     """An agent on this node made the change."""
-    by: NotRequired[Literal["policy", "person", "agent"]]
+    by: Literal["policy", "person", "agent"] | None
     """For `closed`: the kind of agent that decided, if there was a decision."""
-    waitedMs: NotRequired[int]
+    waited_ms: int | None
     """For `closed`: how long the conflict was open on this node."""
-    repeats: NotRequired[int]
+    repeats: int | None
     """For `opened`: the number of earlier decisions on the same subject."""

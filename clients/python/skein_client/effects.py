@@ -2,41 +2,36 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
-from collections.abc import Callable, Mapping
-from contextvars import ContextVar, copy_context
+from collections.abc import Callable
 from functools import wraps
-from inspect import Parameter, iscoroutinefunction, signature
-from typing import TYPE_CHECKING, Any, TypeVar
+from inspect import iscoroutinefunction, signature
+from typing import Any, TypeVar, cast
 
-from .asynchronous import awaited
-from .http import JSON, SkeinError, omit_none
-from .tasks import RejectedError, Task, attempt
-from .texts import json_of
+from ._async import effects as async_effects
+from ._async.space import AsyncSpace
+from ._attempts import EffectOptions, current_key
+from ._leases import DEFAULT_LEASE_MS
+from ._scope import scope_of
+from ._sync import effects as blocking_effects
+from ._sync.space import Space
+from ._values import Value, omit_none
 
-if TYPE_CHECKING:
-    from .client import Space
-
-log = logging.getLogger("skein_client")
 Tool = TypeVar("Tool", bound=Callable[..., Any])
-
-_key: ContextVar[str] = ContextVar("skein_idempotency_key")
 
 
 def idempotency_key() -> str:
     """Returns the idempotency key of the current effect, to pass to its provider."""
-    return _key.get()
+    return current_key.get()
 
 
 def effect(
-    space: Space,
+    space: Space | AsyncSpace,
     *,
     key: Callable[..., object],
-    find: Callable[..., JSON] | None = None,
+    find: Callable[..., Value] | None = None,
     visibility_delay_ms: int = 5_000,
     idempotency_window_ms: int | None = None,
-    lease_ms: int = 30_000,
+    lease_ms: int = DEFAULT_LEASE_MS,
 ) -> Callable[[Tool], Tool]:
     """
     Makes a tool take effect once per `key` of its arguments. If the agent dies and another calls the tool again, that
@@ -50,78 +45,20 @@ def effect(
     settings = omit_none(
         idempotencyWindowMs=idempotency_window_ms, visibilityDelayMs=None if find is None else visibility_delay_ms
     )
+    options = EffectOptions(key, find, visibility_delay_ms, lease_ms, settings)
+    scope = scope_of(space)
 
-    def decorate(function: Tool) -> Tool:
-        parameters = signature(function)
+    def decorate(tool: Tool) -> Tool:
+        parameters = signature(tool)
 
-        def run_once(act: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-            arguments = parameters.bind(*args, **kwargs).arguments
-            id = f"{function.__name__}/{_call(key, arguments)}"
-            input = {name: value for name, value in arguments.items() if _is_json(value)}
-
-            def do(task: Task) -> JSON:
-                _key.set(task.idempotency_key)
-                result = act(**{**arguments, **task.input})
-                return result if _is_json(result) else str(result)
-
-            def lookup(task: Task) -> None:
-                found = find and _call(find, {**arguments, **task.input})
-                if found is not None:
-                    task.found(found)
-
-            while True:
-                try:
-                    task = space.tasks.begin(id, input, lease_ms=lease_ms, effect=settings)
-                except SkeinError as error:
-                    first = space.tasks.get(id) if error.code == "idempotency_conflict" else None
-                    if first is None or first["input"] == input:
-                        raise
-                    input = first["input"]
-                    continue
-                try:
-                    if task is not None:
-                        with task:
-                            attempt(task, do, lookup if find else None, visibility_delay_ms)
-                except RejectedError:
-                    raise
-                except Exception as failure:
-                    log.warning("%s: %s: %s", id, type(failure).__name__, failure)
-                view = space.tasks.get(id, wait_ms=1_000) or {}
-                if view.get("state") == "done":
-                    return view["result"] if view.get("result") is not None else view.get("receipt")
-                if view.get("state") == "cancelled":
-                    raise RejectedError(view["summary"])
-                if view.get("state") == "escalated":
-                    return f"The outcome of {id} is not known yet. It was escalated to an operator. Do not try again."
-
-        @wraps(function)
+        @wraps(tool)
         def call(*args: Any, **kwargs: Any) -> Any:
-            return run_once(function, *args, **kwargs)
+            return blocking_effects.run_once(scope, options, tool, parameters.bind(*args, **kwargs).arguments)
 
-        @wraps(function)
+        @wraps(tool)
         async def call_async(*args: Any, **kwargs: Any) -> Any:
-            loop, context = asyncio.get_running_loop(), copy_context()
+            return await async_effects.run_once(scope, options, tool, parameters.bind(*args, **kwargs).arguments)
 
-            def act(**arguments: Any) -> Any:
-                context.run(_key.set, _key.get())
-                return context.run(asyncio.run_coroutine_threadsafe, function(**arguments), loop).result()
-
-            return await awaited(run_once)(act, *args, **kwargs)
-
-        return call_async if iscoroutinefunction(function) else call  # type: ignore[return-value]
+        return cast(Tool, call_async if iscoroutinefunction(tool) else call)
 
     return decorate
-
-
-def _call(function: Callable[..., Any], arguments: Mapping[str, Any]) -> Any:
-    """Calls a function with only those arguments that it accepts."""
-    parameters = signature(function).parameters
-    takes_all = any(parameter.kind == Parameter.VAR_KEYWORD for parameter in parameters.values())
-    return function(**{name: value for name, value in arguments.items() if takes_all or name in parameters})
-
-
-def _is_json(value: Any) -> bool:
-    try:
-        return bool(json_of(value))
-    except TypeError:
-        return False

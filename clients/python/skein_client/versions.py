@@ -11,7 +11,7 @@ def check_framework(extra: str) -> None:
     except PackageNotFoundError:
         return  # Running from a checkout.
     for requirement in requirements:
-        match = re.fullmatch(r"(\S+)>=([\d.]+),<([\d.]+); extra == \"(.+)\"", requirement)
+        match = re.fullmatch(r"(\S+)>=([\d.]+),<([\d.]+) ?; extra == \"(.+)\"", requirement)
         if match is None or match[4] != extra:
             continue
         name, minimum, end = match[1], match[2], match[3]

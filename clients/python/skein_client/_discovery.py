@@ -16,6 +16,8 @@ from shutil import which
 from subprocess import run
 from urllib.parse import urlsplit
 
+from ._errors import error_of
+
 _DEFAULT_ENTRY = "127.0.0.1-7401"
 _LOCAL_HOSTS = ("localhost", "0.0.0.0", "::", "::1")
 _SERVICE_DIR = Path("/var/lib/skein/node")
@@ -26,7 +28,7 @@ _WAIT_S = 3
 def default_address() -> str:
     """
     Returns the socket of the node that the `skein` command uses here. If that node is down, waits briefly and raises
-    ConnectionError: no other node takes its place.
+    `peer_unreachable`: no other node takes its place.
     """
     # Only the command knows the node of a git repository.
     if command := which("skein"):
@@ -34,7 +36,7 @@ def default_address() -> str:
         with suppress(ValueError):
             response = json.loads(process.stdout)
             if "message" in response:
-                raise ConnectionError(f"{response['code']}: {response['message']}")
+                raise error_of("peer_unreachable", str(response["message"]))
             if address := response.get("process", {}).get("address"):
                 return str(address)
     deadline = time.monotonic() + _WAIT_S
@@ -43,7 +45,7 @@ def default_address() -> str:
             is_service = directory == _SERVICE_DIR
             start = "systemctl start skein" if is_service else f"skein up --dir {shlex.quote(str(directory))}"
             advice = f"start it with `{start}`, or name another node in SKEIN_NODE"
-            raise ConnectionError(f"unreachable: the node of {directory} is not running: {advice}")
+            raise error_of("peer_unreachable", f"the node of {directory} is not running: {advice}")
         time.sleep(0.05)
     return _socket_address(directory)
 

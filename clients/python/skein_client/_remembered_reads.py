@@ -19,7 +19,7 @@ _ENTRY_CHARACTERS = 500
 
 class Read(NamedTuple):
     version: str
-    json: str | None
+    json: bytes | None
     """The value as JSON, which the agent cannot change in place. None if the memory did not exist."""
 
 
@@ -90,7 +90,7 @@ class RememberedReads:
         return self._entries.get((kind, owner, id), (None, 0))[0]
 
     def _set(self, key: tuple[str, Hashable, str], known: Read | _Step, reads: set[Read]) -> None:
-        size = _ENTRY_CHARACTERS + sum(len(read.version) + len(read.json or "") for read in reads)
+        size = _ENTRY_CHARACTERS + sum(len(read.version) + len(read.json or b"") for read in reads)
         self._size += size - self._entries.pop(key, (None, 0))[1]
         self._entries[key] = (known, size)
         while self._size > self._max_size:

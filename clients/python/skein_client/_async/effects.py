@@ -1,0 +1,65 @@
+"""Runs a tool as a task, so that it takes effect once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from .._attempts import EffectOptions, RejectedError, call_with_accepted, current_key, is_storable
+from .._core import log
+from .._errors import SkeinError
+from .._scope import Scope
+from .._values import Value
+from . import driver
+from .access import AsyncAccess
+from .tasks import AsyncTask, AsyncTasks, attempt
+
+
+async def run_once(
+    scope: Scope, options: EffectOptions, tool: Callable[..., Any], arguments: Mapping[str, Any]
+) -> Value:
+    """Returns the stored result of the task for these arguments, and first runs the tool if there is none."""
+    tasks = AsyncTasks(AsyncAccess(scope))
+    id = f"{tool.__name__}/{call_with_accepted(options.key, arguments)}"
+    input = {name: value for name, value in arguments.items() if is_storable(value)}
+
+    async def do(task: AsyncTask) -> Value:
+        token = current_key.set(task.idempotency_key)
+        try:
+            result: Value = await driver.result_of(tool(**{**arguments, **task.input}))
+        finally:
+            current_key.reset(token)
+        return result if is_storable(result) else str(result)
+
+    async def look_up(task: AsyncTask) -> None:
+        assert options.find is not None
+        found: Value = await driver.call_function(call_with_accepted, options.find, {**arguments, **task.input})
+        if found is not None:
+            await task.found(found)
+
+    while True:
+        try:
+            task = await tasks.begin(id, input, lease_ms=options.lease_ms, effect=options.settings)
+        except SkeinError as error:
+            first = await tasks.get(id) if error.code == "idempotency_conflict" else None
+            if first is None or first.input == input:
+                raise
+            input = first.input
+            continue
+        try:
+            if task is not None:
+                async with task:
+                    await attempt(task, do, look_up if options.find else None, options.visibility_delay_ms)
+        except RejectedError:
+            raise
+        except Exception as failure:
+            log.warning("%s: %s: %s", id, type(failure).__name__, failure)
+        view = await tasks.get(id, wait_ms=1_000)
+        if view is None:
+            continue
+        if view.state == "done":
+            return view.receipt if view.result is None else view.result
+        if view.state == "cancelled":
+            raise RejectedError(view.summary)
+        if view.state == "escalated":
+            return f"The outcome of {id} is not known yet. It was escalated to an operator. Do not try again."

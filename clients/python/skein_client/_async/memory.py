@@ -1,0 +1,141 @@
+"""Memory that all agents share, regardless of their framework."""
+
+from __future__ import annotations
+
+import builtins
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from itertools import islice
+from typing import Any
+
+from .. import types
+from .._memory_ids import id_of
+from .._remembered_reads import SOLE_READER, Read, Reader, RememberedReads
+from .._values import Value, dumps, loads, omit_none
+from .access import AsyncAccess, check_durable
+
+FACTS_PER_TRANSACTION = 200
+"""Maximum facts per transaction. At 4,000 bytes each, it stays below `limits.deltaBytes`."""
+
+
+class AsyncMemory:
+    """
+    The memory of a space. The object remembers what it has read, and bases its next `set` or `remove` of a value on
+    that. Give each concurrent agent its own.
+    """
+
+    def __init__(self, access: AsyncAccess) -> None:
+        self._access = access
+        self._reads = RememberedReads()
+
+    async def add(
+        self,
+        text: str,
+        *,
+        about: str,
+        to: str | None = None,
+        replaces: str | None = None,
+        reason: str | None = None,
+        ttl_ms: int | None = None,
+    ) -> types.StoredMemory:
+        """
+        Adds a fact about a subject, such as `customers/bob`. Identical facts are one memory, whichever agent adds them.
+        `to` names another subject that the text relates to this one, and `replaces` the memory that it corrects.
+        """
+        return await self._write(omit_none(about=about, text=text, to=to, replaces=replaces), reason, ttl_ms)
+
+    async def add_all(
+        self, memories: Iterable[Mapping[str, Value]], *, reason: str | None = None, ttl_ms: int | None = None
+    ) -> Sequence[types.StoredMemory]:
+        """Adds any number of facts, such as `{"about": "customers/bob", "text": "prefers letters"}`."""
+        added: builtins.list[types.StoredMemory] = []
+        rest = iter(memories)
+        while batch := [*islice(rest, FACTS_PER_TRANSACTION)]:
+            result = await self.change(omit_none(memories=batch, reason=reason), ttl_ms)
+            added += map(types.StoredMemory, result["memories"])
+        return added
+
+    async def set(
+        self, about: str, key: str, value: Mapping[str, Value], *, reason: str | None = None, ttl_ms: int | None = None
+    ) -> types.StoredMemory:
+        """
+        Stores a value under a key. After a read of it, only the fields that differ from the read are written, and a
+        field that another writer has changed since is a conflict.
+        """
+        return await self._write({"about": about, "key": key, "value": value}, reason, ttl_ms)
+
+    async def search(self, query: str, *, about: str | None = None, limit: int = 10) -> Sequence[types.Memory]:
+        """Returns the memories that best match `query`. `about` limits the search to a subject and its descendants."""
+        memories = await self._peek_search(query, about, limit)
+        for memory in memories:
+            self._remember(SOLE_READER, memory.id, memory)
+        return memories
+
+    async def _peek_search(self, query: str, about: str | None, limit: int) -> Sequence[types.Memory]:
+        response = await self._access.find("searchMemories", query=query, about=about, limit=limit)
+        return [types.Memory(memory) for memory in response["memories"]] if response else []
+
+    async def list(
+        self, about: str | None = None, *, key: str | None = None, exact: bool = False
+    ) -> AsyncIterator[types.Memory]:
+        """Yields all memories, grouped by subject. With `exact`, descendants of `about` are excluded."""
+        absent = None if about is None or key is None else id_of(about, key)
+        async for memory in self._peek_list(about, key, exact):
+            absent = None if memory.id == absent else absent
+            self._remember(SOLE_READER, memory.id, memory)
+            yield memory
+        if absent is not None:
+            self._remember(SOLE_READER, absent, None)
+
+    async def _peek_list(
+        self, about: str | None = None, key: str | None = None, exact: bool = False
+    ) -> AsyncIterator[types.Memory]:
+        async for page in self._access.pages("memories", about=about, key=key, isExact=exact or None):
+            for memory in page["memories"]:
+                yield types.Memory(memory)
+
+    def _remember(self, reader: Reader, id: str, memory: types.Memory | None) -> None:
+        """Notes that a reader has been given a memory, or has found that there is none with this id."""
+        read = Read("", None) if memory is None else Read(memory.version or "", dumps(memory.value))
+        self._reads.remember(reader, id, read)
+
+    async def remove(self, id: str, *, reason: str | None = None) -> bool:
+        """
+        Removes a memory, and returns whether it existed. A value that another writer has changed since this object
+        read it stays, as a conflict.
+        """
+        result = await self.change(omit_none(remove=[id], reason=reason))
+        return bool(result["removed"][0]["wasThere"])
+
+    async def _write(self, memory: Mapping[str, Value], reason: str | None, ttl_ms: int | None) -> types.StoredMemory:
+        result = await self.change(omit_none(memories=[memory], reason=reason), ttl_ms)
+        return types.StoredMemory(result["memories"][0])
+
+    async def change(self, body: Mapping[str, Any], ttl_ms: int | None = None, reader: Reader = SOLE_READER) -> Any:
+        """Atomically adds `memories` and removes the ids in `remove`, based on what the reader last knew of them."""
+        values = _values_after(body)
+        bases = {id: basis for id in values if (basis := self._reads.find(reader, id))}
+        written = {id: None if values[id] is None else dumps(values[id]) for id in bases}
+        if bases:
+            reads = {
+                id: omit_none(version=basis.version, value=basis.json and loads(basis.json))
+                for id, basis in bases.items()
+            }
+            body = {**body, "reads": reads}
+        call = self._access.scope.write_call("changeMemories", **body, **omit_none(ttlMs=ttl_ms))
+        result = check_durable(await self._access.send(call))["result"]
+        versions = {each["id"]: each.get("version") for each in (*result["removed"], *result["memories"])}
+        for id, basis in bases.items():
+            self._reads.remember(reader, id, Read(versions.get(id) or basis.version, written[id]), basis)
+        return result
+
+
+def _values_after(body: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns by id the values that a request sets under a key, and None for the memories that it removes."""
+    memories = body.get("memories", ())
+    values: dict[str, Any] = dict.fromkeys(body.get("remove", ()))
+    values.update({memory["replaces"]: None for memory in memories if "replaces" in memory})
+    for memory in memories:
+        about, key = memory.get("about"), memory.get("key")
+        if isinstance(about, str) and isinstance(key, str) and not memory.get("isDefault"):
+            values[id_of(about, key)] = memory.get("value", omit_none(text=memory.get("text"), to=memory.get("to")))
+    return values

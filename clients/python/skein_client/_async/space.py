@@ -1,0 +1,280 @@
+"""A space: handles for its entries, transactions, queries and watches."""
+
+from __future__ import annotations
+
+import builtins
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from functools import cached_property, partial
+from typing import Any, Literal, overload
+
+from typing_extensions import Unpack
+
+from .. import types
+from .._errors import SkeinError, error_of, invalid
+from .._generated import PAGE_ITEMS
+from .._protocol.calls import Call
+from .._protocol.subscriptions import Event, LiveQuery
+from .._scope import HasScope, Scope, Transaction, WriteSettings, check_key
+from .._warnings import warn_of_missing_fields
+from . import driver
+from .access import AsyncAccess, AsyncReceipt, AsyncTransactionReceipt
+from .handles import (
+    AsyncBudgetHandle,
+    AsyncClaimHandle,
+    AsyncCounterHandle,
+    AsyncDocHandle,
+    AsyncFlagHandle,
+    AsyncListHandle,
+    AsyncLogHandle,
+    AsyncRecordHandle,
+    AsyncRegisterHandle,
+    AsyncSetHandle,
+    AsyncTextHandle,
+    history_of,
+)
+from .memory import AsyncMemory
+from .presence import AsyncPresence
+from .records import AsyncLiveEvent, AsyncLiveRow, AsyncQueryPage, AsyncRow
+from .tasks import AsyncTasks
+from .watches import AsyncWatch, watch_changes
+
+Where = Mapping[str, Any]
+"""Conditions by field: a value, or a dictionary with `eq`, `ne`, `in`, `gt`, `gte`, `lt`, `lte` or `exists`."""
+
+
+class AsyncSpace(HasScope):
+    """A named set of entries. The first write creates it."""
+
+    def __init__(self, scope: Scope) -> None:
+        super().__init__(scope)
+        self.name = scope.space
+        self._access = AsyncAccess(scope)
+
+    def as_(self, **settings: Unpack[WriteSettings]) -> AsyncSpace:
+        """Returns the same space with other settings for writes. `local` also applies to reads of entries."""
+        return AsyncSpace(self._scope.with_settings(settings))
+
+    def register(self, key: str) -> AsyncRegisterHandle:
+        return AsyncRegisterHandle(self._access, key)
+
+    def record(self, key: str) -> AsyncRecordHandle:
+        return AsyncRecordHandle(self._access, key)
+
+    def counter(self, key: str) -> AsyncCounterHandle:
+        return AsyncCounterHandle(self._access, key)
+
+    def set(self, key: str) -> AsyncSetHandle:
+        """Returns the handle of a set. To set the fields of a record, use `record(key).set`."""
+        return AsyncSetHandle(self._access, key)
+
+    def flag(self, key: str) -> AsyncFlagHandle:
+        return AsyncFlagHandle(self._access, key)
+
+    def log(self, key: str) -> AsyncLogHandle:
+        return AsyncLogHandle(self._access, key)
+
+    def list(self, key: str) -> AsyncListHandle:
+        """Returns the handle of a list. To list the entries of the space, use `entries`."""
+        return AsyncListHandle(self._access, key)
+
+    def claim(self, key: str) -> AsyncClaimHandle:
+        return AsyncClaimHandle(self._access, key)
+
+    def budget(self, key: str) -> AsyncBudgetHandle:
+        return AsyncBudgetHandle(self._access, key)
+
+    def text(self, key: str) -> AsyncTextHandle:
+        return AsyncTextHandle(self._access, key)
+
+    def doc(self, key: str) -> AsyncDocHandle:
+        return AsyncDocHandle(self._access, key)
+
+    @property
+    def tasks(self) -> AsyncTasks:
+        return AsyncTasks(self._access)
+
+    @property
+    def presence(self) -> AsyncPresence:
+        return AsyncPresence(self._access)
+
+    @cached_property
+    def memory(self) -> AsyncMemory:
+        return AsyncMemory(self._access)
+
+    def delete(self, key: str) -> driver.Pending[AsyncReceipt]:
+        """Deletes an entry, with the values of all types under its key."""
+        return self._access.remove(key)
+
+    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[AsyncReceipt]:
+        """Runs an operation by its name in docs/reference/types.md."""
+        return self._access.run(key, type, operation, arguments)
+
+    def transact(
+        self, work: Callable[[Transaction], object], **settings: Unpack[WriteSettings]
+    ) -> driver.Pending[AsyncTransactionReceipt]:
+        """
+        Applies, stores and replicates atomically what `work` writes through its argument. `work` is a plain function,
+        and cannot read. If it raises, nothing is sent. `based_on` must map keys to versions.
+        """
+        scope = self._scope.with_settings(settings)
+        if isinstance(scope.settings.get("basedOn"), str):
+            raise invalid("based_on must map keys to versions in a transaction, such as {key: version}")
+        operations = scope.stage(work)
+        is_needed = operations or "basedOn" in scope.settings
+        return self._transact(scope.write_call("transact", operations=operations) if is_needed else None)
+
+    async def _transact(self, call: Call | None) -> AsyncTransactionReceipt:
+        if call is not None:
+            return await self._access.write(call, AsyncTransactionReceipt)
+        unchanged: dict[str, Any] = {"version": "", "changed": False, "result": [], "entries": []}
+        return AsyncTransactionReceipt(unchanged, self._scope.core, self.name)
+
+    async def read(
+        self, key: str, type: str | None = None, *, after: str | None = None, timeout_ms: int | None = None
+    ) -> types.Entry | None:
+        """Reads an entry of any type, or of the given one. Returns None if it does not exist."""
+        entry = await self._access.get(key, type, after=after, timeoutMs=timeout_ms)
+        return None if entry is None else types.Entry({"concurrent": [], **entry})
+
+    async def has(self, key: str) -> bool:
+        try:
+            return await self._access.find("get", key=check_key(key), local=self._scope.local) is not None
+        except SkeinError as error:
+            if error.code != "response_too_large":
+                raise
+            return True
+
+    async def history(self, key: str) -> builtins.list[types.HistoryItem]:
+        """Returns all changes of an entry that remain in the node's log, oldest first."""
+        return await history_of(self._access, key)
+
+    async def entries(self, prefix: str = "", *, limit: int | None = None) -> AsyncIterator[types.Entry]:
+        """Yields the entries under a prefix in key order, page by page. To select records by fields, use `query`."""
+        count = 0
+        page_items = PAGE_ITEMS if limit is None else min(limit, PAGE_ITEMS)
+        async for page in self._access.pages("list", prefix=prefix, limit=page_items, local=self._scope.local):
+            for row in page["entries"]:
+                # A large entry may have been deleted since its page was read.
+                if entry := (await self._access.get(row["key"], row["type"]) if row.get("isLarge") else row):
+                    yield types.Entry({"concurrent": [], **entry})
+                    if (count := count + 1) == limit:
+                        return
+
+    async def query(
+        self,
+        prefix: str = "",
+        *,
+        where: Where | None = None,
+        order_by: str | Sequence[str] | None = None,
+        order: Literal["asc", "desc"] = "asc",
+        select: Sequence[str] | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+    ) -> AsyncQueryPage:
+        """
+        Returns a page of the records that match `where`, such as `{"status": "failed", "at": {"gte": 100}}`, sorted by
+        `order_by` and then by key. Pass the result's `cursor`, if it has one, for the next page.
+        """
+        fields = [order_by] if isinstance(order_by, str) else order_by
+        query = {"prefix": prefix, "where": where, "orderBy": fields, "order": order, "select": select}
+        page = await self._access.find("query", **query, limit=limit, cursor=cursor, local=self._scope.local)
+        result = AsyncQueryPage(page or {"rows": [], "index": None, "scanned": 0}, self._access)
+        for row in result.rows:
+            if row.is_large:
+                message = f"the row of {row.key} is too large for a response: select less"
+                raise error_of("response_too_large", message, {"key": row.key})
+        warn_of_missing_fields(result.missing_fields)
+        return result
+
+    async def first(
+        self,
+        prefix: str = "",
+        *,
+        where: Where | None = None,
+        order_by: str | Sequence[str] | None = None,
+        order: Literal["asc", "desc"] = "asc",
+        select: Sequence[str] | None = None,
+    ) -> AsyncRow | None:
+        """Returns the first row of a query, or None if no record matches."""
+        page = await self.query(prefix, where=where, order_by=order_by, order=order, select=select, limit=1)
+        return page.rows[0] if page.rows else None
+
+    async def count(self, prefix: str = "", *, where: Where | None = None) -> types.CountResponse:
+        """Counts the records that match `where`."""
+        response = await self._access.find("count", prefix=prefix, where=where, local=self._scope.local)
+        result = types.CountResponse(response or {"count": 0, "index": None, "scanned": 0})
+        warn_of_missing_fields(result.missing_fields)
+        return result
+
+    async def create_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
+        """Declares an index, which every node builds in the background. Returns False if it existed."""
+        response = await self._access.request("createIndex", prefix=prefix, fields=fields, agent=self._scope.agent)
+        return bool(response["created"])
+
+    async def drop_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
+        """Removes an index from all nodes. Returns False if there was none."""
+        response = await self._access.find("dropIndex", prefix=prefix, fields=fields, agent=self._scope.agent)
+        return bool(response and response["dropped"])
+
+    async def indexes(self) -> builtins.list[types.IndexStatus]:
+        """Lists the declared indexes, with the progress of those that the node is building."""
+        response = await self._access.find("indexes")
+        return [types.IndexStatus(index) for index in response["indexes"]] if response else []
+
+    @overload
+    def watch(
+        self, prefix: str = ..., *, since: str | None = ..., values: bool = ..., remote: bool = ...
+    ) -> AsyncWatch[types.WatchEvent]: ...
+    @overload
+    def watch(
+        self,
+        prefix: str = ...,
+        *,
+        where: Where,
+        initial: bool = ...,
+        select: Sequence[str] | None = ...,
+        since: str | None = ...,
+    ) -> AsyncWatch[AsyncLiveEvent]: ...
+    @overload
+    def watch(
+        self, prefix: str = ..., *, initial: bool, select: Sequence[str] | None = ..., since: str | None = ...
+    ) -> AsyncWatch[AsyncLiveEvent]: ...
+    def watch(
+        self,
+        prefix: str = "",
+        *,
+        since: str | None = None,
+        values: bool | None = None,
+        remote: bool | None = None,
+        where: Where | None = None,
+        initial: bool | None = None,
+        select: Sequence[str] | None = None,
+    ) -> AsyncWatch[Any]:
+        """
+        Watches the changes under a prefix, from now on or after the event whose token is `since`. An event may be
+        delivered twice. After a `gap`, read the entries again. With `values`, an event has its entry's present value,
+        and with `remote`, only the changes from other nodes are reported.
+
+        With `where` or `initial`, this is a live query. It yields each current `row` if `initial` is set, then `ready`,
+        and then `enter`, `update` or `leave` for each record that changes. After `reset`, the result starts over.
+        """
+        options = {"prefix": prefix, "since": since, "values": values, "remote": remote, "select": select}
+        if where is None and initial is None:
+            return watch_changes(self._scope, **options)
+        query = {**options, "space": self.name, "where": where or {}, "initial": initial}
+        return AsyncWatch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access))
+
+    def watch_key(
+        self, key: str, *, since: str | None = None, values: bool = False, remote: bool = False
+    ) -> AsyncWatch[types.WatchEvent]:
+        """Watches the changes of one entry."""
+        return watch_changes(self._scope, key=check_key(key), since=since, values=values, remote=remote)
+
+
+def _live_event_of(access: AsyncAccess, event: Event) -> AsyncLiveEvent:
+    if event["kind"] == "ready":
+        warn_of_missing_fields(event.get("missingFields"))
+        return types.LiveReady(event)
+    if event["kind"] == "reset":
+        return types.LiveReset(event)
+    return types.LiveLeave(event) if event["kind"] == "leave" else AsyncLiveRow(event, access)

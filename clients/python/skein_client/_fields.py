@@ -1,0 +1,64 @@
+"""The fields that `set` and `update` write. `src/crdt/handles/record-update.ts` has the same rules."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from typing import Any, Final
+
+from ._errors import error_of, invalid
+from ._generated import VALUE_DEPTH
+from ._values import Model, Value, dump_model, dumps, is_mapping, loads
+
+
+class _Sentinel(enum.Enum):
+    REMOVE = "REMOVE"
+
+
+REMOVE: Final = _Sentinel.REMOVE
+"""As the value of a field in `set` or `update`, removes that field. None is an ordinary value, JSON's null."""
+
+Fields = Mapping[str, Value] | Model
+"""Fields to set. Nested dictionaries are merged field by field."""
+
+
+def fields_of(fields: object) -> Mapping[str, Value]:
+    if not is_mapping(fields) and isinstance(fields, Model):
+        fields = dump_model(fields)
+    if not is_mapping(fields):
+        raise invalid(f"fields must be a dictionary, not {type(fields).__name__}")
+    return fields
+
+
+def set_arguments(fields: Fields) -> dict[str, Any]:
+    """Returns the arguments of the operation `set`, which lists the fields to remove separately."""
+    unset: list[list[str]] = []
+    kept = _without_removed(fields_of(fields), [], unset)
+    return {"fields": kept, "unset": unset} if unset else {"fields": kept}
+
+
+def _without_removed(fields: Mapping[str, Value], path: list[str], unset: list[list[str]]) -> dict[str, Value]:
+    if len(path) > VALUE_DEPTH:
+        raise error_of("too_large", f"fields must be nested at most {VALUE_DEPTH} levels deep", {"limit": VALUE_DEPTH})
+    kept: dict[str, Value] = {}
+    for name, field in fields.items():
+        if field is REMOVE:
+            unset.append([*path, name])
+        else:
+            kept[name] = _without_removed(field, [*path, name], unset) if is_mapping(field) else field
+    return kept
+
+
+def with_fields(value: Value, fields: Value) -> Value:
+    """Returns what `set(fields)` makes of a value. It shares nothing with `fields`, which the caller may change."""
+    if not is_mapping(fields):
+        fields = loads(dumps(fields))
+    if not is_mapping(fields):
+        return fields
+    merged = dict(value) if is_mapping(value) else {}
+    for name, field in fields.items():
+        if field is REMOVE:
+            merged.pop(name, None)
+        else:
+            merged[name] = with_fields(merged.get(name), field)
+    return merged

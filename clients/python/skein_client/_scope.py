@@ -1,0 +1,268 @@
+"""A space with its settings. It turns operations into calls, and rejects those that no node would accept."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from inspect import iscoroutine
+from typing import Any, Literal, TypedDict
+
+from ._core import Core
+from ._definition import SpaceDefinition
+from ._errors import error_of, invalid
+from ._generated import KEY_BYTES, SPACE_NAME_BYTES, VALUE_BYTES, WAIT_MS
+from ._protocol.calls import Call, call_of, row_of
+from ._values import JsonForm, Value, dumps, is_mapping, json_of, min_size, omit_none
+from ._writes import (
+    BudgetWrites,
+    ClaimWrites,
+    CounterWrites,
+    DocWrites,
+    FlagWrites,
+    ListWrites,
+    LogWrites,
+    RecordWrites,
+    RegisterWrites,
+    SetWrites,
+    TextWrites,
+)
+
+_MAX_ROW_BYTES = 16_384
+"""A longer write gains nothing from sharing a request. Untuned."""
+
+Durability = Literal["memory", "os", "disk"]
+
+
+class WriteSettings(TypedDict, total=False):
+    agent: str | None
+    """The name of the writer, which history and conflicts show."""
+    reason: str | None
+    durability: Durability | None
+    """What a write waits for before it returns."""
+    ttl_ms: int | None
+    """Deletes the written values after this time, unless they have been overwritten."""
+    based_on: str | Mapping[str, str] | None
+    """The `version` of a read, or such versions by key. The write raises `VersionMismatchError` if one has changed."""
+    local: bool | None
+    """Trusts the node's own state: a conditional write asks no other node, and a read does not wait for a catch-up."""
+
+
+_SETTING_NAMES = {
+    "agent": "agent",
+    "reason": "reason",
+    "durability": "durability",
+    "ttl_ms": "ttlMs",
+    "based_on": "basedOn",
+    "local": "local",
+}
+
+
+class _Staging(threading.local):
+    is_active = False
+    """Whether this thread is in the function of a transaction."""
+
+
+_staging = _Staging()
+
+
+class Scope:
+    """Both forms of a space have one, so either can be made from the other."""
+
+    def __init__(
+        self, core: Core, space: str, definition: SpaceDefinition | None = None, settings: Mapping[str, Any] = {}
+    ) -> None:
+        self.core = core
+        self.space = check_name(space, "space name", SPACE_NAME_BYTES)
+        self.definition = definition
+        self.settings = settings
+        """Under their names in a request."""
+        self._head: tuple[str | None, bytes] | None = None
+
+    def with_settings(self, settings: WriteSettings) -> Scope:
+        for name in settings.keys() - _SETTING_NAMES.keys():
+            raise TypeError(f"unexpected keyword argument {name!r}: the settings are {', '.join(_SETTING_NAMES)}")
+        # Otherwise the write would go ahead without its condition.
+        if "based_on" in settings and settings["based_on"] is None:
+            raise invalid('based_on must not be None: the version of an entry that does not exist is ""')
+        added = {_SETTING_NAMES[name]: json_of(value) for name, value in settings.items() if value is not None}
+        return Scope(self.core, self.space, self.definition, {**self.settings, **added})
+
+    @property
+    def agent(self) -> str | None:
+        agent: str | None = self.settings.get("agent", self.core.agent)
+        return agent
+
+    @property
+    def local(self) -> Literal[True] | None:
+        """The argument of a read that asks for the node's own state."""
+        return True if self.settings.get("local") else None
+
+    def call(self, operation: str, /, **arguments: Any) -> Call:
+        """Returns a request about this space. Arguments that are None are omitted."""
+        return call_of(operation, omit_none(space=self.space, **arguments))
+
+    def write_call(self, operation: str, /, **arguments: Any) -> Call:
+        """Returns a write with this scope's settings."""
+        reject_inside_transaction()
+        return call_of(operation, {**self._write_fields(), **arguments})
+
+    def entry_call(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> Call:
+        """Returns a write to one entry."""
+        reject_inside_transaction()
+        row = b"%b,%b]" % (dumps([check_key(key), type, operation])[:-1], dumps(arguments))
+        self.check(key, type, operation, arguments, may_be_large=len(row) > VALUE_BYTES)
+        # A write that depends on the absence of its entry is retried on its own after `catching_up`.
+        depends_on_absence = type == "claim" or operation == "grantOnce" or operation.endswith("Version")
+        if depends_on_absence or "basedOn" in self.settings or len(row) > _MAX_ROW_BYTES:
+            return self.write_call("op", key=key, operation={**arguments, "type": type, "op": operation})
+        # A fork changes a random name.
+        if self._head is None or self._head[0] != self.core.agent:
+            self._head = self.core.agent, dumps(self._write_fields())[1:-1]
+        return row_of(self.space, self._head[1], row)
+
+    def _write_fields(self) -> dict[str, Any]:
+        timeout_ms = min(int(self.core.timeout_ms), WAIT_MS)
+        return {**omit_none(space=self.space, agent=self.core.agent, timeoutMs=timeout_ms), **self.settings}
+
+    def check(self, key: str, type: str, operation: str, arguments: Mapping[str, Any], may_be_large: bool) -> None:
+        """Raises `too_large` or `schema_violation` for a write that is invalid whatever its entry holds."""
+        for value in _stored_values(type, operation, arguments) if may_be_large else ():
+            if (size := min_size(value)) > VALUE_BYTES:
+                message = f"{key}: a value must have at most {VALUE_BYTES} bytes, not {size}: split it, or use a text"
+                raise error_of("too_large", message, {"key": key, "limit": VALUE_BYTES})
+        if self.definition is not None:
+            self.definition.check(key, type, operation, arguments)
+
+    def stage(self, work: Callable[[Transaction], object]) -> list[JsonForm]:
+        """Runs the function of a transaction, and returns its operations."""
+        reject_inside_transaction()
+        if not callable(work):
+            raise invalid("a transaction must be a function, which writes through its argument")
+        staged = _Staged(self)
+        _staging.is_active = True
+        try:
+            result = work(Transaction(staged))
+        finally:
+            _staging.is_active = False
+            staged.has_ended = True
+        if iscoroutine(result):
+            result.close()
+            raise invalid("the function of a transaction must not be a coroutine function: its writes are not awaited")
+        return staged.operations
+
+
+class HasScope:
+    def __init__(self, scope: Scope) -> None:
+        self._scope = scope
+
+    @staticmethod
+    def _scope_of(owner: HasScope) -> Scope:
+        return owner._scope
+
+
+def scope_of(space: HasScope) -> Scope:
+    """`AsyncSpace(scope_of(space))` is the asyncio form of a blocking space, on the same client, and vice versa."""
+    return HasScope._scope_of(space)  # pyright: ignore[reportPrivateUsage]
+
+
+class _Staged:
+    def __init__(self, scope: Scope) -> None:
+        self.operations: list[JsonForm] = []
+        self.has_ended = False
+        self._scope = scope
+
+    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> None:
+        encoded = json_of({**arguments, "key": check_key(key), "type": type, "op": operation})
+        self._scope.check(key, type, operation, arguments, may_be_large=True)
+        self._add(encoded)
+
+    def remove(self, key: str) -> None:
+        self._add({"key": check_key(key), "op": "delete"})
+
+    def _add(self, operation: Any) -> None:
+        if self.has_ended:
+            raise invalid("the transaction has ended, and its handles can no longer be used")
+        self.operations.append(JsonForm(operation))
+
+
+class Transaction:
+    """The argument of a transaction's function. Its handles write but cannot read, and are not awaited."""
+
+    def __init__(self, staged: _Staged) -> None:
+        self._staged = staged
+
+    def register(self, key: str) -> RegisterWrites[None]:
+        return RegisterWrites(self._staged, key)
+
+    def record(self, key: str) -> RecordWrites[None]:
+        return RecordWrites(self._staged, key)
+
+    def counter(self, key: str) -> CounterWrites[None]:
+        return CounterWrites(self._staged, key)
+
+    def set(self, key: str) -> SetWrites[None]:
+        return SetWrites(self._staged, key)
+
+    def flag(self, key: str) -> FlagWrites[None]:
+        return FlagWrites(self._staged, key)
+
+    def log(self, key: str) -> LogWrites[None]:
+        return LogWrites(self._staged, key)
+
+    def list(self, key: str) -> ListWrites[None]:
+        return ListWrites(self._staged, key)
+
+    def claim(self, key: str) -> ClaimWrites[None, None]:
+        return ClaimWrites(self._staged, key)
+
+    def budget(self, key: str) -> BudgetWrites[None, None]:
+        return BudgetWrites(self._staged, key)
+
+    def text(self, key: str) -> TextWrites[None, None]:
+        return TextWrites(self._staged, key)
+
+    def doc(self, key: str) -> DocWrites[None]:
+        return DocWrites(self._staged, key)
+
+    def delete(self, key: str) -> None:
+        self._staged.remove(key)
+
+    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> None:
+        """Adds an operation by its name in docs/reference/types.md."""
+        self._staged.run(key, type, operation, arguments)
+
+
+def reject_inside_transaction() -> None:
+    """A write beside a transaction would be applied even if the transaction failed."""
+    if _staging.is_active:
+        raise invalid("inside transact, every write must go through its argument tx")
+
+
+def check_key(key: object) -> str:
+    return check_name(key, "key", KEY_BYTES)
+
+
+def check_name(name: object, label: str, limit: int) -> str:
+    if not isinstance(name, str) or not name:
+        raise invalid(f"the {label} must be a non-empty string, not {name!r}")
+    if (size := len(name.encode(errors="replace"))) > limit:
+        raise invalid(f"the {label} has {size} bytes, which exceeds the limit of {limit}")
+    return name
+
+
+def _stored_values(type: str, operation: str, arguments: Mapping[str, Any]) -> Iterator[Value]:
+    """Yields the values of a write that the node stores whole."""
+    if type == "register":
+        yield arguments.get("value")
+    elif type == "record":
+        yield from _leaves(arguments.get("fields"))
+    elif operation in ("add", "append", "insert"):
+        yield from arguments.get("values", ())
+
+
+def _leaves(value: Value) -> Iterator[Value]:
+    if is_mapping(value):
+        for field in value.values():
+            yield from _leaves(field)
+    else:
+        yield value

@@ -1,0 +1,215 @@
+# Generated from _async/access.py by `npm run docs`. Do not edit.
+"""Sends the calls of a space's handles, and turns the responses to writes into receipts."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any, Literal, TypeVar
+
+from .._core import Core
+from .._definition import SchemaWarning
+from .._errors import ForbiddenError, NotFoundError, SkeinError, error_of
+from .._generated import PAGE_ITEMS, WAIT_MS
+from .._generated_types import EntryVersion
+from .._protocol.calls import Call, Stop, call_of
+from .._results import Held, Reserved, Undone
+from .._scope import Scope, check_key
+from .._values import omit_none
+from .._view import View
+from .._warnings import warn
+from . import driver
+
+Peers = int | Literal["all", "alive"]
+"""A number of live members, every member, or those that the node considers alive."""
+
+_REDECLARE_S = 1.0
+"""A definition is declared again if a space is opened after this time, because it may have been deleted meanwhile."""
+
+
+class Receipt(View):
+    """The outcome of a write, which is durable."""
+
+    version: str
+    """Identifies the write and the resulting state of its entry, so it can be the next `based_on`."""
+    changed: bool
+    """False if the write was a no-op."""
+    confirmed: bool | None
+    """Only for a conditional write: True if it had its turn, and False if another node may have won too."""
+    result: Any
+    """The operation's result, if it has one."""
+
+    def __init__(self, fields: dict[str, Any], core: Core, space: str) -> None:
+        super().__init__(fields)
+        self._core = core
+        self._space = space
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return View, (self._fields,)
+
+    def reached(self, *, peers: Peers = "all", timeout_ms: int = 10_000) -> list[str]:
+        """Waits until the peers have stored the write, and returns their ids. Raises `ReplicationTimeoutError`."""
+        end = time.monotonic() + timeout_ms / 1000
+        arguments = {"space": self._space, "token": self.version, "wait": wait_parameter(peers)}
+        while self.changed:
+            call = call_of("visibility", {**arguments, "timeoutMs": next_wait_ms(end)})
+            waited = (driver.request(self._core, call))["waited"]
+            if waited["met"]:
+                return list(waited["reached"])
+            if time.monotonic() >= end:
+                missing = ", ".join(waited["missing"])
+                message = f"replication timed out after {timeout_ms} ms: no acknowledgement from {missing or 'a peer'}"
+                raise error_of("replication_timeout", message, waited)
+        return []
+
+
+class ClaimReceipt(Receipt, Held):
+    result: Held
+
+
+class ReservationReceipt(Receipt, Reserved):
+    result: Reserved
+
+
+class UndoReceipt(Receipt, Undone):
+    result: Undone
+
+
+class TransactionReceipt(Receipt):
+    result: list[Any]
+    """The result of each operation."""
+    entries: list[EntryVersion]
+    """The entries of the transaction, each with its version after it."""
+
+
+R = TypeVar("R", bound=Receipt)
+
+_RECEIPTS_WITH_RESULT: Mapping[str, type[Receipt]] = {
+    "acquire": ClaimReceipt,
+    "renew": ClaimReceipt,
+    "reserve": ReservationReceipt,
+    "undo": UndoReceipt,
+}
+
+
+class Access:
+    def __init__(self, scope: Scope) -> None:
+        self.scope = scope
+
+    def send(self, call: Call, stop: Stop | None = None) -> Any:
+        # A local read must not wait for a node that is catching up, as a declaration would.
+        if self.scope.definition is not None and (call.kind != "read" or call.sees_own_writes):
+            self.declare(max_age_s=float("inf"))
+        return driver.request(self.scope.core, call, stop)
+
+    def request(self, operation: str, /, **arguments: Any) -> Any:
+        """Runs an operation in this space. Arguments that are None are omitted."""
+        return self.send(self.scope.call(operation, **arguments))
+
+    def find(self, operation: str, /, **arguments: Any) -> Any:
+        """Like `request`, but returns None if the space or the entry does not exist."""
+        try:
+            return self.request(operation, **arguments)
+        except NotFoundError:
+            return None
+
+    def pages(self, operation: str, /, **arguments: Any) -> Iterator[Any]:
+        """Yields the pages of a listing, or none if the space or the entry does not exist."""
+        cursor = None
+        while (page := self.find(operation, **arguments, cursor=cursor)) is not None:
+            yield page
+            if (cursor := page.get("cursor")) is None:
+                return
+
+    def get(self, key: str, type: str | None, **options: Any) -> dict[str, Any] | None:
+        """Reads an entry, in pages if it is too large for one response."""
+        query = {"key": check_key(key), "type": type, "local": self.scope.local, **options}
+        try:
+            entry: dict[str, Any] | None = self.find("get", **query)
+            return entry
+        except SkeinError as error:
+            if error.code != "response_too_large" or "newest" in options:
+                raise
+            return self._get_in_pages(query, error)
+
+    def _get_in_pages(self, query: Mapping[str, Any], too_large: SkeinError) -> dict[str, Any] | None:
+        try:
+            pages = [page for page in self.pages("get", **query, limit=PAGE_ITEMS)]
+        except SkeinError as error:
+            # Only the items of logs, sets and lists, and siblings, can be read in pages.
+            raise (too_large if error.code == "invalid_argument" else error) from None
+        # The entry has been deleted between two pages if the last has a cursor.
+        if not pages or "cursor" in pages[-1]:
+            return None
+        parts = {name: [item for page in pages for item in page.get(name, ())] for name in ("value", "siblings")}
+        return {**pages[-1], **parts}
+
+    def run(self, key: str, type: str, operation: str, arguments: Mapping[str, Any]) -> driver.Pending[Receipt]:
+        call = self.scope.entry_call(key, type, operation, arguments)
+        return self.write(call, _RECEIPTS_WITH_RESULT.get(operation, Receipt))
+
+    def remove(self, key: str) -> driver.Pending[Receipt]:
+        return self._remove(self.scope.write_call("delete", key=check_key(key)))
+
+    def _remove(self, call: Call) -> Receipt:
+        try:
+            return self.write(call, Receipt)
+        except NotFoundError:
+            return Receipt({"version": "", "changed": False}, self.scope.core, self.scope.space)
+
+    def write(self, call: Call, receipt: type[R]) -> R:
+        response = check_durable(self.send(call))
+        if "results" in response:
+            response["result"] = response["results"]
+        elif issubclass(receipt, (Held, Reserved, Undone)):
+            response = {**response["result"], **response}
+        return receipt(response, self.scope.core, self.scope.space)
+
+    def declare(self, max_age_s: float = _REDECLARE_S) -> None:
+        """Stores the definition with the space, unless the client has recently done so at its present node."""
+        core, space, definition = self.scope.core, self.scope.space, self.scope.definition
+        if definition is None:
+            return
+        declared = core.declared.setdefault(definition, {})
+        node, at = declared.get(space, (None, 0.0))
+        if node is not None and node == core.last_event.node and time.monotonic() - at < max_age_s:
+            return
+        # Until this succeeds, the other calls of the space declare it too, and so do not overtake it.
+        declared.pop(space, None)
+        for operation, arguments in definition.requests:
+            self._declare_part(operation, arguments)
+        declared[space] = core.last_event.node, time.monotonic()
+
+    def _declare_part(self, operation: str, arguments: Mapping[str, Any]) -> None:
+        scope = self.scope
+        call = call_of(operation, {**arguments, **omit_none(space=scope.space, agent=scope.core.agent)})
+        try:
+            response = driver.request(scope.core, call)
+        except SkeinError as error:
+            if isinstance(error, ForbiddenError) and operation == "declareSchemas":
+                problem = "lacks this program's schemas, and its token needs the admin permission to declare them"
+                return warn(f"space {scope.space} {problem}", SchemaWarning)
+            # Newer rules stay in force, so that old and new agents can run side by side.
+            if error.code == "rules_superseded" and error.details.get("version", 0) > arguments["version"]:
+                return
+            # A declaration can be repeated, and the call that waits for it has not been sent.
+            raise (error_of("peer_unreachable", error.message) if error.code == "outcome_unknown" else error) from None
+        for prefix in response.get("superseded", ()):
+            problem = f"has a newer schema for {prefix!r}, which stays in force. To go back, increase `version`"
+            warn(f"space {scope.space} {problem}", SchemaWarning)
+
+
+def check_durable(response: dict[str, Any]) -> dict[str, Any]:
+    """The node responds to a write whose disk is too slow for the client's timeout. That is no success."""
+    if response.get("durable") is False:
+        raise error_of("outcome_unknown", "the node has the write, but it is not on disk yet, so a crash may lose it")
+    return response
+
+
+def wait_parameter(peers: Peers) -> str:
+    return peers if isinstance(peers, str) else f"peers:{peers}"
+
+
+def next_wait_ms(end: float) -> int:
+    """The node limits how long one request may wait, so a wait until `end` may take several."""
+    return min(max(0, round(1000 * (end - time.monotonic()))), WAIT_MS)

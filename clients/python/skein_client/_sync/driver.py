@@ -1,0 +1,131 @@
+"""
+How the blocking handles wait. Their sessions run on one loop for the whole process, in a daemon thread, while encoding
+and the application's functions run in the caller's thread. `_async/driver.py` documents these functions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import contextmanager
+from functools import partial
+from inspect import iscoroutine
+from typing import Annotated, Any, TypeAlias, TypeVar
+
+from .._core import Core
+from .._errors import SkeinError, error_of, invalid
+from .._protocol.calls import Call, Signal, Stop
+from .._protocol.session import Session
+
+T = TypeVar("T")
+
+Pending: TypeAlias = Annotated[T, "returned when the call has completed"]
+MaybeAwaitable: TypeAlias = Annotated[T, "returned by a function of the application"]
+
+
+class _LoopThread(threading.Thread):
+    def __init__(self) -> None:
+        super().__init__(name="skein", daemon=True)
+        self.loop = asyncio.new_event_loop()
+
+    def run(self) -> None:
+        self.loop.run_forever()
+
+
+_threads: dict[int, _LoopThread] = {}
+"""By process id. A forked process must neither use nor finalize the loop of its parent."""
+_starting: dict[int, threading.Lock] = {}
+
+
+def loop() -> asyncio.AbstractEventLoop:
+    pid = os.getpid()
+    if sys.is_finalizing():
+        raise error_of("closed", "the interpreter is exiting")
+    if pid not in _threads:
+        with _starting.setdefault(pid, threading.Lock()):
+            if pid not in _threads:
+                thread = _LoopThread()
+                thread.start()
+                _threads[pid] = thread
+    if threading.get_ident() == _threads[pid].ident:
+        raise invalid("a callback such as on_event or on_lost runs in the client's own thread, and must not make calls")
+    return _threads[pid].loop
+
+
+def can_start() -> bool:
+    return True
+
+
+def post(session: Session, function: Callable[[T], object], argument: T) -> None:
+    session.post(function, argument)
+
+
+def request(core: Core, call: Call, stop: Stop | None = None) -> Any:
+    session = core.session(loop())
+    done = threading.Lock()
+    done.acquire()
+    call.wake = done.release
+    try:
+        session.post(session.submit, call)
+        if stop is None:
+            done.acquire()
+        else:
+            with stop.calling(partial(session.post, session.abort, call)):
+                done.acquire()
+    except BaseException:  # such as KeyboardInterrupt
+        session.post(session.cancel, call)
+        raise
+    return call.result()
+
+
+def until(signal: Signal, is_done: Callable[[], bool]) -> None:
+    woken = threading.Event()
+    signal.listeners.add(woken.set)
+    try:
+        while not is_done():
+            woken.wait()
+            woken.clear()
+    finally:
+        signal.listeners.discard(woken.set)
+
+
+def sleep(seconds: float) -> None:
+    time.sleep(seconds)
+
+
+def result_of(result: T) -> T:
+    if iscoroutine(result):
+        result.close()
+        raise invalid("the blocking client cannot await a coroutine function: pass a plain one, or use connect_async")
+    return result
+
+
+def call_function(function: Callable[..., Any], *arguments: object) -> Any:
+    return result_of(function(*arguments))
+
+
+def eagerly(function: Callable[[], None]) -> None:
+    function()
+
+
+@contextmanager
+def background(work: Callable[[], Coroutine[Any, Any, None]]) -> Generator[None, None, None]:
+    future = asyncio.run_coroutine_threadsafe(work(), loop())
+    try:
+        yield
+    finally:
+        future.cancel()
+
+
+class Interrupt:
+    """A thread cannot be interrupted. Its block learns of a lost lease when it asks, or when it ends."""
+
+    def fire(self, reason: SkeinError) -> None:
+        pass
+
+    def end(self, error: BaseException | None) -> None:
+        pass

@@ -1,0 +1,154 @@
+"""The JSON form of values, which may contain `bytes`. `src/base/encoding/json.ts` has the same rules."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from math import isfinite
+from typing import Any, Protocol, TypeAlias, TypeGuard, runtime_checkable
+
+from ._errors import SkeinError, error_of, invalid
+from ._generated import VALUE_DEPTH
+
+Value: TypeAlias = Any
+"""JSON data: None, booleans, finite numbers, strings, lists and dictionaries. It may contain `bytes` too."""
+
+_BYTES_TAG = "$base64"
+_TAG = re.compile(r"\$+base64")
+_MAX_INTEGER = 2**53 - 1
+_ENVELOPE_DEPTH = 4
+"""The levels of a request above the values in it."""
+_encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
+
+
+@runtime_checkable
+class Model(Protocol):
+    """An instance of a Pydantic model. It is stored as its JSON."""
+
+    def model_dump(self, *, mode: Any, by_alias: Any) -> Any: ...
+
+
+@dataclass(frozen=True)
+class JsonForm:
+    """A result of `json_of`, which must not be converted again."""
+
+    value: Any
+
+
+def is_mapping(value: object) -> TypeGuard[Mapping[Any, Any]]:
+    return isinstance(value, (dict, Mapping))
+
+
+def is_list(value: object) -> TypeGuard[list[Any] | tuple[Any, ...]]:
+    return isinstance(value, (list, tuple))
+
+
+def omit_none(**fields: Any) -> dict[str, Any]:
+    """Returns the fields that are not None."""
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def dumps(value: Value) -> bytes:
+    """Encodes a value. Raises `invalid_argument` for one that would not be read back as it is."""
+    try:
+        return _encode(json_of(value)).encode()
+    except UnicodeEncodeError:
+        raise invalid("a string contains a lone surrogate") from None
+
+
+def loads(text: bytes) -> Any:
+    return json.loads(text.decode(), object_hook=_from_json if b'$base64"' in text else None)
+
+
+def json_of(value: Value) -> Any:
+    """Returns the JSON form of a value. It shares nothing with the value that the caller could change."""
+    path: list[object] = []
+    try:
+        return _json_of(value, VALUE_DEPTH + _ENVELOPE_DEPTH, path)
+    except SkeinError as error:
+        where = ".".join(map(str, reversed(path)))
+        raise error_of(error.code, f"{where}: {error}" if where else error.message, error.details) from None
+
+
+def _json_of(value: Any, levels_left: int, path: list[object]) -> Any:
+    """A failure leaves its position in `path`, innermost name first."""
+    if value is None or isinstance(value, (str, bool)):
+        return value
+    if isinstance(value, int):
+        if abs(value) > _MAX_INTEGER:
+            raise invalid("an integer must be at most 2**53 - 1 in size: store a larger one as a string")
+        return value
+    if isinstance(value, float):
+        if not isfinite(value):
+            raise invalid(f"{value} cannot be stored; use a finite number")
+        return value
+    if levels_left == 0:
+        raise error_of("too_large", f"values must be nested at most {VALUE_DEPTH} levels deep", {"limit": VALUE_DEPTH})
+    if is_list(value):
+        return list(_parts_of(enumerate(value), levels_left, path).values())
+    if is_mapping(value):
+        for name in value:
+            if not isinstance(name, str):
+                raise invalid(f"the name of a field must be a string, not {name!r}")
+        fields = _parts_of(value.items(), levels_left, path)
+        tag = _tag_of(fields)
+        return fields if tag is None else {f"${tag}": fields[tag]}
+    if isinstance(value, JsonForm):
+        return value.value
+    if isinstance(value, (bytes, bytearray)):
+        return {_BYTES_TAG: b64encode(value).decode()}
+    if isinstance(value, Model):
+        return _json_of(dump_model(value), levels_left - 1, path)
+    raise invalid(f"a value of type {type(value).__name__} cannot be stored; send JSON data or bytes")
+
+
+def _parts_of(parts: Iterable[tuple[Any, Any]], levels_left: int, path: list[object]) -> dict[Any, Any]:
+    converted: dict[Any, Any] = {}
+    for name, part in parts:
+        try:
+            converted[name] = _json_of(part, levels_left - 1, path)
+        except SkeinError:
+            path.append(name)
+            raise
+    return converted
+
+
+def dump_model(model: Model) -> Any:
+    return model.model_dump(mode="json", by_alias=True)
+
+
+def _from_json(fields: dict[str, Any]) -> Any:
+    tag = _tag_of(fields)
+    if tag is None:
+        return fields
+    if tag != _BYTES_TAG:
+        return {tag[1:]: fields[tag]}
+    try:
+        return b64decode(fields[tag], validate=True)
+    except (TypeError, ValueError):
+        # A node that does not know the form of bytes sends any object as it is stored.
+        return fields
+
+
+def _tag_of(fields: dict[str, Any]) -> str | None:
+    """Returns the name of the only field, if that is `base64` after one or more `$`."""
+    name = next(iter(fields)) if len(fields) == 1 else None
+    return name if name is not None and _TAG.fullmatch(name) else None
+
+
+def min_size(value: Value) -> int:
+    """Returns a lower bound of the bytes that a node needs to store a value."""
+    if isinstance(value, str):
+        return 1 + (len(value) if value.isascii() else len(value.encode(errors="replace")))
+    if isinstance(value, (bytes, bytearray)):
+        return 1 + len(value)
+    if isinstance(value, float):
+        return 1 if value.is_integer() else 5
+    if is_list(value):
+        return 1 + sum(map(min_size, value))
+    if is_mapping(value):
+        return 1 + sum(map(min_size, value.keys())) + sum(map(min_size, value.values()))
+    return 1

@@ -1,0 +1,19 @@
+"""Warnings that point at the application's line, however deep in this package they arise."""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Iterable
+
+
+def warn(message: str, category: type[Warning] = UserWarning) -> None:
+    frame, level = inspect.currentframe(), 1
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("skein_client."):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, category, stacklevel=level)
+
+
+def warn_of_missing_fields(fields: Iterable[str] | None) -> None:
+    for field in fields or ():
+        warn(f"no examined record has the field {field}; check its spelling")
