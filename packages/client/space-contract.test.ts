@@ -1,6 +1,5 @@
 /**
  * The contract of a space: the same agent code gives the same results on an embedded node and through a client.
- * clients/python/tests has the same cases for Python.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, expectTypeOf, test } from 'vitest'

@@ -1,456 +1,550 @@
-"""Run by src/service/http/python.test.ts against a real node, whose address is in SKEIN_NODE."""
+"""
+The handles, against a real node. src/service/http/python.test.ts runs this, with the node's address in SKEIN_NODE, and in
+LOSSY_NODE that of a proxy which loses the connection at every third response to a write.
+"""
 
 import asyncio
-import json
+import copy
+import inspect
 import os
+import pickle
+import re
 import signal
+import subprocess
+import sys
 import threading
 import time
 import unittest
 import warnings
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from typing import Literal
+from unittest.mock import patch
+from uuid import uuid4
 
-from skein_client import RejectedError, SkeinError, Stop, Stopped, Unknown, connect, connect_async
-from skein_client.queries import live_events
-from skein_client.remembered_reads import SOLE_READER, Read, RememberedReads
-from skein_client.turns import begin
+from pydantic import BaseModel, Field, field_validator
 
-client = connect(agent="agent-py")
-space = client.space("fleet")
+import skein_client
+from skein_client import (
+    REMOVE,
+    BudgetExceededError,
+    ClaimHeldError,
+    ClosedError,
+    ConstraintViolationError,
+    InvalidArgumentError,
+    ReplicationTimeoutError,
+    SchemaViolationError,
+    SchemaWarning,
+    StaleFenceError,
+    TooLargeError,
+    TypeMismatchError,
+    UnavailableError,
+    VersionMismatchError,
+    connect,
+    connect_async,
+    define_space,
+)
+from skein_client._remembered_reads import SOLE_READER, Read, RememberedReads
+
+client = connect(agent="ada")
+lossy = connect(os.environ["LOSSY_NODE"], agent="ada")
 
 
-class Entries(unittest.TestCase):
-    def test_entries(self) -> None:
-        self.assertIsNone(space.get("t/1"))
-        first = space.set("t/1", {"status": "todo", "size": 1}, reason="für Ada")
-        self.assertTrue(first["durable"])
-        space.transact([{"key": "t/2", "type": "record", "op": "set", "fields": {"status": "done"}}])
-        self.assertEqual([entry["key"] for entry in space.list("t/")], ["t/1", "t/2"])
-        self.assertEqual([change["reason"] for change in space.history("t/1")], ["für Ada"])
-        with self.assertRaises(SkeinError) as rejected:
-            space.write("t/1", {"type": "counter", "op": "incr", "by": 1})
-        self.assertEqual((rejected.exception.code, rejected.exception.status), ("type_mismatch", 409))
-        space.set("t/1", {"status": "doing"})
-        with self.assertRaises(SkeinError) as rejected:
-            space.delete("t/1", based_on=first["version"])
-        self.assertEqual(rejected.exception.code, "version_mismatch")
-        space.delete("t/1")
-        self.assertIsNone(space.get("t/1"))
+class WithSpace(unittest.TestCase):
+    """`space` loses responses, and `direct` is the same space without that."""
 
-    def test_bytes_and_objects_that_look_like_them_are_written_back_unchanged(self) -> None:
-        files = client.space("files")
+    def setUp(self):
+        self.name = uuid4().hex
+        self.space, self.direct = lossy.space(self.name), client.space(self.name)
+
+
+class Handles(WithSpace):
+    def test_an_entry_that_does_not_exist_reads_as_the_empty_value_of_its_type(self):
+        empty = {"register": None, "record": None, "counter": 0, "set": [], "flag": False, "log": [], "list": []}
+        for type, value in {**empty, "text": "", "doc": {}}.items():
+            read = getattr(self.space, type)("k").get()
+            self.assertEqual(
+                (read.value, read.exists, read.version, read.by, read.concurrent), (value, False, "", None, [])
+            )
+        self.assertEqual(
+            (self.space.claim("k").get().value.fence, self.space.budget("k").get().value.available), (0, 0)
+        )
+        self.assertEqual(
+            (self.space.read("k"), self.space.has("k"), self.space.delete("k").changed), (None, False, False)
+        )
+
+    def test_each_type_has_its_operations(self):
+        space = self.space
+        space.register("register").set(None)
+        space.record("record").replace({"a": 1, "b": {"c": 2, "d": 3}, "e": 4})
+        space.record("record").unset("a", ["b", "c"])
+        space.record("record").set({"e": REMOVE, "f": None})
+        space.counter("counter").incr()
+        space.counter("counter").incr(by=2)
+        space.set("set").add("a", "b", "c")
+        space.set("set").remove("a")
+        space.set("set").remove_permanently("b")
+        space.flag("flag").disable(wins="disable")
+        space.flag("flag").enable()
+        space.log("log").append(1, 2)
+        space.log("log").append_keeping(10, 3)
+        space.list("list").insert(0, "a", "b", "c")
+        space.list("list").move(0, 2)
+        space.list("list").remove(0)
+        space.text("text").insert(0, "Design: open!")
+        space.text("text").delete(12, 1)
+        space.text("text").replace("open", "done")
+        space.doc("doc").set(["title"], "Plan")
+        space.doc("doc").set(["draft"], True)
+        space.doc("doc").unset(["draft"])
+        values = {"register": None, "record": {"b": {"d": 3}, "f": None}, "counter": 3, "set": ["c"], "flag": True}
+        values |= {"log": [1, 2, 3], "list": ["c", "a"], "text": "Design: done", "doc": {"title": "Plan"}}
+        self.assertEqual({entry.key: entry.value for entry in space.entries()}, values)
+        self.assertEqual({type: getattr(space, type)(type).get().value for type in values}, values)
+        self.assertEqual((space.log("log").newest(2), len([*space.entries(limit=2)])), ([2, 3], 2))
+        with self.assertRaises(TypeMismatchError):
+            space.counter("record").get()
+
+    def test_every_operation_of_the_typescript_handles_has_its_name_in_snake_case(self):
+        with open(os.path.join(os.path.dirname(__file__), "../../../src/crdt/handles/handles.ts")) as file:
+            classes = re.findall(r"^(?:export |abstract )class (?:Any)?(\w+)(.*?)^}", file.read(), re.M | re.S)
+        self.assertEqual(len(classes), 13)
+        for name, body in classes:
+            handle = {"Handle": "CounterHandle", "Handles": "Space"}.get(name, f"{name}Handle")
+            for method in set(re.findall(r"^  (?:override )?(\w+)[(<]", body, re.M)) - {"constructor"}:
+                for form in (handle, f"Async{handle}"):
+                    attribute = re.sub("[A-Z]", r"_\g<0>", method).lower()
+                    self.assertTrue(hasattr(getattr(skein_client, form), attribute), f"{form}.{attribute}")
+
+    def test_reads_and_receipts_have_attributes(self):
+        task = self.space.as_(agent="scout", reason="für Ada").record("t/1")
+        receipt = task.set({"status": "todo"})
+        self.assertEqual(
+            (receipt.changed, receipt.confirmed, task.set({"status": "todo"}).changed), (True, None, False)
+        )
+        read = task.get(after=receipt.version)
+        self.assertEqual((read.key, read.exists, read.by.agent, read.conflicts), ("t/1", True, "scout", None))
+        self.assertEqual([(item.reason, item.changes[0].path) for item in task.history()], [("für Ada", ["status"])])
+        self.assertEqual([sibling.value for sibling in task.siblings()], ["todo"])
+        self.assertEqual([pickle.loads(pickle.dumps(read)), copy.deepcopy(read)], [read, read])
+        self.assertRaises(AttributeError, getattr, read, "vlaue")
+        with self.assertRaises(ReplicationTimeoutError):
+            receipt.reached(peers=1, timeout_ms=0)
+        self.assertIn(self.name, client.space_names())
+        self.assertEqual(client.status().node, client.node)
+        client.synced()
+        self.assertEqual([lossy.delete_space(self.name), lossy.delete_space(self.name)], [True, False])
+
+    def test_a_text_has_markdown_versions_authors_and_undo(self):
+        memo = self.space.text("memo")
+        memo.replace("", "# Pay **now**", format="markdown", schema=["tiptap"])
+        memo.save_version("draft")
+        self.space.as_(agent="bob").text("memo").replace("now", "later")
+        self.assertEqual([memo.versions()[0].name, memo.read(version_name="draft")], ["draft", "Pay now"])
+        self.assertEqual([run.agent for run in memo.authors()], ["ada", "bob"])
+        self.assertGreater(memo.undo(agent="bob").edits, 0)
+        self.space.text("copy").update(memo.read(format="yjs"))
+        self.assertEqual(self.space.text("copy").read(format="markdown"), "# Pay **now**")
+        with self.assertRaises(InvalidArgumentError):
+            memo.delete(None, None)
+
+    def test_a_log_that_is_too_large_for_a_response_is_read_in_pages(self):
+        for start in range(0, 10_500, 3_500):
+            self.direct.log("long").append(*range(start, start + 3_500))
+        self.assertEqual(self.direct.log("long").get().value, [*range(10_500)])
+
+    def test_bytes_and_objects_that_look_like_them_are_written_back_unchanged(self):
         fields = {"scan": b"\x00\xff", "pages": [b""], "alike": {"$base64": "AP8="}, "more": {"$$base64": b"\x01"}}
-        files.set("original", fields)
-        files.set("copy", files.get("original")["value"])
-        self.assertEqual([entry["value"] for entry in files.list("")], [fields, fields])
-        read = files.get("copy")
-        read.update(lambda value: {"scan": value["scan"] + b"\x02"})
-        self.assertEqual([read["value"]["scan"], files.get("copy")["value"]["scan"]], [b"\x00\xff\x02"] * 2)
+        self.space.record("original").set(fields)
+        self.space.transact(lambda tx: tx.record("copy").set(self.space.record("original").get().value))
+        self.assertEqual([entry.value for entry in self.space.entries()], [fields, fields])
+        read = self.space.record("copy").update(lambda value: {"scan": value["scan"] + b"\x02"})
+        self.assertEqual([read.value["scan"], self.space.read("copy").value["scan"]], [b"\x00\xff\x02"] * 2)
 
-    def test_queries(self) -> None:
-        jobs = client.space("queried")
-        self.assertEqual((jobs.query()["rows"], jobs.count()["count"], jobs.indexes()), ([], 0, []))
-        jobs.create_index(["at"])
+    def test_a_value_that_cannot_be_stored_fails_without_a_node(self):
+        space = connect("http://127.0.0.1:1", timeout_ms=0).space("s")
+        cycle = []
+        cycle.append(cycle)
+        for value in (datetime.now(), {1: "a"}, float("nan"), 2**53, {"a"}, "\ud800"):
+            self.assertRaises(InvalidArgumentError, space.register("k").set, value)
+        for value in ("x" * 300_000, ["ü" * 1_000] * 140, cycle):
+            self.assertRaises(TooLargeError, space.record("k").set, {"a": value})
+            self.assertRaises(TooLargeError, space.transact, lambda tx: tx.log("k").append(value))
+        self.assertRaises(TooLargeError, space.log("k").append, *["x" * 200_000] * 11)
+        self.assertRaises(TooLargeError, space.log("k").append, *[0] * 130_000)
+        with self.assertRaisesRegex(InvalidArgumentError, r"^fields\.due\.0: a value of type datetime"):
+            space.record("k").set({"due": [datetime.now()]})
+        self.assertRaises(TypeError, space.as_, basedOn="")
+        self.assertRaises(InvalidArgumentError, space.as_, based_on=None)
+        # The limit applies to each field of a record.
+        self.direct.record("k").set({"a": "x" * 200_000, "b": "x" * 200_000})
+
+    def test_a_transaction_is_atomic_and_has_no_writes_beside_it(self):
+        space, item = self.space, {"n": 1}
+
+        def work(tx):
+            tx.log("log").append(item)
+            item["n"] = 2
+            tx.claim("lock").acquire(60_000)
+
+        receipt = space.transact(work, reason="both")
+        self.assertEqual((receipt.result[1]["fence"], [entry.key for entry in receipt.entries]), (1, ["log", "lock"]))
+        with self.assertRaises(StaleFenceError):
+            space.transact(lambda tx: (tx.delete("log"), tx.claim("lock").check(7)))
+        with self.assertRaisesRegex(InvalidArgumentError, "through its argument"):
+            space.transact(lambda tx: space.delete("log"))
+
+        async def awaiting(tx):
+            tx.delete("log")
+
+        self.assertRaisesRegex(InvalidArgumentError, "coroutine", space.transact, awaiting)
+        self.assertEqual((space.log("log").get().value, space.transact(lambda tx: None).changed), ([{"n": 1}], False))
+
+    def test_a_stale_write_is_rejected_with_the_current_value(self):
+        space = self.space
+        stale = space.record("a").get()
+        version = space.as_(based_on="").record("a").set({"status": "todo"}).version
+        space.as_(based_on=version).record("a").set({"status": "done"})
+        for write in (
+            lambda: stale.update({"status": "late"}),
+            lambda: space.as_(based_on=version).delete("a"),
+            lambda: space.as_(based_on={"a": version}).record("b").update(lambda _: {"status": "late"}),
+            lambda: space.transact(lambda tx: tx.flag("b").enable(), based_on={"a": version}),
+        ):
+            with self.assertRaises(VersionMismatchError) as rejected:
+                write()
+            error = pickle.loads(pickle.dumps(rejected.exception))
+            self.assertEqual((error.code, error.details["value"]), ("version_mismatch", {"status": "done"}))
+        self.assertFalse(space.has("b"))
+
+    def test_update_follows_its_writes_and_retries_its_function(self):
+        self.space.record("card/1").set({"status": "todo", "attempts": 5})
+        card = self.space.first(prefix="card/", where={"status": "todo"}, select=["status"])
+        self.assertTrue(card.update({"status": "doing"}).update({"status": REMOVE}).confirmed)
+        seen = []
+
+        def overtaken(value):
+            seen.append(value["attempts"])
+            self.direct.record("card/1").set({"attempts": 6})
+            return {"attempts": value["attempts"] + 1}
+
+        self.assertEqual((card.update(overtaken).value, seen), ({"attempts": 7}, [5, 6]))
+        self.assertRaisesRegex(InvalidArgumentError, "changed its argument", card.update, lambda value: value.clear())
+        self.assertRaisesRegex(InvalidArgumentError, "needs a read", self.space.record("card/1").update, {})
+
+    def test_queries(self):
+        jobs = self.direct
+        self.assertEqual((jobs.query().rows, jobs.count().count, jobs.indexes(), jobs.first()), ([], 0, [], None))
+        self.assertTrue(jobs.create_index(fields=["at"]))
         for at in range(3):
-            jobs.set(f"job/{at}", {"status": "failed", "at": at})
+            jobs.record(f"job/{at}").set({"status": "failed", "at": at})
         first = jobs.query(where={"at": {"gt": 0}}, order_by="at", order="desc", select=["at"], limit=1)
-        row = {"key": "job/2", "value": {"at": 2}, "version": jobs.get("job/2")["version"]}
-        self.assertEqual((first["rows"], first["index"]), ([row], "(at)"))
-        second = jobs.query(order_by=["at"], order="desc", cursor=first["cursor"])
-        self.assertEqual([row["key"] for row in second["rows"]], ["job/1", "job/0"])
-        self.assertEqual(asyncio.run(connect_async().space("queried").count(where={"at": 1}))["count"], 1)
-        with self.assertRaisesRegex(SkeinError, "is not an operator"):
-            jobs.query(where={"at": {"over": 1}})
-        with self.assertWarnsRegex(UserWarning, "no examined record has the field stauts"):
-            self.assertEqual(jobs.query(where={"stauts": "failed"})["missingFields"], ["stauts"])
-        jobs.drop_index(["at"])
-        self.assertEqual(jobs.indexes(), [])
+        self.assertEqual(([(row.key, row.value) for row in first.rows], first.index), ([("job/2", {"at": 2})], "(at)"))
+        second = jobs.query(order_by=["at"], order="desc", cursor=first.cursor)
+        self.assertEqual([row.key for row in second.rows], ["job/1", "job/0"])
+        with self.assertWarnsRegex(UserWarning, "no examined record has the field stauts") as warned:
+            self.assertEqual(jobs.query(where={"stauts": "failed"}).missing_fields, ["stauts"])
+        self.assertEqual((warned.filename, jobs.drop_index(["at"]), jobs.indexes()), (__file__, True, []))
 
-    def test_a_live_query_that_starts_over_yields_only_the_differences(self) -> None:
-        def rows(**digests: str) -> list[dict[str, str]]:
-            return [{"kind": "row", "key": key, "digest": digest} for key, digest in digests.items()]
+    def test_a_budget_is_created_once_and_is_not_overspent(self):
+        tokens = self.space.budget("tokens")
+        tokens.grant_once(100)
+        tokens.grant_once(100)
+        tokens.spend(10)
+        tokens.settle(tokens.reserve(50, ttl_ms=60_000).id, 30)
+        tokens.refund(tokens.reserve(20).result.id)
+        tokens.reimburse(2)
+        tokens.revoke(2)
+        self.assertRaises(BudgetExceededError, tokens.spend, 61, wait_ms=600_000)
+        self.assertEqual(tokens.get().value.available, 60)
 
-        ready, reset = {"kind": "ready"}, {"kind": "reset"}
-        sent = [*rows(a="1", b="1", c="1"), ready, reset, *rows(a="1", b="2", d="1"), ready]
-        events = [(event["kind"], event.get("key")) for event in live_events(sent, True, False)]
-        self.assertEqual(events[3:], [("ready", None), ("update", "b"), ("enter", "d"), ("leave", "c")])
-        self.assertEqual(list(live_events(sent[4:], True, True)), sent[4:])
+    def test_hold_excludes_others_and_releases_its_claim(self):
+        lock, rival = self.space.claim("lock"), self.direct.as_(agent="bob").claim("lock")
+        with self.assertRaises(ZeroDivisionError), lock.hold(ttl_ms=600_000) as hold:
+            self.assertEqual((hold.fence, hold.confirmed, hold.is_lost), (1, True, False))
+            self.assertRaises(ClaimHeldError, rival.acquire, 1_000)
+            self.assertRaises(ClaimHeldError, lock.hold().__enter__)
+            raise ZeroDivisionError
+        self.assertEqual(rival.acquire(1_000).fence, 2)
 
-    def test_a_stale_write_is_rejected_with_the_current_value_and_version(self) -> None:
-        mine, theirs = client.space("based"), connect(agent="other").space("based")
-        version = mine.set("a", {"status": "todo"}, based_on="")["version"]
-        current = theirs.set("a", {"status": "done"}, based_on=version)["version"]
-        late = {"key": "b", "type": "record", "op": "set", "fields": {"status": "late"}}
-        mine.tasks.add("check/1", None)
-        with mine.tasks.next("check") as task:
-            for write in (
-                lambda: mine.set("a", {"status": "late"}, based_on=version),
-                lambda: mine.set("a", {"status": "late"}, based_on=""),
-                lambda: mine.set("b", {"status": "late"}, based_on={"a": version}),
-                lambda: mine.delete("a", based_on=version),
-                lambda: mine.transact([late], based_on={"a": version}),
-                lambda: asyncio.run(connect_async(agent="agent-py").space("based").delete("a", based_on=version)),
-                lambda: task.write([late], based_on={"a": version}),
-                lambda: task.finish(operations=[late], based_on={"a": version}),
-            ):
-                with self.assertRaises(SkeinError) as rejected:
-                    write()
-                error = rejected.exception
-                self.assertEqual((error.code, error.status), ("version_mismatch", 412))
-                self.assertEqual((error.value, error.version), ({"status": "done"}, current))
-            self.assertIsNone(mine.get("b"))
-            task.finish(operations=[late], based_on={"a": current})
-        self.assertEqual(mine.get("b")["value"], {"status": "late"})
+    @patch("skein_client._leases._RENEW_AFTER", 0.0001)
+    def test_hold_renews_its_claim_and_fails_if_that_is_lost(self):
+        lock = self.direct.claim("lock")
+        with self.assertRaises(StaleFenceError), lock.hold(ttl_ms=600_000) as hold:
+            until = lock.get().value.until
+            while lock.get().value.until == until:
+                time.sleep(0.05)
+            lock.delete()
+            while not hold.is_lost:
+                time.sleep(0.01)
 
-    def test_a_retried_write_is_applied_once(self) -> None:
-        for _ in range(2):
-            written = space.write("runs", {"type": "counter", "op": "incr", "by": 1}, idempotency_key="run-1")
-        self.assertTrue(written["replayed"])
-        for _ in range(6):
-            space.write("runs", {"type": "counter", "op": "incr", "by": 1})
-        self.assertEqual(space.get("runs")["value"], 7)
+    def test_presence(self):
+        presence = self.direct.presence
+        with presence.keep({"doing": "t-42"}):
+            self.assertEqual([(each.agent, each.value) for each in presence.list()], [("ada", {"doing": "t-42"})])
+            events = presence.watch()
+            self.assertEqual(next(events).present[0].agent, "ada")
+        self.assertEqual((next(events).kind, presence.list()), ("leave", []))
 
-    def test_memories(self) -> None:
-        memory = client.memory
+    def test_conflicts_are_raised_watched_and_decided(self):
+        conflicts, space = lossy.conflicts, self.space
+        space.record("deploy").set({"day": "Friday"})
+        space.record("freeze").set({"from": "Thursday"})
+        events = client.conflicts.watch(self.name)
+        id = conflicts.raise_(space=self.name, keys=["deploy", "freeze"], reason="they clash", severity="high").result
+        [conflict] = conflicts.list(space=self.name, severity="high")
+        self.assertEqual((conflict.id, conflict.keys, conflict.sides[0].name), (id, ["deploy", "freeze"], "ada"))
+        self.assertEqual(next(events).id, id)
+        conflicts.ack(id)
+        conflicts.assign(id, to="bob")
+        conflicts.snooze(id, for_ms=1_000)
+        conflicts.propose(id, revision=conflict.revision, choice={"kind": "dismiss"})
+        choice = {"kind": "write", "entries": {"deploy": {"day": "Monday"}, "freeze": None}}
+        self.assertEqual(
+            conflicts.resolve(id, revision=conflict.revision, choice=choice, reason="moved").result, "closed"
+        )
+        self.assertEqual([entry.value for entry in space.entries()], [{"day": "Monday"}])
+        self.assertEqual((conflicts.get(id).decisions[0].agent, conflicts.stats(self.name)[0].closed), ("ada", 1))
+        self.assertTrue(conflicts.history(id) and [*conflicts.audit(self.name)] and conflicts.verify_audit().is_intact)
+        conflicts.raise_(self.name, ["deploy"], reason="again")
+        self.assertEqual(client.conflicts.resolve_all(self.name, choice={"kind": "keep-both"}).resolved, 1)
+        self.assertEqual(conflicts.last_write_wins(self.name, add=[{"prefix": "cache/"}]), [{"prefix": "cache/"}])
+
+    def test_memories(self):
+        memory = self.space.memory
         first = memory.add("prefers e-mail", about="customers/bob", reason="said so on the phone")
-        self.assertTrue(first["isNew"])
-        self.assertFalse(memory.add("prefers e-mail", about="customers/bob")["isNew"])
-        memory.add("prefers letters", about="customers/bob", replaces=first["id"])
+        self.assertEqual((first.is_new, memory.add("prefers e-mail", about="customers/bob").is_new), (True, False))
+        memory.add("prefers letters", about="customers/bob", replaces=first.id)
         memory.set("customers/bob", "profile", {"language": "en"})
         [best] = memory.search("how do we write letters?", about="customers", limit=1)
-        self.assertEqual((best["value"], best["by"]), ({"text": "prefers letters"}, "agent-py"))
-        self.assertEqual([item["value"] for item in memory.list("customers", key="profile")], [{"language": "en"}])
-        self.assertTrue(memory.remove(best["id"], reason="he asked us to"))
+        self.assertEqual((best.value, best.by), ({"text": "prefers letters"}, "ada"))
+        self.assertEqual([item.value for item in memory.list("customers", key="profile")], [{"language": "en"}])
+        self.assertTrue(memory.remove(best.id, reason="he asked us to"))
         self.assertEqual(len(list(memory.list("customers"))), 1)
         facts = [{"about": f"orders/{at}", "text": "is paid"} for at in range(1_000)]
-        self.assertEqual(sum(item["isNew"] for item in memory.add_all(facts)), 1_000)
+        self.assertEqual(sum(item.is_new for item in memory.add_all(facts)), 1_000)
 
-    def test_a_memory_is_merged_with_the_changes_since_it_was_read(self) -> None:
+    def test_a_memory_is_merged_with_the_changes_since_it_was_read(self):
         # The client computes the ids of these names as the node does.
         for about, key in (("eve", "profile"), ("a%2Fb/#/", "ü" * 41), ("x" * 81, "")):
-            ada, bob = client.space("merged").memory, client.space("merged").memory
+            ada, bob = lossy.space(self.name).memory, lossy.space(self.name).memory
             self.assertEqual([*ada.list(about, key=key), *bob.list(about, key=key)], [])
             ada.set(about, key, {"city": "Lima"})
-            id = bob.set(about, key, {"language": "en"})["id"]
+            id = bob.set(about, key, {"language": "en"}).id
             [read] = ada.list(about, key=key)
             bob.set(about, key, {"language": "it"})
-            read["value"]["city"] = "Rome"
-            ada.set(about, key, read["value"])
-            entry = client.space("merged").get(id)
-            self.assertEqual(entry["value"]["value"], {"city": "Rome", "language": "it"})
-            self.assertNotIn("conflicts", entry)
-            ada.set(about, key, {**read["value"], "language": "de"})
-            self.assertEqual(len(client.space("merged").get(id)["conflicts"]), 1)
+            read.value["city"] = "Rome"
+            ada.set(about, key, read.value)
+            entry = self.space.read(id)
+            self.assertEqual((entry.value["value"], entry.conflicts), ({"city": "Rome", "language": "it"}, None))
+            ada.set(about, key, {**read.value, "language": "de"})
+            self.assertEqual(len(self.space.read(id).conflicts), 1)
 
-    def test_the_oldest_reads_are_forgotten_first(self) -> None:
+    def test_the_oldest_reads_are_forgotten_first(self):
         reads = RememberedReads(10_000)
         for at in range(100):
             for id in ("hot", f"cold {at}"):
-                reads.remember(SOLE_READER, id, Read(id, "x" * 1_000))
+                reads.remember(SOLE_READER, id, Read(id, b"x" * 1_000))
         found = [reads.find(SOLE_READER, id) is not None for id in ("hot", "cold 99", "cold 90")]
         self.assertEqual(found, [True, True, False])
 
-    def test_a_call_fails_when_it_is_stopped_or_the_node_is_unreachable(self) -> None:
-        stop = Stop()
-        threading.Timer(0.2, stop.set).start()
-        with self.assertRaises(Stopped), stop.scope():
-            space.tasks.next("nothing", wait_ms=20_000)
-        with self.assertRaisesRegex(SkeinError, "127.0.0.1:1: .*refused.*127.0.0.1:2: .*skein up") as failed:
-            connect("http://127.0.0.1:1, http://127.0.0.1:2", timeout_ms=1_000).space("s").set("k", {})
-        self.assertEqual(failed.exception.code, "peer_unreachable")
 
-    def test_a_write_fails_if_its_peers_do_not_confirm_it(self) -> None:
-        increment = {"type": "counter", "op": "incr", "by": 1}
-        with self.assertRaises(SkeinError) as failed:
-            connect(timeout_ms=1_500).space("fleet").write("unmet", increment, wait="peers:1")
-        self.assertEqual((failed.exception.code, failed.exception.retryable), ("replication_timeout", False))
-        self.assertFalse(space.write("unmet", increment, wait="none")["durable"])
-        self.assertEqual(space.get("unmet")["value"], 2)
+class Owner(BaseModel):
+    name: str = Field(pattern="^[a-z]+$")
+
+
+class Order(BaseModel):
+    status: Literal["open", "paid"]
+    total: float = Field(ge=0)
+    owner: Owner | None = None
+
+
+class Definitions(WithSpace):
+    def test_a_model_holds_for_every_writer(self):
+        shop = lossy.space(self.name, define_space(schemas={"o-": Order, "n-": {"log": int}}))
+        shop.record("o-1").set(Order(status="open", total=40, owner=Owner(name="ada")))
+        shop.record("o-1").set({"status": "paid"})
+        for fields in ({"status": "lost"}, {"total": -1}, {"totl": 1}, {"owner": {"name": "A"}}, {"total": REMOVE}):
+            self.assertRaises(SchemaViolationError, self.direct.record("o-1").set, fields)
+        self.assertRaises(SchemaViolationError, self.direct.log("n-1").append, "one")
+        self.assertEqual(Order.model_validate(self.direct.record("o-1").get().value).status, "paid")
+
+    def test_a_validator_holds_for_this_program_with_a_warning(self):
+        class Even(BaseModel):
+            n: int
+            note: str = Field(pattern=r"(?i)\bx")
+
+            @field_validator("n")
+            @classmethod
+            def is_even(cls, n):
+                assert n % 2 == 0, "must be even"
+                return n
+
+        with self.assertWarnsRegex(SchemaWarning, "pattern of note, its validators"):
+            record = client.space(self.name, define_space(schema=Even)).record("k")
+        record.set({"n": 2, "note": "X"})
+        record.set({"n": 4})
+        self.assertRaisesRegex(SchemaViolationError, "k: n: .*must be even", record.set, {"n": 3})
+
+    def test_rules_and_indexes_are_declared_before_the_first_write(self):
+        rules = [{"rule": "unique", "field": "mail"}]
+        definition = define_space(version=2, rules=rules, indexes=[{"fields": ["mail"]}])
+        # Outside a loop, the declaration cannot start with the call.
+        users = connect_async().space(self.name, definition)
+        asyncio.run(users.record("a").set({"mail": "x"}))
+        self.assertRaises(ConstraintViolationError, self.direct.record("b").set, {"mail": "x"})
+        self.assertEqual([index.fields for index in self.direct.indexes()], [["mail"]])
+        self.assertEqual(client.conflicts.preview(self.name, definition)[0].flagged, 0)
+        client.space(self.name, define_space(version=1, rules=[])).counter("older").incr()
+        wrong = connect_async().space(self.name, define_space(version=3, rules=[{"rule": "uniq"}]))
+        self.assertRaises(InvalidArgumentError, asyncio.run, wrong.counter("n").incr())
+
+
+class Watches(WithSpace):
+    def test_a_watch_starts_at_the_call_and_resumes_from_a_token(self):
+        space = self.direct
+        changes = space.watch(prefix="w/")
+        self.space.record("w/1").set({"size": 1})
+        first = next(changes)
+        self.assertEqual((first.kind, first.key, first.agent, first.deleted), ("change", "w/1", "ada", False))
+        space.doc("w/2").set(["title"], "Plan")
+        space.delete("w/1")
+        with space.watch("w/", since=first.token, values=True) as later:
+            self.assertEqual([next(later).value, next(later).deleted], [{"title": "Plan"}, True])
+        self.assertEqual([*later], [])
+
+    def test_a_watch_misses_nothing_while_its_connection_is_lost(self):
+        self.direct.counter("other").incr()
+        changes = self.space.watch("w/")
+        keys = [f"w/{at}" for at in range(10)]
+        for key in keys:
+            self.space.counter(key).incr()
+        self.assertEqual([next(changes).key for _ in keys], keys)
+
+    def test_a_live_query_has_more_rows_than_credit_and_they_can_be_updated(self):
+        self.direct.transact(lambda tx: [tx.record(f"job/{at}").set({"status": "failed"}) for at in range(700)])
+        live = self.direct.watch(prefix="job/", where={"status": "failed"}, initial=True)
+        *rows, ready = (next(live) for _ in range(701))
+        rows[0].update({"status": "done"})
+        left = next(live)
+        self.assertEqual((ready.kind, left.kind, left.key), ("ready", "leave", rows[0].key))
+
+    def test_another_thread_ends_a_watch(self):
+        changes = self.direct.watch()
+        with ThreadPoolExecutor() as threads:
+            reading = threads.submit(list, changes)
+            changes.close()
+            self.assertEqual(reading.result(), [])
+
+
+class Blocking(WithSpace):
+    def test_threads_share_a_client_and_no_write_is_applied_twice(self):
+        with ThreadPoolExecutor(16) as threads:
+            list(threads.map(lambda _: self.space.counter("n").incr(), range(200)))
+        self.assertEqual(self.direct.counter("n").get().value, 200)
+
+    def test_it_works_while_a_loop_is_running(self):
+        async def cell():
+            return self.direct.record("k").update(lambda _: {"thread": threading.current_thread().name})
+
+        self.assertEqual(asyncio.run(cell()).value, {"thread": "MainThread"})
 
     @unittest.skipUnless(hasattr(os, "fork"), "Windows has no fork")
-    def test_a_forked_process_has_its_own_threads_and_connections(self) -> None:
-        forked = connect_async()
-        asyncio.run(forked.status())
+    def test_a_forked_process_has_its_own_connection_and_name(self):
+        space = connect().space(self.name)
+        space.claim("lock").acquire(600_000)
+        changes = space.counter("n").watch()
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # Threads and forks are a known risk.
+            warnings.simplefilter("ignore")  # Python warns of any fork with threads.
             child = os.fork()
         if child == 0:
-            signal.alarm(10)
+            signal.alarm(60)
             try:
-                asyncio.run(forked.status())
+                space.counter("n").incr()
+                self.assertRaises(ClaimHeldError, space.claim("lock").acquire, 1_000)
+                self.assertRaises(ClosedError, next, changes)
                 os._exit(0)
             finally:
                 os._exit(1)
         self.assertEqual(os.waitpid(child, 0)[1], 0)
+        space.counter("n").incr()
+        self.assertEqual((next(changes).key, space.counter("n").get().value), ("n", 2))
 
-    def test_a_budget_is_created_once_and_is_not_overspent(self) -> None:
-        tokens = space.budget("tokens")
-        tokens.grant_once(100)
-        tokens.grant_once(100)
-        tokens.spend(10)
-        reserved = tokens.reserve(50, ttl_ms=60_000)
-        tokens.settle(reserved, 30)
-        tokens.refund(tokens.reserve(20))
-        for rejected, code in (
-            (lambda: tokens.spend(61), "budget_exceeded"),
-            (lambda: tokens.refund(reserved), "invalid_operation"),
-        ):
-            with self.assertRaises(SkeinError) as rejection:
-                rejected()
-            self.assertEqual(rejection.exception.code, code)
-        self.assertEqual(tokens.get()["available"], 60)
+    def test_a_program_exits_silently_without_close_and_can_write_as_it_does(self):
+        program = f"""
+            import asyncio, atexit, sys
+            atexit.register(lambda: space.counter("n").incr())
+            from skein_client import connect, connect_async
+            space, other = connect().space("{self.name}"), connect_async().space("{self.name}")
+            changes = space.watch()
+            async def main():
+                async def worker():
+                    async with other.claim("lock").hold():
+                        held.set()
+                        await asyncio.Event().wait()
+                held = asyncio.Event()
+                main.worker = asyncio.create_task(worker())
+                await held.wait()
+            for _ in range(2):
+                asyncio.run(main())
+            assert "pydantic" not in sys.modules"""
+        result = subprocess.run([sys.executable, "-c", inspect.cleandoc(program)], capture_output=True, text=True)
+        self.assertEqual((result.returncode, result.stderr), (0, ""))
+        self.assertEqual(
+            (self.direct.counter("n").get().value, self.direct.claim("lock").get().value.holder), (1, None)
+        )
 
-
-class Watching(unittest.TestCase):
-    def test_a_watch_with_values_includes_the_values_of_documents(self) -> None:
-        space.set("w/0", {})
-        with_token = space.watch("w/")
-        threading.Timer(0.3, space.set, ["w/1", {"size": 1}]).start()
-        since = next(with_token)["token"]
-        space.write("w/2", {"type": "doc", "op": "set", "path": ["title"], "value": "Plan"})
-        space.write("w/3", {"type": "register", "op": "set", "value": None})
-        space.delete("w/3")
-        events = space.watch("w/", since=since, values=True)
-        seen = [next(events) for _ in range(3)]
-        self.assertEqual([event.get("value") for event in seen], [{"title": "Plan"}, None, None])
-        space.set("w/1", {"size": 2})
-        self.assertEqual(next(events)["value"], {"size": 2})
-
-    def test_a_watch_resumes_after_the_last_event(self) -> None:
-        def event(token, name, **data) -> str:
-            return f"id: {token}\nevent: {name}\ndata: {json.dumps({'kind': name, **data})}\n\n"
-
-        responses = {
-            None: ": open\n\nid: t1\n\n",
-            "t1": event("t2", "change", key="a") + event("t3", "gap", cause="slow") + event("t9", "change", key="late"),
-            "t3": event("t4", "gap", cause="pruned") + "event: end\ndata: {\"reason\": \"closing\"}\n\n",
-            "t4": event("t5", "change", key="b") + "event: end\ndata: {\"reason\": \"over\"}\n\n",
-        }
-
-        class Node(BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                self.send_response(200)
-                self.end_headers()
-                self.wfile.write(responses[self.headers["last-event-id"]].encode())
-
-            def log_message(self, *_) -> None:
-                pass
-
-        with HTTPServer(("127.0.0.1", 0), Node) as server:
-            threading.Thread(target=server.serve_forever, daemon=True).start()
-            events = connect(f"http://127.0.0.1:{server.server_port}").space("s").watch()
-            seen = [event.get("key", event.get("cause")) for event in events]
-            server.shutdown()
-        self.assertEqual(seen, ["a", "pruned", "b"])
-
-
-class Work(unittest.TestCase):
-    def work(self, name, do, **options) -> None:
-        stop = Stop()
-        worker = threading.Thread(target=space.tasks.work, args=(name, do), kwargs={"stop": stop, **options})
-        worker.start()
-        self.addCleanup(worker.join, 10)
-        self.addCleanup(stop.set)
-
-    def test_a_lease_is_renewed_and_the_result_recorded(self) -> None:
-        def review(task):
-            task.note("read it")
-            time.sleep(1.5)
-            task.write([{"key": "pr/40", "type": "record", "op": "set", "fields": {"state": "approved"}}])
-            return {"pr": task.input["pr"], "fence": task.fence}
-
-        space.tasks.add("review/40", {"pr": 40})
-        space.tasks.add("review/40", {"pr": 40})
-        with self.assertRaises(SkeinError) as rejected:
-            space.tasks.add("review/40", {"pr": 41})
-        self.assertEqual(rejected.exception.code, "idempotency_conflict")
-        self.work("review", review, lease_ms=1_000)
-        self.work("review", review, lease_ms=1_000)
-        self.assertEqual(space.tasks.get("review/40", wait_ms=10_000)["result"], {"pr": 40, "fence": 1})
-        self.assertEqual(space.get("pr/40")["value"], {"state": "approved"})
-        self.assertEqual([task["id"] for task in space.tasks.list(name="review", state="done")], ["review/40"])
-
-    def test_an_effect_keeps_its_key_until_it_is_certain_that_nothing_happened(self) -> None:
-        keys = []
-
-        def refund(task):
-            keys.append(task.idempotency_key)
-            if len(keys) == 1:
-                raise OSError("the connection was lost")
-            if len(keys) == 2:
-                order = {"key": "order/9", "type": "record", "op": "set", "fields": {"state": "refunded"}}
-                task.finish({"paid": 9}, receipt="re_1", operations=[order])
-
-        space.tasks.add("refund/9", 9, effect={"idempotencyWindowMs": 86_400_000})
-        self.work("refund", refund)
-        self.assertEqual(space.tasks.get("refund/9", wait_ms=10_000)["receipt"], "re_1")
-        self.assertEqual(keys[0], keys[1])
-        self.assertEqual(space.get("order/9")["value"], {"state": "refunded"})
-
-    def test_an_in_doubt_effect_is_not_retried_blindly(self) -> None:
-        calls = []
-        space.tasks.add("mail/1", "ada", effect={})
-        self.assertFalse(space.tasks.next("mail", lease_ms=100).is_doubtful)  # and this worker dies
-        self.work("mail", calls.append)
-        self.assertEqual(space.tasks.get("mail/1", wait_ms=10_000)["escalation"]["reason"], "unknown")
-        [conflict] = [item for item in client.conflicts.list("fleet") if item["keys"] == [".skein/task/mail/1"]]
-        choice = {"kind": "write", "value": "done mail-7"}
-        with self.assertRaises(SkeinError) as rejected:
-            client.conflicts.resolve({**conflict, "revision": "old"}, choice)
-        self.assertEqual(rejected.exception.code, "version_mismatch")
-        client.conflicts.resolve(client.conflicts.get(conflict["id"]), choice, "ada has it")
-        self.assertEqual(space.tasks.get("mail/1")["receipt"], "mail-7")
-        self.assertEqual(calls, [])
-
-    def test_a_worker_that_has_lost_its_task_does_not_end_well(self) -> None:
-        lost = threading.Event()
-        space.tasks.add("slow/1")
-        with self.assertRaises(SkeinError) as failed, space.tasks.next("slow", lease_ms=1_500) as task:
-            task.on_lost = lost.set
-            space.tasks.decide("slow/1", "drop")
-            self.assertTrue(lost.wait(60))
-        self.assertEqual(failed.exception.code, "stale_fence")
-
-    def test_a_misspelt_if_busy_cancels_no_turn(self) -> None:
-        first, second = space.tasks.begin("turn/1"), space.tasks.begin("turn/2")
-        asyncio.run(begin(space, first, "turns", "wait"))
-        with self.assertRaisesRegex(ValueError, "if_busy must be"):
-            asyncio.run(begin(space, second, "turns", "reject"))
-        self.assertEqual(space.tasks.get("turn/1")["state"], "running")
-
-    def test_a_contradiction_is_reported_once(self) -> None:
-        space.set("plan/deploy", {"text": "Deploy on Friday."})
-        space.set("plan/freeze", {"text": "Freeze all deploys this week."})
-        keys = ["plan/deploy", "plan/freeze"]
-        conflict = client.conflicts.report("fleet", keys, "Friday is within the freeze", severity="high")
-        self.assertEqual((conflict["rule"], conflict["severity"], conflict["keys"]), ("raised", "high", keys))
-        self.assertEqual(client.conflicts.report("fleet", keys, "again")["id"], conflict["id"])
-        self.assertEqual(client.conflicts.resolve(conflict, {"kind": "keep-both"}), "closed")
-
-    def test_values_are_declared_last_write_wins(self) -> None:
-        client.conflicts.last_write_wins("beats", add=["seenAt", {"prefix": "cache/"}])
-        self.assertEqual(client.conflicts.last_write_wins("beats", remove=["seenAt"]), [{"prefix": "cache/"}])
-
-    def test_a_conflict_is_decided_with_corrections(self) -> None:
-        space.set("clash/deploy", {"day": "Friday", "owner": "ada"})
-        space.set("clash/freeze", {"from": "Thursday"})
-        conflict = client.conflicts.report("fleet", ["clash/deploy", "clash/freeze"], "Friday is within the freeze")
-        entries = {"clash/deploy": {"day": "Monday"}, "clash/freeze": None}
-        self.assertEqual(client.conflicts.resolve(conflict, {"kind": "write", "entries": entries}), "closed")
-        self.assertEqual(space.get("clash/deploy")["value"], {"day": "Monday", "owner": "ada"})
-        self.assertFalse(space.record("clash/freeze").get()["exists"])
-
-    def test_conflicts_are_resolved_in_bulk(self) -> None:
-        for key in ("bulk/1", "bulk/2"):
-            space.set(key, {"text": "Deploy on Friday."})
-            client.conflicts.report("fleet", [key], "Friday is within the freeze")
-        result = client.conflicts.resolve_all("fleet", {"kind": "dismiss"}, "the freeze is over", prefix="bulk/")
-        # If the response is lost, the repeated request finds nothing left to resolve.
-        self.assertIn(result, [{"resolved": count, "remaining": 0, "problems": []} for count in (2, 0)])
-        closed = [item["keys"] for item in client.conflicts.list("fleet", state="closed")]
-        self.assertEqual(sorted(keys for keys in closed if keys[0].startswith("bulk/")), [["bulk/1"], ["bulk/2"]])
-
-    def test_the_provider_is_queried_before_an_effect_is_retried(self) -> None:
-        calls = []
-        space.tasks.add("vm/1", "a", effect={"visibilityDelayMs": 0})
-        space.tasks.next("vm", lease_ms=100)  # This worker creates the machine, and dies.
-        self.work("vm", calls.append, find=lambda task: task.found("a", receipt="vm-1"))
-        self.assertEqual(space.tasks.get("vm/1", wait_ms=10_000)["receipt"], "vm-1")
-        self.assertEqual(calls, [])
-
-    def test_the_outcomes_of_an_attempt(self) -> None:
-        for error, reason in ((RejectedError("refused"), "attempts_exhausted"), (Unknown("lost"), "unknown")):
-            space.tasks.add(f"end/{reason}", reason, effect={}, attempts=1)
-            with self.assertRaises(type(error)), space.tasks.next("end"):
-                raise error
-            self.assertEqual(space.tasks.get(f"end/{reason}")["escalation"]["reason"], reason)
-            space.tasks.decide(f"end/{reason}", "drop", "a test")
-            self.assertEqual(space.tasks.get(f"end/{reason}")["state"], "cancelled")
-        space.tasks.add("end/refused", 1, effect={"idempotencyWindowMs": 86_400_000})
-        with self.assertRaises(RejectedError), space.tasks.next("end"):
-            raise RejectedError("the card is closed", non_retryable=True)
-        view = space.tasks.get("end/refused")
-        self.assertEqual((view["state"], "the card is closed" in view["summary"]), ("cancelled", True))
-
-    def test_a_worker_declares_the_capabilities_of_its_provider(self) -> None:
-        calls = []
-
-        def remove(task):
-            calls.append(task.input)
-            if len(calls) == 1:
-                raise OSError("the connection was lost")
-
-        space.tasks.add("remove/1", "a", effect={})
-        self.work("remove", remove, effect={"idempotencyWindowMs": 2**53 - 1})
-        self.assertEqual(space.tasks.get("remove/1", wait_ms=10_000)["state"], "done")
-        self.assertEqual(calls, ["a", "a"])
+    def test_a_call_fails_if_no_node_is_reachable_or_the_client_is_closed(self):
+        with self.assertRaisesRegex(UnavailableError, "127.0.0.1:1: .*127.0.0.1:2: "):
+            connect("http://127.0.0.1:1, http://127.0.0.1:2", timeout_ms=1_000)
+        with connect() as closed:
+            changes = closed.space(self.name).watch()
+        self.assertEqual((closed.state, [*changes]), ("closed", []))
+        self.assertRaises(ClosedError, closed.space(self.name).counter("n").incr)
 
 
 class Asynchronous(unittest.IsolatedAsyncioTestCase):
-    async def test_entries_and_tasks(self) -> None:
-        fleet = connect_async(agent="agent-async").space("fleet")
-        await fleet.set("a/1", {"n": 1})
-        self.assertEqual([entry["value"] async for entry in fleet.list("a/")], [{"n": 1}])
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
+        self.client = await connect_async(agent="ada")
+        self.addAsyncCleanup(self.client.close)
+        self.space = self.client.space(uuid4().hex)
 
-        async def add(task):
-            await task.note("adding")
-            return task.input + 1
+    async def test_a_thousand_watches_need_no_thread(self):
+        await self.space.counter("other").incr()
+        threads = set(threading.enumerate())
+        readers = [asyncio.ensure_future(anext(self.space.counter(f"n/{at}").watch())) for at in range(1_000)]
+        await asyncio.gather(*(self.space.counter(f"n/{at}").incr() for at in range(1_000)))
+        self.assertEqual([event.key for event in await asyncio.gather(*readers)], [f"n/{at}" for at in range(1_000)])
+        self.assertEqual(set(threading.enumerate()) - threads, set())
 
-        working = asyncio.create_task(fleet.tasks.work("add", add))
-        await fleet.tasks.add("add/1", 1)
-        self.assertEqual((await fleet.tasks.get("add/1", wait_ms=10_000))["result"], 2)
-        working.cancel()
-        with self.assertRaises(asyncio.CancelledError):
-            await working
+    async def test_a_rejection_fails_only_its_own_write_of_a_group(self):
+        writes = [self.space.counter("n").incr(), self.space.flag("n").enable(), self.space.counter("n").incr()]
+        first, second, third = await asyncio.gather(*writes, return_exceptions=True)
+        self.assertEqual((first.changed, type(second), third.changed), (True, TypeMismatchError, True))
 
-    async def test_a_cancelled_worker_releases_its_task(self) -> None:
-        fleet = connect_async(agent="agent-async").space("fleet")
-        begun = asyncio.Event()
+    async def test_a_cancelled_wait_leaves_its_watch_open(self):
+        async with self.space.watch() as changes:
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(anext(changes), 0.01)
+            await self.space.counter("n").incr()
+            self.assertEqual((await anext(changes)).key, "n")
 
-        async def sleep(task):
-            begun.set()
-            await asyncio.sleep(60)
+    async def test_update_takes_a_coroutine_function(self):
+        async def add(total):
+            await asyncio.sleep(0)
+            return {"n": total["n"] + 1 if total else 1}
 
-        working = asyncio.create_task(fleet.tasks.work("sleep", sleep))
-        await fleet.tasks.add("sleep/1")
-        await begun.wait()
-        working.cancel()
-        with self.assertRaises(asyncio.CancelledError):
-            await working
-        self.assertEqual((await fleet.tasks.get("sleep/1"))["attempts"][0]["end"], "failed")
+        reads = await asyncio.gather(*(self.space.record("total").update(add) for _ in range(5)))
+        self.assertEqual(sorted(read.value["n"] for read in reads), [1, 2, 3, 4, 5])
 
-    async def test_a_worker_that_has_lost_its_task_is_cancelled(self) -> None:
-        fleet = connect_async(agent="agent-async").space("fleet")
-        ends = asyncio.Queue()
-
-        async def sleep(task):
-            try:
-                await fleet.tasks.decide(task.id, "drop")
-                await asyncio.sleep(60)
-            except asyncio.CancelledError:
-                await ends.put(task.id)
-                raise
-
-        working = asyncio.create_task(fleet.tasks.work("lost", sleep, lease_ms=300))
-        await fleet.tasks.add("lost/1")
-        self.assertEqual(await asyncio.wait_for(ends.get(), 20), "lost/1")
-        working.cancel()
-        with self.assertRaises(asyncio.CancelledError):
-            await working
-
-    async def test_a_cancelled_call_takes_no_task(self) -> None:
-        fleet = connect_async(agent="agent-async").space("fleet")
-
-        async def never(task):
-            self.fail("a cancelled worker was given a task")
-
-        working = asyncio.create_task(fleet.tasks.work("late", never))
-        await asyncio.sleep(0.3)
-        working.cancel()
-        with self.assertRaises(asyncio.CancelledError):
-            await working
-        await fleet.tasks.add("late/1")
-        self.assertEqual((await fleet.tasks.get("late/1"))["state"], "ready")
+    async def test_a_lost_claim_cancels_its_block(self):
+        lock = self.space.claim("lock")
+        with self.assertRaisesRegex(StaleFenceError, "it was released"):
+            async with lock.hold(ttl_ms=600_000):
+                await lock.delete()
+                await asyncio.Event().wait()
+        await self.space.counter("n").incr()
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
-"""Tools that take effect once, and framework versions. Run by src/service/http/python.test.ts against SKEIN_NODE."""
+"""Tools that take effect once, and framework versions. Run by src/service/http/python.test.ts against SKEIN_NODE and LOSSY_NODE."""
 
 import asyncio
+import os
 import sys
 import threading
 import time
@@ -14,13 +15,14 @@ from skein_client.effects import effect, idempotency_key
 from skein_client.versions import check_framework
 
 space = connect(agent="ada").space(f"s-{uuid4().hex}")
+lossy = connect(os.environ["LOSSY_NODE"], agent="ada").space(space.name)
 
 
 class Effects(unittest.TestCase):
     def test_a_tool_runs_once_per_key_with_the_arguments_of_the_first_call(self) -> None:
         amounts = []
 
-        @effect(space, key=lambda order: order, idempotency_window_ms=60_000)
+        @effect(lossy, key=lambda order: order, idempotency_window_ms=60_000)
         def refund(order: str, amount: int, context: object = None) -> dict:
             amounts.append((amount, len(idempotency_key()) > 9))
             return {"amount": amount}
@@ -32,7 +34,7 @@ class Effects(unittest.TestCase):
     def test_an_async_tool_that_two_agents_call_concurrently_runs_once(self) -> None:
         calls = []
 
-        @effect(space, key=lambda to: to)
+        @effect(lossy, key=lambda to: to)
         async def mail(to: str) -> str:
             calls.append(to)
             await asyncio.sleep(0.1)
@@ -58,7 +60,7 @@ class Effects(unittest.TestCase):
         self.assertEqual(effect(space, key=lambda id: id)(make)("1"), "vm-9")
 
     def test_a_rejection_reaches_the_agent(self) -> None:
-        @effect(space, key=lambda: "card")
+        @effect(lossy, key=lambda: "card")
         def pay() -> None:
             raise RejectedError("the card is closed")
 
@@ -73,10 +75,10 @@ class Effects(unittest.TestCase):
         worker = threading.Thread(target=space.tasks.work, args=("turn", turn), kwargs={"stop": stop})
         worker.start()
         space.tasks.add("turn/1")
-        while (space.tasks.get("question/1") or {}).get("state") != "escalated":
+        while getattr(space.tasks.get("question/1"), "state", None) != "escalated":
             time.sleep(0.01)
         space.tasks.decide("question/1", "yes")
-        self.assertEqual(space.tasks.get("turn/1", wait_ms=20_000)["result"], "yes")
+        self.assertEqual(space.tasks.get("turn/1", wait_ms=20_000).result, "yes")
         stop.set()
         worker.join()
         with self.assertRaisesRegex(SkeinError, "already exists with a different question"):

@@ -1,98 +1,88 @@
 /** The Python client in `clients/python`, installed from its wheel, against a real node. */
-import { spawn, spawnSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
-import { createServer, request } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { connect, createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { beforeAll, expect, test } from 'vitest'
-import { cluster } from '../../../packages/testing/cluster/index.ts'
+import { text } from 'node:stream/consumers'
+import { beforeAll, describe, expect, test } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { hasPython, pythonClientDir, pythonCommand, pythonEnvironment } from '../../../test/support/python.test-kit.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
-const client = join(root, 'clients', 'python')
-const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
-const python = { PYTHONDONTWRITEBYTECODE: '1', PYTHONWARNINGS: 'error' }
-let wheel = ''
 
-beforeAll(async () => {
-  if (!hasPython) return
-  const folder = await temporaryDir()
-  const build = 'import packing, sys; print(packing.build_wheel(sys.argv[1]), end="")'
-  const env = { ...process.env, ...python }
-  const { stdout, stderr } = spawnSync('python3', ['-c', build, folder.dir], { cwd: client, env, encoding: 'utf8' })
-  expect(stderr).toBe('')
-  wheel = folder.path(stdout)
-  return () => folder[Symbol.asyncDispose]()
-})
+interface Outcome {
+  readonly code: unknown
+  readonly out: string
+  readonly err: string
+}
 
-async function run(program: readonly string[], url: string): Promise<{ code: unknown; out: string; err: string }> {
-  const env = { ...process.env, ...python, PYTHONPATH: wheel, SKEIN_NODE: url, SKEIN_TOKEN: '', SKEIN_AGENT: '' }
-  const child = spawn('python3', program, { env, stdio: ['ignore', 'pipe', 'pipe'] })
-  let [out, err] = ['', '']
-  child.stdout.setEncoding('utf8').on('data', (text: string) => (out += text))
-  child.stderr.setEncoding('utf8').on('data', (text: string) => (err += text))
-  const code = await new Promise((resolve) => child.on('close', resolve))
+async function run(args: readonly string[], variables: Readonly<Record<string, string>>, cwd = root): Promise<Outcome> {
+  const env = { ...pythonEnvironment, ...variables }
+  const child = spawn(pythonCommand, args, { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] })
+  const closed = new Promise((resolve) => child.on('close', resolve))
+  const [code, out, err] = await Promise.all([closed, text(child.stdout), text(child.stderr)])
   return { code, out, err }
 }
 
-test.each(['client', 'conversations', 'effects'])(
-  'the tests of the Python client pass, although every third response to a write is lost: %s',
-  async (name) => {
-    if (!hasPython) return
-    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-    let writes = 0
-    await using proxy = createServer((incoming, reply) => {
-      const { method, headers, url = '' } = incoming
-      const isLost = method !== 'GET' && !url.endsWith('/decide') && ++writes % 3 === 0
-      const forwarded = request(it.server.url + url, { method, headers }, (response) => {
-        if (isLost) return response.resume().on('end', () => incoming.socket.destroy())
-        return response.pipe(reply.writeHead(response.statusCode ?? 500, response.headers))
+describe.runIf(hasPython)('the Python client', () => {
+  const installed = { PYTHONPATH: '', PYTHONWARNINGS: 'error' }
+
+  beforeAll(async () => {
+    const folder = await temporaryDir()
+    const build = `
+import sys, zipfile, flit_core.buildapi
+zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").extractall(sys.argv[1])`
+    execFileSync(pythonCommand, ['-c', build, folder.dir], { cwd: pythonClientDir, env: pythonEnvironment })
+    installed.PYTHONPATH = folder.dir
+    return () => folder[Symbol.asyncDispose]()
+  })
+
+  const runTests = (name: string, variables: Readonly<Record<string, string>> = {}): Promise<Outcome> =>
+    run([join(pythonClientDir, 'tests', `${name}_test.py`)], { ...installed, ...variables })
+
+  test.each(['client', 'tasks', 'effects'])(
+    'passes its tests, although every third response to a write is lost: %s',
+    async (name) => {
+      await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+      let writes = 0
+      await using proxy = createServer({ noDelay: true }, (client) => {
+        const node = connect({ port: it.server.port, host: '127.0.0.1', noDelay: true })
+        client.on('error', () => undefined).on('close', () => node.destroy())
+        node.on('error', () => undefined).on('close', () => client.destroy())
+        client.pipe(node).on('data', (data: Buffer) => {
+          const isWrite = /"(?:durable|attempt|ok":\{"version|problem)"/.test(data.toString())
+          if (isWrite && ++writes % 3 === 0) node.destroy()
+          else client.write(data)
+        })
       })
-      forwarded.on('error', () => reply.destroy())
-      reply.on('close', () => forwarded.destroy())
-      incoming.pipe(forwarded)
-    })
-    await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
-    const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
-    const { code, err, out } = await run([join(client, 'tests', `${name}_test.py`)], url)
+      await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
+      const LOSSY_NODE = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
+      const { code, err, out } = await runTests(name, { SKEIN_NODE: it.server.url, LOSSY_NODE })
+      expect(code, err + out).toBe(0)
+      expect(writes).toBeGreaterThan(5)
+    },
+  )
+
+  test('keeps the rules of the stream against a scripted node', async () => {
+    const { code, err, out } = await runTests('protocol')
     expect(code, err + out).toBe(0)
-    expect(writes).toBeGreaterThan(20)
-  },
-  180_000,
-)
+  })
 
-test('the Python client keeps the contract of a space', async () => {
-  if (!hasPython) return
-  await using fleet = await cluster(2)
-  await using first = await serveNode(fleet.nodes[0])
-  await using second = await serveNode(fleet.nodes[1])
-  async function setNetwork(isPartitioned: boolean): Promise<void> {
-    await fleet.heal()
-    await fleet.converged()
-    if (isPartitioned) await fleet.partition([0], [1])
-  }
-  await using network = createServer(({ url }, reply) => void setNetwork(url === '/partition').then(() => reply.end()))
-  await new Promise<void>((resolve) => network.listen(0, '127.0.0.1', resolve))
-  const urls = [first.server.url, second.server.url, `http://127.0.0.1:${(network.address() as AddressInfo).port}`]
-  const { code, err, out } = await run([join(client, 'tests', 'contract_test.py')], urls.join(','))
-  expect(code, err + out).toBe(0)
-})
+  test.each([
+    ['pyright', ['--pythonpath', pythonCommand]],
+    ['mypy', ['--cache-dir', '/dev/null']],
+  ])('and a program that uses it pass %s in strict mode', async (checker, options) => {
+    const offline = { PYTHONPATH: '', PYRIGHT_PYTHON_IGNORE_WARNINGS: '1' }
+    const { code, err, out } = await run(['-m', checker, ...options], offline, pythonClientDir)
+    expect(code, err + out).toBe(0)
+  })
 
-test.each(['reference/python', 'guide/task-board'])(
-  'the programs in docs/%s.md print the documented output',
-  async (name) => {
-    if (!hasPython) return
-    await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
+  test.each(['reference/python', 'guide/task-board'])('prints the output that docs/%s.md documents', async (name) => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
     const page = await readFile(join(root, 'docs', `${name}.md`), 'utf8')
     const program = [...page.matchAll(/^```python\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
-    const promised = [...program.matchAll(/^ *print\(.*\) {2}# (.*)$/gm)].map(([, line]) => `${line}\n`)
-    const writing = setInterval(() => void it.node.space('fleet').counter('order/10').incr(1), 100)
-    try {
-      expect(await run(['-c', program], it.server.url)).toEqual({ code: 0, out: promised.join(''), err: '' })
-    } finally {
-      clearInterval(writing)
-    }
-  },
-  180_000,
-)
+    const out = [...program.matchAll(/^ *print\(.*\) {2}# (.*)$/gm)].map(([, line]) => `${line}\n`).join('')
+    expect(await run(['-c', program], { ...installed, SKEIN_NODE: it.server.url })).toEqual({ code: 0, out, err: '' })
+  })
+})

@@ -11,11 +11,11 @@ ids = {}
 
 def call(action, about, text, old=None):
     if action == "add":
-        ids[text] = memory.add(text, about=about, replaces=ids.get(old))["id"]
+        ids[text] = memory.add(text, about=about, replaces=ids.get(old)).id
     elif action == "remove":
         memory.remove(ids[text])
     else:
-        return [match["value"].get("text") for match in memory.search(text, limit=1_000)]
+        return [match.value.get("text") for match in memory.search(text, limit=1_000)]
     return None
 
 

@@ -4,6 +4,7 @@ import { createInterface } from 'node:readline'
 import { join } from 'node:path'
 import { Client } from '@modelcontextprotocol/client'
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
+import { pythonCommand, pythonEnvironment } from '../../support/python.test-kit.ts'
 import { memoryFiles } from '../../../packages/frameworks/claude.ts'
 import { SkeinStore } from '../../../packages/frameworks/langgraph.ts'
 import { skein } from '../../support/cli/cli.test-kit.ts'
@@ -177,9 +178,11 @@ export async function commandLine(node: string): Promise<MemoryClient> {
 }
 
 export async function python(node: string): Promise<MemoryClient> {
-  const library = join(import.meta.dirname, '../../../clients/python')
-  const env = { ...process.env, PYTHONPATH: library, PYTHONDONTWRITEBYTECODE: '1', SKEIN_NODE: node, SKEIN_TOKEN: '' }
-  const child = spawn('python3', [join(import.meta.dirname, 'client.py')], { env, stdio: ['pipe', 'pipe', 'inherit'] })
+  const env = { ...pythonEnvironment, SKEIN_NODE: node }
+  const child = spawn(pythonCommand, [join(import.meta.dirname, 'client.py')], {
+    env,
+    stdio: ['pipe', 'pipe', 'inherit'],
+  })
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
   const call = async (...words: readonly (string | undefined)[]): Promise<unknown> => {
     child.stdin.write(`${JSON.stringify(words.map((one) => one ?? null))}\n`)

@@ -27,28 +27,28 @@ function lostBy(code: unknown): Outcome {
 const pythonCalls: Connect = async (url, agent, stack) => {
   const run = stack.use(python({ SKEIN_NODE: url, SKEIN_AGENT: agent }))
   await run(`
-space, async_space, mine = connect().space("s"), connect_async().space("s"), {"owner": "${agent}"}
+spaces, mine = (connect().space("s"), connect_async().space("s")), {"owner": "${agent}"}
 take = lambda card: None if "owner" in card else mine
-confirmed = lambda result: result.get("confirmed") if result["changed"] else "lost"
-taken = lambda card: card.confirmed if card["value"]["owner"] == mine["owner"] else "lost"`)
+confirmed = lambda receipt: receipt.confirmed if receipt.changed else "lost"
+taken = lambda card: card.confirmed if card.value["owner"] == mine["owner"] else "lost"`)
   const writes = {
-    update: 'card.update(mine, local=local).confirmed',
-    'update with a function': 'taken(space.record(card["key"]).update(take, local=local))',
-    'async update': 'asyncio.run(async_card.update(mine, local=local)).confirmed',
-    'async update with a function': 'taken(asyncio.run(async_space.record(card["key"]).update(take, local=local)))',
-    set: 'confirmed(space.set(key, mine, based_on="", local=local))',
-    delete: 'confirmed(space.delete(card["key"], based_on=card["version"], local=local))',
-    transact:
-      'confirmed(space.transact([{"key": key, "type": "flag", "op": "enable"}], based_on={key: ""}, local=local))',
-    claim: 'confirmed(space.write(key, {"type": "claim", "op": "acquire", "ttlMs": 600_000}, local=local))',
-    grant_once: 'confirmed(space.budget(key).grant_once(10, local=local))',
+    update: 'card.update(mine).confirmed',
+    'update with a function': 'taken(space.record(card.key).update(take))',
+    'async update': 'asyncio.run(async_card.update(mine)).confirmed',
+    'async update with a function': 'taken(asyncio.run(async_space.record(card.key).update(take)))',
+    set: 'confirmed(space.as_(based_on="").record(key).set(mine))',
+    delete: 'confirmed(space.as_(based_on=card.version).delete(card.key))',
+    transact: 'confirmed(space.transact(lambda tx: tx.flag(key).enable(), based_on={key: ""}))',
+    claim: 'confirmed(space.claim(key).acquire(600_000))',
+    grant_once: 'confirmed(space.budget(key).grant_once(10))',
   }
   const callOf =
     (write: string): ConditionalCall =>
     async (key, isLocal) => {
       await run(`
-key, local = "${key}", ${isLocal ? 'True' : 'False'}
-card, async_card = space.get(key + "/card"), asyncio.run(async_space.get(key + "/card"))`)
+key = "${key}"
+space, async_space = (each.as_(local=${isLocal ? 'True' : 'False'}) for each in spaces)
+card, async_card = space.record(key + "/card").get(), asyncio.run(async_space.record(key + "/card").get())`)
       return async () => {
         const result = await run(write)
         if (result instanceof Object && 'code' in result) return lostBy(result.code)

@@ -1,5 +1,4 @@
 /** What a second user of a host can do to the nodes of the first. Both are real accounts, so this requires root. */
-import { spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeEach, expect, test } from 'vitest'
@@ -10,9 +9,9 @@ import {
   sharedHostUnavailableReason,
   type User,
 } from '../../support/shared-host.test-kit.ts'
+import { hasPython, pythonCommand } from '../../support/python.test-kit.ts'
 
 const obstacle = sharedHostUnavailableReason()
-const hasPython = spawnSync('python3', ['--version']).status === 0
 beforeEach(({ skip }) => skip(obstacle !== undefined, obstacle))
 
 const script = (code: string): string[] => [process.execPath, '--input-type=module', '--eval', code]
@@ -49,8 +48,8 @@ function libraryWrites(node?: string): string[][] {
   const python = `
 import sys; sys.path.insert(0, ${JSON.stringify(join(checkout, 'clients/python'))})
 from skein_client import connect
-connect(${JSON.stringify(node) ?? ''}).space('notes').write('n', {'type': 'counter', 'op': 'incr', 'by': 1})`
-  return hasPython ? [...typescript, ['python3', '-B', '-c', python]] : typescript
+connect(${JSON.stringify(node) ?? ''}).space('notes').counter('n').incr()`
+  return hasPython ? [...typescript, [pythonCommand, '-B', '-c', python]] : typescript
 }
 
 test('a background node has no port, and another user gets a node and a compile cache of their own', async () => {
@@ -163,9 +162,9 @@ test('another user who recreates the deleted directory of a registered node rece
   await ann.skein(['set', 'notes', 'diary', 'text=private'])
   const python = `
 import sys; sys.path.insert(0, ${JSON.stringify(join(checkout, 'clients/python'))})
-from skein_client.discovery import prefer_own_socket
+from skein_client._discovery import prefer_own_socket
 print(prefer_own_socket('${url}'))`
-  if (hasPython) expect((await ann.run(['python3', '-B', '-c', python])).out).toBe(`${url}\n`)
+  if (hasPython) expect((await ann.run([pythonCommand, '-B', '-c', python])).out).toBe(`${url}\n`)
   expect(listener.out()).toBe('listening\n')
 })
 

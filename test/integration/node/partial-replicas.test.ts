@@ -1,6 +1,5 @@
 /** A node that lacks a space, or part of one, gives no wrong answers, and dropping a space loses nothing. */
-import { execFile, spawnSync } from 'node:child_process'
-import { join } from 'node:path'
+import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/connect-from-node.ts'
@@ -12,10 +11,10 @@ import { Replica } from '../../../src/replica/replica.ts'
 import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { skein } from '../../support/cli/cli.test-kit.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
+import { hasPython, pythonCommand, pythonEnvironment } from '../../support/python.test-kit.ts'
 import { requesterOf, temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
 const listen = 'ws://127.0.0.1:0'
-const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -33,9 +32,8 @@ async function serve(node: SkeinNode) {
 }
 
 async function python(program: string): Promise<string> {
-  const env = { ...process.env, PYTHONDONTWRITEBYTECODE: '1', SKEIN_TOKEN: '' }
-  const cwd = join(import.meta.dirname, '..', '..', '..', 'clients', 'python')
-  return (await promisify(execFile)('python3', ['-c', `import skein_client as s\n${program}`], { cwd, env })).stdout
+  const args = ['-c', `import skein_client as s\n${program}`]
+  return (await promisify(execFile)(pythonCommand, args, { env: pythonEnvironment })).stdout
 }
 
 function withCode(code: string): Error {
@@ -145,11 +143,11 @@ describe('a space that is not held', () => {
 
     if (!hasPython) return
     const program = `
-try: s.connect("${main.url}").space("orders").get("o-1")
+try: s.connect("${main.url}").space("orders").read("o-1")
 except s.SkeinError as error: print(error.code, error.details["holders"][0]["name"])
 orders = s.connect(["${main.url}", "http://127.0.0.1:9", "${holder.url}"]).space("orders")
-orders.set("o-1", {"status": "sent"})
-print(orders.get("o-1", local=True)["value"])`
+orders.record("o-1").set({"status": "sent"})
+print(orders.as_(local=True).read("o-1").value)`
     expect(await python(program)).toBe("not_held node-0\n{'status': 'sent'}\n")
   })
 })
@@ -221,7 +219,7 @@ describe('a first catch-up', () => {
         .result.catch((error: unknown) => error),
       http.cli('get', 'orders', 'from-cli'),
       http.mcp('history', { space: 'orders', key: 'from-mcp' }),
-      hasPython ? python(`print(s.connect("${http.url}").space("orders").get("from-python"))`) : 'None\n',
+      hasPython ? python(`print(s.connect("${http.url}").space("orders").read("from-python"))`) : 'None\n',
       Array.fromAsync(orders.entries('o-'), ({ key }) => key),
       orders.tasks.add('ship/1', { input: 1 }),
     ])

@@ -33,7 +33,7 @@ describe.runIf(hasPython)('the Python client', () => {
 client, stop, outcomes = connect(), threading.Event(), []
 def count():
     while not stop.wait(0.005):
-        try: outcomes.append(client.space("s").write("n", incr)["durable"])
+        try: outcomes.append(client.space("s").counter("n").incr().changed)
         except SkeinError as error: outcomes.append(error.code)
 counting = threading.Thread(target=count)
 counting.start()`)
@@ -43,7 +43,7 @@ counting.start()`)
     const killed = new Set<number>()
     for (let round = 0; round < 3; round++) {
       await countsOn()
-      const id = await run('client.status()["node"]')
+      const id = await run('client.status().node')
       const at = nodes.findIndex(({ ready }) => ready.node === id)
       killed.add(at)
       await nodes[at]?.stop('SIGKILL')
@@ -70,24 +70,31 @@ counting.start()`)
     using run = python({ SKEIN_NODE: `${first.ready.http},${second.ready.http}` })
     await run(`
 writer, reader, watcher = (connect().space("s") for _ in range(3))
-writer.set("job/1", {"a": 1})
-writer.write("n", incr, wait="peers:1")
-reader.get("n")
+writer.record("job/1").set({"a": 1})
+writer.counter("n").incr().reached(peers=1)
+reader.read("n")
 changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial=True)`)
-    expect(await run('[next(events)["kind"] for events in (changes, live, live)]')).toEqual(['change', 'row', 'ready'])
+    expect(await run('[next(events).kind for events in (changes, live, live)]')).toEqual(['change', 'row', 'ready'])
 
-    first.child.kill('SIGSTOP')
-    expect(await run('writer.write("n", incr)')).toMatchObject({ code: 'outcome_unknown' })
-    expect(await run('reader.get("n")["value"]')).toBe(1)
+    // The write must follow at once, or the client would have left the silent node by itself.
+    await run('import os, signal')
+    expect(await run(`os.kill(${first.child.pid}, signal.SIGSTOP) or writer.counter("n").incr()`)).toMatchObject({
+      code: 'outcome_unknown',
+    })
+    expect(await run('reader.read("n").value')).toBe(1)
     // A new client sends nothing to the frozen node, although the kernel accepts its connection.
-    expect(await run('asyncio.run(connect_async().space("s").set("job/2", {"a": 1}))')).toMatchObject({ durable: true })
+    expect(await run('asyncio.run(connect_async().space("s").record("job/2").set({"a": 1}))')).toMatchObject({
+      changed: true,
+    })
     expect(await run('next(changes)')).toMatchObject({ kind: 'gap' })
     expect(await run('next(live)')).toMatchObject({ kind: 'enter', key: 'job/2' })
-    await run('writer.set("job/3", {"a": 1})')
-    expect(await run('[next(changes)["key"], next(live)["key"]]')).toEqual(['job/3', 'job/3'])
+    await run('writer.record("job/3").set({"a": 1})')
+    // The watch reports job/2 too if it has moved before that write.
+    const keys = '[next(event.key for event in changes if event.key != "job/2"), next(live).key]'
+    expect(await run(keys)).toEqual(['job/3', 'job/3'])
 
     second.child.kill('SIGSTOP')
-    const unsent = 'connect(timeout_ms=1000).space("s").write("n", incr)'
+    const unsent = 'connect(timeout_ms=1000).space("s").counter("n").incr()'
     expect(await run(unsent)).toMatchObject({ code: 'peer_unreachable' })
     for (const node of [first, second]) node.child.kill('SIGCONT')
     expect((await requesterOf(second.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
@@ -99,13 +106,14 @@ changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial
     await using fleet = await evictableFleet()
     using run = python({ SKEIN_NODE: fleet.urls.join() })
     await run(`
-writer, watcher = (connect().space("s") for _ in range(2))
-writer.set("job/1", {"a": 1})
-writer.write("n", incr, wait="peers:1")
+client, single = connect(), connect("${fleet.urls[0]}")
+writer, watcher = client.space("s"), connect().space("s")
+writer.record("job/1").set({"a": 1})
+writer.counter("n").incr().reached(peers=1)
 changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial=True)
-alone = connect("${fleet.urls[0]}").space("s")
+alone = single.space("s")
 lonely = alone.watch("job/", initial=True)`)
-    expect(await run('[next(events)["kind"] for events in (changes, live, live, lonely, lonely)]')).toEqual([
+    expect(await run('[next(events).kind for events in (changes, live, live, lonely, lonely)]')).toEqual([
       'change',
       'row',
       'ready',
@@ -114,11 +122,13 @@ lonely = alone.watch("job/", initial=True)`)
     ])
 
     await fleet.evictFirst()
-    expect(await run('writer.set("job/2", {"a": 1})')).toMatchObject({ durable: true })
+    // A write that crosses the end of its stream has an unknown outcome.
+    await expect.poll(() => run('[client.node, single.state]')).toEqual([fleet.survivor.id, 'disconnected'])
+    expect(await run('writer.record("job/2").set({"a": 1})')).toMatchObject({ changed: true })
     expect(fleet.survivor.space('s').has('job/2')).toBe(true)
     expect(await run('next(changes)')).toMatchObject({ kind: 'gap' })
     expect(await run('next(live)')).toMatchObject({ kind: 'enter', key: 'job/2' })
-    for (const call of ['alone.get("job/1")', 'alone.write("n", incr)', 'next(lonely)'])
+    for (const call of ['alone.read("job/1")', 'alone.counter("n").incr()', 'next(lonely)'])
       expect(await run(call), call).toEqual({
         code: 'evicted',
         message: expect.stringContaining('was evicted') as string,
@@ -132,22 +142,27 @@ lonely = alone.watch("job/", initial=True)`)
     await using second = await daemon(['--dir', folder.path('second')])
     using run = python({ SKEIN_NODE: `${first.ready.http},${second.ready.http}` })
     await run(`
-client = connect(timeout_ms=1500)
+client = connect()
 space, work = client.space("s"), client.space("work")
-space.set("order", {"status": "paid"})
+space.record("order").set({"status": "paid"})
 work.tasks.add("ship/1")
 client.memory.add("prefers letters", about="bob")`)
     await first.stop('SIGKILL')
 
-    const reads = ['space.get("order")["value"]', 'work.tasks.get("ship/1")["state"]', 'len([*client.memory.list()])']
-    for (const read of [...reads, 'space.count()']) {
-      expect(await run(read)).toEqual({
-        code: 'replica_behind',
-        message: expect.stringContaining(second.ready.http) as string,
-      })
-    }
-    expect(await run('[space.get("order", local=True), client.space("other").get("order")]')).toEqual([null, null])
-    expect(await run('space.write("n", incr)')).toMatchObject({ durable: true })
+    const reads = ['space.read("order").value', 'work.tasks.get("ship/1").state', 'len([*client.memory.list()])']
+    const behind = [...reads, 'space.count()', 'space.delete("order")']
+    // Each waits briefly for the writes, so they run together.
+    await run(`
+from concurrent.futures import ThreadPoolExecutor
+threads = ThreadPoolExecutor(${behind.length})
+while client.node != "${second.ready.node}": time.sleep(0.01)`)
+    const codes = `[call.exception().code for call in [${behind.map((call) => `threads.submit(lambda: ${call})`).join(', ')}]]`
+    expect(await run(codes)).toEqual(behind.map(() => 'replica_behind'))
+    expect(await run('[space.as_(local=True).read("order"), client.space("other").read("order")]')).toEqual([
+      null,
+      null,
+    ])
+    expect(await run('space.counter("n").incr()')).toMatchObject({ changed: true })
 
     await using _returned = await daemon(['--dir', folder.path('first'), ...joining(second)])
     await expect.poll(() => run(`[${reads.join(', ')}]`)).toEqual([{ status: 'paid' }, 'ready', 1])
@@ -161,7 +176,8 @@ client.memory.add("prefers letters", about="bob")`)
     await using guarded = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
     using run = python()
     await run(`client = connect(["${alone.ready.http}", ("${guarded.server.url}", "${token}")])`)
-    expect(await run('client.status()["node"]')).toBe(guarded.node.id)
+    expect(await run('client.space("s").read("k")')).toBe(null)
+    expect(await run('client.status().node')).toBe(guarded.node.id)
   })
 
   test('does not resend a write to another node behind the same address', async () => {
@@ -182,42 +198,40 @@ client.memory.add("prefers letters", about="bob")`)
     await new Promise<void>((resolve) => balancer.listen(0, '127.0.0.1', resolve))
     using run = python({ SKEIN_NODE: `http://127.0.0.1:${(balancer.address() as AddressInfo).port}` })
 
-    // Concurrent checkpoints are written as a group, whose writes are resent one by one after a rejection.
     await run(`
-from skein_client.group_commit import GroupCommit, _Write
-group = [_Write([{"key": key, "type": "list", "op": "insert", "at": 0, "values": [1]}], {}, None, False) for key in "ab"]
-GroupCommit(connect().space("s"))._send(group)`)
-    expect(await run('[write.failure and write.failure.code for write in group]')).toEqual([
-      'outcome_unknown',
-      'outcome_unknown',
-    ])
+space = connect_async().space("s")
+async def write():
+    return await asyncio.gather(*(space.list(key).insert(0, 1) for key in "ab"), return_exceptions=True)`)
+    expect(await run('[error.code for error in asyncio.run(write())]')).toEqual(['outcome_unknown', 'outcome_unknown'])
     expect(first.node.space('s').list('a').get().value).toEqual([1])
     expect(await second.node.spaceNames()).toEqual([])
   })
 
-  test('does not resend a write once its node may have forgotten the idempotency key', async () => {
+  test('resends a write whose connection has gone silent, and it is applied once', async () => {
     await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-    // The first response to a write is lost without a reset, while the node keeps answering probes.
-    let isLost = false
+    // The first connection passes nothing more from the response to a write on, without a reset.
+    let silent: Socket | undefined
     await using nat = createServer((client) => {
       const upstream = dial(it.server.port, '127.0.0.1').on('error', () => undefined)
       client.on('error', () => undefined).on('close', () => upstream.destroy())
       client.pipe(upstream).on('data', (data: Buffer) => {
-        if (!isLost && data.includes('"durable"')) isLost = true
-        else client.write(data)
+        if (data.includes('"durable"')) silent ??= client
+        if (client !== silent) client.write(data)
       })
     })
     await new Promise<void>((resolve) => nat.listen(0, '127.0.0.1', resolve))
-    using run = python({ SKEIN_NODE: `http://127.0.0.1:${(nat.address() as AddressInfo).port}` })
-    await run('import skein_client.http; skein_client.http.READ_TIMEOUT_S = 0.5')
-    expect(await run('connect(timeout_ms=3000).space("s").write("n", incr)')).toMatchObject({ code: 'outcome_unknown' })
+    using run = python({ SKEIN_NODE: `http://127.0.0.1:${(nat.address() as AddressInfo).port},${it.server.url}` })
+    // With a second address, the client gives up a silent connection long before its timeout.
+    expect(await run('connect().space("s").counter("n").incr()')).toMatchObject({ changed: true })
+    expect(it.node.space('s').counter('n').get().value).toBe(1)
   })
 
   test('sends a write again if it is late by the clock of its node', async () => {
     await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-    using _clock = vi.spyOn(it.node, 'now').mockImplementation(() => Date.now() + 60_000)
     using run = python({ SKEIN_NODE: it.server.url })
-    expect(await run('connect().space("s").write("n", incr)')).toMatchObject({ durable: true })
+    await run('space = connect().space("s")')
+    using _clock = vi.spyOn(it.node, 'now').mockImplementation(() => Date.now() + 60_000)
+    expect(await run('space.counter("n").incr()')).toMatchObject({ changed: true })
     expect(it.node.space('s').counter('n').get().value).toBe(1)
   })
 
@@ -225,7 +239,7 @@ GroupCommit(connect().space("s"))._send(group)`)
     await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
     using _stalled = vi.spyOn(it.node, 'whenStored').mockReturnValue(new Promise(() => undefined))
     using run = python({ SKEIN_NODE: it.server.url })
-    expect(await run('connect(timeout_ms=2000).space("s").write("n", incr)')).toEqual({
+    expect(await run('connect(timeout_ms=2000).space("s").counter("n").incr()')).toEqual({
       code: 'outcome_unknown',
       message: expect.stringContaining('not on disk') as string,
     })

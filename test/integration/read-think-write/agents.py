@@ -76,32 +76,32 @@ class Agent:
             time.sleep(RETRY_S)
 
     def run(self):
-        space = connect(self.assignment["nodes"], agent=self.name).space(self.assignment["space"])
+        space = connect(self.assignment["nodes"], agent=self.name, timeout_ms=0).space(self.assignment["space"])
         while self.await_turn():
             with self.turn() as (key, style):
                 if style == "blind":
-                    space.set(key, self.think(space.get(key)["value"]))
+                    space.record(key).set(self.think(space.read(key).value))
                 elif style == "function":
                     space.record(key).update(self.think)
                 else:
-                    card = space.get(key) if style == "get" else space.first(key)
-                    card.update(self.think(card["value"]))
+                    card = space.record(key).get() if style == "get" else space.first(key)
+                    card.update(self.think(card.value))
                     self.end("acknowledged")
-                    card.update(self.think(card["value"]))
+                    card.update(self.think(card.value))
 
     async def run_async(self):
         space = connect_async(self.assignment["nodes"], agent=self.name).space(self.assignment["space"])
         while self.await_turn():
             with self.turn() as (key, style):
                 if style == "blind":
-                    await space.set(key, self.think((await space.get(key))["value"]))
+                    await space.record(key).set(self.think((await space.read(key)).value))
                 elif style == "function":
                     await space.record(key).update(lambda card: asyncio.to_thread(self.think, card))
                 else:
-                    card = await (space.get(key) if style == "get" else space.first(key))
-                    await card.update(self.think(card["value"]))
+                    card = await (space.record(key).get() if style == "get" else space.first(key))
+                    await card.update(self.think(card.value))
                     self.end("acknowledged")
-                    await card.update(self.think(card["value"]))
+                    await card.update(self.think(card.value))
 
 
 def run(at, assignment):

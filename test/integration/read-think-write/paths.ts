@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
+import { pythonCommand, pythonEnvironment } from '../../support/python.test-kit.ts'
 import { connect, type ClientSpace } from '../../../packages/client/index.ts'
 import { SkeinStore } from '../../../packages/frameworks/langgraph.ts'
 import type { AnyFields } from '../../../src/crdt/handles/space-schema-types.ts'
@@ -49,10 +50,11 @@ export const paths: Readonly<Record<'embedded' | 'client' | 'python' | 'mcp' | '
   python: {
     ...records,
     run(assignments, _home, signal) {
-      const client = join(import.meta.dirname, '../../../clients/python')
-      const env = { PATH: process.env['PATH'], PYTHONPATH: client, PYTHONDONTWRITEBYTECODE: '1' }
       const program = join(import.meta.dirname, 'agents.py')
-      return promisify(execFile)('python3', [program, JSON.stringify(assignments)], { env, signal })
+      return promisify(execFile)(pythonCommand, [program, JSON.stringify(assignments)], {
+        env: pythonEnvironment,
+        signal,
+      })
     },
   },
   mcp: { ...records, run: (assignments) => Promise.all(assignments.map((each) => runAgent(each, mcpAccess(each)))) },

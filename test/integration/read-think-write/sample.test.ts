@@ -1,11 +1,9 @@
 /** A short run of five-paths.scheduled.test.ts, with all paths on one cluster. */
-import { spawnSync } from 'node:child_process'
 import { test } from 'vitest'
+import { hasPython } from '../../support/python.test-kit.ts'
 import { firstSeed } from '../../support/random-runs.ts'
 import { expectVerdict, runBoards, type PathName } from './board.ts'
 import { paths } from './paths.ts'
-
-const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
 
 test('no path loses an update through a partition and a SIGKILL, but blind writes do', async () => {
   const names = (Object.keys(paths) as PathName[]).filter((path) => hasPython || path !== 'python')
