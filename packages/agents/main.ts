@@ -1,6 +1,5 @@
 /** Entry point of `skein-agents`. */
 import { invocationOf, runProgram } from '@skein/cli/program'
-import type { CallName } from '@skein/core/plugin'
 import { agentsCommands } from './cli/all-commands.ts'
 
 await runProgram({
@@ -15,5 +14,4 @@ await runProgram({
     { heading: 'Sell agents', commands: ['customers', 'reconcile'] },
     { heading: 'Everything else, on the same node', text: `${invocationOf('skein')} help` },
   ],
-  readOperations: ['agent', 'agentHistory', 'agents', 'customers', 'explainAgent'] satisfies CallName[],
 })

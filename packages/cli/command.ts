@@ -133,8 +133,6 @@ export interface Executable {
   readonly commands: readonly Command[]
   /** The sections of the introductory help. A section lists commands, or has a text. */
   readonly introduction: readonly { readonly heading: string; readonly commands?: string[]; readonly text?: string }[]
-  /** The operations of the program's own plugins that are safe to repeat on another node. */
-  readonly readOperations?: readonly string[]
 }
 
 export const commonOptions: Options = {

@@ -14,6 +14,7 @@ import type { ArgumentsOf, CallName, PagedCallName, ResponseOf, WriteOutcome } f
 import { UnreachableError, CommandRejectedError, UsageError } from './command.ts'
 import { programName } from './program-name.ts'
 import { connectToNodes, resolveNodeAddress } from '@skein/client/discovery'
+import { reads } from '@skein/client/operations'
 import { defaultNodeUrl, preferOwnSocket } from '@skein/core/data-dir'
 
 /**
@@ -33,59 +34,11 @@ const connectionFailoverTimeoutMs = 5_000
 /** How often a write is sent to a node that it reaches too late. The second attempt knows the node's clock. */
 const maxLateAttempts = 4
 
-/** The operations that are safe to repeat on another node. Any other counts as a write. */
-const readOperations: ReadonlySet<string> = new Set<CallName>([
-  'activity',
-  'audit',
-  'authors',
-  'benchProgress',
-  'budget',
-  'budgets',
-  'checkArbiter',
-  'conflict',
-  'conflictHistory',
-  'conflictStats',
-  'conflicts',
-  'count',
-  'drift',
-  'exportJoinToken',
-  'find',
-  'get',
-  'health',
-  'history',
-  'indexes',
-  'joinTokenStatus',
-  'list',
-  'listPresence',
-  'listTasks',
-  'me',
-  'memories',
-  'peers',
-  'purged',
-  'query',
-  'readText',
-  'replication',
-  'roster',
-  'searchMemories',
-  'space',
-  'spaces',
-  'status',
-  'sync',
-  'task',
-  'timeline',
-  'verify',
-  'verifyAudit',
-  'verifyTask',
-  'versions',
-])
-
 export interface ClientConfig {
   /** One address, or several in order of preference. */
   readonly node: string | readonly string[]
   readonly token: string | undefined
   readonly agent: string | undefined
-  /** Further operations that are safe to repeat on another node. */
-  readonly readOperations?: readonly string[]
   /** Called with a line for the user when the client passes over a node, or loses its connection. */
   readonly warn?: (text: string) => void
 }
@@ -163,8 +116,7 @@ export class Client {
    */
   async call<Name extends CallName>(name: Name, ...[args, options]: CallArguments<Name>): Promise<ResponseOf<Name>> {
     const { wait, dryRun } = asFields(args)
-    const isRead = readOperations.has(name) || this.#config.readOperations?.includes(name) === true
-    const isWrite = !isRead && dryRun !== true
+    const isWrite = !reads.has(name) && dryRun !== true
     const request = { ...options, method: 'POST', path: `/v1/call/${name}`, body: args ?? {}, isWrite }
     const response = await this.#request(request, readJson)
     this.hasWritten ||= isWrite

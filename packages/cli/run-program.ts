@@ -50,7 +50,7 @@ async function runWords(program: Executable, words: readonly string[]): Promise<
       return 0
     }
     let nodes: readonly string[] = []
-    const call: Call = callOf(program, parsed, screen, () => (client ??= clientOf(program, call, nodes)))
+    const call: Call = callOf(program, parsed, screen, () => (client ??= clientOf(call, nodes)))
     if (command.local !== true && command.local?.(call) !== true) nodes = await nodesFor(command, call)
     const result = await command.run(call)
     screen.clearProgress()
@@ -97,15 +97,11 @@ async function nodesFor(command: Command, call: Call): Promise<readonly string[]
   return nodes
 }
 
-function clientOf(
-  { readOperations = [] }: Executable,
-  { environment, text, screen }: Call,
-  node: readonly string[],
-): Client {
+function clientOf({ environment, text, screen }: Call, node: readonly string[]): Client {
   const token = environment['SKEIN_TOKEN'] || undefined
   // Send no default agent name if there is a token, because the node then takes the name from the token.
   const agent = text('agent') ?? (environment['SKEIN_AGENT'] || (token === undefined ? defaultAgent : undefined))
-  return new Client({ node, token, agent, readOperations, warn: (line) => screen.warn(`warning: ${line}`) })
+  return new Client({ node, token, agent, warn: (line) => screen.warn(`warning: ${line}`) })
 }
 
 /** Handles input that matches no command: prints the general or group help, or suggests a similar command. */

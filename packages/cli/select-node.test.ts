@@ -9,6 +9,8 @@ import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest'
 import { daemon, skein, type Daemon } from '../../test/support/cli/cli.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { UnreachableError } from './command.ts'
+import { Client } from './http-client.ts'
 
 const binPath = join(import.meta.dirname, '../../bin/skein.js')
 const down = 'http://127.0.0.1:1'
@@ -101,6 +103,21 @@ test('a write whose response is lost is reported as unknown, and is applied once
   const result = await skein(['incr', 's', 'lost', '--json'], before(lossy))
   expect([result.code, JSON.parse(result.out)]).toMatchObject([3, { code: 'outcome_unknown' }])
   expect(await skein(['get', 's', 'lost'], before(lossy))).toMatchObject({ code: 0, out: '1\n' })
+})
+
+test.each([
+  { operation: 'taskCounts', nodes: 2 },
+  { operation: 'ofAnotherPlugin', nodes: 1 },
+])('only a declared read is repeated on the next node ($operation)', async ({ operation, nodes }) => {
+  const called = new Set<unknown>()
+  const lossyNode = () =>
+    readyNode((request, response) => {
+      called.add(request.headers.host)
+      response.destroy()
+    })
+  const client = new Client({ node: [await lossyNode(), await lossyNode()], token: undefined, agent: undefined })
+  await expect(client.call(operation as 'taskCounts')).rejects.toBeInstanceOf(UnreachableError)
+  expect(called.size).toBe(nodes)
 })
 
 test('after its write, a command does not read from another node', async () => {

@@ -2,6 +2,7 @@
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { expect, test, vi } from 'vitest'
+import type { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
 import { clash } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
@@ -53,6 +54,28 @@ test('writes whose responses were lost get a replayed response, and are applied 
     expect(await gone.changed).toBe(false)
     expect(here.get().value).toBe(1 + 100 * round)
   }
+})
+
+test.each([
+  { request: 'r-1', outcome: 'written' },
+  { request: undefined, outcome: 'outcome_unknown' },
+])('[RS1] a write for a task is resent only if it has a request id ($request)', async ({ request, outcome }) => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using proxy = await startProxy(it.server.port)
+  await using client = await connect({ node: proxy.url })
+  const counter = it.node.space('s').counter('n')
+  const { task } = await client.call('beginTask', { space: 's', task: 'job/1', input: null, leaseMs: 600_000 })
+  proxy.deaf = true
+  const operations = [{ key: 'n', type: 'counter', op: 'incr', by: 1 }]
+  const written = client
+    .call('writeForTask', { space: 's', task: 'job/1', attempt: task?.attempt ?? '', operations, request })
+    .then(
+      () => 'written',
+      ({ code }: SkeinError) => code,
+    )
+  while (counter.get().value === 0) await new Promise((resolve) => setTimeout(resolve, 5))
+  proxy.cut()
+  expect([await written, counter.get().value]).toEqual([outcome, 1])
 })
 
 test('a retried deletion of a space does not delete a new one of the same name', async () => {

@@ -24,6 +24,7 @@ import {
   withEntryContext,
   type Timer,
 } from '@skein/core/primitives'
+import { writesWithDeadline } from './generated-operations.ts'
 import { Link, errorOf, type Dial, type ServerMessage } from './stream-connection.ts'
 import {
   isBoundToNode,
@@ -75,8 +76,6 @@ const tickMs = 250
  */
 const minSilenceMs = 2.25 * limits.streamKeepaliveMs
 const maxSilenceMs = 30_000
-/** The requests, besides groups, that take a deadline. */
-const entryWrites: ReadonlySet<unknown> = new Set(['op', 'delete', 'transact', 'changeMemories'])
 /** How long a request waits for a node that is catching up, if the client has another to move to. Untuned. */
 const catchUpPatienceMs = 1_000
 /** The delay before a late write is resent, in which the responses to the requests behind it arrive. Untuned. */
@@ -413,7 +412,7 @@ export class Session implements WatchHost {
       space: isLocalRead ? undefined : space,
       write: once,
       isAnsweredOnce,
-      hasDeadline: once !== undefined && entryWrites.has(message['do']),
+      hasDeadline: once !== undefined && writesWithDeadline.has(message['do']),
       isDeletion,
     })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)

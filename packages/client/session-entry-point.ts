@@ -3,6 +3,7 @@
  * browsers.
  */
 export { dialFromWeb } from './dial-from-web.ts'
+export { idempotentChanges, numberedWrites, sameNodeWrites } from './generated-operations.ts'
 export type { WatchListener } from './reconnecting-watch.ts'
 export { PendingWrite } from './pending-writes.ts'
 export type { StreamAddress } from './node-rotation.ts'

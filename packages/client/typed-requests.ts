@@ -4,43 +4,21 @@
  * include every type that a class mentions.
  */
 import type { CallInput, CallName, PagedCallName, ResponseOf } from '@skein/core/plugin'
+import { conditionalChanges, idempotentChanges, numberedWrites, reads, sameNodeWrites } from './generated-operations.ts'
 import type { Session } from './reconnecting-session.ts'
 import type { RequestKind } from './request-queue.ts'
 
-/** The operations that change nothing. */
-const reads: ReadonlySet<string> = new Set(
-  `spaces space schemas find list prefixes get docChanges history authors changes query count indexes purged listPresence
-  readText versions listTasks task taskCounts conflicts conflictStats conflictActions conflict conflictHistory audit verifyAudit
-  me status peers replication verify visibility synced barrier roster joinTokenStatus health timeline budgets budget
-  memories searchMemories drift driftResource activity agents agent explainAgent agentHistory customers benchProgress`.split(
-    /\s+/,
-  ),
-)
-
-/** The changes that do no harm if two nodes both execute them. */
-const idempotentChanges: ReadonlySet<string> = new Set(
-  'declare declareSchemas lastWriteWins createIndex dropIndex setPresence sync addTask nextTask heartbeatTask finishTask'.split(
-    ' ',
-  ),
-)
-
-/** The writes that a node recognizes by their number in the session. */
-const numberedWrites: ReadonlySet<string> = new Set(
-  'op delete transact changeMemories deleteSpace raise resolve ack assign snooze propose'.split(' '),
-)
-
-/** The writes that a node recognizes by the ids of their task, attempt or request. */
-const taskWrites: ReadonlySet<string> = new Set(
-  'beginTask writeForTask finishTask compensateTask releaseTask verifyTask'.split(' '),
-)
-
-/** Says where a request may be resent. An operation that is not listed above is never resent. */
-export function requestKindOf(name: string, args: object): RequestKind {
+/** Says where a request may be resent. An operation that the tables lack, as of a third party's plugin, never is. */
+export function requestKindOf(name: string, args: Readonly<Record<string, unknown>>): RequestKind {
   if (reads.has(name)) return 'read'
-  // `finishTask` may carry the writes of a transaction.
-  if (idempotentChanges.has(name) && !('operations' in args)) return 'idempotent'
-  return numberedWrites.has(name) || taskWrites.has(name) ? 'write' : 'unrepeatable'
+  if (idempotentChanges.has(name)) return 'idempotent'
+  if (numberedWrites.has(name) || sameNodeWrites.has(name)) return 'write'
+  const condition = conditionalChanges.get(name)
+  if (condition === undefined) return 'unrepeatable'
+  return requestKinds[args[condition.argument] === undefined ? condition.absent : condition.present]
 }
+
+const requestKinds = { idempotent: 'idempotent', 'same-node': 'write', never: 'unrepeatable' } as const
 
 /** Sends a request, and resolves with its response. */
 export function call<Name extends CallName>(

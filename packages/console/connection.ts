@@ -10,7 +10,16 @@ import type {} from '@skein/worker/plugin'
 import { signal } from '@preact/signals'
 import { errorTable, fromJson, jsonOf, SkeinError } from '@skein/core/base'
 import { randomId } from '@skein/core/primitives'
-import { dialFromWeb, PendingWrite, Session, type StreamAddress, type WatchListener } from '@skein/client/session'
+import {
+  dialFromWeb,
+  idempotentChanges,
+  numberedWrites,
+  PendingWrite,
+  sameNodeWrites,
+  Session,
+  type StreamAddress,
+  type WatchListener,
+} from '@skein/client/session'
 import type { CallName, CallParameters, ResponseOf } from '@skein/core/plugin'
 
 export interface Problem {
@@ -106,22 +115,19 @@ export async function queryNode<Name extends CallName>(
   return jsonOf(response) as ResponseOf<Name>
 }
 
-/**
- * Write operations that are idempotent, so `write` sends them like reads, without a sequence number for deduplication.
- * The node deduplicates task changes by their content. Stopping, pausing or releasing an agent a second time has no
- * effect.
- */
-const idempotentWrites = ['addTask', 'decideTask', 'holdAgent', 'releaseAgent']
-
-/** Sends a write. It is resent after a lost connection, and applied only once. */
+/** Sends a write. After a lost connection, it is resent if that cannot apply it twice. */
 export async function write<Name extends CallName>(
   operation: Name,
   ...[args]: CallParameters<Name>
 ): Promise<ResponseOf<Name>> {
-  if (idempotentWrites.includes(operation)) return queryNode(operation, ...([args] as CallParameters<Name>))
+  const message = { do: operation, ...fromJson(Object(args)) } as Arguments
   try {
+    if (!numberedWrites.has(operation)) {
+      const isRepeatable = idempotentChanges.has(operation) || sameNodeWrites.has(operation)
+      return jsonOf(await session.request(message, isRepeatable ? 'write' : 'unrepeatable')) as ResponseOf<Name>
+    }
     const pending = new PendingWrite(session, '')
-    pending.send({ do: operation, ...fromJson(args as object) })
+    pending.send(message)
     return jsonOf(await pending.responseTo(0)) as unknown as ResponseOf<Name>
   } catch (error) {
     throw problemOf(error)

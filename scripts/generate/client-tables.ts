@@ -1,7 +1,7 @@
 /** Generates the tables by which the clients and the command line repeat requests, and Python's errors and limits. */
 import { errorTable } from '../../src/base/errors.ts'
 import { limits, streamProtocol } from '../../src/base/limits.ts'
-import type { Repetition } from '../../src/service/operation.ts'
+import type { RepeatKind } from '../../src/service/operation.ts'
 import { notice, type GeneratedFile } from './generated-files.ts'
 import { namedOperations, type NamedOperation } from './named-operations.ts'
 
@@ -77,7 +77,7 @@ function typeScriptTables(operations: readonly NamedOperation[]): string {
     const lines = [start, ...names.map((name) => `  ${name},`), '])']
     return `/** ${description} */\n${oneLine.length <= lineWidth ? oneLine : lines.join('\n')}\n`
   }
-  const is = (kind: Repetition) => (operation: NamedOperation) => operation.repeat === kind
+  const is = (kind: RepeatKind) => (operation: NamedOperation) => operation.repeat === kind
   const conditions = operations.flatMap(({ name, repeat }) =>
     typeof repeat === 'string'
       ? []

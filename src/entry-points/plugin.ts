@@ -81,7 +81,7 @@ export type {
   PluginOperations,
   ResponseOf,
 } from '../service/operation-types.ts'
-export { operation, type ConditionalRepetition, type Repetition } from '../service/operation.ts'
+export { operation, type ConditionalRepetition } from '../service/operation.ts'
 export { maxKeySuffix } from '../service/operations/prefixes.ts'
 export type { FoundEntry } from '../service/operations/substring-search.ts'
 export type { Plugin, PluginMetric } from '../service/plugin.ts'

@@ -1,7 +1,6 @@
 /** A client with several nodes, some of which are killed, frozen, partitioned or behind. */
 import { afterEach, describe, expect, onTestFailed, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
-import { requestKindOf } from '../../../packages/client/typed-requests.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
@@ -15,7 +14,6 @@ import { startProxy } from '../../support/client/proxy.test-kit.ts'
 import { evictableFleet } from '../../support/node/eviction.test-kit.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
-import { loadRegistry } from '../../../src/service/operations/all-operations.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -218,16 +216,6 @@ test('a request that writes is not repeated on another node', async () => {
   await fleet.heal()
   await fleet.converged()
   expect(second.space('s').counter('n').get().value).toBe(3)
-})
-
-test('every operation that HTTP serves with GET is resent to another node, and no other but those that only read', async () => {
-  await using node = await openNodeWithPlugins({ memory: true })
-  const readsWithBody = new Set(['query', 'count', 'searchMemories', 'synced'])
-  for (const [key, { http }] of (await loadRegistry(node.plugins)).operationsByName) {
-    const name = String(key)
-    if (http === undefined) continue
-    expect.soft(requestKindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
-  }
 })
 
 test('a client moves to another holder of a space that its node does not hold', async () => {
