@@ -148,7 +148,7 @@ export async function pythonTypes(): Promise<GeneratedFile[]> {
       ),
     ]),
   )
-  const types = new Map([...listed, ...rules, ['ConflictEvent', conflictEvent]])
+  const types = new Map<string, Shape>([...listed, ...rules, ['ConflictEvent', conflictEvent]])
   const module = new PythonModule(types)
   // The operation accepts any settings in a rule, and leaves it to the rule's kind to check them.
   module.define('Rule', { anyOf: [...rules.values()] })

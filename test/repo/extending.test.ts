@@ -6,6 +6,7 @@ import { connect } from '../../packages/client/index.ts'
 import { checkRepetition } from '../../scripts/generate/client-tables.ts'
 import { writeFiles } from '../../scripts/generate/generated-files.ts'
 import type { NamedOperation } from '../../scripts/generate/named-operations.ts'
+import { features } from '../../src/open/features.ts'
 import { openNode } from '../../src/open/open.ts'
 import { loadRegistry } from '../../src/service/operations/all-operations.ts'
 import type { Plugin } from '../../src/service/plugin.ts'
@@ -26,7 +27,9 @@ test('the feature of extending.md works as it is written', async () => {
 
   const operation = (await loadRegistry([countsPlugin])).operationsByName.get('writeCount') as NamedOperation
   expect(() => checkRepetition(operation)).not.toThrow()
-  await using it = await serveNode(await openNode({ memory: true, plugins: [countsPlugin] }))
+  // A reader who has followed the page has the feature already.
+  const plugins = features().some(({ name }) => name === countsPlugin.name) ? [] : [countsPlugin]
+  await using it = await serveNode(await openNode({ memory: true, plugins }))
   await using client = await connect({ node: it.server.url })
   await client.space('s').counter('n').incr()
   expect(await client.request('writeCount', { space: 's' })).toEqual({ writes: 1 })

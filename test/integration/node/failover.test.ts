@@ -12,7 +12,6 @@ import { daemon, skein, type Daemon } from '../../support/cli/cli.test-kit.ts'
 import { errorCode } from '../../support/client/client.test-kit.ts'
 import { startProxy } from '../../support/client/proxy.test-kit.ts'
 import { evictableFleet } from '../../support/node/eviction.test-kit.ts'
-import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
 afterEach(() => void vi.restoreAllMocks())
