@@ -48,7 +48,7 @@ export async function clientTables(): Promise<GeneratedFile[]> {
 
 /** Throws if the rest of an operation's definition contradicts its `repeat`. */
 export function checkRepetition(operation: NamedOperation): void {
-  const { name, repeat, http, applies } = operation
+  const { name, repeat, http } = operation
   const fail = (problem: string): never => {
     throw new Error(`operation ${name} ${problem}`)
   }
@@ -56,7 +56,7 @@ export function checkRepetition(operation: NamedOperation): void {
   if (repeat === 'numbered' && !takes(operation, 'once')) fail('is numbered, so it must take once')
   if (typeof repeat === 'object' && !takes(operation, repeat.argument)) fail(`has no argument ${repeat.argument}`)
   const isSentToAnyNode = repeat === 'read' || repeat === 'idempotent'
-  if (isSentToAnyNode && (applies !== undefined || takes(operation, 'once')))
+  if (isSentToAnyNode && (operation.applies !== undefined || takes(operation, 'once')))
     fail('writes to entries or takes once, so it must not be repeated on another node')
 }
 
