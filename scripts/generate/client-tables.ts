@@ -1,7 +1,7 @@
 /** Generates the tables by which the clients and the command line repeat requests, and Python's errors and limits. */
 import { errorTable } from '../../src/base/errors.ts'
 import { limits, streamProtocol } from '../../src/base/limits.ts'
-import type { Repetition } from '../../src/service/operation.ts'
+import type { RepeatKind } from '../../src/service/operation.ts'
 import { notice, type GeneratedFile } from './generated-files.ts'
 import { namedOperations, type NamedOperation } from './named-operations.ts'
 
@@ -48,7 +48,7 @@ export async function clientTables(): Promise<GeneratedFile[]> {
 
 /** Throws if the rest of an operation's definition contradicts its `repeat`. */
 export function checkRepetition(operation: NamedOperation): void {
-  const { name, repeat, http, applies } = operation
+  const { name, repeat, http } = operation
   const fail = (problem: string): never => {
     throw new Error(`operation ${name} ${problem}`)
   }
@@ -56,7 +56,7 @@ export function checkRepetition(operation: NamedOperation): void {
   if (repeat === 'numbered' && !takes(operation, 'once')) fail('is numbered, so it must take once')
   if (typeof repeat === 'object' && !takes(operation, repeat.argument)) fail(`has no argument ${repeat.argument}`)
   const isSentToAnyNode = repeat === 'read' || repeat === 'idempotent'
-  if (isSentToAnyNode && (applies !== undefined || takes(operation, 'once')))
+  if (isSentToAnyNode && (operation.applies !== undefined || takes(operation, 'once')))
     fail('writes to entries or takes once, so it must not be repeated on another node')
 }
 
@@ -77,7 +77,7 @@ function typeScriptTables(operations: readonly NamedOperation[]): string {
     const lines = [start, ...names.map((name) => `  ${name},`), '])']
     return `/** ${description} */\n${oneLine.length <= lineWidth ? oneLine : lines.join('\n')}\n`
   }
-  const is = (kind: Repetition) => (operation: NamedOperation) => operation.repeat === kind
+  const is = (kind: RepeatKind) => (operation: NamedOperation) => operation.repeat === kind
   const conditions = operations.flatMap(({ name, repeat }) =>
     typeof repeat === 'string'
       ? []
