@@ -149,7 +149,7 @@ export async function pythonTypes(): Promise<GeneratedFile[]> {
       ),
     ]),
   )
-  const types = new Map([...listed, ...rules, ['ConflictEvent', conflictEvent]])
+  const types = new Map<string, Shape>([...listed, ...rules, ['ConflictEvent', conflictEvent]])
   const inArguments = Object.entries(typeSources).filter(([, path]) => path.includes('(arguments)'))
   const module = new PythonModule(types, new Set([...inArguments.map(([name]) => name), ...rules.keys()]))
   // The operation accepts any settings in a rule, and leaves it to the rule's kind to check them.
