@@ -145,19 +145,19 @@ export class Expiry {
     const replicas = this.#host.holders(space)
     const due: Expiring[] = []
     let isOver = false
-    for (const [key] of rows) {
-      const { atMs, expiring } = decodeExpiryKey(key)
-      isOver = atMs > correctedMs
-      const turnMs = isOver ? atMs : atMs + graceMs * this.#rank(expiring.dot, replicas)
-      const isDue = turnMs <= correctedMs
-      if (isDue && space.snapshotMerge?.isUnfinished(expiring.key) !== true) due.push(expiring)
-      else {
-        scan.nextMs = Math.min(scan.nextMs, isDue ? correctedMs + retryMs : turnMs)
-        scan.floorMs = Math.min(scan.floorMs, atMs)
-      }
-      if (isOver) break
-    }
     try {
+      for (const [key] of rows) {
+        const { atMs, expiring } = decodeExpiryKey(key)
+        isOver = atMs > correctedMs
+        const turnMs = isOver ? atMs : atMs + graceMs * this.#rank(expiring.dot, replicas)
+        const isDue = turnMs <= correctedMs
+        if (isDue && !space.mustAwaitMerge(expiring.key)) due.push(expiring)
+        else {
+          scan.nextMs = Math.min(scan.nextMs, isDue ? correctedMs + retryMs : turnMs)
+          scan.floorMs = Math.min(scan.floorMs, atMs)
+        }
+        if (isOver) break
+      }
       if (due.length > 0) replica.expire(space, due, nowMs)
     } catch (error) {
       // The deletion failed because the disk is not keeping up, or rows are corrupt. Retry later.
