@@ -45,12 +45,17 @@ export interface IndexDefinition {
    * not re-read the whole log. The empty string means the entry as a whole.
    */
   partOf(cell: string): string | undefined
-  /** Set if `partOf` never names a part but the whole. A large entry is then deleted without reading its cells. */
+  /** Set if `partOf` never names a part but the whole. A large entry is then deleted and scanned without reading its cells. */
   readonly isWhole?: true
   /**
    * Returns the terms under which to index a part of the entry. Must not read any other entry.
    */
   terms(entry: Entry, part: string): readonly IndexTerm[]
+  /**
+   * A shortcut for a large entry whose `terms` are costly. It returns true only if an entry that had no terms can do
+   * without them after a change of these cells.
+   */
+  readonly staysUnlisted?: (entry: Entry, changed: Iterable<string>) => boolean
 }
 
 export type Posting = readonly [key: string, part: string]

@@ -274,7 +274,10 @@ export class SpaceIndexes {
   #index(index: SecondaryIndex, entry: StoredEntry, cells: Iterable<string>, isScanned: boolean): void {
     const { definition } = index
     if (!entry.key.startsWith(definition.prefix)) return
+    const { staysUnlisted } = definition
+    const hasShortcut = staysUnlisted !== undefined && entry.isChunked && index.isBuilt && !isScanned
     for (const part of indexedParts(definition, cells)) {
+      if (hasShortcut && index.terms([entry.key, part]).length === 0 && staysUnlisted(entry, cells)) continue
       const change = index.update(entry, part)
       if (change.before.length + change.after.length > 0) this.#observer?.indexed(index, entry.key, change, isScanned)
     }
@@ -295,6 +298,7 @@ export class SpaceIndexes {
         const entry = this.#space.entry(key)
         this.guarded(() => {
           if (index instanceof SortedIndex) return index.update(entry, none)
+          if (index.definition.isWhole === true && entry.isChunked) return this.#index(index, entry, [anyCell], true)
           const cells = Array.from(entry.cellsFrom(''), ([sibling]) => (sibling as StoredSibling).name)
           this.#index(index, entry, cells, true)
         })

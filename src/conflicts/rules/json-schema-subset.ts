@@ -102,6 +102,11 @@ const keywords = object({
 export class JsonSchema {
   /** Every field name that the schema mentions, at any depth. */
   readonly names: ReadonlySet<string>
+  /**
+   * Set if the schema judges each field of an object by itself, apart from requiring these. An object then matches if
+   * and only if each of its parts does that has all of these fields.
+   */
+  readonly requiredNames: readonly string[] | undefined
   readonly #root: Shape
 
   /**
@@ -112,11 +117,18 @@ export class JsonSchema {
     const compiler = new Compiler(source, label, budget)
     this.names = compiler.names
     this.#root = compiler.root
+    this.requiredNames = requiredNamesOf(this.#root.words)
   }
 
   accepts(value: Value): boolean {
     const run = new Run(value)
     return run.apply(this.#root, value) && !run.isExhausted
+  }
+
+  /** The opposite of `accepts`, except that it is also false for a value that takes too many steps. */
+  refutes(value: Value): boolean {
+    const run = new Run(value)
+    return !run.apply(this.#root, value) && !run.isExhausted
   }
 
   /** Lists unknown fields first, because a misspelt name also makes the intended field appear to be missing. */
@@ -157,6 +169,16 @@ export class JsonSchema {
 export type FieldLookup =
   | { readonly kind: 'listed' | 'open' }
   | { readonly kind: 'unknown'; readonly depth: number; readonly known: readonly string[] }
+
+const fieldwiseKeywords: readonly string[] = [
+  ...annotations,
+  ...'type required properties additionalProperties propertyNames $defs'.split(' '),
+]
+
+function requiredNamesOf(words: Fields): readonly string[] | undefined {
+  const isFieldwise = Object.keys(words).every((keyword) => fieldwiseKeywords.includes(keyword))
+  return isFieldwise ? ((words['required'] ?? []) as readonly string[]) : undefined
+}
 
 function mayBeObject({ type = 'object', const: only = {}, enum: options = [only] }: Fields): boolean {
   return [type].flat().includes('object') && (options as readonly Value[]).some(isObject)

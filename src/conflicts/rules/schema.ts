@@ -2,15 +2,18 @@
  * The `schema` rule: an entry violates its schema. A node rejects a write that adds a violation. A record can still
  * become invalid, as when one writer marks a task as done and another removes the receipt, or when the schema changes.
  * The index lists only the invalid records.
+ *
+ * Of a wide record, a write checks only the fields that it changes, if the schema judges each field by itself.
  */
 import { jsonValue } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
-import type { Value } from '../../base/encoding/value.ts'
+import type { Fields, Value } from '../../base/encoding/value.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import { isElementwise, issueText, newIssues, schemaViolation } from '../../crdt/handles/schema-validation.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import { record } from '../../crdt/types/record.ts'
+import { readField, record } from '../../crdt/types/record.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { anyCell } from '../../replica/space-indexes.ts'
 import { defineRule } from './rule-interface.ts'
 import { JsonSchema, type Issue } from './json-schema-subset.ts'
 import { liveValues } from './entry-state.ts'
@@ -22,6 +25,8 @@ export type TypeSchemas = ReadonlyMap<string, JsonSchema>
 
 /** Issues that one error lists. */
 const maxReportedIssues = 10
+/** A record with more cells is wide. All nodes count alike, and no record of one row has so many. Untuned. */
+const maxWholeCells = 1000
 
 export const schema = defineRule({
   name: 'schema',
@@ -37,14 +42,45 @@ export const schema = defineRule({
 
 /** Describes the first violation of an entry's record, if it has one. */
 export function recordViolation(entry: Entry, ofRecords: JsonSchema | undefined): string | undefined {
-  const [first] = ofRecords?.issuesOf(record.read(entry.cells(record.id)).value) ?? none
+  const [first] = ofRecords?.issuesOf(readRecord(entry)) ?? none
   return first && issueText({ path: first.path, message: first.describe() })
+}
+
+function isCheckedByField(entry: Entry, ofRecords: JsonSchema | undefined): boolean {
+  return ofRecords?.requiredNames !== undefined && (entry.cells(record.id).count ?? 0) > maxWholeCells
+}
+
+/** Returns the top-level fields that decide whether a change of these cells keeps a wide record valid, if it is one. */
+function namesToCheck(
+  entry: Entry,
+  changed: Iterable<string>,
+  ofRecords: JsonSchema | undefined,
+): ReadonlySet<string> | undefined {
+  if (!isCheckedByField(entry, ofRecords)) return undefined
+  const names = new Set(ofRecords?.requiredNames)
+  for (const cell of changed) {
+    if (cell === anyCell) return undefined
+    const [name] = cell.charCodeAt(0) === record.id ? fieldNamesOf(cell.slice(1)) : none
+    if (name !== undefined) names.add(name)
+  }
+  return names
+}
+
+/** Reads a record, or only some of its fields. */
+function readRecord(entry: Entry, names?: ReadonlySet<string>): Value {
+  const cells = entry.cells(record.id)
+  if (names === undefined) return record.read(cells).value
+  const fields = Array.from(names, (name) => [name, name === '__proto__' ? undefined : readField(cells, [name])])
+  return Object.fromEntries(fields.filter(([, value]) => value !== undefined)) as Fields
 }
 
 function invariantOf(prefix: string, schemas: TypeSchemas): Invariant {
   const ofRecords = schemas.get(record.name)
   const isInvalid = (entry: Entry): boolean =>
-    entry.types().includes(record.id) && ofRecords?.accepts(record.read(entry.cells(record.id)).value) === false
+    entry.types().includes(record.id) && ofRecords?.accepts(readRecord(entry)) === false
+  // Writes can make a wide record too large for one check. Only some nodes would notice, so that is no violation.
+  const violates = (entry: Entry): boolean =>
+    isCheckedByField(entry, ofRecords) ? ofRecords?.refutes(readRecord(entry)) === true : isInvalid(entry)
   return {
     prefix,
     isPerEntry: true,
@@ -53,9 +89,13 @@ function invariantOf(prefix: string, schemas: TypeSchemas): Invariant {
     partOf: (cell) => (cell.charCodeAt(0) === record.id ? '' : undefined),
     isWhole: true,
     terms: (entry) => (isInvalid(entry) ? [{ value: entry.key }] : none),
+    staysUnlisted: (entry, changed) => {
+      const names = namesToCheck(entry, changed, ofRecords)
+      return names !== undefined && ofRecords?.accepts(readRecord(entry, names)) === true
+    },
     subjects: (key) => [[key]],
     violation: ([key], state) => {
-      if (!isUserKey(key) || !isInvalid(state.entry(key))) return undefined
+      if (!isUserKey(key) || !violates(state.entry(key))) return undefined
       return {
         degree: 1,
         keys: [key],
@@ -85,10 +125,11 @@ function addedIssues(schemas: TypeSchemas, id: number, before: Entry, after: Sta
       ofType.issuesOf(element).map((issue) => ({ ...issue, path: [String(at), ...issue.path] })),
     )
   }
+  const names = id === record.id && !after.isCleared ? namesToCheck(after, after.changed, ofType) : undefined
   // A register is replaced as a whole, so its earlier value excuses nothing.
   const previous = (): Value | undefined =>
-    id === record.id && before.types().includes(id) ? record.read(before.cells(id)).value : undefined
-  const value = type.read(after.cells(id)).value as Value
+    id === record.id && before.types().includes(id) ? readRecord(before, names) : undefined
+  const value = id === record.id ? readRecord(after, names) : (type.read(after.cells(id)).value as Value)
   return newIssues(
     value,
     previous,
