@@ -302,9 +302,19 @@ export interface CrdtType<T = unknown> {
   newest?(cells: Cells, count: number): T
   /**
    * Set for types whose value is a list that can be read in pages. With `cells`, each page is built from a range of the
-   * cells. With `items`, the first page requires reading all cells, and later pages are cheap.
+   * cells. With `items`, it is a `slice`.
    */
   readonly readsIn?: 'cells' | 'items'
+  /** The items from index `from` up to, but excluding, `to`. */
+  slice?(cells: Cells, from: number, to: number): readonly Value[]
+  /**
+   * For a type whose operations and slices need a memo of all cells. Builds some more of it, until `hasTime` returns
+   * false. The cells may change between calls. Returns undefined once the memo is complete, and otherwise the number of
+   * cells that it has read, which falls if it had to start over.
+   */
+  load?(cells: Cells, hasTime: () => boolean): number | undefined
+  /** Reports whether `load` has nothing to read. It reads only the cells that have changed. */
+  isLoaded?(cells: Cells): boolean
   /**
    * Reports whether the entry has concurrent values. Provided by types that can tell without reading all cells.
    * Watchers receive the result with each change.

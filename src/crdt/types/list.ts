@@ -324,8 +324,10 @@ const itemWeight = 560
 const stepWeight = 8
 /** A list of at most this weight, or about 500 short items, is sorted again in a few milliseconds. Untuned. */
 const maxCheapWeight = 300_000
-/** The most items that one `splice` inserts. They are passed as arguments, whose number the stack limits. */
-const maxRunLength = 10_000
+/** A list beyond this weight would not last in the entry cache from one page to the next. Untuned. */
+const maxCachedWeight = 16_000_000
+/** What `SortedItems.load` reads between two looks at the clock: about a millisecond. Untuned. */
+const loadStep = { cells: 512, sizeBytes: 262_144 } as const
 
 /**
  * The items of a list in order, cached in `Cells.memo`. Each update of the cache decodes only the cells that changed.
@@ -350,11 +352,14 @@ class SortedItems implements MemoValue {
   /** The frozen value shared by all readers. */
   #cachedValues: readonly Value[] | undefined
   #isEdited = false
+  /** The cells from this path on have not been read yet, unless they have changed. Undefined once all are read. */
+  #unreadFrom: Path | undefined
+  #readCells = 0
   weight = 0
 
-  /** Lists that are only read stay in the entry cache, or an export would fill the memory of documents. */
+  /** Most lists that are only read stay in the entry cache, or an export would fill the memory of documents. */
   get isCostly(): boolean {
-    return this.#isEdited && this.weight > maxCheapWeight
+    return this.weight > (this.#isEdited ? maxCheapWeight : maxCachedWeight)
   }
 
   static toEdit(cells: Cells): SortedItems {
@@ -364,18 +369,72 @@ class SortedItems implements MemoValue {
   }
 
   static of(cells: Cells): SortedItems {
+    const sorted = SortedItems.#updated(cells)
+    if (sorted.#unreadFrom === undefined) return sorted
+    sorted.#applyChanges([...cells.all(sorted.#unreadFrom)])
+    sorted.#unreadFrom = undefined
+    sorted.#reweigh(cells)
+    return sorted
+  }
+
+  static isLoaded(cells: Cells): boolean {
+    return SortedItems.#updated(cells).#unreadFrom === undefined
+  }
+
+  /** Implements `CrdtType.load`. */
+  static load(cells: Cells, hasTime: () => boolean): number | undefined {
+    const sorted = SortedItems.#updated(cells)
+    if (sorted.#unreadFrom === undefined) return undefined
+    do sorted.#readStep(cells)
+    while (sorted.#unreadFrom !== undefined && hasTime())
+    sorted.#reweigh(cells)
+    return sorted.#unreadFrom === undefined ? undefined : sorted.#readCells
+  }
+
+  /** Returns the memo with all changes applied. If those are unknown, it is a new one, which may have read nothing. */
+  static #updated(cells: Cells): SortedItems {
     const { memo, version } = cells
     let sorted = memo.value instanceof SortedItems ? memo.value : new SortedItems()
     if (version !== undefined && version === sorted.#version) return sorted
     let changed = sorted.#changed(cells)
     if (changed === undefined) {
       sorted = new SortedItems()
-      changed = sorted.#changed(cells) ?? [...cells.all()]
+      changed = sorted.#changed(cells)
     }
-    if (changed.length > 0) sorted.#applyChanges(changed)
+    if (changed === undefined) sorted.#unreadFrom = ''
+    else if (changed.length > 0) sorted.#applyChanges(changed)
     sorted.#version = version
     memo.value = sorted
     return sorted
+  }
+
+  #readStep(cells: Cells): void {
+    const step: Cell[] = []
+    let sizeBytes = 0
+    let next: Path | undefined
+    for (const cell of cells.all(this.#unreadFrom)) {
+      if (step.length >= loadStep.cells || sizeBytes >= loadStep.sizeBytes) {
+        next = cell[0]
+        break
+      }
+      step.push(cell)
+      for (const { value } of cell[1]) sizeBytes += value.length
+    }
+    this.#applyChanges(step, true)
+    this.#readCells += step.length
+    this.#unreadFrom = next
+  }
+
+  /** The cache weighs a memo only when it is replaced. */
+  #reweigh({ memo }: Cells): void {
+    memo.value = undefined
+    memo.value = this
+  }
+
+  static slice(cells: Cells, from: number, to: number): readonly Value[] {
+    const sorted = SortedItems.of(cells)
+    const values = sorted.items.slice(from, to).map(({ value }) => value as Value)
+    return sorted.#withBytes.size === 0 ? values : copyOf(values)
   }
 
   static isContested(cells: Cells): boolean {
@@ -430,11 +489,12 @@ class SortedItems implements MemoValue {
     return changed
   }
 
-  #applyChanges(cells: readonly Cell[]): void {
+  /**
+   * With `isPatch`, each item is moved into place, and otherwise all are sorted again. That is cheaper if an eighth of
+   * them or more have changed. Untuned.
+   */
+  #applyChanges(cells: readonly Cell[], isPatch: boolean = cells.length * 8 < this.items.length): void {
     this.#cachedValues = undefined
-    // If fewer than an eighth of the items changed, splice each into place. Beyond that, a full sort is cheaper.
-    // Untuned.
-    const isPatch = cells.length * 8 < this.items.length
     const touched = new Set<Item>()
     for (const [path, siblings] of cells) {
       const item = this.#itemAt(path, siblings)
@@ -502,21 +562,18 @@ class SortedItems implements MemoValue {
     this.items.splice(indexOf(this.items, item), 1)
   }
 
-  /** Inserts items at their sorted positions. Each run of adjacent items moves the rest of the list only once. */
+  /** Merges items into the list, from its end, so that no item moves twice. */
   #list(added: Item[]): void {
-    added.sort(compareItems)
-    for (let next = 0; next < added.length;) {
-      const at = indexOf(this.items, added[next] as Item)
-      const following = this.items[at]
-      const run: Item[] = []
-      for (; next < added.length && run.length < maxRunLength; next++) {
-        const item = added[next] as Item
-        if (run.length > 0 && following !== undefined && compareItems(item, following) > 0) break
-        item.isListed = true
-        shareSteps(item, run.at(-1) ?? this.items[at - 1], following)
-        run.push(item)
-      }
-      this.items.splice(at, 0, ...run)
+    const { items } = this
+    let unmoved = items.length
+    for (const item of added.sort(compareItems)) items.push(item)
+    for (let waiting = added.length; waiting > 0; waiting--) {
+      const item = added[waiting - 1] as Item
+      const at = indexOf(items, item, unmoved)
+      for (; unmoved > at; unmoved--) items[unmoved - 1 + waiting] = items[unmoved - 1] as Item
+      items[at - 1 + waiting] = item
+      item.isListed = true
+      shareSteps(item, items[at - 1], items[at + waiting])
     }
   }
 
@@ -550,9 +607,9 @@ function weightOf({ position, sizeBytes }: Item): number {
   return itemWeight + stepWeight * position.length + 2 * sizeBytes
 }
 
-/** Returns an item's index, or its insertion point. */
-function indexOf(items: readonly Item[], item: Item): number {
-  return firstIndex(items.length, (at) => compareItems(items[at] as Item, item) >= 0)
+/** Returns an item's index, or its insertion point, among the first `length` items. */
+function indexOf(items: readonly Item[], item: Item, length: number = items.length): number {
+  return firstIndex(length, (at) => compareItems(items[at] as Item, item) >= 0)
 }
 
 function indexArgument(args: Arguments, name: string, length: number, last: number): number {
@@ -674,6 +731,9 @@ export const list: CrdtType<readonly Value[]> = {
   read(cells) {
     return SortedItems.read(cells)
   },
+  load: (cells, hasTime) => SortedItems.load(cells, hasTime),
+  isLoaded: (cells) => SortedItems.isLoaded(cells),
+  slice: (cells, from, to) => SortedItems.slice(cells, from, to),
   isContested(cells) {
     return SortedItems.isContested(cells)
   },
