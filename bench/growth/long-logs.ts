@@ -7,7 +7,7 @@ import { log } from '../../src/crdt/types/log.ts'
 import type { ChangeSet } from '../../src/crdt/change-set.ts'
 import { entryVersion } from '../../src/node/api/untyped-entry-read.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
+import { CountedRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 import { exactly, spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
 import { Daemons, type Daemon } from './daemons.ts'
@@ -121,27 +121,6 @@ export const longLogs: Scenario = {
     for (const logs of sizes) figures.push(...(await measure(logs, plan)))
     return { figures }
   },
-}
-
-class CountedRows extends MapRows {
-  readBytes = 0
-  writtenBytes = 0
-
-  override get(key: Uint8Array): Uint8Array | undefined {
-    const row = super.get(key)
-    this.readBytes += row?.length ?? 0
-    return row
-  }
-
-  override put(key: Uint8Array, value: Uint8Array): void {
-    this.writtenBytes += key.length + value.length
-    super.put(key, value)
-  }
-
-  override del(key: Uint8Array): void {
-    this.writtenBytes += key.length
-    super.del(key)
-  }
 }
 
 function countRows(items: number): Figure[] {

@@ -3,6 +3,7 @@ import { State } from '../../test/support/crdt/state.test-model.ts'
 import { seeds } from '../../test/support/random-runs.ts'
 import { writeDirectoriesOf05 } from '../../test/support/replica/old-directories.test-kit.ts'
 import {
+  CountedRows,
   MapRows,
   bodyOf,
   commit,
@@ -31,26 +32,6 @@ let nowMs = 1_800_000_000_000
 /** Two of these do not fit in one chunk. */
 const item = (at: number): string => `${at}`.padEnd(2100, '.')
 const items = (from: number, to: number): string[] => Array.from({ length: to - from }, (_, at) => item(from + at))
-
-class CountedRows extends MapRows {
-  reads = 0
-  writtenBytes = 0
-
-  override get(key: Uint8Array): Uint8Array | undefined {
-    this.reads++
-    return super.get(key)
-  }
-
-  override put(key: Uint8Array, value: Uint8Array): void {
-    this.writtenBytes += key.length + value.length
-    super.put(key, value)
-  }
-
-  override del(key: Uint8Array): void {
-    this.writtenBytes += key.length
-    super.del(key)
-  }
-}
 
 class Side {
   readonly rows = new CountedRows()

@@ -50,6 +50,29 @@ export class MapRows implements RowReader, RowSink, RowScanner {
   }
 }
 
+export class CountedRows extends MapRows {
+  reads = 0
+  readBytes = 0
+  writtenBytes = 0
+
+  override get(key: Uint8Array): Uint8Array | undefined {
+    const row = super.get(key)
+    this.reads++
+    this.readBytes += row?.length ?? 0
+    return row
+  }
+
+  override put(key: Uint8Array, value: Uint8Array): void {
+    this.writtenBytes += key.length + value.length
+    super.put(key, value)
+  }
+
+  override del(key: Uint8Array): void {
+    this.writtenBytes += key.length
+    super.del(key)
+  }
+}
+
 /** The key of a local row that no part of the node knows. */
 export function unknownLocalKey(name: string): Uint8Array {
   return Uint8Array.of(table.local, ...utf8(name))
