@@ -607,6 +607,18 @@ describe('files', () => {
     expect(broken.err).toMatch(/^malformed: line 2 is not JSON\n/)
   })
 
+  test('[R54] a long log is exported in several lines, which count as one entry', async () => {
+    const value = Array.from({ length: 10_500 }, (_, at) => at)
+    await succeed(['import'], { input: JSON.stringify({ space: 'long', key: 'k', type: 'log', value }) })
+    expect(await succeed(['export', 'long.jsonl', '--space', 'long'])).toBe('1 entry in long.jsonl\n')
+    const lines = (await readFile(join(dir, 'long.jsonl'), 'utf8')).trim().split('\n')
+    const parts = lines.map((line) => JSON.parse(line) as { value?: number[]; items?: number[] })
+    expect([parts.length, parts.flatMap((part) => part.value ?? part.items)]).toEqual([11, value])
+    const cut = await run(['import', '--space', 'long-copy'], { input: lines.slice(0, 2).join('\n') })
+    expect(cut.code).toBe(1)
+    expect(cut.err).toMatch(/^malformed: line 3: the rest of the log k is missing.*--replace/s)
+  })
+
   test('doctor names the process that has the directory open, detects corruption, and quarantines only on request', async () => {
     const open = await run(['doctor', '--dir', 'data'])
     expect(open).toMatchObject({ code: 3 })

@@ -30,9 +30,11 @@ import {
   Handles,
   invalidOption,
   isLiveQuery,
+  partsOf,
   rejectCallback,
   rejectOptions,
   updatable,
+  type EntryPart,
   type FirstQuery,
   type KeyUnder,
   type SchemaRestrictions,
@@ -179,6 +181,18 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         const { concurrent = [], ...entry } = fetched
         yield { ...entry, concurrent } as EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>
         if (++count === maxEntries) return
+      }
+    }
+  }
+
+  /** Like `entries`, with a large entry in several parts. Use `exportLines` instead. */
+  async *entryParts(prefix: string): AsyncGenerator<EntryPart, void, void> {
+    const limit = limits.pageItems
+    for await (const { entries } of this.access.pages('list', { prefix, limit })) {
+      for (const entry of entries) {
+        const { key, type, isLarge } = entry
+        if (isLarge === true) yield* partsOf(entry, this.access.pages('get', { key, type, limit }))
+        else yield entry
       }
     }
   }

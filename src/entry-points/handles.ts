@@ -23,7 +23,9 @@ export {
   importCount,
   importLines,
   lineText,
+  partsOf,
   planImport,
+  type EntryPart,
   type ExistenceCheck,
   type ImportStep,
 } from '../crdt/handles/jsonl-export-import.ts'

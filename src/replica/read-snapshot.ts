@@ -75,6 +75,11 @@ export class ReadSnapshot {
     return entries.fromRow(key, row ?? noCells, this.#rows)
   }
 
+  /** Like `stored`, for any entry. */
+  copyOf(key: string): StoredEntry {
+    return this.unstored.find((copy) => copy.key === key) ?? this.stored(key)
+  }
+
   *#unstoredBefore(key: string | undefined): Generator<StoredEntry, void, void> {
     for (let copy = this.unstored[this.#next]; copy !== undefined; copy = this.unstored[this.#next]) {
       if (key !== undefined && compareUtf8(copy.key, key) >= 0) return

@@ -1,5 +1,6 @@
 /** Commands that read and write entries. */
 import { valueText, shellQuote } from '@skein/core/base'
+import { partsOf, type EntryPart } from '@skein/core/handles'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
@@ -331,7 +332,7 @@ async function getPaged(client: Client, query: AsTyped<ArgumentsOf<'get'>>): Pro
 }
 
 /** Lists entries page by page, so that a large space does not require a large response. */
-export async function* listEntriesPaged(
+async function* listEntriesPaged(
   client: Client,
   inSpace: string,
   {
@@ -353,6 +354,22 @@ export async function* listEntriesPaged(
       const { key, type, isLarge } = entry
       yield isLarge === true ? await getPaged(client, { space: inSpace, key, type, local }) : entry
       if (--remaining === 0) return
+    }
+  }
+}
+
+/** Like `listEntriesPaged`, but yields a large entry in parts, so that it is never in memory as a whole. */
+export async function* listEntryParts(
+  client: Client,
+  inSpace: string,
+  { prefix, local }: { readonly prefix: string | undefined; readonly local: boolean },
+): AsyncGenerator<EntryPart, void, void> {
+  const paging = { space: inSpace, local, limit: pageSize }
+  for await (const { entries } of pagesOf(client, 'list', { ...paging, prefix })) {
+    for (const entry of entries) {
+      const { key, type, isLarge } = entry
+      if (isLarge === true) yield* partsOf(entry, pagesOf(client, 'get', { ...paging, key, type }))
+      else yield entry
     }
   }
 }

@@ -21,7 +21,7 @@ import {
   type Call,
   type Command,
 } from '../command.ts'
-import { localOption, listEntriesPaged } from './entries.ts'
+import { localOption, listEntryParts } from './entries.ts'
 import { spacesOf } from './fleet-status.ts'
 
 export const exportImportCommands: readonly Command[] = [
@@ -29,7 +29,7 @@ export const exportImportCommands: readonly Command[] = [
     name: 'export',
     summary: 'export entries as JSON Lines',
     description:
-      'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"$base64": BASE64}, and are imported as bytes.',
+      'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"$base64": BASE64}, and are imported as bytes. A large log, set or list takes several lines.',
     args: [{ name: 'FILE', optional: true }],
     options: {
       space: { placeholder: 'SPACE', repeatable: true, help: 'Only this space. Default: all spaces.' },
@@ -50,10 +50,11 @@ export const exportImportCommands: readonly Command[] = [
       let count = 0
       const lines = async function* (): AsyncGenerator<string, void, void> {
         for (const space of spaces) {
-          for await (const entry of listEntriesPaged(client, space, selection)) {
+          for await (const part of listEntryParts(client, space, selection)) {
             if (stop?.aborted === true) return
-            const line = lineText({ space, ...entry })
+            const line = lineText(space, part)
             yield `${file === undefined ? call.screen.shown(line) : line}\n`
+            if (part.more === true) continue
             if (++count % 1000 === 0 && file !== undefined) call.screen.progress(`${count} entries, now in ${space}`)
           }
         }
@@ -142,7 +143,7 @@ async function importLines(call: Call): Promise<CommandResult> {
     // Explain how to resume with the remaining lines.
     const rest =
       error instanceof SkeinError && error.code !== 'file_failed'
-        ? 'Each line must be {"space", "key", "type", "value"}. The preceding lines were written. Correct this one, then import the rest.'
+        ? malformedLineHint(error)
         : `${report.hint}${written > 0 ? `\n${partialImportHint(written, count.lines)}` : ''}`
     throw new (error instanceof UnreachableError ? UnreachableError : CommandRejectedError)(
       report.code,
@@ -173,8 +174,14 @@ async function importLines(call: Call): Promise<CommandResult> {
   }
 }
 
+function malformedLineHint({ details }: SkeinError): string {
+  if (details['key'] === undefined)
+    return 'Each line must be {"space", "key", "type", "value"}. The preceding lines were written. Correct this one, then import the rest.'
+  return 'A large entry takes several lines. The preceding lines were written. Import all lines of this entry with --replace, and the rest with --skip.'
+}
+
 function partialImportHint(written: number, lines: number): string {
-  return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} is a large entry, check that it is complete.`
+  return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} belongs to a large entry, check that the entry is complete.`
 }
 
 /** Maximum number of concurrent existence checks. Untuned. */

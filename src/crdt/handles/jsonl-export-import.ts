@@ -1,6 +1,9 @@
 /**
  * Exports and imports entries as JSON Lines, for inspection, migration or seeding. Lines hold values without history:
  * they omit authors, concurrent writes, spent amounts and Skein's own records. `backup` preserves everything.
+ *
+ * A large log, set or list takes several lines. All but the last have `more`, and all but the first have `items` in
+ * place of `value`. Skein 0.5 therefore rejects them, rather than take one for the whole entry.
  */
 import { isReservedKey, reservedPrefix } from '../../base/reserved-keys.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
@@ -16,6 +19,21 @@ interface Line {
   readonly key: string
   readonly type: string
   readonly value?: unknown
+  /** Set if the line continues the entry of the previous line. */
+  readonly items?: unknown
+  /** Set if the next line continues this entry. */
+  readonly more?: true
+}
+
+/** What one line of an export has of an entry. */
+export interface EntryPart extends Omit<Line, 'space'> {
+  readonly failure?: ErrorCode
+}
+
+/** Some items of a large entry. All pages but the last have a cursor. */
+export interface ItemPage {
+  readonly value?: unknown
+  readonly cursor?: unknown
 }
 
 type Operation = Readonly<Record<string, unknown>> & { readonly op: string }
@@ -44,22 +62,31 @@ const textUnits = 50_000
 interface Importer {
   /** The kind of JSON value that the type requires, for the error message. */
   readonly expected: string
-  /** Returns the operations that recreate an entry from its value, or undefined if the value is of another kind. */
-  operations(value: unknown): readonly WeightedOperation[] | undefined
+  /** Set if an entry of the type may take several lines. */
+  readonly hasItems?: true
+  /**
+   * Returns the operations that recreate an entry from its value, or undefined if the value is of another kind. `offset`
+   * is the number of items in the entry's earlier lines.
+   */
+  operations(value: unknown, offset: number): readonly WeightedOperation[] | undefined
 }
 
 function importer<T>(
   expected: string,
   accepts: (value: unknown) => value is T,
-  operations: (value: T) => readonly WeightedOperation[],
+  operations: (value: T, offset: number) => readonly WeightedOperation[],
 ): Importer {
-  return { expected, operations: (value) => (accepts(value) ? operations(value) : undefined) }
+  return { expected, operations: (value, offset) => (accepts(value) ? operations(value, offset) : undefined) }
 }
 
 function elementImporter(make: (values: unknown, at: number) => Operation): Importer {
-  return importer('an array', Array.isArray, (elements: readonly unknown[]) =>
-    splitOperation(elements, (element) => cellWeight + estimateBytes(element), make),
-  )
+  const operations = (elements: readonly unknown[], offset: number): readonly WeightedOperation[] =>
+    splitOperation(
+      elements,
+      (element) => cellWeight + estimateBytes(element),
+      (values, at) => make(values, offset + at),
+    )
+  return { ...importer('an array', Array.isArray, operations), hasItems: true }
 }
 
 /** Claims and budgets are skipped and reported, because a copy would duplicate the lease or the escrow rights. */
@@ -165,39 +192,74 @@ function estimateBytes(value: unknown, depth: number = 0): number {
  * Returns the operations that recreate the line's entry, or undefined if its type cannot be imported. Throws
  * `malformed` if the value does not fit the type, so that `replace` never deletes an entry for such a line.
  */
-function operationsFor({ key, type, value }: Line, number: number): readonly WeightedOperation[] | undefined {
+function operationsFor(line: Line, offset: number, number: number): readonly WeightedOperation[] | undefined {
+  const { key, type, more } = line
   if (!Object.hasOwn(importers, type)) return undefined
   const typeImporter = importers[type as keyof typeof importers]
-  const operations = typeImporter.operations(value)
+  if (more === true && typeImporter.hasItems !== true)
+    throw new SkeinError('malformed', `line ${number}: the ${type} ${key} must be on one line`, { line: number })
+  const operations = typeImporter.operations(contentOf(line), offset)
   if (operations !== undefined) return operations
   const message = `line ${number}: the value of the ${type} ${key} must be ${typeImporter.expected}`
   throw new SkeinError('malformed', message, { line: number })
+}
+
+function contentOf({ value, items }: Line): unknown {
+  return items === undefined ? value : items
 }
 
 /** Parses one line of an import. Throws `malformed`, with the line number, if the line is invalid. */
 function parseLine(text: string, number: number, into: string | undefined): Line {
   const line = tryParseJson(text)
   if (line === undefined) throw new SkeinError('malformed', `line ${number} is not JSON`, { line: number })
-  const { space: own, key, type, value } = asFields(line)
+  const { space: own, key, type, value, items, more } = asFields(line)
   const space = into ?? own
   if (typeof space !== 'string' || typeof key !== 'string' || typeof type !== 'string') {
     throw new SkeinError('malformed', `line ${number} must have a space, a key and a type`, { line: number })
   }
-  return { space, key, type, value }
+  return { space, key, type, value, ...(value === undefined && { items }), ...(more === true && { more }) }
+}
+
+/** Throws `malformed` unless `line` continues an entry exactly if `previous` has announced that. */
+function checkSequence(previous: Line | undefined, line: Line | undefined, number: number): void {
+  const continues = line?.items !== undefined
+  if (previous?.more === true) {
+    const { space, key, type } = previous
+    if (continues && line.space === space && line.key === key && line.type === type) return
+    const message = `line ${number}: the rest of the ${type} ${key} is missing. If the entry was new or replaced, it is now incomplete`
+    throw new SkeinError('malformed', message, { line: number, key })
+  }
+  if (!continues) return
+  const message = `line ${number} continues the ${line.type} ${line.key}, whose earlier lines are missing`
+  throw new SkeinError('malformed', message, { line: number, key: line.key })
 }
 
 /**
- * Formats an entry as one line of JSON. Throws if the node cannot read the entry's value, rather than export the entry
+ * Formats an entry, or a part of one, as a line of JSON. Throws if the node cannot read the entry's value, rather than export the entry
  * without its value.
  */
-export function lineText({ space, key, type, value, failure }: Line & { readonly failure?: ErrorCode }): string {
+export function lineText(space: string, { key, type, value, items, more, failure }: EntryPart): string {
   if (failure !== undefined) {
     throw new SkeinError(failure, `cannot export ${key} in space ${space}: this node cannot read it`, {
       space,
       key,
     })
   }
-  return JSON.stringify({ space, key, type, value } satisfies Line)
+  return JSON.stringify({ space, key, type, value, items, more })
+}
+
+/** Turns each page of a large entry into a part. Throws if the pages end early. */
+export async function* partsOf(
+  { key, type }: Pick<EntryPart, 'key' | 'type'>,
+  pages: AsyncIterable<ItemPage>,
+): AsyncGenerator<EntryPart, void, void> {
+  let isOpen = false
+  for await (const { value, cursor } of pages) {
+    const content = isOpen ? { items: value } : { value }
+    isOpen = cursor !== undefined
+    yield { key, type, ...content, ...(isOpen && { more: true }) }
+  }
+  if (isOpen) throw new SkeinError('not_found', `${key} was deleted during its export: export again`, { key })
 }
 
 interface Writes {
@@ -209,7 +271,7 @@ interface Writes {
 export interface LinesHost {
   spaceNames(): Promise<readonly string[]>
   space(name: string): {
-    entries(query: { readonly prefix: string }): AsyncIterable<Omit<Line, 'space'> & { readonly failure?: ErrorCode }>
+    entryParts(prefix: string): AsyncIterable<EntryPart>
     has(key: string): boolean | Promise<boolean>
     transact(work: (tx: Writes) => unknown): { readonly durable: Promise<void> }
   }
@@ -221,12 +283,12 @@ export interface ExportOptions {
   readonly prefix?: string
 }
 
-/** One line for each entry, without the line break. */
+/** Yields a line for each entry, without the line break, and several for a large log, set or list. */
 export async function* exportLines(host: LinesHost, options: ExportOptions = {}): AsyncGenerator<string, void, void> {
   const { spaces = await host.spaceNames(), prefix = '' } = checkOptions(options, ['spaces', 'prefix'])
   for (const space of spaces) {
-    for await (const { value, ...entry } of host.space(space).entries({ prefix })) {
-      yield lineText({ space, ...entry, value: jsonOf(value) })
+    for await (const part of host.space(space).entryParts(prefix)) {
+      yield lineText(space, { ...part, value: jsonOf(part.value), items: jsonOf(part.items) })
     }
   }
 }
@@ -283,14 +345,15 @@ function warn({ lines, warnings }: ImportCount, key: string, message: string): v
 }
 
 /** Says what the import of a line may lose. A line cannot show this for certain, so it is imported as it stands. */
-function possibleLoss({ key, type, value }: Line): string | undefined {
+function possibleLoss(line: Line): string | undefined {
+  const { key, type, value } = line
   if (type === 'record' && /^task\/[^/]+\/./s.test(key) && Array.isArray(asFields(value)['input']))
     return 'tasks were imported as ordinary records: they will not run, and their receipts will not stop an effect from running again'
   if (/^(?:seen\/|pays\/|history\/(?:agent|plan|ran)\/|skein:)/.test(key))
     return 'what reconcilers and agent controllers had recorded was imported as ordinary entries, which they do not read: they observe their resources anew'
   if (type === 'text' && value === '')
     return 'empty texts were not created: an export lacks what an editor stores outside the plain text'
-  return hasExportedBytes(value) ? 'bytes were imported as {"base64": …} objects' : undefined
+  return hasExportedBytes(contentOf(line)) ? 'bytes were imported as {"base64": …} objects' : undefined
 }
 
 /** Exports of 0.5 and earlier wrote bytes in a form that an ordinary object may have too. */
@@ -368,6 +431,9 @@ async function* allSteps(
     waitingEntries.clear()
     return steps
   }
+  let previous: Line | undefined
+  /** What the earlier lines of the current entry have brought. */
+  let earlier = { items: 0, hasSteps: false, hasLoss: false }
   for await (const text of source) {
     count.lines++
     if (text.trim() === '') continue
@@ -375,42 +441,48 @@ async function* allSteps(
     let operations: readonly WeightedOperation[] | undefined
     try {
       line = parseLine(text, count.lines, into)
-      operations = operationsFor(line, count.lines)
+      checkSequence(previous, line, count.lines)
+      if (line.items === undefined) earlier = { items: 0, hasSteps: false, hasLoss: false }
+      operations = operationsFor(line, earlier.items, count.lines)
     } catch (error) {
       yield flush()
       throw error
     }
+    previous = line
     const { space, key, type } = line
     const entry = JSON.stringify([space, key])
+    const isFirstLine = line.items === undefined
     if (operations === undefined) {
-      count.leftOut[type] = (count.leftOut[type] ?? 0) + 1
+      if (isFirstLine) count.leftOut[type] = (count.leftOut[type] ?? 0) + 1
       continue
     }
     if (isReservedKey(key)) {
-      warn(count, key, `keys that begin with ${reservedPrefix} are reserved, and were not imported`)
+      if (isFirstLine) warn(count, key, `keys that begin with ${reservedPrefix} are reserved, and were not imported`)
       continue
     }
-    const loss = possibleLoss(line)
+    const loss = earlier.hasLoss ? undefined : possibleLoss(line)
     if (loss !== undefined) warn(count, key, loss)
-    count.entries++
+    earlier.hasLoss ||= loss !== undefined
+    if (line.more === true) earlier.items += (contentOf(line) as readonly unknown[]).length
+    if (isFirstLine) count.entries++
     // If the current group already writes this entry, end the group first, so that this line sees the earlier line's
     // writes.
-    if (waitingEntries.has(entry)) yield flush()
-    let isFirst = true
-    for (const { operation, weight } of replace ? [deletion, ...operations] : operations) {
+    if (isFirstLine && waitingEntries.has(entry)) yield flush()
+    for (const { operation, weight } of replace && isFirstLine ? [deletion, ...operations] : operations) {
       if (
         waiting.length >= maxOperationsPerChange ||
         (waiting.length > 0 && waitingWeight + weight > maxChangeWeight)
       ) {
         yield flush()
       }
-      waiting.push({ space, key, type, operation, isFirst })
+      waiting.push({ space, key, type, operation, isFirst: !earlier.hasSteps })
       waitingWeight += weight
       waitingEntries.add(entry)
-      isFirst = false
+      earlier.hasSteps = true
     }
   }
   yield flush()
+  checkSequence(previous, undefined, count.lines + 1)
 }
 
 /**

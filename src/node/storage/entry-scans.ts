@@ -5,6 +5,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { hiddenUnder } from '../../base/reserved-keys.ts'
 import type { Row, RowRange, RowScanner } from '../../base/row-interfaces.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { ReadSnapshot } from '../../replica/read-snapshot.ts'
 import { KeyWriter, prefixRange, table } from '../../replica/row-keys.ts'
@@ -19,6 +20,8 @@ import { SortedView } from './sorted-scan.ts'
 const mergePollMs = 10
 /** A snapshot merge that makes no step for this long is taken to be stuck, as it is on a full disk. Untuned. */
 const mergeSilenceMs = 5000
+/** How often the loading of a list may start over, because it was evicted or changed too much. Untuned. */
+const maxLoadRestarts = 3
 
 type ScanHost = Pick<NodeCore, 'replica' | 'store' | 'scheduler' | 'now' | 'checkReadable'>
 
@@ -36,6 +39,13 @@ interface ScanScope {
   readonly hidden?: string
   /** The scan omits expired values, and skips the entries that have no others. */
   readonly needsValue?: true
+  /** `read` gets a copy of these entries, which later writes do not change. */
+  readonly isKept?: ((entry: StoredEntry) => boolean) | undefined
+}
+
+/** Reports whether `EntryScans.load` has nothing to do for an entry. */
+export function isLoaded(entry: StoredEntry): boolean {
+  return entry.types().every((type) => typeOf(type)?.isLoaded?.(entry.cells(type)) ?? true)
 }
 
 export class EntryScans {
@@ -68,6 +78,30 @@ export class EntryScans {
       if (space.deleted || space.summarize(replica.read(space).entry(key), () => scheduler.hasTime())) return
       await scheduler.enter(caller)
     }
+  }
+
+  /** Loads a long list in steps; see `CrdtType.load`. If that keeps starting over, the next use loads it at once. */
+  async load(space: Space, key: string, caller: string): Promise<void> {
+    const { replica, scheduler } = this.#node
+    for (let restarts = 0, readBefore = 0; restarts <= maxLoadRestarts;) {
+      await this.awaitMerge(space, [key])
+      this.#node.checkReadable()
+      if (space.deleted) return
+      const entry = replica.read(space).entry(key)
+      const [read] = entry
+        .types()
+        .flatMap((type) => typeOf(type)?.load?.(entry.cells(type), () => scheduler.hasTime()) ?? [])
+      if (read === undefined) return
+      if (read <= readBefore) restarts++
+      readBefore = read
+      await scheduler.enter(caller)
+    }
+  }
+
+  /** Lets other callers run, if this one has used up its time. */
+  async pause(caller: string): Promise<void> {
+    if (!this.#node.scheduler.tryContinue(caller)) await this.#node.scheduler.enter(caller)
+    this.#node.checkReadable()
   }
 
   /** Like `summarize`, for the scan's own copy of an entry. */
@@ -126,20 +160,24 @@ export class EntryScans {
     return this.#scan(space, { prefix, after, caller }, read)
   }
 
-  /** Like `entries`, but only those that an application's listing includes: they exist, and pass `selectsKey`. */
+  /**
+   * Like `entries`, but only those that an application's listing includes: they exist, and pass `selectsKey`. `read` may
+   * keep an entry that `isKept` accepts, for as long as the scan runs.
+   */
   selected<T>(
     space: Space,
     prefix: string,
     after: string,
     read: (entry: StoredEntry) => T,
     caller?: string,
+    isKept?: (entry: StoredEntry) => boolean,
   ): AsyncGenerator<T, void, void> {
-    return this.#scan(space, { prefix, after, caller, hidden: hiddenUnder(prefix), needsValue: true }, read)
+    return this.#scan(space, { prefix, after, caller, hidden: hiddenUnder(prefix), needsValue: true, isKept }, read)
   }
 
   async *#scan<T>(
     space: Space,
-    { prefix, after, caller, hidden, needsValue }: ScanScope,
+    { prefix, after, caller, hidden, needsValue, isKept }: ScanScope,
     read: (entry: StoredEntry) => T,
   ): AsyncGenerator<T, void, void> {
     this.#node.checkReadable()
@@ -172,10 +210,11 @@ export class EntryScans {
     for await (const page of pagesOf(snapshot, ranges)) {
       this.#node.checkReadable()
       if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted during the scan`)
-      for (const entry of frozen.entries(page)) {
+      for (const found of frozen.entries(page)) {
         // The entries that are not stored yet come from outside the ranges too.
-        if (hidden !== undefined && entry.key.startsWith(hidden)) continue
-        if (needsValue === true && !entry.exists) continue
+        if (hidden !== undefined && found.key.startsWith(hidden)) continue
+        if (needsValue === true && !found.exists) continue
+        const entry = isKept?.(found) === true ? frozen.copyOf(found.key) : found
         const isReady = caller === undefined || entry.isSummarized
         const loaded = isReady ? entry : await this.#summarizeCopy(entry.copy(snapshot), caller)
         const visible = hidesExpired ? loaded.withoutExpired(nowMs) : loaded

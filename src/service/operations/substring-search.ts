@@ -5,7 +5,7 @@ import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import { readEntry } from '../../node/api/untyped-entry-read.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { hasPermission, isSpaceVisible, type Caller } from '../auth/authorize.ts'
-import { isTooLargeToRead } from '../entries/large-entry-pages.ts'
+import { isTooLargeToRead } from '../../node/api/large-entry-pages.ts'
 import type { Service } from '../service.ts'
 import { boolean, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 

@@ -9,8 +9,9 @@ import type { Path, Siblings } from '../../crdt/cell-model-and-merge.ts'
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { requireType } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
-import { siblingsOf, stampOf, type EntryRead, defaultTypeOf } from '../../node/api/untyped-entry-read.ts'
+import { siblingsOf, stampOf, type EntryRead, defaultTypeOf } from './untyped-entry-read.ts'
 import type { CellSibling } from '../../crdt/handles/access-interface.ts'
+import type { ItemPage } from '../../crdt/handles/jsonl-export-import.ts'
 import { roughSize } from '../../base/encoding/value.ts'
 
 /** Options for reading an entry. */
@@ -99,14 +100,30 @@ export function readEntryPage(
   return { key: entry.key, type: type.name, ...stamp, ...page }
 }
 
+/** Yields all items of an entry that does not change meanwhile, in pages. It awaits `pause` between steps. */
+export async function* allPagesOf(
+  entry: StoredEntry,
+  type: CrdtType,
+  pause: () => Promise<void>,
+): AsyncGenerator<ItemPage, void, void> {
+  while (type.load?.(entry.cells(type.id), () => false) !== undefined) await pause()
+  let after: EntryPagePosition | undefined
+  do {
+    const page = readEntryPage(entry, { type: type.name, siblings: false, after, limit: limits.pageItems })
+    after = page?.next
+    yield { value: page?.value, cursor: after }
+    await pause()
+  } while (after !== undefined)
+}
+
 function readItemPage(type: CrdtType, cells: Cells, { after, limit }: EntryPageQuery): EntryPage {
   const from = typeof after === 'number' ? after : 0
-  const all = type.read(cells).value as readonly unknown[]
-  let to = from
-  for (let sizeBytes = 0; to < all.length && to < from + limit && sizeBytes < limits.pageBytes; to++) {
-    sizeBytes += roughSize(all[to])
+  const items = type.slice?.(cells, from, from + limit + 1) ?? []
+  let count = 0
+  for (let sizeBytes = 0; count < Math.min(items.length, limit) && sizeBytes < limits.pageBytes; count++) {
+    sizeBytes += roughSize(items[count])
   }
-  return { value: all.slice(from, to), siblings: undefined, next: to < all.length ? to : undefined }
+  return { value: items.slice(0, count), siblings: undefined, next: count < items.length ? from + count : undefined }
 }
 
 function readCellPage(type: CrdtType, cells: Cells, { after, limit, siblings }: EntryPageQuery): EntryPage {
