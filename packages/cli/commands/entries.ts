@@ -1,6 +1,5 @@
 /** Commands that read and write entries. */
 import { valueText, shellQuote } from '@skein/core/base'
-import { partsOf, type EntryPart } from '@skein/core/handles'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
@@ -354,22 +353,6 @@ async function* listEntriesPaged(
       const { key, type, isLarge } = entry
       yield isLarge === true ? await getPaged(client, { space: inSpace, key, type, local }) : entry
       if (--remaining === 0) return
-    }
-  }
-}
-
-/** Like `listEntriesPaged`, but yields a large entry in parts, so that it is never in memory as a whole. */
-export async function* listEntryParts(
-  client: Client,
-  inSpace: string,
-  { prefix, local }: { readonly prefix: string | undefined; readonly local: boolean },
-): AsyncGenerator<EntryPart, void, void> {
-  const paging = { space: inSpace, local, limit: pageSize }
-  for await (const { entries } of pagesOf(client, 'list', { ...paging, prefix })) {
-    for (const entry of entries) {
-      const { key, type, isLarge } = entry
-      if (isLarge === true) yield* partsOf(entry, pagesOf(client, 'get', { ...paging, key, type }))
-      else yield entry
     }
   }
 }

@@ -3,14 +3,22 @@
  * value only. It omits the history, authors, concurrent writes, expiry times and the amounts spent from budgets. Use
  * `skein backup` to preserve everything.
  */
-import { countText, oneLine, SkeinError } from '@skein/core/base'
+import { countText, limits, oneLine, SkeinError } from '@skein/core/base'
 import { createReadStream, createWriteStream } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
 import { once } from 'node:events'
 import { addAbortSignal } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { importCount, lineText, planImport, type ExistenceCheck, type ImportStep } from '@skein/core/handles'
-import { responseTimeoutMs, type Client } from '../http-client.ts'
+import {
+  importCount,
+  lineText,
+  partsOf,
+  planImport,
+  type EntryPart,
+  type ExistenceCheck,
+  type ImportStep,
+} from '@skein/core/handles'
+import { pagesOf, responseTimeoutMs, type Client } from '../http-client.ts'
 import { readLines } from '../read-files.ts'
 import {
   UnreachableError,
@@ -21,7 +29,7 @@ import {
   type Call,
   type Command,
 } from '../command.ts'
-import { localOption, listEntryParts } from './entries.ts'
+import { localOption } from './entries.ts'
 import { spacesOf } from './fleet-status.ts'
 
 export const exportImportCommands: readonly Command[] = [
@@ -95,6 +103,22 @@ export const exportImportCommands: readonly Command[] = [
     run: importLines,
   },
 ]
+
+/** Yields the entries of a space, and a large one in parts, so that it is never in memory as a whole. */
+async function* listEntryParts(
+  client: Client,
+  inSpace: string,
+  { prefix, local }: { readonly prefix: string | undefined; readonly local: boolean },
+): AsyncGenerator<EntryPart, void, void> {
+  const paging = { space: inSpace, local, limit: limits.pageItems }
+  for await (const { entries } of pagesOf(client, 'list', { ...paging, prefix })) {
+    for (const entry of entries) {
+      const { key, type, isLarge } = entry
+      if (isLarge === true) yield* partsOf(entry, pagesOf(client, 'get', { ...paging, key, type }))
+      else yield entry
+    }
+  }
+}
 
 /** Returns the file argument, or undefined for standard input or output (no argument, or `-`). */
 function fileOf({ args: [file] }: Call): string | undefined {
