@@ -12,7 +12,7 @@ import { connect } from '../../packages/client/index.ts'
 import type { LinkRule } from '../../packages/testing/cluster/network.ts'
 import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { freePort } from '../../test/cluster/ports.ts'
-import type { Usage } from './probe.ts'
+import type { ProbeRequest, Usage } from './probe.ts'
 
 export const program = fileURLToPath(new URL('../../bin/skein.js', import.meta.url))
 const probe = new URL('probe.ts', import.meta.url).href
@@ -96,8 +96,12 @@ export class Daemon {
   /** Returns what the daemon has used since the previous call. */
   async usage(): Promise<Usage> {
     const response = once(this.#child, 'message') as Promise<[Usage]>
-    this.#child.send('usage')
+    this.#child.send('usage' satisfies ProbeRequest)
     return (await response)[0]
+  }
+
+  watchLiveMemory(): void {
+    this.#child.send('watch live memory' satisfies ProbeRequest)
   }
 
   async stop(signal: 'SIGTERM' | 'SIGKILL' = 'SIGTERM'): Promise<void> {

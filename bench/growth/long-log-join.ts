@@ -36,7 +36,14 @@ async function redisForkMs(dir: string, items: number): Promise<number> {
   return Number(/latest_fork_usec:(\d+)/.exec(await primary.call('INFO', 'stats'))?.[1]) / 1000
 }
 
-async function measure(items: number, progress: Plan['progress']): Promise<Figure[]> {
+interface Measured {
+  readonly figures: readonly Figure[]
+  /** The peaks of the new node. */
+  readonly residentMb: number
+  readonly liveMb: number
+}
+
+async function measure(items: number, progress: Plan['progress']): Promise<Measured> {
   const size = `${items.toLocaleString('en')} items`
   const ms = (name: string, value: number): Figure => ({ name: `${name}, ${size}`, unit: 'ms', value: spread([value]) })
   const mb = (name: string, value: number): Figure => ({ ...ms(name, value), unit: 'MB' })
@@ -60,8 +67,9 @@ async function measure(items: number, progress: Plan['progress']): Promise<Figur
   const figures = [
     { ...ms('longest stall of the sender', sent.stallMs), goal },
     { ...ms('longest stall of the new node', received.stallMs), goal },
-    mb('peak memory of the sender', sent.peakMb),
-    mb('peak memory of the new node', received.peakMb),
+    mb('peak resident memory of the sender', sent.peakMb),
+    mb('peak resident memory of the new node', received.peakMb),
+    mb('the same without mapped files', received.peakAnonymousMb),
     ms('processor time of the sender', sent.cpuMs),
     ms('processor time of the new node', received.cpuMs),
   ]
@@ -72,14 +80,35 @@ async function measure(items: number, progress: Plan['progress']): Promise<Figur
     ms('longest stall in a backup', await stallDuring(receiver, 'backup', join(daemons.dir, 'backup'))),
     ms('longest stall in an export', await stallDuring(receiver, 'export', join(daemons.dir, 'export'))),
   )
+
+  progress(`fetching ${size} again, with forced garbage collections`)
+  await receiver.stop()
+  const watched = await daemons.start(2)
+  watched.watchLiveMemory()
+  await watched.equals(sender, 's')
+  const { peakLiveMb } = await watched.usage()
+  figures.push(mb('peak live heap and buffers of a new node', peakLiveMb))
   if (redisVersion !== undefined)
     figures.push(ms('fork of Redis for a full sync', await redisForkMs(daemons.dir, items)))
-  return figures
+  return { figures, residentMb: received.peakMb, liveMb: peakLiveMb }
 }
 
 async function run({ quick, size, progress }: Plan): Promise<Outcome> {
   const largest = size ?? (quick ? 40_000 : 1_000_000)
-  return { figures: [...(await measure(largest / 10, progress)), ...(await measure(largest, progress))] }
+  const [short, long] = [await measure(largest / 10, progress), await measure(largest, progress)]
+  const growth = (name: string, ratio: number): Figure => ({
+    name: `${name} of the new node, beside a tenth of the items`,
+    unit: 'x',
+    value: spread([ratio]),
+  })
+  return {
+    figures: [
+      ...short.figures,
+      ...long.figures,
+      growth('resident memory', long.residentMb / short.residentMb),
+      { ...growth('live memory', long.liveMb / short.liveMb), goal: { atMost: 1.2 } },
+    ],
+  }
 }
 
 export const longLogJoin: Scenario = {
