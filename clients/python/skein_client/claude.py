@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from .asynchronous import awaited
-from .log import Log, logs
+from .log import AsyncLog, logs_async
 from .versions import check_framework
 
 check_framework("claude")
@@ -19,44 +18,39 @@ from claude_agent_sdk import (  # noqa: E402
 )
 
 if TYPE_CHECKING:
-    from .client import Space
+    from . import AsyncSpace, Space
 
 
 class SkeinSessionStore(SessionStore):
     """Pass it as `session_store` of `ClaudeAgentOptions`."""
 
-    def __init__(self, space: Space) -> None:
+    def __init__(self, space: Space | AsyncSpace) -> None:
         self._space = space
 
-    def _log(self, key: SessionKey | SessionListSubkeysKey) -> Log:
+    def _log(self, key: SessionKey | SessionListSubkeysKey) -> AsyncLog:
         subpath: Any = key.get("subpath")
         names = [key["project_key"], key["session_id"], *([subpath] if subpath else [])]
-        return Log(self._space, *names, framework="claude-agent-sdk")
+        return AsyncLog(self._space, *names, framework="claude-agent-sdk")
 
-    def _append(self, key: SessionKey, entries: list[SessionStoreEntry]) -> None:
-        self._log(key).append(entries)
+    async def append(self, key: SessionKey, entries: list[SessionStoreEntry]) -> None:
+        await self._log(key).append(entries)
 
-    def _load(self, key: SessionKey) -> list[SessionStoreEntry] | None:
+    async def load(self, key: SessionKey) -> list[SessionStoreEntry] | None:
         # The SDK resends entries if it gets no response, so those with a `uuid` are deduplicated.
         unique: dict[object, SessionStoreEntry] = {}
-        for index, entry in enumerate(self._log(key).last()):
+        for index, entry in enumerate(await self._log(key).last()):
             unique.setdefault(entry.get("uuid", index), entry)
         return [*unique.values()] or None
 
-    def _list_sessions(self, project_key: str) -> list[SessionStoreListEntry]:
-        sessions = [names[1] for names in logs(self._space, project_key) if len(names) == 2]
+    async def list_sessions(self, project_key: str) -> list[SessionStoreListEntry]:
+        sessions = [names[1] async for names in logs_async(self._space, project_key) if len(names) == 2]
         keys: list[SessionKey] = [{"project_key": project_key, "session_id": id} for id in sessions]
-        ends = [(key["session_id"], next(self._log(key).read(1), None)) for key in keys]
+        ends = [(key["session_id"], await anext(self._log(key).read(1), None)) for key in keys]
         return [{"session_id": id, "mtime": end.at_ms} for id, end in ends if end]
 
-    def _delete(self, key: SessionKey) -> None:
-        self._log(key).clear()
+    async def delete(self, key: SessionKey) -> None:
+        await self._log(key).clear()
 
-    def _list_subkeys(self, key: SessionListSubkeysKey) -> list[str]:
-        return [names[2] for names in logs(self._space, key["project_key"], key["session_id"]) if len(names) == 3]
-
-    append = awaited(_append)
-    load = awaited(_load)
-    list_sessions = awaited(_list_sessions)
-    delete = awaited(_delete)
-    list_subkeys = awaited(_list_subkeys)
+    async def list_subkeys(self, key: SessionListSubkeysKey) -> list[str]:
+        paths = logs_async(self._space, key["project_key"], key["session_id"])
+        return [names[2] async for names in paths if len(names) == 3]

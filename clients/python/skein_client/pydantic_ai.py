@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from .asynchronous import AsyncTask, awaited
-from .log import Log
-from .tasks import Task
-from .turns import IfBusy, Listener, begin, may_call, notify
+from .log import AsyncLog
+from .turns import IfBusy, Listener, may_call, notify, taking_turn
 from .versions import check_framework
 
 check_framework("pydantic-ai")
@@ -16,22 +14,22 @@ from pydantic_ai import Agent, DeferredToolRequests, DeferredToolResults  # noqa
 from pydantic_ai.messages import ModelMessage, ModelMessagesTypeAdapter, ModelResponse  # noqa: E402
 
 if TYPE_CHECKING:
-    from .client import Space
+    from . import AsyncSpace, AsyncTask, Space, Task
 
 
 class SkeinHistory:
-    def __init__(self, space: Space, conversation: str) -> None:
-        self.log = Log(space, conversation, framework="pydantic-ai")
+    def __init__(self, space: Space | AsyncSpace, conversation: str) -> None:
+        self.log = AsyncLog(space, conversation, framework="pydantic-ai")
         self._space = space
 
     async def messages(self, limit: int | None = None) -> list[ModelMessage]:
         """Returns the messages for `message_history`: all, or the last `limit`."""
-        return _messages(await awaited(Log.last)(self.log, limit), "")
+        return _messages(await self.log.last(limit), "")
 
     async def add(self, messages: list[ModelMessage], turn: str = "") -> None:
         """Adds messages, such as `result.new_messages()`."""
         items = ModelMessagesTypeAdapter.dump_python(messages, mode="json")
-        await awaited(Log.append)(self.log, [{"turn": turn, "message": item} for item in items])
+        await self.log.append([{"turn": turn, "message": item} for item in items])
 
     async def take_turn(
         self,
@@ -49,9 +47,19 @@ class SkeinHistory:
         question in the console, and the task occupies no worker until it is answered. `settings` such as `deps` and
         `usage_limits` are passed to `agent.iter`. With `on_event`, the model's responses are streamed.
         """
-        await begin(self._space, task, f"{self.log.path}turn", if_busy)
+        async with taking_turn(self._space, task, f"{self.log.path}turn", if_busy):
+            return await self._run(task, agent, prompt, on_event, settings)
+
+    async def _run(
+        self,
+        task: Task | AsyncTask,
+        agent: Agent[Any, Any],
+        prompt: Any,
+        on_event: Listener | None,
+        settings: dict[str, Any],
+    ) -> Any:
         # Another turn may have appended in the meantime. Sort this turn's messages last, to continue from them.
-        items = sorted(await awaited(Log.last)(self.log), key=lambda item: bool(item["turn"] == task.id))
+        items = sorted(await self.log.last(), key=lambda item: bool(item["turn"] == task.id))
         history = _messages(items, task.id)
         has_begun = any(item["turn"] == task.id for item in items)
         last = history[-1] if history else None

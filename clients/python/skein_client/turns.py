@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from functools import partial
-from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, Literal, get_args
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import Any, Literal, get_args
 
-from .asynchronous import awaited
-from .http import JSON, SkeinError
-from .tasks import Attempt, Later, RejectedError, Task
-from .texts import digest_of, json_of
-
-if TYPE_CHECKING:
-    from .client import Space
+from ._async import driver
+from ._async.space import AsyncSpace
+from ._attempts import Attempt, Later, RejectedError
+from ._errors import VersionMismatchError, error_of
+from ._scope import HasScope, scope_of
+from ._sync.tasks import Task
+from ._texts import digest_of, json_of
+from ._values import Value
 
 IfBusy = Literal["wait", "refuse", "interrupt"]
 """What a turn does while another turn of its conversation is unfinished: wait, be cancelled, or cancel the other."""
@@ -22,59 +22,76 @@ Listener = Callable[[Any], object]
 """Receives each event of a run as the framework streams it. It may be async."""
 
 
-async def begin(space: Space, turn: Attempt, key: str, if_busy: IfBusy) -> None:
-    """Locks the conversation for this turn until the turn finishes, including while it waits for an operator."""
+@asynccontextmanager
+async def taking_turn(space: HasScope, turn: Attempt, key: str, if_busy: IfBusy) -> AsyncGenerator[None]:
+    """
+    Locks the conversation for this turn until the turn finishes, including while it waits for an operator. If another
+    worker takes over the turn, the block is cancelled.
+    """
     if if_busy not in get_args(IfBusy):
         raise ValueError(f"if_busy must be wait, refuse or interrupt, not {if_busy!r}")
-    current = asyncio.current_task()
-    if isinstance(turn, Task) and current is not None:
-        turn.on_lost = partial(asyncio.get_running_loop().call_soon_threadsafe, current.cancel)
-    await awaited(_take)(space, turn, key, if_busy)
+    loop, interrupt, on_lost = asyncio.get_running_loop(), driver.Interrupt(), turn.on_lost
+
+    def cancel() -> None:
+        error = error_of("stale_fence", f"another worker has taken over {turn.id}, or it was cancelled")
+        with suppress(RuntimeError):  # The loop has ended.
+            loop.call_soon_threadsafe(interrupt.fire, error)
+        on_lost()
+
+    # An asyncio task cancels its own `with` block. A blocking one does not know this loop.
+    if isinstance(turn, Task):
+        turn.on_lost = cancel
+    try:
+        await _lock(AsyncSpace(scope_of(space)), turn, key, if_busy)
+        yield
+    except BaseException as error:
+        interrupt.end(error)
+        raise
+    else:
+        interrupt.end(None)
+    finally:
+        turn.on_lost = on_lost
 
 
-def _take(space: Space, turn: Attempt, key: str, if_busy: IfBusy) -> None:
+async def _lock(space: AsyncSpace, turn: Attempt, key: str, if_busy: IfBusy) -> None:
     while True:
-        entry = space.get(key)
-        holder = entry and entry["value"]
-        if holder == turn.id:
+        holder = await space.register(key).get()
+        if holder.value == turn.id:
             return
-        other = (holder and space.tasks.get(holder)) or {"state": "done"}
-        if other["state"] not in ("done", "cancelled"):
+        other = await space.tasks.get(holder.value) if holder.value else None
+        if other is not None and other.state not in ("done", "cancelled"):
             if if_busy == "wait":
-                raise Later(0, blocked_by=holder)
+                raise Later(0, blocked_by=other.id)
             if if_busy == "refuse":
-                raise RejectedError(f"{holder} of this conversation is not over", non_retryable=True)
-            space.tasks.decide(holder, "drop", f"{turn.id} interrupts it")
-            for question in other.get("after", ()):
-                if (space.tasks.get(question) or {}).get("state") == "escalated":
-                    space.tasks.decide(question, "drop")
-            if other["state"] == "running":
+                raise RejectedError(f"{other.id} of this conversation is not over", non_retryable=True)
+            await space.tasks.decide(other.id, "drop", f"{turn.id} interrupts it")
+            for id in other.after or ():
+                question = await space.tasks.get(id)
+                if question is not None and question.state == "escalated":
+                    await space.tasks.decide(id, "drop")
+            if other.state == "running":
                 # The other worker learns of the cancellation at its next heartbeat.
                 raise Later(turn.lease_ms // 3)
-        try:
-            operation = {"type": "register", "op": "set", "value": turn.id}
-            space.write(key, operation, based_on=entry["version"] if entry else "", wait="none")
+        with suppress(VersionMismatchError):
+            # The turn's first durable write makes this one durable too.
+            await space.as_(based_on=holder.version, durability="memory").register(key).set(turn.id)
             return
-        except SkeinError as error:
-            if error.code != "version_mismatch":
-                raise
 
 
 async def notify(listener: Listener | None, event: object) -> None:
-    answer = listener and listener(event)
-    if isawaitable(answer):
-        await answer
+    if listener is not None:
+        await driver.result_of(listener(event))
 
 
-def ask(space: Space, turn: Attempt, position: JSON, question: str, *options: str) -> str:
+async def ask(space: HasScope, turn: Attempt, position: Value, question: str, *options: str) -> str:
     """
     Asks an operator. The answer is bound to the turn, the position within it and the text of the question, because
     models reuse call ids and also repeat identical calls.
     """
     name = digest_of(json_of([turn.id, position, question]))
-    return space.tasks.ask(f"question/{name[:32]}", question, options)
+    return await AsyncSpace(scope_of(space)).tasks.ask(f"question/{name[:32]}", question, options)
 
 
-async def may_call(space: Space, turn: Attempt, position: JSON, tool: str, arguments: str) -> bool:
+async def may_call(space: HasScope, turn: Attempt, position: Value, tool: str, arguments: str) -> bool:
     """Returns whether an operator approves a tool call."""
-    return await awaited(ask)(space, turn, position, f"{tool}({arguments})?", "yes", "no") == "yes"
+    return await ask(space, turn, position, f"{tool}({arguments})?", "yes", "no") == "yes"

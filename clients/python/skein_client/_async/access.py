@@ -120,6 +120,14 @@ class AsyncAccess:
             if (cursor := page.get("cursor")) is None:
                 return
 
+    async def entries(self, prefix: str, page_items: int = PAGE_ITEMS) -> AsyncIterator[dict[str, Any]]:
+        """Yields the entries under a prefix in key order, and fetches each page only when it is needed."""
+        async for page in self.pages("list", prefix=prefix, limit=min(page_items, PAGE_ITEMS), local=self.scope.local):
+            for row in page["entries"]:
+                # A large entry may have been deleted since its page was read.
+                if entry := (await self.get(row["key"], row["type"]) if row.get("isLarge") else row):
+                    yield entry
+
     async def get(self, key: str, type: str | None, **options: Any) -> dict[str, Any] | None:
         """Reads an entry, in pages if it is too large for one response."""
         query = {"key": check_key(key), "type": type, "local": self.scope.local, **options}

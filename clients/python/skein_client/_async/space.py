@@ -151,14 +151,10 @@ class AsyncSpace(HasScope):
     async def entries(self, prefix: str = "", *, limit: int | None = None) -> AsyncIterator[types.Entry]:
         """Yields the entries under a prefix in key order, page by page. To select records by fields, use `query`."""
         count = 0
-        page_items = PAGE_ITEMS if limit is None else min(limit, PAGE_ITEMS)
-        async for page in self._access.pages("list", prefix=prefix, limit=page_items, local=self._scope.local):
-            for row in page["entries"]:
-                # A large entry may have been deleted since its page was read.
-                if entry := (await self._access.get(row["key"], row["type"]) if row.get("isLarge") else row):
-                    yield types.Entry({"concurrent": [], **entry})
-                    if (count := count + 1) == limit:
-                        return
+        async for entry in self._access.entries(prefix, PAGE_ITEMS if limit is None else limit):
+            yield types.Entry({"concurrent": [], **entry})
+            if (count := count + 1) == limit:
+                return
 
     async def query(
         self,

@@ -1,0 +1,143 @@
+"""Reads and writes the texts that `_texts.py` describes, for logs and snapshots."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from .._errors import TypeMismatchError, error_of
+from .._texts import (
+    DELETIONS_PER_TRANSACTION,
+    INLINE_CHARACTERS,
+    PIECES_PER_TRANSACTION,
+    TRANSACTION_BYTES,
+    UNUSED,
+    StoredText,
+    cache_piece,
+    cached_piece,
+    digest_of,
+    pieces_of,
+)
+from .._values import Value, omit_none
+from .access import AsyncAccess, check_durable
+
+Operation = Mapping[str, Value]
+"""An operation of a transaction, as in docs/reference/stream.md."""
+
+
+class AsyncTexts:
+    """The long texts of one write. `is_pruned` says that pieces under the prefix may be marked for deletion."""
+
+    def __init__(self, access: AsyncAccess, prefix: str, known: Iterable[str] = (), *, is_pruned: bool = False) -> None:
+        self._access = access
+        self._prefix = prefix
+        self._known = frozenset(known)
+        """Digests of pieces that need not be written again."""
+        self._is_pruned = is_pruned
+        self._pieces: dict[str, str] = {}
+
+    def add(self, text: str, max_inline: int = INLINE_CHARACTERS) -> StoredText:
+        """Returns what to store in place of the text, which is split if it is longer than `max_inline`."""
+        if len(text) <= max_inline:
+            return text
+        pieces = pieces_of(text)
+        digests = [digest_of(piece) for piece in pieces]
+        self._pieces.update(
+            (name, piece) for name, piece in zip(digests, pieces, strict=True) if name not in self._known
+        )
+        return digests
+
+    async def write(
+        self,
+        operations: Sequence[Operation],
+        *,
+        first: Sequence[Operation] = (),
+        required: Iterable[str] = (),
+        based_on: Mapping[str, str] | None = None,
+        is_followed: bool = False,
+    ) -> None:
+        """
+        Writes the pieces, then the entries that refer to them, so a reader finds either the whole text or nothing. The
+        first transaction also applies the operations in `first`. Each transaction fails unless the entries in
+        `required`, and those that `first` has written, still exist. `based_on` is the precondition of the last one.
+        """
+        existing = dict.fromkeys(required, "*")
+        batch: list[str] = []
+        size = 0
+        for digest, piece in self._pieces.items():
+            cache_piece(digest, piece)
+            size += len(piece.encode())
+            if size > TRANSACTION_BYTES or len(batch) == PIECES_PER_TRANSACTION:
+                # Wait for the disk, or a node that restarts before the last transaction could lose these pieces.
+                await self._transact(first, batch, (), existing, is_followed=False)
+                existing, first = {**existing, **{operation["key"]: "*" for operation in first}}, ()
+                batch, size = [], len(piece.encode())
+                is_followed = False  # The graph may have stopped in the meantime, so no later write can be assumed.
+            batch.append(digest)
+        if batch or operations:
+            await self._transact(first, batch, operations, {**existing, **(based_on or {})}, is_followed)
+
+    async def _transact(
+        self,
+        first: Sequence[Operation],
+        digests: Sequence[str],
+        operations: Sequence[Operation],
+        based_on: Mapping[str, str],
+        is_followed: bool,
+    ) -> None:
+        pieces = [setting(self._prefix + digest, self._pieces[digest]) for digest in digests]
+        # Setting an equal value writes nothing, which saves storing a file twice. But only a new write survives a
+        # concurrent deletion, so marked pieces are deleted and written again.
+        marks = [self._prefix + UNUSED + digest for digest in digests] if self._is_pruned else []
+        # A mark is a counter, so this empty write fails with `type_mismatch` if it exists. `based_on` would instead
+        # store each mark as a premise, although a concurrent marking is harmless.
+        unmarked: list[Operation] = [{"key": mark, "type": "set", "op": "remove", "values": []} for mark in marks]
+        try:
+            await transact(self._access, [*first, *unmarked, *pieces, *operations], based_on, is_followed)
+        except TypeMismatchError:
+            if not marks:
+                raise
+            deletions = map(deletion, [*marks, *(piece["key"] for piece in pieces)])
+            await transact(self._access, [*first, *deletions, *pieces, *operations], based_on, is_followed)
+
+
+async def read_text(access: AsyncAccess, prefix: str, stored: StoredText) -> str:
+    """Raises `NotFoundError` if pieces were deleted."""
+    if isinstance(stored, str):
+        return stored
+    return "".join([cached_piece(digest) or await _read_piece(access, prefix, digest) for digest in stored])
+
+
+async def _read_piece(access: AsyncAccess, prefix: str, digest: str) -> str:
+    entry = await access.get(prefix + digest, None)
+    if entry is None:
+        raise error_of("not_found", f"{prefix}{digest} was deleted")
+    cache_piece(digest, str(entry["value"]))
+    return str(entry["value"])
+
+
+def setting(key: str, value: Value) -> Operation:
+    return {"key": key, "type": "register", "op": "set", "value": value}
+
+
+def deletion(key: str) -> Operation:
+    return {"key": key, "op": "delete"}
+
+
+async def transact(
+    access: AsyncAccess,
+    operations: Sequence[Operation],
+    based_on: Mapping[str, str] | None = None,
+    is_followed: bool = False,
+) -> None:
+    """`is_followed` declares that a later write will wait for the disk, which makes this one durable too."""
+    settings = omit_none(basedOn=based_on or None, durability="memory" if is_followed else None)
+    check_durable(await access.send(access.scope.write_call("transact", operations=operations, **settings)))
+
+
+async def delete_keys(access: AsyncAccess, keys: Sequence[str]) -> None:
+    for start in range(0, len(keys), DELETIONS_PER_TRANSACTION):
+        await transact(access, [deletion(key) for key in keys[start : start + DELETIONS_PER_TRANSACTION]])
+
+
+async def delete_all(access: AsyncAccess, *prefixes: str) -> None:
+    await delete_keys(access, [entry["key"] for prefix in prefixes async for entry in access.entries(prefix)])

@@ -1,0 +1,59 @@
+"""What the blocking and the asyncio form of logs and snapshots share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from ._texts import StoredText, path_of
+
+Serialized = Sequence[str]
+"""The type of a value, and its text."""
+
+_inverse = str.maketrans("0123456789abcdef", "fedcba9876543210")
+
+
+class LogBatch(NamedTuple):
+    """The items written by one call of `append`."""
+
+    items: list[Any]
+    agent: str | None
+    at_ms: int
+    name: str
+    after: str | None
+    """The last entry that its writer had seen."""
+    version: str
+
+
+class CheckpointRef(NamedTuple):
+    thread: str
+    namespace: str
+    id: str
+
+    @property
+    def key(self) -> str:
+        """Ids start with a timestamp. They are inverted so that an ascending listing returns the newest first."""
+        return f"checkpoints/{path_of(self.thread, self.namespace, self.id.translate(_inverse))}"[:-1]
+
+
+class Snapshot(NamedTuple):
+    ref: CheckpointRef
+    parent: str | None
+    row: Mapping[str, Any]
+    """The stored entry. Its `base` is the first snapshot of the chain that shares pieces."""
+    state: Mapping[str, Any]
+    """Everything that was stored besides the values."""
+    values: Mapping[str, tuple[str, StoredText]]
+    """The type of each value and its text. `Snapshots.load` reads them."""
+    pieces: frozenset[str]
+
+
+class Result(NamedTuple):
+    """A write that a task made between one snapshot and the next."""
+
+    path: str
+    task: str
+    number: int
+    """Ordinary results are numbered from 0. Each kind of special result has its own negative number."""
+    name: str
+    value: Serialized

@@ -1,0 +1,168 @@
+# Generated from _async/langgraph_checkpoints.py by `npm run docs`. Do not edit.
+"""Stores the checkpoints of LangGraph as snapshots. `SkeinSaver` calls this."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any
+
+from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_metadata
+
+from .._conversations import CheckpointRef, Serialized, Snapshot
+from .._errors import NotFoundError
+from .snapshots import Snapshots
+
+if TYPE_CHECKING:
+    from langchain_core.runnables import RunnableConfig
+    from langgraph.checkpoint.base import ChannelVersions, Checkpoint, CheckpointMetadata
+    from langgraph.checkpoint.serde.base import SerializerProtocol
+
+HISTORY_PAGE_SIZE = 100
+"""Checkpoints read per page. Untuned."""
+
+_large = re.compile(rb"[\xc6\xdb](\x00[^\x00]..)", re.DOTALL)
+"""Matches the msgpack header (type and length) of a binary or string value of at least 65,536 bytes."""
+
+
+class Checkpoints:
+    def __init__(self, snapshots: Snapshots, serde: SerializerProtocol, keep: int | None) -> None:
+        self._snapshots = snapshots
+        self._serde = serde
+        self._keep = keep
+
+    def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        names = config.get("configurable", {})
+        path, id = (names["thread_id"], names.get("checkpoint_ns", "")), names.get("checkpoint_id")
+        if id:
+            found = self._snapshots.get(*path, id)
+            return None if found is None else self._tuple(found)
+        # If the newest checkpoint is deleted during the read, fall back to the next one.
+        for snapshot in self._snapshots.list(*path, page_size=1):
+            if (loaded := self._tuple(snapshot)) is not None:
+                return loaded
+        return None
+
+    def list(
+        self,
+        config: RunnableConfig | None,
+        filter: dict[str, Any] | None,
+        before: RunnableConfig | None,
+        limit: int | None,
+    ) -> Iterator[CheckpointTuple]:
+        if limit is not None and limit <= 0:
+            return
+        names: dict[str, Any] = config.get("configurable", {}) if config else {}
+        thread, namespace, id = (names.get(name) for name in ("thread_id", "checkpoint_ns", "checkpoint_id"))
+        end = before.get("configurable", {}).get("checkpoint_id") if before else None
+        path = [] if thread is None else [thread] if namespace is None else [thread, namespace]
+
+        def is_selected(snapshot: Snapshot) -> bool:
+            found, metadata = snapshot.ref.id, _metadata_of(snapshot)
+            is_between = (not id or id == found) and (not end or found < end)
+            return is_between and all(metadata.get(name) == selected for name, selected in (filter or {}).items())
+
+        batch_size = min(HISTORY_PAGE_SIZE, HISTORY_PAGE_SIZE if limit is None else limit)
+        snapshots = self._snapshots.list(*path, page_size=batch_size)
+        selected = (snapshot for snapshot in snapshots if is_selected(snapshot))
+        count = 0
+        for snapshot, rows in self._snapshots.with_results(selected, batch_size):
+            if (loaded := self._tuple(snapshot, rows)) is not None:
+                yield loaded
+                if (count := count + 1) == limit:
+                    return
+
+    def put(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        names = config.get("configurable", {})
+        ref = CheckpointRef(names["thread_id"], names.get("checkpoint_ns", ""), checkpoint["id"])
+        rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
+        values = {name: partial(self._dump, value) for name, value in checkpoint["channel_values"].items()}
+        metadata_json = ["json", json.dumps(get_checkpoint_metadata(config, metadata))]
+        state = {"checkpoint": self._dump(rest), "metadata": metadata_json}
+        # An input checkpoint is always followed by that of the first step.
+        is_input = metadata.get("source") == "input"
+        self._snapshots.put(ref, names.get("checkpoint_id"), state, values, new_versions, is_input)
+        if self._keep is not None and metadata.get("step", 0) % self._keep == 0:
+            self._prune(ref.thread, self._keep)
+        return _config_of(ref)
+
+    def put_writes(
+        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str
+    ) -> None:
+        names = config.get("configurable", {})
+        ref = CheckpointRef(names["thread_id"], names.get("checkpoint_ns", ""), names["checkpoint_id"])
+        results = [(WRITES_IDX_MAP.get(name, at), name, self._dump(value)) for at, (name, value) in enumerate(writes)]
+        self._snapshots.add_results(ref, task_id, task_path, results)
+
+    def prune(self, thread_ids: Sequence[str], strategy: str) -> None:
+        if strategy not in ("keep_latest", "delete"):
+            raise ValueError(f"strategy must be keep_latest or delete, not {strategy!r}")
+        for thread in thread_ids:
+            if strategy == "delete":
+                self._snapshots.delete(thread)
+            else:
+                self._prune(thread, 1)
+
+    def _prune(self, thread: str, keep: int) -> None:
+        # A delta channel is rebuilt from the checkpoints since its last full value.
+        self._snapshots.prune(
+            thread, keep, lambda snapshot: _metadata_of(snapshot).get("counters_since_delta_snapshot", ())
+        )
+
+    def _tuple(self, snapshot: Snapshot, rows: Sequence[Any] | None = None) -> CheckpointTuple | None:
+        try:
+            values, results = self._snapshots.load(snapshot), self._snapshots.results(snapshot.ref, rows)
+        except NotFoundError:
+            self._snapshots.check_deleted(snapshot.row)
+            return None
+        ref, parent = snapshot.ref, snapshot.parent
+        checkpoint = self._load(snapshot.state["checkpoint"])
+        checkpoint["channel_values"] = {name: self._load(value) for name, value in values.items()}
+        writes = [(task, name, self._load(value)) for _, task, _, name, value in results]
+        before = _config_of(ref._replace(id=parent)) if parent else None
+        return CheckpointTuple(_config_of(ref), checkpoint, _metadata_of(snapshot), before, writes)
+
+    def _dump(self, value: Any) -> Serialized:
+        kind, content = self._serde.dumps_typed(value)
+        return kind, _base64_of(kind, content)
+
+    def _load(self, value: Serialized) -> Any:
+        return self._serde.loads_typed((value[0], b64decode(value[1])))
+
+
+def _base64_of(kind: str, content: bytes) -> str:
+    """
+    Encodes a value as base64, restarting the encoding at each large string or file, which is delimited by spaces
+    (decoders skip them). A file then splits into the same pieces in an input, a result and the state.
+    """
+    if kind == "msgpack" and content[0] >> 4 in (8, 9) and (found := _large.search(content)):
+        # Base64 encodes groups of three bytes. Align the file by widening the length of the outermost map or array,
+        # which may take 0, 2 or 4 bytes.
+        size = -found.end() % 3 * 4 % 6
+        if size > 0:
+            code = 0xDC + (content[0] < 0x90) * 2 + size // 4
+            content = bytes([code]) + (content[0] % 16).to_bytes(size, "big") + content[1:]
+    offsets = [0]
+    while kind == "msgpack" and (found := _large.search(content, offsets[-1])):
+        offsets += [found.end(), min(found.end() + int.from_bytes(found[1], "big"), len(content))]
+    offsets = [offset - offset % 3 for offset in ([0, 0, len(content)] if kind == "bytes" else offsets)]
+    return b" ".join(b64encode(content[start:end]) for start, end in pairwise([*offsets, len(content)])).decode()
+
+
+def _metadata_of(snapshot: Snapshot) -> Any:
+    return json.loads(snapshot.state["metadata"][1])
+
+
+def _config_of(ref: CheckpointRef) -> RunnableConfig:
+    names = {"thread_id": ref.thread, "checkpoint_ns": ref.namespace, "checkpoint_id": ref.id}
+    return {"configurable": names}
