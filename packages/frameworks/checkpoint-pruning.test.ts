@@ -1,10 +1,10 @@
 /** Pruning while a host is partitioned, with the checkpointers of JavaScript and Python. */
-import { execFile, spawnSync } from 'node:child_process'
-import { join } from 'node:path'
+import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { Annotation, DeltaChannel, START, StateGraph } from '@langchain/langgraph'
 import { emptyCheckpoint, uuid6 } from '@langchain/langgraph-checkpoint'
 import { expect, onTestFinished, test } from 'vitest'
+import { hasPython, pythonCommand, pythonEnvironment } from '../../test/support/python.test-kit.ts'
 import { partitionedFleet } from '../../test/support/transport/partition.test-kit.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
@@ -45,9 +45,8 @@ async function pythonWorker(url: string): Promise<Worker> {
 from skein_client.snapshots import CheckpointRef, Snapshots
 snapshots = Snapshots(connect(agent="worker").space("s"))
 ${lines}`
-    const PYTHONPATH = join(import.meta.dirname, '../../clients/python')
-    const env = { ...process.env, PYTHONPATH, PYTHONDONTWRITEBYTECODE: '1', SKEIN_NODE: url, SKEIN_TOKEN: '' }
-    return (await promisify(execFile)('python3', ['-c', program], { env })).stdout
+    const env = { ...pythonEnvironment, SKEIN_NODE: url }
+    return (await promisify(execFile)(pythonCommand, ['-c', program], { env })).stdout
   }
   return {
     async put(step, parent, version, isChanged, prunes) {
@@ -59,7 +58,6 @@ ${lines}`
   }
 }
 
-const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
 const languages = Object.entries({ JavaScript: javascriptWorker, ...(hasPython && { Python: pythonWorker }) })
 
 async function twoHosts(workerAt: (url: string) => Promise<Worker>, { memory = true } = {}) {

@@ -29,6 +29,7 @@ const packages = [
   'langgraph-checkpoint-sqlite==3.1.2',
   'langgraph-checkpoint-postgres==3.2.0',
   'psycopg[binary]==3.3.10',
+  'websockets',
 ]
 
 /** A node in a process of its own, as on a host with agents. */

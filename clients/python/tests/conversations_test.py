@@ -1,31 +1,34 @@
-"""The contract of logs and snapshots. Run by src/service/http/python.test.ts, against the node in SKEIN_NODE."""
+"""Logs, snapshots and turns. Run by src/service/http/python.test.ts, against the node in SKEIN_NODE."""
 
+import asyncio
 import json
-import os
-import signal
 import threading
-import time
 import unittest
 from itertools import islice
 from pathlib import Path
 from unittest.mock import patch
 from uuid import uuid4
 
-from skein_client import SkeinError, connect
-from skein_client.group_commit import GroupCommit
-from skein_client.log import Log, logs
-from skein_client.snapshots import CheckpointRef, Snapshots
-from skein_client.texts import path_of
+from loop_proxy import proxy_on_this_loop
+
+from skein_client import SkeinError, StaleFenceError, connect, connect_async
+from skein_client._sync import texts
+from skein_client._sync.access import Access
+from skein_client._texts import path_of
+from skein_client.log import AsyncLog, Log, logs, logs_async
+from skein_client.snapshots import AsyncSnapshots, CheckpointRef, Snapshots
+from skein_client.turns import taking_turn
 
 examples = json.loads((Path(__file__).parents[3] / "docs/internals/conversations.json").read_text())
+client = connect(agent="ada")
 
 
-def new_space(agent: str = "ada"):
-    return connect(agent=agent).space(f"s-{uuid4().hex}")
+def new_space():
+    return client.space(f"s-{uuid4().hex}")
 
 
 def entries_of(space, prefix: str):
-    return {entry["key"]: entry["value"] for entry in space.list(prefix)}
+    return {entry.key: entry.value for entry in space.entries(prefix)}
 
 
 class Logs(unittest.TestCase):
@@ -43,9 +46,8 @@ class Logs(unittest.TestCase):
                 with patch("time.time_ns", lambda at_ms=call["atMs"]: at_ms * 1_000_000):
                     log.append(call["items"], once=call["once"])
             self.assertEqual(entries_of(written, "log"), example["entries"])
-            read.transact(
-                [{"key": k, "type": "register", "op": "set", "value": v} for k, v in example["entries"].items()]
-            )
+            for key, value in example["entries"].items():
+                read.register(key).set(value)
             items = [item for call in example["appended"] for item in call["items"]]
             self.assertEqual(Log(read, *example["names"]).last(), items)
 
@@ -209,7 +211,7 @@ class States(unittest.TestCase):
         for key in entries_of(self.space, "parts/"):
             if "~" not in key:
                 self.space.delete(key)
-        with patch.dict("skein_client.texts._recent", clear=True):
+        with patch.dict("skein_client._texts._recent", clear=True):
             with self.assertRaises(SkeinError) as raised:
                 self.snapshots.get("t/1")
             self.assertEqual(raised.exception.code, "checkpoint_incomplete")
@@ -219,20 +221,20 @@ class States(unittest.TestCase):
             self.assertEqual([snapshot.ref.id for snapshot in self.snapshots.list("t/1")], ["3"])
 
     def test_a_host_that_continues_while_another_prunes_keeps_its_branch(self) -> None:
-        slow = Snapshots(new_client_space := connect(agent="bob").space(self.space.name))
+        slow = Snapshots(connect(agent="bob").space(self.space.name))
         text = "x" * 10_000
         self.put("1", snapshots=slow, text=text)
         self.put("2", "1", text="y" * 10_000)
         self.snapshots.prune("t/1", 1)
         self.assertIsNone(self.values("1"))
-        transact = new_client_space.transact
+        transact = texts.transact
 
-        def without_condition(operations, based_on, **options):
+        def without_condition(access, operations, based_on, is_followed):
             others = {key: version for key, version in based_on.items() if not key.startswith("checkpoints/")}
-            return transact(operations, based_on=others, **options)
+            return transact(access, operations, others, is_followed)
 
         # The host has not seen the pruning, as if it were connected to another node.
-        with patch.object(new_client_space, "transact", without_condition):
+        with patch.object(texts, "transact", without_condition):
             self.put("3", "1", (), snapshots=slow, text=text)
         self.snapshots.prune("t/1", 1)
         self.assertEqual(self.values(), {"text": text})
@@ -243,85 +245,100 @@ class States(unittest.TestCase):
         self.assertEqual(self.values(), {"text": text})
 
     def test_a_node_restart_does_not_lose_a_final_snapshot(self) -> None:
-        transact = self.space.transact
+        send = Access.send
 
-        def forgets(operations, **options):
-            return None if options.get("wait") == "none" else transact(operations, **options)
+        def forgets(access, call):
+            return {} if b'"durability":"memory"' in call.text else send(access, call)
 
         text = "".join(map(str, range(300_000)))
         asking, large = CheckpointRef("t/1", "", "1"), CheckpointRef("t/1", "", "2")
-        with patch.object(self.space, "transact", forgets):
+        with patch.object(Access, "send", forgets):
             self.snapshots.add_results(asking, "task", "", [(-3, "stop", ("json", "?"))])
             self.snapshots.put(asking, None, {}, {}, (), is_followed=True)
             self.snapshots.put(large, None, {}, {"text": lambda: ("json", json.dumps(text))}, (), is_followed=True)
-        with patch.dict("skein_client.texts._recent", clear=True):
+        with patch.dict("skein_client._texts._recent", clear=True):
             self.assertEqual((self.values("1"), self.values("2")), ({}, {"text": text}))
 
-    def test_writes_of_several_threads_are_batched(self) -> None:
-        is_free, requests = threading.Event(), []
-        transact = self.space.transact
-
-        def slow(operations, **options):
-            requests.append(operations)
-            is_free.wait(10)
-            return transact(operations, **options)
-
-        with patch.object(self.space, "transact", slow):
-            first = threading.Thread(target=self.put, args=("1",), kwargs={"text": "a"})
-            first.start()
-            while not requests:
-                time.sleep(0.01)
-            # The graph already has results for the third snapshot, so the second does not wait.
-            writes = [(id, f"task {at}") for id in "23" for at in range(5)]
-            add = self.snapshots.add_results
-            others = [
-                threading.Thread(target=add, args=(CheckpointRef("t/1", "", id), name, "", [(0, "x", ("json", id))]))
-                for id, name in writes
-            ]
-            for other in others:
-                other.start()
-            while len(self.snapshots._group._waiting) < len(writes):
-                time.sleep(0.01)
-            self.put("2", "1", text="b")
-            is_free.set()
-            for thread in (first, *others):
-                thread.join()
-        self.assertEqual(len(requests), 2)
-        self.put("3", "2", text="c")
-        self.assertEqual([self.values(id)["text"] for id in "123"], ["a", "b", "c"])
-        self.assertEqual([len(self.snapshots.results(CheckpointRef("t/1", "", id))) for id in "123"], [0, 5, 5])
-
-    def test_a_busy_node_gets_the_writes_of_several_threads_once(self) -> None:
-        group = GroupCommit(self.space)
-        with patch.object(self.space, "transact", side_effect=SkeinError(503, {"code": "busy"})) as transact:
-            with group._sending:
-                group.transact([{"key": "a"}], is_followed=True)
-            with self.assertRaises(SkeinError):
-                group.transact([{"key": "b"}])
-        self.assertEqual([len(call.args[0]) for call in transact.call_args_list], [2])
-
-    def test_a_forked_process_does_not_wait_for_a_thread_of_its_parent(self) -> None:
-        with self.snapshots._group._sending:
-            child = os.fork()
-            if child == 0:
-                signal.alarm(10)
-                try:
-                    self.put("1", text="a")
-                    os._exit(0)
-                finally:
-                    os._exit(1)
-            self.assertEqual(os.waitpid(child, 0)[1], 0)
-        self.assertEqual(self.values(), {"text": "a"})
+    def test_a_piece_that_is_marked_for_deletion_is_written_again(self) -> None:
+        self.put("1", text="x" * 10_000)
+        self.put("2", "1", text="y")
+        self.snapshots.prune("t/1", 1)
+        before = {entry.key: entry.version for entry in self.space.entries("parts/") if "~" not in entry.key}
+        self.put("3", "2", text="x" * 10_000)
+        self.assertEqual(entries_of(self.space, "parts/t%2F1/~unused-"), {})
+        self.assertTrue(before and all(self.space.read(key).version != version for key, version in before.items()))
 
     def test_a_list_of_all_threads_reads_only_the_results_of_those_it_yields(self) -> None:
         for thread in "abc":
             ref = CheckpointRef(thread, "", "1")
             self.snapshots.put(ref, None, {}, {}, ())
             self.snapshots.add_results(ref, "task", "", [(0, "x", ("json", thread))])
-        with patch.object(self.space, "list", wraps=self.space.list) as listed:
+        with patch.object(Access, "entries", autospec=True, side_effect=Access.entries) as listed:
             found = list(self.snapshots.with_results(islice(self.snapshots.list(), 2), 100))
         self.assertEqual([len(rows) for _, rows in found], [1, 1])
-        self.assertEqual([call.args[0] for call in listed.call_args_list[1:]], ["writes/a//1/", "writes/b//1/"])
+        self.assertEqual([call.args[1] for call in listed.call_args_list[1:]], ["writes/a//1/", "writes/b//1/"])
+
+
+class Turns(unittest.TestCase):
+    def setUp(self) -> None:
+        self.space = new_space()
+
+    async def take(self, task, if_busy, work=None) -> None:
+        async with taking_turn(self.space, task, "turns", if_busy):
+            if work is not None:
+                await work()
+
+    def test_a_misspelt_if_busy_cancels_no_turn(self) -> None:
+        first, second = self.space.tasks.begin("turn/1"), self.space.tasks.begin("turn/2")
+        asyncio.run(self.take(first, "wait"))
+        with self.assertRaisesRegex(ValueError, "if_busy must be"):
+            asyncio.run(self.take(second, "reject"))
+        self.assertEqual(self.space.tasks.get("turn/1").state, "running")
+
+    def test_a_blocking_worker_that_loses_its_turn_gets_an_error_and_no_cancellation(self) -> None:
+        task, lost = self.space.tasks.begin("turn/1"), []
+        task.on_lost = on_lost = lambda: lost.append(True)
+
+        async def work() -> None:
+            self.space.tasks.decide("turn/1", "drop")
+            with self.assertRaises(StaleFenceError):
+                task.note("as a heartbeat would")
+            await asyncio.sleep(60)
+
+        # `tasks.work` survives an Exception, and CancelledError is none.
+        with self.assertRaises(StaleFenceError):
+            asyncio.run(self.take(task, "wait", work))
+        self.assertEqual((lost, task.on_lost), ([True], on_lost))
+
+
+class WithAsyncio(unittest.TestCase):
+    def test_neither_client_blocks_the_loop_or_starts_a_thread(self) -> None:
+        async def use(connector) -> None:
+            async with proxy_on_this_loop() as address:
+                space = connector(address, agent="ada", timeout_ms=0).space(uuid4().hex)
+                log, snapshots = AsyncLog(space, "chat"), AsyncSnapshots(space)
+                await asyncio.gather(*(AsyncLog(space, "chat").append([at, "x" * 60_000]) for at in range(20)))
+                self.assertEqual((await log.pop(), len(await log.last())), ("x" * 60_000, 39))
+                self.assertEqual([names async for names in logs_async(space)], [("chat",)])
+                await log.clear()
+                for id, parent in (("1", None), ("2", "1"), ("3", "2")):
+                    ref = CheckpointRef("t", "", id)
+                    await snapshots.put(ref, parent, {}, {"text": lambda id=id: ("text", id * 10_000)}, ["text"])
+                    await snapshots.add_results(ref, "task", "", [(0, "x", ("text", id))])
+                    await snapshots.prune("t", 1)
+                [head] = await snapshots.heads("t")
+                with patch.dict("skein_client._texts._recent", clear=True):
+                    self.assertEqual(await snapshots.load(head), {"text": ("text", "3" * 10_000)})
+
+        for connector in (connect, connect_async):
+            with self.subTest(connector.__name__), patch.object(threading.Thread, "start", side_effect=AssertionError):
+                asyncio.run(use(connector))
+
+    def test_the_blocking_forms_take_a_space_of_the_asyncio_client(self) -> None:
+        space = connect_async(agent="ada").space(uuid4().hex)
+        asyncio.run(AsyncLog(space, "chat").append(["question"]))
+        Log(space, "chat").append(["answer"])
+        self.assertEqual(Log(space, "chat").last(), ["question", "answer"])
 
 
 if __name__ == "__main__":

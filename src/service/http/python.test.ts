@@ -64,6 +64,12 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     },
   )
 
+  test('stores logs, snapshots and turns, with either client', async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    const { code, err, out } = await runTests('conversations', { SKEIN_NODE: it.server.url })
+    expect(code, err + out).toBe(0)
+  })
+
   test('keeps the rules of the stream against a scripted node', async () => {
     const { code, err, out } = await runTests('protocol')
     expect(code, err + out).toBe(0)

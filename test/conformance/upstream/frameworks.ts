@@ -2,8 +2,8 @@
  * Runs the storage test suites of agent frameworks against Skein's adapters and a real node. Each framework is
  * installed at its lower bound in `clients/python/pyproject.toml`, or with `--newest` at the newest version in range.
  */
-import { readFileSync } from 'node:fs'
-import { readdir, rm } from 'node:fs/promises'
+import { globSync, readFileSync } from 'node:fs'
+import { readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SkeinSessionStore } from '../../../packages/frameworks/claude.ts'
@@ -15,6 +15,7 @@ import {
   isNewest,
   newestOf,
   newestPackage,
+  NotInstalled,
   npmPackages,
   once,
   outputOf,
@@ -24,6 +25,7 @@ import {
 } from './installed.ts'
 import type { Part, Result } from './suite.ts'
 import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
+import { hasPython, pythonCommand } from '../../support/python.test-kit.ts'
 
 interface Counts {
   readonly passed: number
@@ -52,6 +54,8 @@ const extras = new Map<string, { readonly name: string; readonly version: string
 const requirements = /^([\w-]+) = \["([\w-]+)>=([\d.]+),<([\d.]+)"/gm
 const project = readFileSync(join(client, 'pyproject.toml'), 'utf8')
 for (const [, extra = '', name = '', version = '', end = ''] of project.matchAll(requirements)) {
+  // This extra is for schemas, and has no adapter.
+  if (extra === 'pydantic') continue
   extras.set(extra, { name, version: isNewest ? await newestOf(name, end) : version })
 }
 const pytest = ['pytest==9.2.0', 'pytest-asyncio==1.5.0', 'pytest-mock==3.17.0', 'hatchling==1.28.0']
@@ -61,7 +65,7 @@ const needs: Readonly<Record<string, readonly string[]>> = { langgraph: [...save
 
 async function pythonOf(extra: string): Promise<string> {
   const { name, version } = frameworkOf(extra)
-  return pythonWith([`${name}==${version}`, ...(needs[extra] ?? [])], !isNewest)
+  return pythonWith([`${name}==${version}`, 'websockets', ...(needs[extra] ?? [])], !isNewest)
 }
 
 function frameworkOf(extra: string): { readonly name: string; readonly version: string } {
@@ -92,7 +96,7 @@ function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = 
     async run() {
       const python = await pythonOf(extra)
       const env = {
-        PYTHONPATH: `${client}:${programs}`,
+        PYTHONPATH: [client, join(client, 'tests'), programs].join(':'),
         PYTHONDONTWRITEBYTECODE: '1',
         SKEIN_NODE: await nodeUrl(),
         SKEIN_SUITE: JSON.stringify({ replaces, leavesOut }),
@@ -100,7 +104,7 @@ function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = 
       const sources = source === undefined ? programs : await sourcesOf(python, source)
       const pytest = ['-m', 'pytest', '-q', '--tb=short', '-p', 'ours', '-p', 'no:cacheprovider', '--asyncio-mode=auto']
       const words = part === 'guide' ? ['ours.py', 'guide', extra] : ['ours.py', extra]
-      const own = part === 'approvals' || part === 'merges' ? [`${part}.py`, extra] : words
+      const own = ['approvals', 'merges', 'loop'].includes(part) ? [`${part}.py`, extra] : words
       const program = source === undefined ? own : [...pytest, ...tests]
       const output = await outputOf(python, program, { cwd: sources, env })
       const counts = /^\{"passed".*$/m.exec(output)?.[0]
@@ -194,6 +198,34 @@ function afterCrash(extra: string): Part {
   }
 }
 
+/** An adapter passes pyright and mypy in strict mode. CI leaves out these modules, because it has no framework. */
+function types(extra: string): Part {
+  const { name, version } = frameworkOf(extra)
+  return {
+    of: name,
+    part: 'types',
+    async run() {
+      if (!hasPython) throw new NotInstalled('the type checkers are missing: run install_tools of .ci/tools.sh')
+      const python = await pythonOf(extra)
+      const files = globSync(`skein_client/**/${extra.replace('-', '_')}*.py`, { cwd: client })
+      // pyright skips the files that pyproject.toml excludes, even if they are named.
+      const config = join(client, `pyright-${process.pid}.json`)
+      await writeFile(config, JSON.stringify({ extends: 'pyproject.toml', include: files, exclude: [] }))
+      const checks = [
+        ['pyright', '--project', config, '--pythonpath', python],
+        ['mypy', '--python-executable', python, '--cache-dir', join(cache, 'mypy', extra), ...files],
+      ]
+      try {
+        const env = { PYRIGHT_PYTHON_IGNORE_WARNINGS: '1' }
+        for (const check of checks) await run(pythonCommand, ['-m', ...check], { cwd: client, env })
+      } finally {
+        await rm(config)
+      }
+      return resultOf(version, { passed: checks.length, failed: 0, leftOut: {} })
+    },
+  }
+}
+
 export const parts: readonly Part[] = [
   ofPython({ extra: 'langgraph', part: 'checkpointer', min: 66 }),
   ofPython({
@@ -208,7 +240,7 @@ export const parts: readonly Part[] = [
       'about SQL': 'MIGRATIONS|_escape_glob|_match_pattern|sql_injection_vuln|indexable',
     },
   }),
-  ofPython({ extra: 'langgraph', part: 'merges', min: 9 }),
+  ofPython({ extra: 'langgraph', part: 'merges', min: 10 }),
   ofPython({
     extra: 'openai',
     part: 'session',
@@ -223,7 +255,11 @@ export const parts: readonly Part[] = [
   ofPython({ extra: 'openai', part: 'turn' }),
   ofPython({ extra: 'claude', part: 'session store', min: 13 }),
   ofPython({ extra: 'adk', part: 'session service' }),
-  ...[...extras.keys()].map((extra) => ofPython({ extra, part: 'guide' })),
+  ...[...extras.keys()].flatMap((extra) => [
+    ofPython({ extra, part: 'guide' }),
+    ofPython({ extra, part: 'loop' }),
+    types(extra),
+  ]),
   ...['langgraph', 'openai', 'adk', 'pydantic-ai'].flatMap((extra) => [
     afterCrash(extra),
     ofPython({ extra, part: 'approvals' }),

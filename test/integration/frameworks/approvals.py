@@ -143,11 +143,11 @@ async def main() -> None:
             except Later as later:
                 other = later.blocked_by
                 raise
-        return other or space.tasks.get(name)["state"]
+        return other or space.tasks.get(name).state
 
     async def agree(name: str, found: str) -> str:
         while found.startswith("question/"):
-            asked.append(space.tasks.get(found)["summary"])
+            asked.append(space.tasks.get(found).summary)
             space.tasks.decide(found, "yes")
             found = await attempt(name)
         return found
@@ -155,8 +155,8 @@ async def main() -> None:
     first = await attempt("turn/1")
     states = [await attempt("turn/2"), await attempt("turn/3", "refuse"), await agree("turn/1", first)]
     await attempt("turn/2")
-    states += [await agree("turn/4", await attempt("turn/4", "interrupt")), space.tasks.get("turn/2")["state"]]
-    open = [task["id"] for task in space.tasks.list(state="escalated")]
+    states += [await agree("turn/4", await attempt("turn/4", "interrupt")), space.tasks.get("turn/2").state]
+    open = [task.id for task in space.tasks.list(state="escalated")]
     is_right = len(asked) == 2 * len(orders) and paid == 2 * orders and events and not open
     is_right = is_right and states == ["turn/1", "cancelled", "done", "done", "cancelled"]
     if not is_right:

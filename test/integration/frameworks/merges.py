@@ -63,8 +63,8 @@ class Item:
         return StateGraph(State).add_sequence([("get", self.get), ("put", self.put)]).add_edge(START, "get").compile()
 
     def check(self, name: str, value: dict, conflicts: int = 0) -> None:
-        entry = self.space.get("memory/orders//9")
-        is_right = (entry["value"]["value"], len(entry.get("conflicts", ()))) == (value, conflicts)
+        entry = self.space.read("memory/orders//9")
+        is_right = (entry.value["value"], len(entry.conflicts or ())) == (value, conflicts)
         counts["=passed" if is_right else "=failed"] += 1
         print(name, entry)
 
@@ -114,5 +114,15 @@ for name, value in (("one field", {"a": 2, "b": 0, "c": 0}), ("a deletion", None
     SkeinStore(item.space).put(("orders",), "9", value)
     item.store.put(("orders",), "9", {**read, "a": 1})
     item.check(name, {**read, "a": 1}, conflicts=1)
+
+
+async def both_forms(item: Item) -> None:
+    found = await item.store.aget(("orders",), "9")
+    SkeinStore(item.space).put(("orders",), "9", {**found.value, "b": 1})
+    item.store.put(("orders",), "9", {**found.value, "a": 1})
+
+
+asyncio.run(both_forms(item := Item()))
+item.check("a put after an aget", {"a": 1, "b": 1, "c": 0})
 
 tell()

@@ -15,14 +15,13 @@ import sys
 import time
 import traceback
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import Path
-from types import SimpleNamespace
 from typing import TypedDict
 from uuid import NAMESPACE_URL, uuid4, uuid5
 
-from skein_client import SkeinError, connect, texts
+from skein_client import InvalidArgumentError, SkeinError, _texts, connect, connect_async
 
 client = connect(agent="suite")
 counts: Counter[str] = Counter()
@@ -96,7 +95,7 @@ async def langgraph() -> None:
     from langgraph.checkpoint.conformance import checkpointer_test, validate
     from langgraph.graph import START, StateGraph
 
-    from skein_client.langgraph import SkeinSaver
+    from skein_client.langgraph import SkeinSaver, take_turn
 
     @checkpointer_test(name="SkeinSaver")
     async def saver():
@@ -115,9 +114,9 @@ async def langgraph() -> None:
     place = {"configurable": {"thread_id": "t", "checkpoint_ns": ""}}
     for id, text in (("1", "short"), ("2", "x" * 9_000)):
         place = whole.put(place, {**empty_checkpoint(), "id": id, "channel_values": {"text": text}}, {}, {"text": id})
-    for entry in list(space.list("parts/")):
-        space.delete(entry["key"])
-    texts._recent.clear()  # as in the program of another host
+    for entry in list(space.entries("parts/")):
+        space.delete(entry.key)
+    _texts._recent.clear()  # as in the program of another host
     await expect_incomplete(whole.aget_tuple({"configurable": {"thread_id": "t"}}))
 
     # So does reading a delta channel whose ancestors another host has pruned.
@@ -131,7 +130,7 @@ async def langgraph() -> None:
         graph.invoke({"notes": [note]}, thread := {"configurable": {"thread_id": "t"}})
     if graph.get_state(thread).values != {"notes": [*"abc"]}:
         counts["=failed"] += 1
-    space.delete(list(space.list("checkpoints/"))[-1]["key"])
+    space.delete(list(space.entries("checkpoints/"))[-1].key)
     await expect_incomplete(graph.aget_state(thread))
     await expect_incomplete(asyncio.to_thread(graph.get_state, thread))
 
@@ -144,9 +143,18 @@ async def langgraph() -> None:
     builder = StateGraph(Mail).add_node("read", lambda _: {}).add_edge(START, "read")
     graph = builder.compile(checkpointer=SkeinSaver(space))
     graph.invoke({"about": "order 9", "file": file}, thread := {"configurable": {"thread_id": "t"}})
-    texts._recent.clear()
-    size = sum(len(str(entry["value"])) for entry in space.list())
+    _texts._recent.clear()
+    size = sum(len(str(entry.value)) for entry in space.entries())
     if graph.get_state(thread).values["file"] != file or size > 3_500_000:
+        counts["=failed"] += 1
+
+    # The blocking methods take a space of the asyncio client, and read what the asynchronous ones have written.
+    graph = builder.compile(checkpointer=SkeinSaver(connect_async(agent="suite").space(space.name)))
+    await graph.ainvoke({"about": "order 10"}, thread)
+    if graph.invoke({"file": b""}, thread) != {"about": "order 10", "file": b""}:
+        counts["=failed"] += 1
+    with suppress(InvalidArgumentError):
+        take_turn(space, space.tasks.begin("turn/1"), graph, "t", {})
         counts["=failed"] += 1
 
 
@@ -159,10 +167,10 @@ async def openai() -> None:
     from skein_client.openai import SkeinSession
 
     script.openai()
-    session = SkeinSession(new_space(), "chat")
+    session = SkeinSession(space := new_space(), "chat")
     refund = function_tool(lambda order: order, name_override="refund", needs_approval=True)
     try:
-        await session.take_turn(SimpleNamespace(id="turn/1"), Agent(name="shop", tools=[refund]), "9")
+        await session.take_turn(space.tasks.begin("turn/1"), Agent(name="shop", tools=[refund]), "9")
     except Later:
         counts["=failed" if await session.get_items() else "=passed"] += 1
 
@@ -282,7 +290,7 @@ async def guide(extra: str) -> None:
     while running.poll() is None:
         time.sleep(0.1)
         for task in list(space.tasks.list(state="escalated")):
-            space.tasks.decide(task["id"], "yes")
+            space.tasks.decide(task.id, "yes")
     printed = running.communicate()[0].splitlines()
     counts["=passed" if printed == promised and running.returncode == 0 else "=failed"] += 1
     print(printed)

@@ -65,7 +65,7 @@ def openai(task):
     session = SkeinSession(space, "chat")
     agent = Agent(name="shop", tools=[function_tool(refund)])
     answer = asyncio.run(session.take_turn(task, agent, task.input))
-    return answer, [item.get("role") or item["type"] for item in session.log.last()]
+    return answer, [item.get("role") or item["type"] for item in asyncio.run(session.get_items())]
 
 
 def adk(task):
