@@ -1,4 +1,4 @@
-"""A proxy for the node in SKEIN_NODE that runs on the caller's loop, so a call that blocks the loop gets no response."""
+"""A proxy for the node in SKEIN_NODE on the caller's loop, so that a call that blocks the loop gets no response."""
 
 import asyncio
 import os

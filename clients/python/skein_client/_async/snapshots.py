@@ -6,7 +6,7 @@ grew only the tail is stored. `docs/internals/conversations.md` describes the en
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection, Container, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby, islice
 from os.path import commonprefix
@@ -200,7 +200,7 @@ class AsyncSnapshots:
             for pair in zip(batch, rows.values(), strict=True):
                 yield pair
 
-    async def results(self, ref: CheckpointRef, rows: Iterable[Any] | None = None) -> Sequence[Result]:
+    async def results(self, ref: CheckpointRef, rows: Sequence[Any] | None = None) -> Sequence[Result]:
         """Returns the results in the order in which their tasks were planned."""
         found: list[Result] = []
         if rows is None:
@@ -210,7 +210,9 @@ class AsyncSnapshots:
                 found.append(Result(row["path"], row["task"], index, name, value))
         return sorted(found)
 
-    async def prune(self, thread: str, keep: int, rebuilt: Callable[[Snapshot], Iterable[str]] = lambda _: ()) -> None:
+    async def prune(
+        self, thread: str, keep: int, rebuilt: Callable[[Snapshot], Collection[str]] = lambda _: ()
+    ) -> None:
         """
         Deletes all but the last `keep` snapshots of each namespace, and the data that only the deleted ones need.
         `rebuilt` names the values of a snapshot that the graph rebuilds from its ancestors, which are retained back to
@@ -299,10 +301,9 @@ async def _neighbours(snapshots: AsyncIterable[Snapshot], size: int) -> AsyncIte
         yield batch
 
 
-def _batches(pieces: Iterable[str]) -> Iterator[Sequence[str]]:
-    remaining = iter(pieces)
-    while batch := list(islice(remaining, PIECES_PER_TRANSACTION)):
-        yield batch
+def _batches(pieces: Collection[str]) -> Sequence[Sequence[str]]:
+    ordered = list(pieces)
+    return [ordered[at : at + PIECES_PER_TRANSACTION] for at in range(0, len(ordered), PIECES_PER_TRANSACTION)]
 
 
 def _drop_oldest(threads: dict[Any, Any]) -> None:

@@ -7,7 +7,7 @@ grew only the tail is stored. `docs/internals/conversations.md` describes the en
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Callable, Collection, Container, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby, islice
 from os.path import commonprefix
@@ -201,7 +201,7 @@ class Snapshots:
             for pair in zip(batch, rows.values(), strict=True):
                 yield pair
 
-    def results(self, ref: CheckpointRef, rows: Iterable[Any] | None = None) -> Sequence[Result]:
+    def results(self, ref: CheckpointRef, rows: Sequence[Any] | None = None) -> Sequence[Result]:
         """Returns the results in the order in which their tasks were planned."""
         found: list[Result] = []
         if rows is None:
@@ -211,7 +211,9 @@ class Snapshots:
                 found.append(Result(row["path"], row["task"], index, name, value))
         return sorted(found)
 
-    def prune(self, thread: str, keep: int, rebuilt: Callable[[Snapshot], Iterable[str]] = lambda _: ()) -> None:
+    def prune(
+        self, thread: str, keep: int, rebuilt: Callable[[Snapshot], Collection[str]] = lambda _: ()
+    ) -> None:
         """
         Deletes all but the last `keep` snapshots of each namespace, and the data that only the deleted ones need.
         `rebuilt` names the values of a snapshot that the graph rebuilds from its ancestors, which are retained back to
@@ -300,10 +302,9 @@ def _neighbours(snapshots: Iterable[Snapshot], size: int) -> Iterator[Sequence[S
         yield batch
 
 
-def _batches(pieces: Iterable[str]) -> Iterator[Sequence[str]]:
-    remaining = iter(pieces)
-    while batch := list(islice(remaining, PIECES_PER_TRANSACTION)):
-        yield batch
+def _batches(pieces: Collection[str]) -> Sequence[Sequence[str]]:
+    ordered = list(pieces)
+    return [ordered[at : at + PIECES_PER_TRANSACTION] for at in range(0, len(ordered), PIECES_PER_TRANSACTION)]
 
 
 def _drop_oldest(threads: dict[Any, Any]) -> None:
