@@ -75,7 +75,9 @@ class SkeinSession(SessionABC):
                     earlier = step["earlier"]
                     state = await RunState.from_json(agent, step["state"], context_deserializer=lambda _: None)
                     for item in state.get_interruptions():
-                        is_approved = may_call(self._space, task, [step, item.call_id], item.name, item.arguments)
+                        is_approved = may_call(
+                            self._space, task, [step, item.call_id], str(item.name), str(item.arguments)
+                        )
                         state.approve(item) if await is_approved else state.reject(item)
                     run_input: Any = state
                 else:
@@ -89,11 +91,15 @@ class SkeinSession(SessionABC):
                     async for event in result.stream_events():
                         await notify(on_event, event)
                 if result.interruptions:
-                    # A context may hold functions and connections, so it is not saved. The next run supplies its own.
-                    saved = result.to_state().to_json(context_serializer=lambda _: {})
+                    saved = result.to_state().to_json(context_serializer=_without_context)
                     step = {"state": saved, "earlier": earlier}
                 else:
                     output = result.final_output
                     answer = output.model_dump(mode="json") if hasattr(output, "model_dump") else output
                     step = {"answer": answer, "items": result.to_input_list()[earlier:]}
                 await turn.append([step])
+
+
+def _without_context(_context: object) -> dict[str, Any]:
+    """A context may hold functions and connections, so it is not saved. The next run supplies its own."""
+    return {}
