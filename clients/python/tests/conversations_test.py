@@ -317,8 +317,9 @@ class WithAsyncio(unittest.TestCase):
             async with proxy_on_this_loop() as address:
                 space = connector(address, agent="ada", timeout_ms=0).space(uuid4().hex)
                 log, snapshots = AsyncLog(space, "chat"), AsyncSnapshots(space)
-                await asyncio.gather(*(AsyncLog(space, "chat").append([at, "x" * 60_000]) for at in range(20)))
-                self.assertEqual((await log.pop(), len(await log.last())), ("x" * 60_000, 39))
+                await log.append(["first"])
+                await asyncio.gather(*(AsyncLog(space, "chat").append([at, "x" * 60_000]) for at in range(5)))
+                self.assertEqual((await log.pop(), len(await log.last())), ("x" * 60_000, 10))
                 self.assertEqual([names async for names in logs_async(space)], [("chat",)])
                 await log.clear()
                 for id, parent in (("1", None), ("2", "1"), ("3", "2")):

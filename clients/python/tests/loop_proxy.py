@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 async def proxy_on_this_loop():
     """Yields the proxy's address."""
     node = urlsplit(os.environ["SKEIN_NODE"])
-    writers, relays = [], []
+    relays = {}
 
     async def copy(reader, writer):
         with suppress(ConnectionError):
@@ -19,9 +19,8 @@ async def proxy_on_this_loop():
         writer.close()
 
     async def relay(from_client, to_client):
-        relays.append(asyncio.current_task())
+        relays[asyncio.current_task()] = to_client
         from_node, to_node = await asyncio.open_connection(node.hostname, node.port)
-        writers.extend((to_client, to_node))
         await asyncio.gather(copy(from_client, to_node), copy(from_node, to_client))
 
     server = await asyncio.start_server(relay, "127.0.0.1", 0)
@@ -29,6 +28,6 @@ async def proxy_on_this_loop():
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     finally:
         server.close()
-        for writer in writers:
-            writer.close()
+        for to_client in relays.values():
+            to_client.close()
         await asyncio.gather(*relays)
