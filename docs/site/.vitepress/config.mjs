@@ -33,11 +33,26 @@ const first = {
   },
 }
 
+/** A TypeScript block and its Python form, which GitHub shows collapsed. */
+const bothLanguages =
+  /^```ts\n((?:(?!```).*\n)*)```\n\n<details><summary>Python<\/summary>\n\n```python\n([^]*?)^```\n\n<\/details>$/gm
+
+/** A plugin of markdown-it that shows the two languages as tabs. */
+function languageTabs(markdown) {
+  markdown.core.ruler.after('normalize', 'language-tabs', (state) => {
+    state.src = state.src.replaceAll(
+      bothLanguages,
+      '::: code-group\n```ts [TypeScript]\n$1```\n```python [Python]\n$2```\n:::',
+    )
+  })
+}
+
 /** `llms.txt` leads to the pages for users, and `llms-full.txt` has them all. */
 function writeForAgents(folder) {
   // Without comments for authors, and with links that hold from the first page on.
   const textOf = (page) =>
     read(`docs/${page}.md`)
+      .replaceAll(bothLanguages, '```ts\n$1```\n\n```python\n$2```')
       .replaceAll(/ *<!--.*?-->\n?/g, '')
       .replaceAll(/\]\((?!\w+:)([^)]+)\)/g, (_, to) => `](${posix.join(dirname(page), to)})`)
   const groups = sidebar.filter(({ text }) => text !== 'Internals')
@@ -66,6 +81,7 @@ export default {
   // A test of the documents follows every link.
   ignoreDeadLinks: true,
   markdown: {
+    config: (markdown) => markdown.use(languageTabs),
     // As GitHub names them.
     anchor: {
       slugify: (text) =>
