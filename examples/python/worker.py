@@ -1,54 +1,22 @@
-# A worker in Python that uses only the standard library. Start a node first (`npm start`, or `skein up`), then:
-#   export SKEIN_NODE=http://127.0.0.1:7401 SKEIN_TOKEN=$(cat ~/.skein/operator.token)
-import json
-import os
-from urllib.parse import urlencode
-from urllib.request import ProxyHandler, Request, build_opener
+# A worker in Python. Run `pip install ./clients/python`, and start a node first (`npm start`, or `skein up`).
+from skein_client import connect
 
-node = os.environ["SKEIN_NODE"]
-token = os.environ.get("SKEIN_TOKEN")
-headers = {"authorization": "Bearer " + token} if token else {"skein-agent": "agent-py"}
-# The node is on this host, so no proxy is used.
-send = build_opener(ProxyHandler({})).open
+space = connect(agent="agent-py").space("fleet")
 
-
-def call(method, path, body=None):
-    request = Request(node + path, method=method, headers=headers)
-    if body is not None:
-        request.data = json.dumps(body).encode()
-        request.add_header("content-type", "application/json")
-    with send(request, timeout=30) as response:
-        return json.load(response)
-
-
-tasks = "/v1/tasks/fleet"
-call("POST", tasks, {"task": "py-refund/9", "input": {"order": 9}})
-state = call("GET", tasks + "/py-refund%2F9")["state"]
-print("state:", state)
-if state == "done":
+if not space.tasks.add("py-refund/9", {"order": 9}):
     raise SystemExit("an earlier run did it")
+print("state:", space.tasks.get("py-refund/9").state)
 
-# Changes arrive as server-sent events.
-watch = Request(node + "/v1/watch?" + urlencode({"space": "fleet", "key": "py-order-9"}), headers=headers)
-with send(watch, timeout=30) as events:
-    while True:
-        # Waits up to 20 s. The task is reassigned after 10 minutes without a heartbeat (`/heartbeat`).
-        task = call("POST", tasks + "/next", {"names": ["py-refund"], "waitMs": 20_000, "leaseMs": 600_000}).get("task")
-        if task is None:
-            continue
-        # Work here.
-        key = "py-order-" + str(task["input"]["order"])
-        operation = {"key": key, "type": "record", "op": "set", "fields": {"status": "refunded"}}
-        end = {"task": task["id"], "attempt": task["attempt"], "result": "re_51", "operations": [operation]}
-        call("POST", tasks + "/finish", end)
-        print("done:", task["id"], "in attempt", task["fence"])
-        break
+with space.record("py-order-9").watch() as changes:
+    # Inside the block, heartbeats renew the task. If this process dies, another worker takes over.
+    with space.tasks.next("py-refund", wait_ms=20_000) as task:
+        # Work here. The record is then written atomically with the task's end.
+        key = f"py-order-{task.input['order']}"
+        task.finish("re_51", write=lambda tx: tx.record(key).set({"status": "refunded"}))
+        print("done:", task.id, "in attempt", task.fence)
 
-    for line in events:
-        if line.startswith(b"data: "):
-            event = json.loads(line[len(b"data: ") :])
-            print("changed:", event["key"], "by", event["agent"])
-            break
+    event = next(changes)
+    print("changed:", event.key, "by", event.agent)
 
 # prints:
 # state: ready

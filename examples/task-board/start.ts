@@ -17,8 +17,8 @@ await fleet.converged()
 const ada = () => work(fleet.nodes[0].space('board', definition).as({ agent: 'ada' }), 'ada')
 const bob = () => start('python3', 'agent.py', fleet.url(1))
 const cyd = () => start(process.execPath, 'mcp-agent.ts', fleet.url(2))
-const hasPython = spawnSync('python3', ['-c', 'import sys; assert sys.version_info >= (3, 10)']).status === 0
-if (!hasPython) console.log('   There is no python3 (3.10 or newer) here, so bob stays away. Skein does not need it.')
+const hasPython = spawnSync('python3', ['-c', 'import skein_client']).status === 0
+if (!hasPython) console.log('   bob stays away until python3 has the client: pip install ./clients/python')
 const waiting = new Set([ada()])
 for (const agent of hasPython ? [bob, cyd] : [cyd]) waiting.add((await agent()).finished)
 for (const agent of waiting) void agent.then(() => waiting.delete(agent))
@@ -63,7 +63,7 @@ console.log(`   tokens: ${spent} of ${granted} spent`)
 
 /** Starts an agent as a process of its own, which knows only the address of its node. Resolves at its first line. */
 async function start(program: string, file: string, node: string): Promise<{ readonly finished: Promise<void> }> {
-  const env = { ...process.env, SKEIN_NODE: node, PYTHONPATH: join(import.meta.dirname, '../../clients/python') }
+  const env = { ...process.env, SKEIN_NODE: node }
   const agent = spawn(program, [join(import.meta.dirname, file)], { env, stdio: ['ignore', 'pipe', 'inherit'] })
   agent.stdout.pipe(process.stdout)
   const finished = once(agent, 'close').then(() => {

@@ -1,11 +1,12 @@
 /** Runs every example, and compares its output with the comment at its end. */
-import { spawn, spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { globSync } from 'node:fs'
 import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { delimiter, dirname, join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { daemon } from '../support/cli/cli.test-kit.ts'
+import { hasPython, pythonCommand, pythonEnvironment } from '../support/python.test-kit.ts'
 import { isFullSize } from '../support/random-runs.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 
@@ -13,7 +14,8 @@ const folder = join(import.meta.dirname, '../../examples')
 // readme.test.ts runs `refund.ts`.
 const names = globSync('{data,tasks,operations}/*.ts', { cwd: folder }).filter((name) => !name.endsWith('refund.ts'))
 const inPython = await readdir(join(folder, 'python'))
-const hasPython = spawnSync('python3', ['--version']).status === 0
+/** The variables with which `python3` has the client. */
+const withPython = { ...pythonEnvironment, PATH: `${dirname(pythonCommand)}${delimiter}${process.env['PATH']}` }
 
 /** Returns the comment lines after the last `// prints:` or `# prints:`, which must end the file. */
 function expectedOutput(source: string): string {
@@ -93,10 +95,10 @@ describe('task-board', () => {
   })
 
   test('it prints what its README shows, and leaves nothing behind', async ({ skip }) => {
-    skip(!hasPython, 'there is no python3 here')
+    skip(!hasPython, 'the Python of the tests is not installed')
     const [, story = ''] = /^```text\n([^]*?)^```$/m.exec(await read('README.md')) ?? []
     await using temporary = await temporaryDir()
-    const { output, ...rest } = await play({ TMPDIR: temporary.dir })
+    const { output, ...rest } = await play({ ...withPython, TMPDIR: temporary.dir })
     expect({ ...rest, output: withoutChance(output) }).toEqual({
       code: 0,
       output: withoutChance(story),
@@ -109,25 +111,31 @@ describe('task-board', () => {
   test.runIf(isFullSize)('it carries on without Python', async () => {
     const { output, ...rest } = await play({ PATH: board })
     expect(rest).toEqual({ code: 0, stderrText: '' })
-    expect(output).toMatch(/no python3[^]*conflict in card\/3[^]*Test: done by ada/)
+    expect(output).toMatch(/bob stays away[^]*conflict in card\/3[^]*Test: done by ada/)
   })
 
-  test('the README and the guide quote its agent', async () => {
+  test('the README and the guide quote its agents', async () => {
     const agent = await read('agent.ts')
     const [, takeCard = 'missing'] = /function takeCard.*\n([^]*?)^}$/m.exec(agent) ?? []
     expect(await read('../../docs/guide/task-board.md')).toContain(takeCard)
+    const [pythonForm = 'missing'] = /^def take_card.*\n(?: .*\n)+/m.exec(await read('agent.py')) ?? []
+    expect(await read('../../docs/guide/task-board.md')).toContain(pythonForm)
     const [, lines = 'missing'] = /^## Read, think[^]*?^```ts\n([^]*?)\n```$/m.exec(await read('../../README.md')) ?? []
     for (const line of lines.split('\n')) expect(agent).toContain(line)
   })
 })
 
 test.for(inPython)('python/%s prints the output in its last comment', async (name, { skip }) => {
-  skip(!hasPython, 'there is no python3 here')
+  skip(!hasPython, 'the Python of the tests is not installed')
   const file = join(folder, 'python', name)
   const temporary = await mkdtemp(join(tmpdir(), 'skein-example-'))
   try {
     await using node = await daemon(['--dir', join(temporary, 'data')])
-    const { code, output, stderrText } = await run('python3', file, { SKEIN_NODE: node.ready.http, SKEIN_TOKEN: '' })
+    const { code, output, stderrText } = await run('python3', file, {
+      ...withPython,
+      SKEIN_NODE: node.ready.http,
+      SKEIN_TOKEN: '',
+    })
     expect(stderrText).toBe('')
     expect(output).toBe(expectedOutput(await readFile(file, 'utf8')))
     expect(code).toBe(0)
