@@ -50,6 +50,7 @@ export function number(value: number, unit: Unit): string {
     case 'rounds':
     case 'frames':
     case 'handles':
+    case 'threads':
     case 'steps':
       return `${Number.isInteger(value) ? value : value.toFixed(2)} ${unit}`
     case 'nodes':

@@ -20,6 +20,7 @@ import { merge } from '../engine/conflict-detection.ts'
 import { pairs } from './compare-commits.ts'
 import { svgOf } from './plot.ts'
 import { machineLines, printed, missedGoals, writeInto, type Measured, type Report } from './report.ts'
+import { pythonClient } from '../integrations/python-client/suite.ts'
 import { queries } from '../engine/queries.ts'
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
@@ -45,6 +46,7 @@ const suites: readonly (readonly [suite: Suite, supports: string])[] = [
   [soak, 'the plot in docs/internals/benchmarks.md'],
   [tasks, 'decisions/tasks.md'],
   [checkpoints, 'the cost of a step in docs/reference/frameworks.md'],
+  [pythonClient, 'the comparison with redis.asyncio in docs/internals/benchmarks.md'],
   [recallSuite, 'the ranking and the default model in decisions/recall.md'],
 ]
 

@@ -35,6 +35,7 @@ export type Unit =
   | 'orders'
   | 'frames'
   | 'handles'
+  | 'threads'
   | 'hops'
   | 'commits'
   | 'requests'
