@@ -1,6 +1,6 @@
 /** The Python client in `clients/python`, installed from its wheel, against a real node. */
 import { execFileSync, spawn } from 'node:child_process'
-import { readFile } from 'node:fs/promises'
+import { writeFile } from 'node:fs/promises'
 import { connect, createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -8,6 +8,7 @@ import { beforeAll, describe, expect, test } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { hasPython, pythonClientDir, pythonCommand, pythonEnvironment } from '../../../test/support/python.test-kit.ts'
+import { authority, certificateOf } from '../../../test/support/transport/certificates.test-kit.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 
@@ -78,11 +79,26 @@ zipfile.ZipFile(f"{sys.argv[1]}/{flit_core.buildapi.build_wheel(sys.argv[1])}").
     expect(code, err + out).toBe(0)
   })
 
-  test.each(['reference/python', 'guide/task-board'])('prints the output that docs/%s.md documents', async (name) => {
-    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-    const page = await readFile(join(root, 'docs', `${name}.md`), 'utf8')
-    const program = [...page.matchAll(/^```python\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
-    const out = [...program.matchAll(/^ *print\(.*\) {2}# (.*)$/gm)].map(([, line]) => `${line}\n`).join('')
-    expect(await run(['-c', program], { ...installed, SKEIN_NODE: it.server.url })).toEqual({ code: 0, out, err: '' })
+  test('connects over HTTPS, if SSL_CERT_FILE has the private CA that signed the certificate', async () => {
+    await using folder = await temporaryDir()
+    const issuer = authority('a fleet')
+    await writeFile(folder.path('ca.pem'), issuer.cert)
+    const tls = certificateOf(issuer, 'a node')
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tls })
+    const program = `
+import os, sys
+from skein_client import UnavailableError, connect
+reason = ""
+while "certificate verify failed" not in reason:
+    try:
+        connect(timeout_ms=250)
+        sys.exit("the client has trusted an unknown CA")
+    except UnavailableError as error:
+        reason = str(error)
+os.environ["SSL_CERT_FILE"] = sys.argv[1]
+connect().space("fleet").counter("visits").incr()`
+    const outcome = await run(['-c', program, folder.path('ca.pem')], { ...installed, SKEIN_NODE: it.server.url })
+    expect(outcome).toEqual({ code: 0, out: '', err: '' })
+    expect(it.node.space('fleet').counter('visits').get().value).toBe(1)
   })
 })

@@ -48,13 +48,20 @@ function certify(name: string, issuer: Authority | undefined, extensions: readon
   }
 }
 
-/** Authorities are distinguished by their names. */
+/**
+ * Authorities are distinguished by their names, which also serve as key identifiers. From 3.13 on, Python requires
+ * those, and the key usage.
+ */
 export function authority(name: string): Authority {
-  return certify(name, undefined, [sequence(oid('551d13'), derTrue, der(0x04, sequence(derTrue)))])
+  const isAuthority = sequence(oid('551d13'), derTrue, der(0x04, sequence(derTrue)))
+  const signsCertificates = sequence(oid('551d0f'), derTrue, der(0x04, der(0x03, Buffer.from([2, 4]))))
+  const keyId = sequence(oid('551d0e'), der(0x04, der(0x04, Buffer.from(name))))
+  return certify(name, undefined, [isAuthority, signsCertificates, keyId])
 }
 
 /** Valid for 127.0.0.1 and localhost. */
 export function certificateOf(issuer: Authority, name: string): Certified {
   const names = sequence(der(0x82, Buffer.from('localhost')), der(0x87, Buffer.from([127, 0, 0, 1])))
-  return certify(name, issuer, [sequence(oid('551d11'), der(0x04, names))])
+  const issuerKeyId = sequence(oid('551d23'), der(0x04, sequence(der(0x80, Buffer.from(issuer.name)))))
+  return certify(name, issuer, [sequence(oid('551d11'), der(0x04, names)), issuerKeyId])
 }
