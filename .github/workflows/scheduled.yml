@@ -45,6 +45,7 @@ jobs:
           - test:suite -- provisioning
           - test:suite -- opentofu
           - test:suite -- memory-clients
+          - test:suite -- python-wheel
           - test:suite -- conformance
           - test:suite -- mutation
     runs-on: ubuntu-latest

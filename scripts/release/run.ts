@@ -8,10 +8,9 @@ import { mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
-import { openNode } from '../../src/open/open.ts'
 import { buildPackages, ownArchitecture, tryImage } from './debian.ts'
 import { emptyProject, install, manifest, nodeVersion, pack, root } from './npm.ts'
+import { buildPython, tryPython } from './python.ts'
 import { notesOf, shippedOf, type Sbom } from './texts.ts'
 
 const execute = promisify(execFile)
@@ -35,7 +34,7 @@ const installed = join(work, 'project', 'node_modules')
 const tests: readonly (readonly [names: RegExp, shows: string, test: () => Promise<void>])[] = [
   [/\.cdx\.json$/, 'lists every installed package', writeSbom],
   [/^skein-.*\.tgz$/, 'installed in an empty folder: nodes write, restart and connect', smokeTestNpm],
-  [/^skein_client/, 'installed in a new venv: writes to a node', smokeTestPython],
+  [/^skein_client/, 'installed in a new venv: both clients write and watch', smokeTestPython],
   [
     new RegExp(`^image|_${ownArchitecture}\\.deb$`),
     'installed on a minimal Debian system: a node starts, accepts a write and stops',
@@ -89,18 +88,8 @@ async function smokeTestNpm(): Promise<void> {
 }
 
 async function smokeTestPython(): Promise<void> {
-  const build = 'import packing, sys; print(packing.build_wheel(sys.argv[1])); print(packing.build_sdist(sys.argv[1]))'
-  const env = { ...process.env, PYTHONDONTWRITEBYTECODE: '1' }
-  const { stdout } = await execute('python3', ['-c', build, release], { cwd: join(root, 'clients/python'), env })
-  await using it = await serveNode(await openNode({ memory: true }))
-  for (const file of stdout.trim().split('\n')) {
-    const venv = join(work, file)
-    await execute('python3', ['-m', 'venv', venv])
-    const python = join(venv, 'bin/python')
-    await execute(python, ['-m', 'pip', 'install', '--no-index', join(release, file)])
-    const program = `from skein_client import connect; connect('${it.server.url}').space('tasks').set('${file}', {'a': 1})`
-    await execute(python, ['-c', program], { cwd: venv })
-    if (it.node.space('tasks').record(file).get().exists !== true) throw new Error(`${file}: the node has no write`)
+  for (const file of Object.values(await buildPython(release))) {
+    await tryPython({ python: 'python3', installer: 'pip', packages: [file] })
   }
 }
 

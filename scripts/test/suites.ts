@@ -120,6 +120,11 @@ export const suites: Readonly<Record<string, Suite>> = {
     minutes: 3,
     file: 'test/e2e/memory-clients/run.ts',
   },
+  'python-wheel': {
+    purpose: 'the wheel with pip and uv, on the oldest and newest Python, with the lowest and newest dependencies',
+    minutes: 2,
+    file: 'test/e2e/python-wheel/run.ts',
+  },
   conformance: {
     purpose: 'the test suites of Yjs, Automerge, MCP, OpenAPI tools and agent frameworks',
     minutes: 20,

@@ -64,6 +64,16 @@ describe('manifests and lockfiles', () => {
     expect(reasons.sort()).toEqual([...new Set(dependencies)].sort())
   })
 
+  test('every dependency of the Python client, and its build backend, has a documented reason and a pinned version', () => {
+    const lists = read('clients/python/pyproject.toml').match(/^(?:requires|dependencies|pydantic) = .*/gm) ?? []
+    const names = lists.join('').match(/(?<=")\w+(?=>=)/g) ?? []
+    const [, section = ''] =
+      /^## The Python client$([^]*?)^## /m.exec(read('docs/internals/decisions/dependencies.md')) ?? []
+    expect(section.match(/(?<=^- `)\w+/gm)?.sort()).toEqual(names.toSorted())
+    const pinned = read('clients/python/tests/requirements.txt').match(/^\w+(?===)/gm)
+    expect(pinned).toEqual(expect.arrayContaining(names))
+  })
+
   test.each([...packageDirectories, ...standaloneDirectories])(
     'every version in %spackage.json is pinned, and the lockfile agrees and names no registry',
     (directory) => {
