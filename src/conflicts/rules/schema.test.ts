@@ -107,3 +107,15 @@ test('a wide record whose check takes too many steps raises no conflict, unlike 
   history.heal()
   expect(history.agreed()).toMatchObject([{ keys: ['narrow'] }])
 })
+
+test('a violation is found in a record that is too wide for one check', () => {
+  const [history, left] = begin()
+  const links = Array.from({ length: 1500 }, (_, at) => [`m${at}`, 'a:'.padEnd(100, '.')] as const)
+  left.write('k', record, 'set', { fields: { ...Object.fromEntries(links), 'sorts last': 'no link' } })
+  // A field takes 3,000 steps.
+  const costly = { allOf: Array.from({ length: 30 }, () => ({ format: 'uri' })) }
+  left.declare([{ rule: 'schema', schema: { additionalProperties: costly } }])
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ keys: ['k'] }])
+  expect(JSON.stringify(history.agreed())).toContain('must be a URL')
+})

@@ -42,12 +42,32 @@ export const schema = defineRule({
 
 /** Describes the first violation of an entry's record, if it has one. */
 export function recordViolation(entry: Entry, ofRecords: JsonSchema | undefined): string | undefined {
-  const [first] = ofRecords?.issuesOf(readRecord(entry)) ?? none
+  if (ofRecords === undefined) return undefined
+  const value = isCheckedByField(entry, ofRecords) ? refutedPiece(entry, ofRecords) : readRecord(entry)
+  const [first] = value === undefined ? none : ofRecords.issuesOf(value)
   return first && issueText({ path: first.path, message: first.describe() })
 }
 
 function isCheckedByField(entry: Entry, ofRecords: JsonSchema | undefined): boolean {
   return ofRecords?.requiredNames !== undefined && (entry.cells(record.id).count ?? 0) > maxWholeCells
+}
+
+/** Divides a wide record into pieces, because one check has a limit on its steps. Each piece has the required fields. */
+function piecesOf(entry: Entry, ofRecords: JsonSchema): readonly Value[] {
+  const whole = readRecord(entry)
+  if (!isCheckedByField(entry, ofRecords)) return [whole]
+  const fields = Object.entries(whole as Fields)
+  const requiredNames = new Set(ofRecords.requiredNames)
+  const required = fields.filter(([name]) => requiredNames.has(name))
+  const count = Math.max(1, Math.ceil(fields.length / maxWholeCells))
+  return Array.from({ length: count }, (_, at) =>
+    Object.fromEntries([...required, ...fields.slice(at * maxWholeCells, (at + 1) * maxWholeCells)]),
+  )
+}
+
+/** Writes can make a piece too large for one check. Only some nodes would notice, so that is no violation. */
+function refutedPiece(entry: Entry, ofRecords: JsonSchema): Value | undefined {
+  return piecesOf(entry, ofRecords).find((piece) => ofRecords.refutes(piece))
 }
 
 /** Returns the top-level fields that decide whether a change of these cells keeps a wide record valid, if it is one. */
@@ -77,10 +97,13 @@ function readRecord(entry: Entry, names?: ReadonlySet<string>): Value {
 function invariantOf(prefix: string, schemas: TypeSchemas): Invariant {
   const ofRecords = schemas.get(record.name)
   const isInvalid = (entry: Entry): boolean =>
-    entry.types().includes(record.id) && ofRecords?.accepts(readRecord(entry)) === false
-  // Writes can make a wide record too large for one check. Only some nodes would notice, so that is no violation.
+    ofRecords !== undefined &&
+    entry.types().includes(record.id) &&
+    !piecesOf(entry, ofRecords).every((piece) => ofRecords.accepts(piece))
   const violates = (entry: Entry): boolean =>
-    isCheckedByField(entry, ofRecords) ? ofRecords?.refutes(readRecord(entry)) === true : isInvalid(entry)
+    ofRecords !== undefined && isCheckedByField(entry, ofRecords)
+      ? refutedPiece(entry, ofRecords) !== undefined
+      : isInvalid(entry)
   return {
     prefix,
     isPerEntry: true,
