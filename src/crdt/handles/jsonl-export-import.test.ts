@@ -101,6 +101,7 @@ const part = (fields: object): string => JSON.stringify({ space: 's', key: 'k', 
 test.each([
   ['its end', [part({ value: [1], more: true })], 'line 2: the rest of the log k is missing'],
   ['its rest', [part({ value: [1], more: true }), part({ key: 'next', items: [2] })], 'the rest of the log k'],
+  ['half a line', [part({ value: [1], more: true }), '{"spa'], 'line 2 is not JSON. If the log k was new or replaced'],
   ['its start', [part({ value: [1] }), part({ items: [2] })], 'line 2 continues the log k'],
   ['items', [part({ type: 'counter', value: 1, more: true })], 'the counter k must be on one line'],
 ])('[R54] an import rejects an entry of several lines that lacks %s', async (_, lines, message) => {

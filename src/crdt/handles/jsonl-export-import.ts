@@ -3,7 +3,7 @@
  * they omit authors, concurrent writes, spent amounts and Skein's own records. `backup` preserves everything.
  *
  * A large log, set or list takes several lines. All but the last have `more`, and all but the first have `items` in
- * place of `value`. Skein 0.5 therefore rejects them, rather than take one for the whole entry.
+ * place of `value`. Skein 0.5 therefore fails at the second, rather than report success with a part of the entry.
  */
 import { isReservedKey, reservedPrefix } from '../../base/reserved-keys.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
@@ -221,17 +221,27 @@ function parseLine(text: string, number: number, into: string | undefined): Line
 }
 
 /** Throws `malformed` unless `line` continues an entry exactly if `previous` has announced that. */
-function checkSequence(previous: Line | undefined, line: Line | undefined, number: number): void {
-  const continues = line?.items !== undefined
+function checkSequence(previous: Line | undefined, line: Line, number: number): void {
+  const { space, key, type, items } = line
   if (previous?.more === true) {
-    const { space, key, type } = previous
-    if (continues && line.space === space && line.key === key && line.type === type) return
-    const message = `line ${number}: the rest of the ${type} ${key} is missing. If the entry was new or replaced, it is now incomplete`
-    throw new SkeinError('malformed', message, { line: number, key })
+    if (items !== undefined && space === previous.space && key === previous.key && type === previous.type) return
+    throw missingRest(previous, number)
   }
-  if (!continues) return
-  const message = `line ${number} continues the ${line.type} ${line.key}, whose earlier lines are missing`
-  throw new SkeinError('malformed', message, { line: number, key: line.key })
+  if (items === undefined) return
+  const message = `line ${number} continues the ${type} ${key}, whose earlier lines are missing`
+  throw new SkeinError('malformed', message, { line: number, key })
+}
+
+function missingRest({ key, type }: Line, number: number): SkeinError {
+  return new SkeinError('malformed', `line ${number}: the rest of the ${type} ${key} is missing`, { line: number })
+}
+
+/** Adds a warning to the error of a line, if the `previous` one has left its entry unfinished. */
+function withUnfinishedEntry(error: unknown, previous: Line | undefined): unknown {
+  if (previous?.more !== true || !(error instanceof SkeinError)) return error
+  const { key, type } = previous
+  const message = `${error.message}. If the ${type} ${key} was new or replaced, it is now incomplete`
+  return new SkeinError(error.code, message, { ...error.details, key })
 }
 
 /**
@@ -446,7 +456,7 @@ async function* allSteps(
       operations = operationsFor(line, earlier.items, count.lines)
     } catch (error) {
       yield flush()
-      throw error
+      throw withUnfinishedEntry(error, previous)
     }
     previous = line
     const { space, key, type } = line
@@ -482,7 +492,7 @@ async function* allSteps(
     }
   }
   yield flush()
-  checkSequence(previous, undefined, count.lines + 1)
+  if (previous?.more === true) throw withUnfinishedEntry(missingRest(previous, count.lines + 1), previous)
 }
 
 /**
