@@ -236,6 +236,9 @@ export class ExceedsDelta extends SkeinError {
   }
 }
 
+/** A place in a list: the id and the position of an item, as binary strings. */
+export type Bookmark = readonly [id: string, position: string]
+
 export interface CrdtType<T = unknown> {
   readonly id: TypeId
   readonly name: string
@@ -307,6 +310,10 @@ export interface CrdtType<T = unknown> {
   readonly readsIn?: 'cells' | 'items'
   /** The items from index `from` up to, but excluding, `to`. */
   slice?(cells: Cells, from: number, to: number): readonly Value[]
+  /** Names the place of the item at an index. It stays valid whatever happens to the items. Undefined if it is long. */
+  bookmark?(cells: Cells, at: number): Bookmark | undefined
+  /** The index of the first item after a bookmark. Undefined if the bookmark is invalid. */
+  indexAfter?(cells: Cells, bookmark: Bookmark): number | undefined
   /**
    * For a type whose operations and slices need a memo of all cells. Builds some more of it, until `hasTime` returns
    * false. The cells may change between calls. Returns undefined once the memo is complete, and otherwise the number of

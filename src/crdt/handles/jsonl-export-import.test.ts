@@ -96,6 +96,27 @@ test('a client fails to export an entry that is deleted halfway', async () => {
   await expect(Array.fromAsync(lines)).rejects.toMatchObject({ code: 'not_found' })
 })
 
+test('[R54] a client exports each item of a list once, although others are inserted and removed meanwhile', async () => {
+  await using served = await serveNode(await openNode({ memory: true }))
+  await using client = await connect({ node: served.server.url })
+  const queue = served.node.space('s').list('queue')
+  const initial = numbers.slice(0, 5500)
+  for (const at of [0, 3000]) queue.insert(at, ...initial.slice(at, at + 3000))
+  const edits = [
+    () => queue.remove(0, 3),
+    () => queue.insert(0, -1, -2),
+    // The last item of the third page.
+    () => queue.remove(2998, 1),
+  ]
+  const exported: unknown[] = []
+  for await (const line of exportLines(client)) {
+    const { value, items } = JSON.parse(line) as { value?: unknown[]; items?: unknown[] }
+    exported.push(...(value ?? items ?? []))
+    await edits.shift()?.()
+  }
+  expect(exported).toEqual(initial)
+})
+
 const part = (fields: object): string => JSON.stringify({ space: 's', key: 'k', type: 'log', ...fields })
 
 test.each([

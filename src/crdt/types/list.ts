@@ -33,7 +33,7 @@ import { firstIndex } from '../../base/collections/binary-search.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { noSiblings, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { readOrigin, writeOrigin, type OriginId } from '../version-vector.ts'
-import type { Cells, Change, CrdtType, Reading, MemoValue, Written } from '../crdt-type-interface.ts'
+import type { Bookmark, Cells, Change, CrdtType, Reading, MemoValue, Written } from '../crdt-type-interface.ts'
 import { integerArgument, valueArguments, type Arguments } from './argument-validators.ts'
 import { copyOf, freeze, mostRecentFirst, valueOf, type Loser } from './cell-helpers.ts'
 
@@ -276,7 +276,9 @@ interface Item {
   sizeBytes: number
 }
 
-function compareItems(a: Item, b: Item): number {
+type Place = Pick<Item, 'position' | 'tail'>
+
+function compareItems(a: Place, b: Place): number {
   // Break ties by item id. Two items share a position only if a faulty peer forged a cell, but all replicas must still
   // agree on their order.
   return comparePositions(a.position, b.position) || (a.tail < b.tail ? -1 : a.tail > b.tail ? 1 : 0)
@@ -612,6 +614,23 @@ function indexOf(items: readonly Item[], item: Item, length: number = items.leng
   return firstIndex(length, (at) => compareItems(items[at] as Item, item) >= 0)
 }
 
+/** A bookmark must fit in a URL. Only hundreds of insertions that converge on one point make a position this long. */
+const maxBookmarkBytes = 1024
+
+function bookmarkOf({ id, tail, position }: Item): Bookmark | undefined {
+  const bytes = encodePosition(position, id)
+  return bytes.length > maxBookmarkBytes ? undefined : [tail, binaryString(bytes)]
+}
+
+function placeOf([tail, encoded]: Bookmark): Place | undefined {
+  const id = idOfTail(tail)
+  try {
+    return id && { tail, position: decodePosition(fromBinaryString(encoded), id) }
+  } catch {
+    return undefined
+  }
+}
+
 function indexArgument(args: Arguments, name: string, length: number, last: number): number {
   const at = integerArgument(args, name)
   if (at >= 0 && at <= last) return at
@@ -734,6 +753,15 @@ export const list: CrdtType<readonly Value[]> = {
   load: (cells, hasTime) => SortedItems.load(cells, hasTime),
   isLoaded: (cells) => SortedItems.isLoaded(cells),
   slice: (cells, from, to) => SortedItems.slice(cells, from, to),
+  bookmark(cells, at) {
+    const item = SortedItems.of(cells).items[at]
+    return item && bookmarkOf(item)
+  },
+  indexAfter(cells, bookmark) {
+    const { items } = SortedItems.of(cells)
+    const place = placeOf(bookmark)
+    return place && firstIndex(items.length, (at) => compareItems(items[at] as Item, place) > 0)
+  },
   isContested(cells) {
     return SortedItems.isContested(cells)
   },

@@ -6,7 +6,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { CellMap } from '../../crdt/cell-map.ts'
 import type { Path, Siblings } from '../../crdt/cell-model-and-merge.ts'
-import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
+import type { Bookmark, Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { requireType } from '../../crdt/types/all-types.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { siblingsOf, stampOf, type EntryRead, defaultTypeOf } from './untyped-entry-read.ts'
@@ -69,8 +69,11 @@ export function checkSize(entry: StoredEntry, query: EntryQuery): void {
   })
 }
 
-/** The position after which the next page begins: the path of a cell, or a number of items. */
-export type EntryPagePosition = Path | number
+/**
+ * The position after which the next page begins: the path of a cell, or a number of items. Writes shift that number, so
+ * it counts only without a bookmark, and on a node of 0.5.
+ */
+export type EntryPagePosition = readonly [pathOrCount: Path | number, ...bookmark: Bookmark | readonly []]
 
 interface EntryPage {
   /** The items in this page. Undefined if the type has no items, or if only its siblings can be paged. */
@@ -117,17 +120,23 @@ export async function* allPagesOf(
 }
 
 function readItemPage(type: CrdtType, cells: Cells, { after, limit }: EntryPageQuery): EntryPage {
-  const from = typeof after === 'number' ? after : 0
+  const [itemsRead, id, position] = after ?? []
+  const marked =
+    typeof id === 'string' && typeof position === 'string' ? type.indexAfter?.(cells, [id, position]) : undefined
+  const from = marked ?? (typeof itemsRead === 'number' ? itemsRead : 0)
   const items = type.slice?.(cells, from, from + limit + 1) ?? []
   let count = 0
   for (let sizeBytes = 0; count < Math.min(items.length, limit) && sizeBytes < limits.pageBytes; count++) {
     sizeBytes += roughSize(items[count])
   }
-  return { value: items.slice(0, count), siblings: undefined, next: count < items.length ? from + count : undefined }
+  const value = items.slice(0, count)
+  if (count === items.length) return { value, siblings: undefined, next: undefined }
+  const to = from + count
+  return { value, siblings: undefined, next: [to, ...(type.bookmark?.(cells, to - 1) ?? ([] as const))] }
 }
 
 function readCellPage(type: CrdtType, cells: Cells, { after, limit, siblings }: EntryPageQuery): EntryPage {
-  const from = typeof after === 'string' ? after : ''
+  const from = typeof after?.[0] === 'string' ? after[0] : ''
   const page: (readonly [Path, Siblings])[] = []
   let sizeBytes = 0
   let next: Path | undefined
@@ -144,6 +153,6 @@ function readCellPage(type: CrdtType, cells: Cells, { after, limit, siblings }: 
   return {
     value: type.readsIn === 'cells' ? (type.read(pageCells).value as readonly unknown[]) : undefined,
     siblings: siblings ? siblingsOf(pageCells) : undefined,
-    next,
+    next: next === undefined ? undefined : [next],
   }
 }
