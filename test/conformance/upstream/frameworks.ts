@@ -2,7 +2,7 @@
  * Runs the storage test suites of agent frameworks against Skein's adapters and a real node. Each framework is
  * installed at its lower bound in `clients/python/pyproject.toml`, or with `--newest` at the newest version in range.
  */
-import { globSync, readFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync } from 'node:fs'
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -49,13 +49,20 @@ const resultOf = (version: string, { leftOut, ...figures }: Counts, passed = 1):
   return { version, figures, min: { passed }, leftOut }
 }
 
+/** The source files of an extra's adapter. */
+function modulesOf(extra: string): string[] {
+  const name = extra.replace('-', '_')
+  if (!existsSync(join(client, 'skein_client', `${name}.py`))) return []
+  return globSync(`skein_client/**/${name}*.py`, { cwd: client })
+}
+
 /** The framework of each extra, from requirements such as `langgraph>=1.2.11,<2`. */
 const extras = new Map<string, { readonly name: string; readonly version: string }>()
 const requirements = /^([\w-]+) = \["([\w-]+)>=([\d.]+),<([\d.]+)"/gm
 const project = readFileSync(join(client, 'pyproject.toml'), 'utf8')
 for (const [, extra = '', name = '', version = '', end = ''] of project.matchAll(requirements)) {
-  // This extra is for schemas, and has no adapter.
-  if (extra === 'pydantic') continue
+  // The file has other requirements, such as those of the build.
+  if (modulesOf(extra).length === 0) continue
   extras.set(extra, { name, version: isNewest ? await newestOf(name, end) : version })
 }
 const pytest = ['pytest==9.2.0', 'pytest-asyncio==1.5.0', 'pytest-mock==3.17.0', 'hatchling==1.28.0']
@@ -207,7 +214,7 @@ function types(extra: string): Part {
     async run() {
       if (!hasPython) throw new NotInstalled('the type checkers are missing: run install_tools of .ci/tools.sh')
       const python = await pythonOf(extra)
-      const files = globSync(`skein_client/**/${extra.replace('-', '_')}*.py`, { cwd: client })
+      const files = modulesOf(extra)
       // pyright skips the files that pyproject.toml excludes, even if they are named.
       const config = join(client, `pyright-${process.pid}.json`)
       await writeFile(config, JSON.stringify({ extends: 'pyproject.toml', include: files, exclude: [] }))
