@@ -40,6 +40,11 @@ export class ClientLiveQuery<Row extends QueryRow = QueryRow> extends LinkWatch<
     this.begin()
   }
 
+  /** The first rows are a read. A query that resumes must not end with `replica_behind`, and shows what its node has. */
+  get seesOwnWrites(): boolean {
+    return this.#request.initial && this.#token === undefined && this.#access.settings.local !== true
+  }
+
   protected watchRequest(): Readonly<Record<string, unknown>> {
     this.#isStarted = false
     this.#credit = Math.max(0, windowEvents - this.queue.length)

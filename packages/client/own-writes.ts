@@ -37,8 +37,13 @@ export class OwnWrites {
   textOf(request: Request, node: string): string {
     const { kind, space, text, isDeletion = false } = request
     if ((kind !== 'read' && !isDeletion) || space === undefined) return text
-    request.ownWrites = this.#at(space, node)?.elsewhere ?? ''
+    request.ownWrites = this.missing(space, node)
     return request.ownWrites === '' ? text : `{"ownWrites":"${request.ownWrites}",${text.slice(1)}`
+  }
+
+  /** Returns a version that covers the writes that a node may lack, or '' if there are none. */
+  missing(space: string, node: string): string {
+    return this.#at(space, node)?.elsewhere ?? ''
   }
 
   /** Records a node's final response to a request. `lastId` is the id of the session's newest request. */

@@ -647,7 +647,9 @@ export class Session implements WatchHost {
 
   /** Returns the watch's id on this connection. */
   beginWatch(watch: WatchListener, message: Readonly<Record<string, unknown>>): number {
-    const request = this.send(message, 'connection', (outcome) => {
+    const missing =
+      watch.seesOwnWrites === true && this.ownWrites?.missing(message['space'] as string, this.#node as string)
+    const request = this.send(missing ? { ...message, ownWrites: missing } : message, 'connection', (outcome) => {
       if (outcome.kind === 'failed') this.#watchesById.delete(request.id)
       watch.begun(request.id, outcome)
     })

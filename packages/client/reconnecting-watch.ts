@@ -25,6 +25,8 @@ export interface WatchHost {
 
 /** The callbacks through which a session drives a watch. */
 export interface WatchListener {
+  /** Whether the next request is a read, which must show the client's own writes. */
+  readonly seesOwnWrites?: boolean
   up(): void
   down(): void
   begun(id: number, outcome: RequestOutcome): void

@@ -158,6 +158,8 @@ export class Link {
 
   #rejection(text: string, status: number): SkeinError {
     const problem: ReceivedProblem = asFields(tryParseJson(text))
+    // `closed` would be final, although the node may only be restarting.
+    if (problem.code === 'closed') return this.#unreachable(errorOf(problem))
     if (isCode(problem.code)) return errorOf(problem)
     return new SkeinError(
       'peer_rejected',

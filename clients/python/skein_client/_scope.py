@@ -121,7 +121,7 @@ class Scope:
         return row_of(self.space, self._head[1], row)
 
     def _write_fields(self) -> dict[str, Any]:
-        timeout_ms = min(int(self.core.timeout_ms), WAIT_MS)
+        timeout_ms = int(min(self.core.timeout_ms, WAIT_MS))
         return {**omit_none(space=self.space, agent=self.core.agent, timeoutMs=timeout_ms), **self.settings}
 
     def check(self, key: str, type: str, operation: str, arguments: Mapping[str, Any], may_be_large: bool) -> None:

@@ -250,6 +250,16 @@ class Protocol(unittest.IsolatedAsyncioTestCase):
                 await read
         self.assertEqual(self.node.tokens, ["Bearer first", "Bearer second"])
 
+    async def test_a_node_that_refuses_a_connection_because_it_is_closing_is_dialled_again(self):
+        self.node.refusal = "closed"
+        events = asyncio.Queue()
+        async with connect_async(self.node.url, timeout_ms=0, on_event=events.put_nowait) as client:
+            write = start(client.space("s").counter("n").incr())
+            self.assertEqual((await events.get()).error.code, "peer_unreachable")
+            self.node.refusal = None
+            await self.node.respond(await self.node.take())
+            await write
+
     async def test_the_token_of_the_environment_is_not_sent_to_a_named_node(self):
         with patch.dict(os.environ, SKEIN_TOKEN="secret"):
             client = connect_async(self.node.url)

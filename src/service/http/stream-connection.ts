@@ -343,6 +343,7 @@ export class StreamConnection {
       if (operation !== undefined) return this.#requestOf(id, operation, args, ownWrites)
       const subscription = subscriptions.get(name)
       const begin = subscription ? () => this.#subscribe(id, subscription, args) : this.#controlRequest(id, name, args)
+      if (name === 'watch' && ownWrites !== undefined) return this.#afterOwnWrites(id, args, ownWrites, begin)
       return { id, ready: undefined, begin }
     } catch (error) {
       // Refund a request that is only turned away behind a late write. Otherwise the rate limit would delay the resend
@@ -353,6 +354,17 @@ export class StreamConnection {
       }
       return { id, ready: undefined, begin }
     }
+  }
+
+  /** Holds up the stream until the node has the client's writes, because a watch must start before later writes. */
+  #afterOwnWrites(id: number, args: Arguments, ownWrites: unknown, begin: () => unknown): Request {
+    const { service } = this.#host
+    const { space } = args as ArgumentsOf<'watch'>
+    if (typeof ownWrites !== 'string') throw invalid('ownWrites', 'must be a version')
+    authorize(this.#caller, 'read', args)
+    service.node.held.check(space)
+    const arrival = service.awaitOwnWrites(space, ownWrites)
+    return { id, ready: arrival, begin: () => (service.hasReached(space, ownWrites) ? begin() : arrival) }
   }
 
   /** Makes a numbered request run in the session, which retains its rejection at whichever stage that occurs. */

@@ -1,4 +1,5 @@
 /** A client with several nodes, some of which are killed, frozen, partitioned or behind. */
+import { createServer as createHttpServer } from 'node:http'
 import { afterEach, describe, expect, onTestFailed, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
@@ -81,6 +82,20 @@ describe('with two daemons', () => {
     fleet.nodes[frozen]?.child.kill('SIGCONT')
     await expect.poll(() => client.state).toBe('connected')
   })
+})
+
+test('a node that refuses a connection because it is closing is dialled again', async () => {
+  let dials = 0
+  await using closing = createHttpServer((_request, response) => {
+    dials++
+    response.writeHead(503, { connection: 'close' }).end('{"code":"closed"}')
+  })
+  await new Promise<void>((resolve) => closing.listen(0, '127.0.0.1', resolve))
+  const { port } = closing.address() as { readonly port: number }
+  const refused = Promise.withResolvers<unknown>()
+  await using _client = await connect({ node: `http://127.0.0.1:${port}`, timeoutMs: 0, onEvent: refused.resolve })
+  expect(await refused.promise).toMatchObject({ kind: 'disconnected', error: { code: 'peer_unreachable' } })
+  await expect.poll(() => dials).toBeGreaterThan(1)
 })
 
 describe('an evicted node', () => {
@@ -178,10 +193,12 @@ test('after a switch, an agent reads its own acknowledged writes or gets an erro
     orders.history('o-1'),
     Array.fromAsync(orders.entries()),
     jobs.tasks.get('ship/1'),
+    orders.watch({ initial: true }).next(),
   ]
   expect(await Promise.all(reads.map(errorCode))).toEqual(reads.map(() => 'replica_behind'))
   expect((await other.counter('n').get()).value).toBe(1)
   expect((await orders.as({ local: true }).record('o-1').get()).exists).toBe(false)
+  expect((await orders.as({ local: true }).watch({ initial: true }).next()).value).toMatchObject({ kind: 'ready' })
   // A deletion would find nothing to delete, and the record would return.
   expect(await errorCode(orders.record('o-1').delete())).toBe('replica_behind')
   // Other writes are not held up, and do not make the client forget what the node lacks.
@@ -190,6 +207,7 @@ test('after a switch, an agent reads its own acknowledged writes or gets an erro
 
   await fleet.heal()
   await fleet.converged()
+  expect((await orders.watch({ initial: true }).next()).value).toMatchObject({ kind: 'row', key: 'o-1' })
   expect((await orders.record('o-1').get()).value).toEqual({ status: 'paid' })
 })
 

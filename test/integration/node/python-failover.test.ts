@@ -150,7 +150,7 @@ client.memory.add("prefers letters", about="bob")`)
     await first.stop('SIGKILL')
 
     const reads = ['space.read("order").value', 'work.tasks.get("ship/1").state', 'len([*client.memory.list()])']
-    const behind = [...reads, 'space.count()', 'space.delete("order")']
+    const behind = [...reads, 'space.count()', 'space.delete("order")', 'space.watch(initial=True)']
     // Each waits briefly for the writes, so they run together.
     await run(`
 from concurrent.futures import ThreadPoolExecutor
@@ -162,6 +162,7 @@ while client.node != "${second.ready.node}": time.sleep(0.01)`)
       null,
       null,
     ])
+    expect(await run('next(space.as_(local=True).watch(initial=True)).kind')).toBe('ready')
     expect(await run('space.counter("n").incr()')).toMatchObject({ changed: true })
 
     await using _returned = await daemon(['--dir', folder.path('first'), ...joining(second)])

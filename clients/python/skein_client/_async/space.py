@@ -261,7 +261,7 @@ class AsyncSpace(HasScope):
         options = {"prefix": prefix, "since": since, "values": values, "remote": remote, "select": select}
         if where is None and initial is None:
             return watch_changes(self._scope, **options)
-        query = {**options, "space": self.name, "where": where or {}, "initial": initial}
+        query = {**options, "space": self.name, "where": where or {}, "initial": initial, "local": self._scope.local}
         return AsyncWatch(self._scope.core, LiveQuery, query, partial(_live_event_of, self._access))
 
     def watch_key(

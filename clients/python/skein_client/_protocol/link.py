@@ -150,6 +150,9 @@ class Link(asyncio.Protocol):
 
     def _rejection(self, response: Response) -> SkeinError:
         problem = _parse(bytes(response.body))
+        # `closed` would be final, although the node may only be restarting.
+        if is_mapping(problem) and problem.get("code") == "closed":
+            return error_of("peer_unreachable", f"the node at {self.address} is closing", {"node": self.address})
         if is_mapping(problem) and str(problem.get("code")) in ERRORS:
             return error_of_problem(problem)
         return self._foreign(f"responded with status {response.status_code}, and does not appear to be a Skein node")

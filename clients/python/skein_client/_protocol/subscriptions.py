@@ -293,7 +293,10 @@ class LiveQuery(Subscription):
     def _request(self) -> Call:
         self._credit = max(0, _WINDOW_EVENTS - len(self.events))
         initial = self._is_initial or self._digests is not None
-        return self._watch_call(initial=initial, since=self._token, credit=self._credit)
+        call = self._watch_call(initial=initial, since=self._token, credit=self._credit, local=None)
+        # The first rows are a read. A query that resumes must not fail for that, and shows what its node has.
+        call.sees_own_writes = self._is_initial and self._token is None and not self._arguments.get("local")
+        return call
 
     def _started(self, response: Mapping[str, Any]) -> None:
         # A new query without initial rows reports changes only from its `ready` on.
