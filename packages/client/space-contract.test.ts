@@ -1,15 +1,18 @@
 /**
- * The contract of a space: the same agent code gives the same results on an embedded node and through a client.
+ * The contract of a space: the same agent code gives the same results on an embedded node, through the TypeScript
+ * client, and through both Python clients.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { describe, expect, expectTypeOf, test } from 'vitest'
+import { afterAll, describe, expect, expectTypeOf, test } from 'vitest'
 import { z } from 'zod'
-import { defineSpace, type AnySpace, type SkeinNode, type SpaceDefinition, type SpaceSchemas } from '../../src/index.ts'
+import type { AnySpace, SkeinNode, SpaceDefinition, SpaceSchemas } from '../../src/index.ts'
+import { defineSpaceForAll, entryTypes, PythonProcess, pythonForms } from '../../test/support/python-proxy.ts'
+import { hasPython } from '../../test/support/python.test-kit.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { cluster } from '../testing/index.ts'
-import { connect } from './index.ts'
+import { connect, type SkeinClient } from './index.ts'
 
-const board = defineSpace({
+const board = defineSpaceForAll({
   schemas: {
     'card/': z.object({
       status: z.enum(['todo', 'doing', 'done']),
@@ -23,37 +26,318 @@ const board = defineSpace({
 /** Turns a call that throws at once, as an embedded node's does, into one that rejects. */
 const attempt = async (call: () => unknown): Promise<unknown> => call()
 
+const codeOf = (call: () => unknown): Promise<unknown> =>
+  attempt(call).then(
+    () => 'no error',
+    (error: { readonly code?: string }) => error.code ?? error,
+  )
+
+const keysOf = (rows: readonly { readonly key: string }[]): string[] => rows.map(({ key }) => key)
+
+async function take<Event>(watch: AsyncIterable<Event>, count: number): Promise<Event[]> {
+  const events: Event[] = []
+  for await (const event of watch) if (events.push(event) === count) break
+  return events
+}
+
+/** Longer than any test. */
+const claimMs = 3_600_000
+
+let interpreter: PythonProcess | undefined
+const python = (): PythonProcess => (interpreter ??= new PythonProcess())
+afterAll(() => interpreter?.[Symbol.dispose]())
+
 describe.each(['embedded', 'client'] as const)('%s', (kind) => {
-  async function setUp(size: number = 1) {
-    const stack = new AsyncDisposableStack()
-    const fleet = stack.use(await cluster(size))
-    const urls = new Map<SkeinNode, string>()
-    async function open<Schemas extends SpaceSchemas>(
-      agent: string,
-      at: number = 0,
-      definition?: SpaceDefinition<Schemas>,
-    ): Promise<AnySpace<Schemas>> {
-      const node = fleet.nodes[at] as SkeinNode
-      if (kind === 'embedded') return node.space('board', definition).as({ agent })
-      if (!urls.has(node)) urls.set(node, stack.use(await serveNode(node)).server.url)
-      return stack.use(await connect({ node: urls.get(node) as string, agent })).space('board', definition)
-    }
-    const conflicts = async () => {
-      await fleet.converged()
-      return Array.fromAsync((fleet.nodes[0] as SkeinNode).conflicts.list())
-    }
-    /** Runs both writes in a partition. The second is the newer, and so the one that a read shows. */
-    async function concurrently(older: () => PromiseLike<unknown>, newer: () => PromiseLike<unknown>): Promise<void> {
-      await fleet.converged()
-      await fleet.partition([0], [1])
-      await older()
-      await sleep(3)
-      await newer()
-      await fleet.heal()
-      await fleet.converged()
-    }
-    return { open, conflicts, concurrently, fleet, [Symbol.asyncDispose]: () => stack.disposeAsync() }
+  scenarios(kind)
+  scenariosOfTypeScript(kind)
+})
+describe.runIf(hasPython).each(pythonForms)('Python, %s', scenarios)
+
+type Kind = 'embedded' | 'client' | (typeof pythonForms)[number]
+
+async function setUpFor(kind: Kind, size: number) {
+  const stack = new AsyncDisposableStack()
+  const fleet = stack.use(await cluster(size))
+  const urls = new Map<SkeinNode, string>()
+  async function open<Schemas extends SpaceSchemas>(
+    agent: string,
+    at: number = 0,
+    definition?: SpaceDefinition<Schemas>,
+  ): Promise<AnySpace<Schemas>> {
+    const node = fleet.nodes[at] as SkeinNode
+    if (kind === 'embedded') return node.space('board', definition).as({ agent })
+    return (await clientOf(agent, node)).space('board', definition)
   }
+  async function clientOf(agent: string, node: SkeinNode): Promise<SkeinClient> {
+    if (!urls.has(node)) urls.set(node, stack.use(await serveNode(node)).server.url)
+    const options = { node: urls.get(node) as string, agent }
+    return stack.use(
+      await (kind === 'client' || kind === 'embedded' ? connect(options) : python().connect(kind, options)),
+    )
+  }
+  /** The API for conflicts on the first node. An embedded one differs in what it need not await. */
+  async function conflictsOf(agent: string): Promise<SkeinClient['conflicts']> {
+    const node = fleet.nodes[0] as SkeinNode
+    return kind === 'embedded' ? (node.conflicts as never) : (await clientOf(agent, node)).conflicts
+  }
+  const conflicts = async () => {
+    await fleet.converged()
+    return Array.fromAsync((fleet.nodes[0] as SkeinNode).conflicts.list())
+  }
+  /** Runs both writes in a partition. The second is the newer, and so the one that a read shows. */
+  async function concurrently(older: () => PromiseLike<unknown>, newer: () => PromiseLike<unknown>): Promise<void> {
+    await fleet.converged()
+    await fleet.partition([0], [1])
+    await older()
+    await sleep(3)
+    await newer()
+    await fleet.heal()
+    await fleet.converged()
+  }
+  return { open, conflictsOf, conflicts, concurrently, fleet, [Symbol.asyncDispose]: () => stack.disposeAsync() }
+}
+
+function scenarios(kind: Kind): void {
+  const setUp = (size: number = 1) => setUpFor(kind, size)
+
+  test('an entry that does not exist reads as the empty value of its type', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const reads = await Promise.all(entryTypes.map(async (type) => [type, await ada[type]('k').get()] as const))
+    for (const [, read] of reads) expect(read).toMatchObject({ exists: false, version: '', concurrent: [] })
+    expect(Object.fromEntries(reads.map(([type, { value }]) => [type, value]))).toEqual({
+      register: undefined,
+      record: undefined,
+      counter: 0,
+      set: [],
+      flag: false,
+      log: [],
+      list: [],
+      claim: { holder: null, fence: 0, until: 0 },
+      budget: expect.objectContaining({ granted: 0, available: 0, rights: {} }),
+      text: '',
+      doc: {},
+    })
+    expect([await ada.has('k'), await ada.delete('k').changed]).toEqual([false, false])
+  })
+
+  test('each type has its operations', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const [record, set, list] = [ada.record('record'), ada.set('set'), ada.list('list')]
+    const [log, text, doc] = [ada.log('log'), ada.text('text'), ada.doc('doc')]
+    await Promise.all([
+      ada.register('register').set(null),
+      record.replace({ a: 1, b: { c: 2, d: 3 }, e: null, scan: Uint8Array.of(0, 255) }),
+      record.unset('a', ['b', 'c']),
+      ada.counter('counter').incr(),
+      ada.counter('counter').incr(2),
+      set.add('a', 'b', { c: 1 }),
+      set.remove('a'),
+      set.removePermanently('b'),
+      ada.flag('flag').disable({ wins: 'disable' }),
+      ada.flag('flag').enable(),
+      log.append(1, 2),
+      log.appendKeeping(10, 3),
+      list.insert(0, 'a', 'b', 'c'),
+      list.move(0, 2),
+      list.remove(0),
+      text.insert(0, '🧶 is open!'),
+      text.delete(10, 1),
+      text.replace('open', 'done'),
+      doc.set(['title'], 'Plan'),
+      doc.set(['draft'], true),
+      doc.unset(['draft']),
+      ada.counter('gone').incr(),
+      ada.counter('gone').delete(),
+    ])
+    const values = {
+      register: null,
+      record: { b: { d: 3 }, e: null, scan: Uint8Array.of(0, 255) },
+      counter: 3,
+      set: [{ c: 1 }],
+      flag: true,
+      log: [1, 2, 3],
+      list: ['c', 'a'],
+      text: '🧶 is done',
+      doc: { title: 'Plan' },
+    }
+    const listed = await Array.fromAsync(ada.entries())
+    expect(Object.fromEntries(listed.map(({ key, value }) => [key, value]))).toEqual(values)
+    for (const [type, value] of Object.entries(values))
+      expect((await ada[type as keyof typeof values](type).get()).value, type).toEqual(value)
+    expect(keysOf(await Array.fromAsync(ada.entries({ prefix: 'l', limit: 1 })))).toEqual(['list'])
+  })
+
+  test('a read and the history name the writer, and a repeated write changes nothing', async () => {
+    await using it = await setUp()
+    const card = (await it.open('ada')).as({ agent: 'scout', reason: 'für Ada' }).record('card/1')
+    const changed = [card.set({ status: 'todo' }).changed, card.set({ status: 'todo' }).changed]
+    expect(await Promise.all(changed.map(async (each) => each))).toEqual([true, false])
+    expect(await card.get()).toMatchObject({ key: 'card/1', exists: true, by: { agent: 'scout' } })
+    expect(await card.history()).toMatchObject([{ agent: 'scout', reason: 'für Ada' }])
+    expect(await card.siblings()).toMatchObject([{ value: 'todo' }])
+    const replicated = card.set({ status: 'done' }).reached({ peers: 1, timeoutMs: 1 })
+    await expect(replicated).rejects.toMatchObject({ code: 'replication_timeout' })
+  })
+
+  test('a text has Markdown, versions, authors and undo', async () => {
+    await using it = await setUp()
+    const [ada, bob] = [await it.open('ada'), await it.open('bob')]
+    const memo = ada.text('memo')
+    await memo.replace('', '# Pay **now**', { format: 'markdown', schema: ['tiptap'] })
+    await memo.saveVersion('draft')
+    await bob.text('memo').replace('now', 'later')
+    expect(await memo.versions()).toMatchObject([{ name: 'draft' }])
+    expect(await memo.read({ versionName: 'draft' })).toBe('Pay now')
+    expect(await memo.authors()).toMatchObject([{ agent: 'ada' }, { agent: 'bob' }])
+    expect((await memo.undo({ agent: 'bob' })).edits).toBeGreaterThan(0)
+    await memo.replace('now', 'never')
+    await memo.restoreVersion('draft')
+    await memo.deleteVersion('draft')
+    await ada.text('copy').update(await memo.read({ format: 'yjs' }))
+    expect([await ada.text('copy').read({ format: 'markdown' }), await memo.versions()]).toEqual(['# Pay **now**', []])
+  })
+
+  test('a claim has one holder, whose fence guards a transaction', async () => {
+    await using it = await setUp()
+    const [ada, bob] = [await it.open('ada'), await it.open('bob')]
+    const lock = ada.claim('lock')
+    const deploy = (fence: number) => () =>
+      ada.transact((tx) => void [tx.claim('lock').check(fence), tx.counter('deploys').incr()])
+    const { fence } = await lock.acquire(claimMs)
+    expect(await lock.renew(fence, claimMs)).toMatchObject({ holder: 'ada', fence })
+    expect(await codeOf(() => bob.claim('lock').acquire(claimMs))).toBe('claim_held')
+    expect(await codeOf(() => lock.forget())).toBe('claim_held')
+    await deploy(fence)()
+    await lock.release(fence)
+    expect((await bob.claim('lock').acquire(claimMs)).fence).toBe(fence + 1)
+    expect(await codeOf(deploy(fence))).toBe('stale_fence')
+    expect((await ada.counter('deploys').get()).value).toBe(1)
+  })
+
+  test('hold excludes others, and releases its claim if its work fails', async () => {
+    await using it = await setUp()
+    const [lock, rival] = [(await it.open('ada')).claim('lock'), (await it.open('bob')).claim('lock')]
+    const work = async (_signal: AbortSignal, fence: number) => {
+      const codes = [await codeOf(() => rival.acquire(claimMs)), await codeOf(() => lock.hold(() => 'nested'))]
+      throw new Error(`${fence} ${codes.join()}`)
+    }
+    await expect(lock.hold(work, { ttlMs: claimMs })).rejects.toThrow('1 claim_held,claim_held')
+    expect(await rival.hold((_signal, fence) => fence, { ttlMs: claimMs })).toBe(2)
+  })
+
+  test('a budget is created once, and is not overspent', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const tokens = ada.budget('tokens')
+    await tokens.grantOnce(100)
+    await tokens.grantOnce(100)
+    await tokens.spend(10)
+    await tokens.settle((await tokens.reserve(50, { ttlMs: claimMs })).id, 30)
+    await tokens.refund((await tokens.reserve(20)).id)
+    await tokens.reimburse(3)
+    await tokens.revoke(2)
+    expect(await codeOf(() => tokens.spend(62, { waitMs: claimMs }))).toBe('budget_exceeded')
+    expect((await tokens.get()).value).toMatchObject({ available: 61, held: 0 })
+    await ada.budget('yearly').refill({ amount: 5, every: '0 0 1 1 *', timeZone: 'Europe/Rome' })
+    expect(await ada.has('yearly')).toBe(true)
+  })
+
+  test('a transaction is applied as a whole, and only on its premises', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    await ada.record('card/1').set({ status: 'todo' })
+    const basedOn = { 'card/1': (await ada.record('card/1').get()).version }
+    const finish = () => ada.transact((tx) => void [tx.counter('done').incr(), tx.delete('card/1')], { basedOn })
+    const invalid = () => ada.transact((tx) => void [tx.counter('done').incr(), tx.list('empty').remove(0)])
+    expect(await codeOf(invalid)).toBe('out_of_range')
+    await finish()
+    expect(await codeOf(finish)).toBe('version_mismatch')
+    expect(await Array.fromAsync(ada.entries())).toMatchObject([{ key: 'done', value: 1 }])
+    expect(await ada.transact(() => undefined).changed).toBe(false)
+  })
+
+  test('a query filters, sorts, selects and continues', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    expect([(await ada.query({})).rows, (await ada.count()).count]).toEqual([[], 0])
+    for (const at of [0, 1, 2, 3]) await ada.record(`job/${at}`).set({ status: 'failed', at })
+    const query = { prefix: 'job/', where: { at: { gt: 0 } }, orderBy: 'at', order: 'desc', select: ['at'] } as const
+    const { rows, cursor = '' } = await ada.query({ ...query, limit: 1 })
+    expect(rows.map(({ key, value }) => [key, value])).toEqual([['job/3', { at: 3 }]])
+    expect(keysOf((await ada.query({ ...query, cursor })).rows)).toEqual(['job/2', 'job/1'])
+    expect((await ada.count({ where: { at: { in: [1, 3, 5] } } })).count).toBe(2)
+    expect((await ada.query({ where: { stauts: 'failed' } })).missingFields).toEqual(['stauts'])
+  })
+
+  test('a watch starts before later writes, and resumes from a token', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    await ada.counter('w/0').incr()
+    const [changes, ofOne] = [ada.watch({ prefix: 'w/' }), ada.watchKey('w/2', { values: true })]
+    await Promise.all([ada.counter('other').incr(), ada.record('w/1').set({ size: 1 })])
+    await ada.register('w/2').set({ title: 'Plan' })
+    await ada.delete('w/1')
+    const [first = expect.unreachable()] = await take(changes, 1)
+    expect(first).toMatchObject({ kind: 'change', key: 'w/1', agent: 'ada', deleted: false })
+    expect(await take(ofOne, 1)).toMatchObject([{ key: 'w/2', value: { title: 'Plan' } }])
+    const later = await take(ada.watch({ prefix: 'w/', since: first.token }), 2)
+    expect(later).toMatchObject([{ key: 'w/2' }, { key: 'w/1', deleted: true }])
+  })
+
+  test('a live query reports what enters, changes and leaves', async () => {
+    await using it = await setUp()
+    const [ada, bob] = [await it.open('ada'), await it.open('bob')]
+    await bob.record('job/1').set({ status: 'failed' })
+    const steps = [
+      () => bob.record('job/2').set({ status: 'failed' }),
+      () => bob.record('job/2').set({ attempts: 2 }),
+      () => bob.record('job/1').set({ status: 'done' }),
+    ]
+    const events: unknown[] = []
+    for await (const event of ada.watch({ where: { status: 'failed' }, initial: true })) {
+      events.push(event)
+      if (event.kind === 'leave') break
+      if (event.kind !== 'row') await steps.shift()?.()
+    }
+    expect(events).toMatchObject([
+      { kind: 'row', key: 'job/1' },
+      { kind: 'ready' },
+      { kind: 'enter', key: 'job/2' },
+      { kind: 'update', key: 'job/2', value: { attempts: 2 } },
+      { kind: 'leave', key: 'job/1' },
+    ])
+  })
+
+  test('a conflict is watched, listed and decided', async () => {
+    await using it = await setUp(2)
+    const [ada, bob, conflicts] = [await it.open('ada', 0), await it.open('bob', 1), await it.conflictsOf('cyd')]
+    const events = conflicts.watch()
+    // This response follows the start of the watch.
+    await conflicts.stats()
+    await it.concurrently(
+      () => ada.record('card/1').set({ owner: 'ada' }),
+      () => bob.record('card/1').set({ owner: 'bob' }),
+    )
+    const [expected = expect.unreachable()] = await it.conflicts()
+    const { id, revision } = expected
+    expect(await take(events, 1)).toMatchObject([{ id }])
+    expect(await Array.fromAsync(conflicts.list({ space: 'board', prefix: 'card/' }))).toEqual([expected])
+    expect(await ada.record('card/1').get()).toMatchObject({ value: { owner: 'bob' }, conflicts: [id] })
+    const choice = { kind: 'pick', side: 'ada' } as const
+    await conflicts.ack(id)
+    await conflicts.assign(id, { to: 'cyd' })
+    await conflicts.snooze(id, { forMs: claimMs })
+    await conflicts.propose(id, { revision, choice })
+    expect(await conflicts.resolve(id, { revision, choice, reason: 'she began' })).toBe('closed')
+    expect((await ada.record('card/1').get()).value).toEqual({ owner: 'ada' })
+    expect(await conflicts.get(id)).toMatchObject({ state: 'closed', decisions: [{ reason: 'she began' }] })
+
+    const raised = await conflicts.raise({ space: 'board', keys: ['card/1'], reason: 'again', severity: 'high' })
+    expect(await conflicts.get(raised)).toMatchObject({ state: 'open', severity: 'high' })
+    expect(await conflicts.resolveAll({ space: 'board', choice: { kind: 'keep-both' } })).toMatchObject({ resolved: 1 })
+  })
 
   test('get, query rows and live events carry one version, and each can be updated', async () => {
     await using it = await setUp()
@@ -80,23 +364,12 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     }
   })
 
-  test('delete with an element points to remove, and leaves the set unchanged', async () => {
-    await using it = await setUp()
-    const tags = (await it.open('ada')).set('tags')
-    await tags.add('a', 'b')
-    // @ts-expect-error: JavaScript's own Set takes one.
-    expect(() => tags.delete('a')).toThrow('remove(value)')
-    expect((await tags.get()).value).toEqual(['a', 'b'])
-    await tags.delete()
-    expect((await tags.get()).exists).toBe(false)
-  })
-
   test('newest requires a count', async () => {
     await using it = await setUp()
     const log = (await it.open('ada')).log('events')
     await log.append(1, 2, 3)
     expect(await log.newest(2)).toEqual([2, 3])
-    await expect(attempt(() => log.newest(undefined as never))).rejects.toThrow('must be a positive integer')
+    expect(await codeOf(() => log.newest(0))).toBe('invalid_argument')
   })
 
   test('first returns the first row in order, or undefined', async () => {
@@ -155,10 +428,11 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     await using it = await setUp()
     const agents = await Promise.all(['ada', 'bob', 'cyd', 'dee'].map((name) => it.open(name)))
     let calls = 0
+    const collided = Promise.withResolvers<void>()
     const add = (space: AnySpace) =>
       space.record<{ n: number }>('total').update(async (total) => {
-        calls++
-        await sleep(1)
+        if (++calls === 2) collided.resolve()
+        await collided.promise
         return { n: (total?.n ?? 0) + 1 }
       })
     const results = await Promise.all([...agents, ...agents, ...agents].map(add))
@@ -177,15 +451,14 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect((await record.get()).value).toEqual({ n: 2 })
   })
 
-  test('the function form writes nothing if it returns nothing, throws, or changes its argument', async () => {
+  test('the function form writes nothing if it returns nothing or throws', async () => {
     await using it = await setUp()
     const record = (await it.open('ada')).record<{ tags: string[] }>('card/1')
     await record.set({ tags: ['a'] })
     const { version } = await record.get()
     expect(await record.update(() => undefined)).toMatchObject({ value: { tags: ['a'] }, version })
     await expect(record.update(() => Promise.reject(new Error('no model')))).rejects.toThrow('no model')
-    await expect(record.update((card) => void card?.tags.push('b'))).rejects.toThrow(TypeError)
-    expect(() => record.update({ tags: [] } as never)).toThrow('update needs a read')
+    await expect(attempt(() => record.update({ tags: [] } as never))).rejects.toThrow('update needs a read')
     expect((await record.get()).version).toBe(version)
   })
 
@@ -245,8 +518,72 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
       () => ada.record('card/1').set({ n: 1 }),
       () => ada.delete('card/1'),
     ])
-      expect(() => ada.transact(() => void write())).toThrow('every write must go through its argument tx')
+      await expect(attempt(() => ada.transact(() => void write()))).rejects.toThrow('must go through its argument tx')
     expect(await ada.has('card/1')).toBe(false)
+  })
+
+  test('the function form receives the fields that a query did not select', async () => {
+    await using it = await setUp()
+    const space = await it.open('ada', 0, board)
+    await space.record('card/1').set({ status: 'todo', priority: 50 })
+    const row = await space.first({ prefix: 'card/', select: ['status'] })
+    await row?.update((card) => ({ priority: (card?.priority ?? 0) + 1 }))
+    expect((await space.record('card/1').get()).value).toEqual({ status: 'todo', priority: 51 })
+  })
+
+  test('a program with an older schema is held to the newer one', async () => {
+    await using it = await setUp()
+    const withField = (version: number, name: string) =>
+      defineSpaceForAll({ version, schemas: { 'card/': z.object({ [name]: z.string() }) } })
+    await (await it.open('ada', 0, withField(2, 'title'))).record('card/1').set({ title: 'x' })
+    const old = await it.open('bob', 0, withField(1, 'name'))
+    await expect(attempt(() => old.record('card/2').set({ name: 'x' }))).rejects.toMatchObject({
+      code: 'schema_violation',
+    })
+  })
+
+  test('reading an entry as another type is an error', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    await ada.budget('tokens').grant(100)
+    const reads = [
+      () => ada.counter('tokens').get(),
+      () => ada.record('tokens').get(),
+      () => ada.text('tokens').get(),
+      () => ada.log('tokens').newest(1),
+      () => ada.record('tokens').update(() => undefined),
+    ]
+    for (const read of reads)
+      await expect(attempt(read)).rejects.toMatchObject({ code: 'type_mismatch', details: { live: ['budget'] } })
+    expect(await ada.counter('other').get()).toMatchObject({ value: 0, exists: false })
+  })
+}
+
+/** These depend on the language. `clients/python/tests/client_test.py` has those of Python. */
+function scenariosOfTypeScript(kind: Kind): void {
+  const setUp = () => setUpFor(kind, 1)
+
+  test('mistakes in the use of a handle are errors', async () => {
+    await using it = await setUp()
+    const ada = await it.open('ada')
+    const record = ada.record<{ tags: string[] }>('card/1')
+    await record.set({ tags: ['a'] })
+    await expect(record.update((card) => void card?.tags.push('b'))).rejects.toThrow(TypeError)
+    expect(() => record.update({ tags: [] } as never)).toThrow('update needs a read')
+    expect(() => ada.transact(() => void record.delete())).toThrow('every write must go through its argument tx')
+    await expect(attempt(() => ada.log('l').newest(undefined as never))).rejects.toThrow('must be a positive integer')
+    expect((await record.get()).value).toEqual({ tags: ['a'] })
+  })
+
+  test('delete with an element points to remove, and leaves the set unchanged', async () => {
+    await using it = await setUp()
+    const tags = (await it.open('ada')).set('tags')
+    await tags.add('a', 'b')
+    // @ts-expect-error: JavaScript's own Set takes one.
+    expect(() => tags.delete('a')).toThrow('remove(value)')
+    expect((await tags.get()).value).toEqual(['a', 'b'])
+    await tags.delete()
+    expect((await tags.get()).exists).toBe(false)
   })
 
   test('a transaction writes each value as it was at the call', async () => {
@@ -260,15 +597,6 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
       }
     })
     expect((await space.log('stock').get()).value).toEqual([{ left: 9 }, { left: 7 }, { left: 4 }])
-  })
-
-  test('the function form receives the fields that a query did not select', async () => {
-    await using it = await setUp()
-    const space = await it.open('ada', 0, board)
-    await space.record('card/1').set({ status: 'todo', priority: 50 })
-    const row = await space.first({ prefix: 'card/', select: ['status'] })
-    await row?.update((card) => ({ priority: (card?.priority ?? 0) + 1 }))
-    expect((await space.record('card/1').get()).value).toEqual({ status: 'todo', priority: 51 })
   })
 
   test('calls of hold by one agent exclude each other', async () => {
@@ -291,33 +619,6 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     abort.abort()
     await expect(aborted).rejects.toThrow('abort')
     expect(await claim.hold(async () => (await claim.get()).value.holder)).toBe('ada')
-  })
-
-  test('a program with an older schema is held to the newer one', async () => {
-    await using it = await setUp()
-    const withField = (version: number, name: string) =>
-      defineSpace({ version, schemas: { 'card/': z.object({ [name]: z.string() }) } })
-    await (await it.open('ada', 0, withField(2, 'title'))).record('card/1').set({ title: 'x' })
-    const old = await it.open('bob', 0, withField(1, 'name'))
-    await expect(attempt(() => old.record('card/2').set({ name: 'x' }))).rejects.toMatchObject({
-      code: 'schema_violation',
-    })
-  })
-
-  test('reading an entry as another type is an error', async () => {
-    await using it = await setUp()
-    const ada = await it.open('ada')
-    await ada.budget('tokens').grant(100)
-    const reads = [
-      () => ada.counter('tokens').get(),
-      () => ada.record('tokens').get(),
-      () => ada.text('tokens').get(),
-      () => ada.log('tokens').newest(1),
-      () => ada.record('tokens').update(() => undefined),
-    ]
-    for (const read of reads)
-      await expect(attempt(read)).rejects.toMatchObject({ code: 'type_mismatch', details: { live: ['budget'] } })
-    expect(await ada.counter('other').get()).toMatchObject({ value: 0, exists: false })
   })
 
   test('an unknown option is an error', async () => {
@@ -392,7 +693,7 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
     expect(accepted).toEqual([])
     expect((await Array.fromAsync(ada.entries())).map(({ value }) => value)).toEqual([{ status: 'todo' }])
   })
-})
+}
 
 test('two clients without an agent name are two agents', async () => {
   await using fleet = await cluster(1)
@@ -402,3 +703,45 @@ test('two clients without an agent name are two agents', async () => {
   await first.space('board').claim('lock').acquire(60_000)
   await expect(second.space('board').claim('lock').acquire(60_000)).rejects.toMatchObject({ code: 'claim_held' })
 })
+
+/** The members of the TypeScript client that Python lacks on purpose. */
+const onlyInTypeScript: Readonly<Record<string, readonly string[]>> = {
+  // A Python write returns when it is durable. The last two are internal.
+  client: ['pending', 'flush', 'waitForCapacity', 'connected', 'request'],
+  // These serve `skein export` and other commands.
+  space: ['barrier', 'entryParts'],
+  // Python has no Yjs.
+  text: ['bind'],
+}
+
+test.runIf(hasPython).each(pythonForms)('the %s Python client has every method of the TypeScript one', async (form) => {
+  await using fleet = await cluster(1)
+  await using it = await serveNode(fleet.nodes[0])
+  await using client = await connect({ node: it.server.url })
+  await using proxy = await python().connect(form, { node: it.server.url })
+  const handlesOf = (client: SkeinClient, space = client.space('board')): Record<string, object> => ({
+    client,
+    conflicts: client.conflicts,
+    space,
+    presence: space.presence,
+    ...Object.fromEntries(entryTypes.map((type) => [type, space[type]('k')])),
+  })
+  const inPython = handlesOf(proxy) as Record<string, { __dir__(): Promise<string[]> }>
+  const lacking: Record<string, string[]> = {}
+  for (const [name, handle] of Object.entries(handlesOf(client))) {
+    const attributes = (await inPython[name]?.__dir__())?.map((each) => each.replace(/_$/, ''))
+    // `run` of an entry is protected.
+    const methods = methodsOf(handle).filter((method) => method !== 'run' || name === 'space')
+    const missing = methods.filter((method) => !attributes?.includes(method.replaceAll(/[A-Z]/g, '_$&').toLowerCase()))
+    if (missing.length > 0) lacking[name] = missing.sort()
+  }
+  const sorted = Object.entries(onlyInTypeScript).map(([name, methods]) => [name, methods.toSorted()])
+  expect(lacking).toEqual(Object.fromEntries(sorted))
+})
+
+function methodsOf(handle: object): string[] {
+  const prototype = Object.getPrototypeOf(handle) as object
+  if (prototype === Object.prototype) return []
+  const own = Object.getOwnPropertyNames(prototype).filter((name) => name !== 'constructor')
+  return [...new Set([...own, ...methodsOf(prototype)])]
+}

@@ -1,6 +1,7 @@
 """
-The handles, against a real node. src/service/http/python.test.ts runs this, with the node's address in SKEIN_NODE, and in
-LOSSY_NODE that of a proxy which loses the connection at every third response to a write.
+What packages/client/space-contract.test.ts does not cover, against a real node. src/service/http/python.test.ts runs
+this, with the node's address in SKEIN_NODE, and in LOSSY_NODE that of a proxy which loses the connection at every third
+response to a write.
 """
 
 import asyncio
@@ -8,7 +9,6 @@ import copy
 import inspect
 import os
 import pickle
-import re
 import signal
 import subprocess
 import sys
@@ -18,16 +18,15 @@ import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from types import SimpleNamespace
 from typing import Literal
 from unittest.mock import patch
 from uuid import uuid4
 
 from pydantic import BaseModel, Field, field_validator
 
-import skein_client
 from skein_client import (
     REMOVE,
-    BudgetExceededError,
     ClaimHeldError,
     ClosedError,
     ConstraintViolationError,
@@ -59,63 +58,6 @@ class WithSpace(unittest.TestCase):
 
 
 class Handles(WithSpace):
-    def test_an_entry_that_does_not_exist_reads_as_the_empty_value_of_its_type(self):
-        empty = {"register": None, "record": None, "counter": 0, "set": [], "flag": False, "log": [], "list": []}
-        for type, value in {**empty, "text": "", "doc": {}}.items():
-            read = getattr(self.space, type)("k").get()
-            self.assertEqual(
-                (read.value, read.exists, read.version, read.by, read.concurrent), (value, False, "", None, [])
-            )
-        self.assertEqual(
-            (self.space.claim("k").get().value.fence, self.space.budget("k").get().value.available), (0, 0)
-        )
-        self.assertEqual(
-            (self.space.read("k"), self.space.has("k"), self.space.delete("k").changed), (None, False, False)
-        )
-
-    def test_each_type_has_its_operations(self):
-        space = self.space
-        space.register("register").set(None)
-        space.record("record").replace({"a": 1, "b": {"c": 2, "d": 3}, "e": 4})
-        space.record("record").unset("a", ["b", "c"])
-        space.record("record").set({"e": REMOVE, "f": None})
-        space.counter("counter").incr()
-        space.counter("counter").incr(by=2)
-        space.set("set").add("a", "b", "c")
-        space.set("set").remove("a")
-        space.set("set").remove_permanently("b")
-        space.flag("flag").disable(wins="disable")
-        space.flag("flag").enable()
-        space.log("log").append(1, 2)
-        space.log("log").append_keeping(10, 3)
-        space.list("list").insert(0, "a", "b", "c")
-        space.list("list").move(0, 2)
-        space.list("list").remove(0)
-        space.text("text").insert(0, "Design: open!")
-        space.text("text").delete(12, 1)
-        space.text("text").replace("open", "done")
-        space.doc("doc").set(["title"], "Plan")
-        space.doc("doc").set(["draft"], True)
-        space.doc("doc").unset(["draft"])
-        values = {"register": None, "record": {"b": {"d": 3}, "f": None}, "counter": 3, "set": ["c"], "flag": True}
-        values |= {"log": [1, 2, 3], "list": ["c", "a"], "text": "Design: done", "doc": {"title": "Plan"}}
-        self.assertEqual({entry.key: entry.value for entry in space.entries()}, values)
-        self.assertEqual({type: getattr(space, type)(type).get().value for type in values}, values)
-        self.assertEqual((space.log("log").newest(2), len([*space.entries(limit=2)])), ([2, 3], 2))
-        with self.assertRaises(TypeMismatchError):
-            space.counter("record").get()
-
-    def test_every_operation_of_the_typescript_handles_has_its_name_in_snake_case(self):
-        with open(os.path.join(os.path.dirname(__file__), "../../../src/crdt/handles/handles.ts")) as file:
-            classes = re.findall(r"^(?:export |abstract )class (?:Any)?(\w+)(.*?)^}", file.read(), re.M | re.S)
-        self.assertEqual(len(classes), 13)
-        for name, body in classes:
-            handle = {"Handle": "CounterHandle", "Handles": "Space"}.get(name, f"{name}Handle")
-            for method in set(re.findall(r"^  (?:override )?(\w+)[(<]", body, re.M)) - {"constructor"}:
-                for form in (handle, f"Async{handle}"):
-                    attribute = re.sub("[A-Z]", r"_\g<0>", method).lower()
-                    self.assertTrue(hasattr(getattr(skein_client, form), attribute), f"{form}.{attribute}")
-
     def test_reads_and_receipts_have_attributes(self):
         task = self.space.as_(agent="scout", reason="für Ada").record("t/1")
         receipt = task.set({"status": "todo"})
@@ -134,19 +76,6 @@ class Handles(WithSpace):
         self.assertEqual(client.status().node, client.node)
         client.synced()
         self.assertEqual([lossy.delete_space(self.name), lossy.delete_space(self.name)], [True, False])
-
-    def test_a_text_has_markdown_versions_authors_and_undo(self):
-        memo = self.space.text("memo")
-        memo.replace("", "# Pay **now**", format="markdown", schema=["tiptap"])
-        memo.save_version("draft")
-        self.space.as_(agent="bob").text("memo").replace("now", "later")
-        self.assertEqual([memo.versions()[0].name, memo.read(version_name="draft")], ["draft", "Pay now"])
-        self.assertEqual([run.agent for run in memo.authors()], ["ada", "bob"])
-        self.assertGreater(memo.undo(agent="bob").edits, 0)
-        self.space.text("copy").update(memo.read(format="yjs"))
-        self.assertEqual(self.space.text("copy").read(format="markdown"), "# Pay **now**")
-        with self.assertRaises(InvalidArgumentError):
-            memo.delete(None, None)
 
     def test_a_log_that_is_too_large_for_a_response_is_read_in_pages(self):
         for start in range(0, 10_500, 3_500):
@@ -232,7 +161,27 @@ class Handles(WithSpace):
         self.assertRaisesRegex(InvalidArgumentError, "changed its argument", card.update, lambda value: value.clear())
         self.assertRaisesRegex(InvalidArgumentError, "needs a read", self.space.record("card/1").update, {})
 
-    def test_queries(self):
+    def test_update_pauses_briefly_so_that_its_node_keeps_its_place_and_gives_up_at_its_deadline(self):
+        def overtaken(_):
+            self.direct.record("k").set({"owner": uuid4().hex})
+            return {"owner": "ada"}
+
+        pauses = []
+        # Each attempt takes 2.5 s, of the 30 s after the first rejection.
+        clock = SimpleNamespace(monotonic=lambda: 1 + 2.5 * len(pauses))
+        with patch("skein_client._sync.records.time", clock), patch("skein_client._sync.driver.sleep", pauses.append):
+            self.assertRaises(VersionMismatchError, self.direct.record("k").update, overtaken)
+        self.assertEqual(len(pauses), 13)
+        self.assertLess(max(pauses), 0.05)  # `lingerMs` of the node
+
+    def test_a_mistake_deletes_no_entry(self):
+        self.assertRaises(InvalidArgumentError, self.direct.text("k").delete, None, None)
+        self.assertRaises(TypeError, self.direct.set("k").delete, "element")
+
+    def test_a_timeout_may_be_infinite(self):
+        self.assertTrue(connect(timeout_ms=float("inf")).space(self.name).counter("n").incr().changed)
+
+    def test_indexes_and_the_warning_of_a_misspelt_field(self):
         jobs = self.direct
         self.assertEqual((jobs.query().rows, jobs.count().count, jobs.indexes(), jobs.first()), ([], 0, [], None))
         self.assertTrue(jobs.create_index(fields=["at"]))
@@ -245,27 +194,6 @@ class Handles(WithSpace):
         with self.assertWarnsRegex(UserWarning, "no examined record has the field stauts") as warned:
             self.assertEqual(jobs.query(where={"stauts": "failed"}).missing_fields, ["stauts"])
         self.assertEqual((warned.filename, jobs.drop_index(["at"]), jobs.indexes()), (__file__, True, []))
-
-    def test_a_budget_is_created_once_and_is_not_overspent(self):
-        tokens = self.space.budget("tokens")
-        tokens.grant_once(100)
-        tokens.grant_once(100)
-        tokens.spend(10)
-        tokens.settle(tokens.reserve(50, ttl_ms=60_000).id, 30)
-        tokens.refund(tokens.reserve(20).result.id)
-        tokens.reimburse(2)
-        tokens.revoke(2)
-        self.assertRaises(BudgetExceededError, tokens.spend, 61, wait_ms=600_000)
-        self.assertEqual(tokens.get().value.available, 60)
-
-    def test_hold_excludes_others_and_releases_its_claim(self):
-        lock, rival = self.space.claim("lock"), self.direct.as_(agent="bob").claim("lock")
-        with self.assertRaises(ZeroDivisionError), lock.hold(ttl_ms=600_000) as hold:
-            self.assertEqual((hold.fence, hold.confirmed, hold.is_lost), (1, True, False))
-            self.assertRaises(ClaimHeldError, rival.acquire, 1_000)
-            self.assertRaises(ClaimHeldError, lock.hold().__enter__)
-            raise ZeroDivisionError
-        self.assertEqual(rival.acquire(1_000).fence, 2)
 
     @patch("skein_client._leases._RENEW_AFTER", 0.0001)
     def test_hold_renews_its_claim_and_fails_if_that_is_lost(self):
@@ -401,17 +329,11 @@ class Definitions(WithSpace):
 
 
 class Watches(WithSpace):
-    def test_a_watch_starts_at_the_call_and_resumes_from_a_token(self):
-        space = self.direct
-        changes = space.watch(prefix="w/")
-        self.space.record("w/1").set({"size": 1})
-        first = next(changes)
-        self.assertEqual((first.kind, first.key, first.agent, first.deleted), ("change", "w/1", "ada", False))
-        space.doc("w/2").set(["title"], "Plan")
-        space.delete("w/1")
-        with space.watch("w/", since=first.token, values=True) as later:
-            self.assertEqual([next(later).value, next(later).deleted], [{"title": "Plan"}, True])
-        self.assertEqual([*later], [])
+    def test_a_watch_fetches_the_value_of_a_document_and_ends_with_its_block(self):
+        with self.direct.watch("w/", values=True) as changes:
+            self.direct.doc("w/1").set(["title"], "Plan")
+            self.assertEqual(next(changes).value, {"title": "Plan"})
+        self.assertEqual([*changes], [])
 
     def test_a_watch_misses_nothing_while_its_connection_is_lost(self):
         self.direct.counter("other").incr()
@@ -529,14 +451,6 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
                 await asyncio.wait_for(anext(changes), 0.01)
             await self.space.counter("n").incr()
             self.assertEqual((await anext(changes)).key, "n")
-
-    async def test_update_takes_a_coroutine_function(self):
-        async def add(total):
-            await asyncio.sleep(0)
-            return {"n": total["n"] + 1 if total else 1}
-
-        reads = await asyncio.gather(*(self.space.record("total").update(add) for _ in range(5)))
-        self.assertEqual(sorted(read.value["n"] for read in reads), [1, 2, 3, 4, 5])
 
     async def test_a_lost_claim_cancels_its_block(self):
         lock = self.space.claim("lock")
