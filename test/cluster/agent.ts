@@ -1,10 +1,11 @@
 /**
- * An agent that never rests. It uses `skein/client` for the whole run, on several lanes at once. Each lane does one
- * of the activities in `activities.ts` and `cards.ts` after another, so calls are in flight whenever a fault begins or ends.
+ * An agent that never rests. It uses one client for the whole run, `skein/client` or one of Python's, on several lanes at
+ * once. Each lane does one of the activities in `activities.ts` and `cards.ts` after another, so calls are in flight
+ * whenever a fault begins or ends.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect } from 'node:util'
-import { connect, type SkeinClient } from '../../packages/client/index.ts'
+import type { connect, SkeinClient } from '../../packages/client/index.ts'
 import { errorTable, SkeinError } from '../../src/base/errors.ts'
 import type { Prng } from '../../src/base/prng.ts'
 import type { WatchEvent } from '../../src/index.ts'
@@ -13,7 +14,6 @@ import type { TestCluster } from './cluster.ts'
 import type { History, Outcome, Result, Work } from './history.ts'
 import { space } from './workload.ts'
 
-const lanes = 6
 /** The maximum pause of a lane between two bursts of calls. */
 const maxThinkMs = 400
 /** The share of the calls that the agent aborts, and the maximum time after which it does so. */
@@ -25,6 +25,9 @@ const watchedPrefix = 'note-'
 
 export interface AgentSettings {
   readonly number: number
+  readonly name: string
+  readonly connect: (options: NonNullable<Parameters<typeof connect>[0]>) => Promise<SkeinClient>
+  readonly lanes: number
   /** Its nodes, in the order in which it tries them. */
   readonly nodes: readonly number[]
   /** How long a call waits for a node. */
@@ -43,6 +46,7 @@ export class Agent implements Caller {
   #client: SkeinClient | undefined
   /** The node of the newest connection. */
   #place = { node: 0, run: 0 }
+  #state = 'disconnected'
   #names = 0
   #isStopped = false
   #lanes: Promise<unknown> = Promise.resolve()
@@ -52,7 +56,7 @@ export class Agent implements Caller {
   #watching: Promise<unknown> = Promise.resolve()
 
   constructor(settings: AgentSettings, cluster: TestCluster, history: History, random: Prng) {
-    this.name = `agent-${settings.number}`
+    this.name = settings.name
     this.random = random
     this.#settings = settings
     this.#cluster = cluster
@@ -69,14 +73,15 @@ export class Agent implements Caller {
   }
 
   async start(): Promise<void> {
-    const { number, nodes, timeoutMs, activities, routine } = this.#settings
+    const { number, lanes, nodes, timeoutMs, activities, routine } = this.#settings
     const members = nodes.map((node) => this.#cluster.member(node))
     const ids = members.map(({ id }) => id)
-    this.#client = await connect({
+    this.#client = await this.#settings.connect({
       node: await Promise.all(members.map((member) => this.#cluster.clientLinks.addressOf(number, member))),
       agent: this.name,
       timeoutMs,
       onEvent: (event) => {
+        this.#state = event.kind
         const member = event.kind === 'connected' ? members[ids.indexOf(event.node)] : undefined
         if (member !== undefined) this.#place = { node: member.index, run: member.run }
       },
@@ -102,7 +107,7 @@ export class Agent implements Caller {
   async stop(): Promise<string[]> {
     this.#isStopped = true
     const isLate = sleep(responseTimeoutMs, undefined, { ref: false }).then(
-      () => `${this.name} still waits for ${this.client.pending} calls, and is ${this.client.state}`,
+      () => `${this.name} still waits for a call, and is ${this.#state}`,
     )
     const problem = await Promise.race([this.#lanes, isLate])
     return typeof problem === 'string' ? [problem] : []

@@ -377,4 +377,23 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     suite: 'editors',
     edits: [{ file: 'src/documents/driver/room.ts', from: 'const adoptionMs = ', to: 'const adoptionMs = 1000 * ' }],
   },
+  'python-unnumbered': {
+    description: 'Python resends a write without its number',
+    check: 'once',
+    edits: [
+      {
+        file: 'clients/python/skein_client/_protocol/stream.py',
+        from: '        now = request.sent_at = time.monotonic()\n',
+        to: `        now = request.sent_at = time.monotonic()
+        if request.is_repeated and request.number is not None:
+            fields = fields.replace(b'"once":%d,' % request.number, b"", 1)
+`,
+      },
+    ],
+  },
+  'python-resends': {
+    description: 'Python resends a write to another node',
+    check: 'once',
+    edits: [{ file: 'clients/python/skein_client/_protocol/stream.py', from: 'if is_another:', to: 'if False:' }],
+  },
 }

@@ -3,15 +3,18 @@
  * they stop and again afterwards, and the checker verifies the history.
  */
 import { join } from 'node:path'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { connect } from '../../packages/client/index.ts'
 import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { prng } from '../../src/base/prng.ts'
+import { PythonProcess, pythonForms } from '../support/python-proxy.ts'
+import { hasPython, pythonClientDir } from '../support/python.test-kit.ts'
 import { advanceJob, fillLongLog, holdClaim, listAll, usePrivateEntry, useSharedEntries } from './activities.ts'
 import { Agent, type AgentSettings } from './agent.ts'
 import { alterations } from './alterations.ts'
 import { cardRules, HotCards, reviewCard, writeCard } from './cards.ts'
 import { check } from './checker.ts'
-import type { Anomaly } from './checks/operations.ts'
+import { isOk, operationsOf, type Anomaly } from './checks/operations.ts'
 import { TestCluster, type TransportKind, type NetworkKind } from './cluster.ts'
 import { awaitEscalations, Endpoints } from './escalations.ts'
 import { Nemesis, maxSkewMs, plan } from './faults.ts'
@@ -74,8 +77,12 @@ export async function campaign({
   const withClocks = random.fork(3).chance(0.5)
   const hotCards = new HotCards()
   const endpoints = new Endpoints(join(home, 'endpoints'))
-  const team = agentsOf(nodes, hotCards)
-  const planned = plan(random.fork(1), { nodes, agents: team.length, lengthMs, withClocks })
+  using python = hasPython ? startPython(home, alteration) : undefined
+  const teams = [agentsOf(nodes, hotCards)]
+  if (python !== undefined) teams.push(pythonAgentsOf(python, nodes, teams.flat().length, seed))
+  const team = teams.flat()
+  const numbers = teams.map((each) => each.map(({ number }) => number))
+  const planned = plan(random.fork(1), { nodes, teams: numbers, lengthMs, withClocks })
   writeFileSync(join(home, 'faults.json'), `${JSON.stringify(planned, undefined, 1)}\n`)
   const history = new History(join(home, 'history.jsonl'))
   const cluster = await TestCluster.open({
@@ -158,6 +165,8 @@ export async function campaign({
   for (const f of requiredWork) {
     if (verdict.stats[`ok: ${f}`] === undefined) problems.push(`no ${f} succeeded, so its checks judged nothing`)
   }
+  const succeeded = Map.groupBy(operationsOf(history.events).filter(isOk), ({ client }) => client)
+  for (const { name } of team) if (!succeeded.has(name)) problems.push(`no call of ${name} succeeded`)
   stats['ms the wall clock moved'] = wallClockShiftMs
   for (const [name, number] of nemesis.stats) stats[`fault: ${name}`] = number
   if (cluster.network instanceof Proxies) {
@@ -170,10 +179,11 @@ export function faultsOf({ events }: History): string[] {
   return events.flatMap((event) => (event.type === 'fault' ? [`${event.ms.toFixed(0)} ms: ${event.message}`] : []))
 }
 
+const common = [useSharedEntries, useSharedEntries, writeCard, writeCard, writeCard, holdClaim]
+
 /** One agent stays with each host, where it also decides conflicts and writes the hot cards. Two more may use any host. */
 function agentsOf(nodes: number, hotCards: HotCards): AgentSettings[] {
   const hosts = Array.from({ length: nodes }, (_, node) => node)
-  const common = [useSharedEntries, useSharedEntries, writeCard, writeCard, writeCard, holdClaim]
   const staying = hosts.map((node) => ({
     nodes: [node],
     // Some calls wait out every fault and are resent, and others are given up.
@@ -186,7 +196,53 @@ function agentsOf(nodes: number, hotCards: HotCards): AgentSettings[] {
     timeoutMs: 10_000,
     activities: [...common, advanceJob, advanceJob, advanceJob],
   }))
-  return [...staying, ...roaming].map((settings, number) => ({ ...settings, number }))
+  return [...staying, ...roaming].map((settings, number) => ({
+    ...settings,
+    number,
+    name: `agent-${number}`,
+    connect,
+    lanes: 6,
+  }))
+}
+
+/** Starts Python on a copy of its client, to which the alteration applies. */
+function startPython(home: string, alteration: string = ''): PythonProcess {
+  const sources = 'clients/python/skein_client'
+  cpSync(join(pythonClientDir, 'skein_client'), join(home, sources), { recursive: true })
+  for (const { file, from, to } of alterations[alteration]?.edits ?? []) {
+    const path = join(home, file)
+    if (file.startsWith(sources))
+      writeFileSync(
+        path,
+        readFileSync(path, 'utf8').replace(from, () => to),
+      )
+  }
+  return new PythonProcess(join(home, sources, '..'))
+}
+
+/** Each Python client has an agent that stays with a host, and one that may use any. The seed decides which waits. */
+function pythonAgentsOf(python: PythonProcess, nodes: number, firstNumber: number, seed: number): AgentSettings[] {
+  const agents = pythonForms.flatMap((form, at) => {
+    const hosts = Array.from({ length: nodes }, (_, node) => (node + at + seed) % nodes)
+    const client: Pick<AgentSettings, 'connect' | 'lanes'> = {
+      connect: (options) => python.connect(form, options),
+      lanes: 3,
+    }
+    const staying = {
+      name: `${form}-staying`,
+      nodes: hosts.slice(0, 1),
+      timeoutMs: (at + seed) % 2 === 0 ? Infinity : impatientTimeoutMs,
+      activities: [...common, useSharedEntries, usePrivateEntry, usePrivateEntry, usePrivateEntry, reviewCard],
+    }
+    const roaming = {
+      name: `${form}-roaming`,
+      nodes: hosts,
+      timeoutMs: 10_000,
+      activities: [...common, useSharedEntries, useSharedEntries, advanceJob, advanceJob, advanceJob],
+    }
+    return [staying, roaming].map((settings) => ({ ...settings, ...client }))
+  })
+  return agents.map((settings, at) => ({ ...settings, number: firstNumber + at }))
 }
 
 /** Records when all nodes are linked again, unless the campaign ends first. */

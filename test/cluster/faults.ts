@@ -63,7 +63,8 @@ export const maxSkewMs = 20_000
 export interface PlanSettings {
   /** The number of hosts, which is also the index of the guest. */
   readonly nodes: number
-  readonly agents: number
+  /** The numbers of the agents, by team. The connections of each team fail equally often. */
+  readonly teams: readonly (readonly number[])[]
   readonly lengthMs: number
   readonly withClocks: boolean
 }
@@ -85,8 +86,9 @@ export interface Plan {
 }
 
 export function plan(random: Prng, settings: PlanSettings): Plan {
-  const { lengthMs, nodes } = settings
-  const faults = [...planHosts(random.fork(0), settings), ...planAgents(random.fork(1), settings)]
+  const { lengthMs, nodes, teams } = settings
+  const [forHosts, forAgents] = [random.fork(0), random.fork(1)]
+  const faults = [...planHosts(forHosts, settings), ...teams.flatMap((team) => planAgents(forAgents, team, lengthMs))]
   const lives = Array.from({ length: Math.ceil(lengthMs / minGuestLifeMs) }, () => planGuestLife(random, nodes))
   return { lengthMs, faults: faults.sort((a, b) => a.atMs - b.atMs), lives }
 }
@@ -103,12 +105,12 @@ function planHosts(random: Prng, { nodes, lengthMs, withClocks }: PlanSettings):
   return planned
 }
 
-function planAgents(random: Prng, { agents, lengthMs }: PlanSettings): PlannedFault[] {
+function planAgents(random: Prng, agents: readonly number[], lengthMs: number): PlannedFault[] {
   const planned: PlannedFault[] = []
   for (let atMs = 1_000; atMs < lengthMs; atMs += 200 + random.below(1_600)) {
     // Half are brief. The others may outlast a client's patience with a silent node.
     const forMs = 100 + random.below(random.chance(0.5) ? 1_000 : 6_000)
-    planned.push({ atMs, forMs, fault: { kind: random.pick(clientFaults), agent: random.below(agents) } })
+    planned.push({ atMs, forMs, fault: { kind: random.pick(clientFaults), agent: random.pick(agents) } })
   }
   return planned
 }

@@ -8,6 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { hasPython } from '../support/python.test-kit.ts'
 import { alterations } from './alterations.ts'
 import { campaign, type Campaign } from './campaign.ts'
 import type { Anomaly, Operation } from './checks/operations.ts'
@@ -216,6 +217,7 @@ class Runs {
     print(
       `\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${network}, ${transport}`,
     )
+    if (!hasPython) this.skipped.add('Python agents: `install_tools` of .ci/tools.sh has not created their environment')
     const { inject } = this.#settings
     const result = await campaign({
       seed,
