@@ -96,11 +96,33 @@ test('a client fails to export an entry that is deleted halfway', async () => {
   await expect(Array.fromAsync(lines)).rejects.toMatchObject({ code: 'not_found' })
 })
 
+test('[R54] a client exports each item of a list once, although others are inserted and removed meanwhile', async () => {
+  await using served = await serveNode(await openNode({ memory: true }))
+  await using client = await connect({ node: served.server.url })
+  const queue = served.node.space('s').list('queue')
+  const initial = numbers.slice(0, 5500)
+  for (const at of [0, 3000]) queue.insert(at, ...initial.slice(at, at + 3000))
+  const edits = [
+    () => queue.remove(0, 3),
+    () => queue.insert(0, -1, -2),
+    // The last item of the third page.
+    () => queue.remove(2998, 1),
+  ]
+  const exported: unknown[] = []
+  for await (const line of exportLines(client)) {
+    const { value, items } = JSON.parse(line) as { value?: unknown[]; items?: unknown[] }
+    exported.push(...(value ?? items ?? []))
+    await edits.shift()?.()
+  }
+  expect(exported).toEqual(initial)
+})
+
 const part = (fields: object): string => JSON.stringify({ space: 's', key: 'k', type: 'log', ...fields })
 
 test.each([
   ['its end', [part({ value: [1], more: true })], 'line 2: the rest of the log k is missing'],
   ['its rest', [part({ value: [1], more: true }), part({ key: 'next', items: [2] })], 'the rest of the log k'],
+  ['half a line', [part({ value: [1], more: true }), '{"spa'], 'line 2 is not JSON. If the log k was new or replaced'],
   ['its start', [part({ value: [1] }), part({ items: [2] })], 'line 2 continues the log k'],
   ['items', [part({ type: 'counter', value: 1, more: true })], 'the counter k must be on one line'],
 ])('[R54] an import rejects an entry of several lines that lacks %s', async (_, lines, message) => {
