@@ -32,6 +32,13 @@ const codeOf = (call: () => unknown): Promise<unknown> =>
     (error: { readonly code?: string }) => error.code ?? error,
   )
 
+interface Handle {
+  get(): Promise<{ readonly value: unknown }>
+}
+
+const handleOf = (space: object, type: string, key: string): Handle =>
+  Reflect.apply(Reflect.get(space, type) as (key: string) => Handle, space, [key])
+
 const keysOf = (rows: readonly { readonly key: string }[]): string[] => rows.map(({ key }) => key)
 
 async function take<Event>(watch: AsyncIterable<Event>, count: number): Promise<Event[]> {
@@ -51,7 +58,9 @@ describe.each(['embedded', 'client'] as const)('%s', (kind) => {
   scenarios(kind)
   scenariosOfTypeScript(kind)
 })
-describe.runIf(hasPython).each(pythonForms)('Python, %s', scenarios)
+describe.runIf(hasPython).each(pythonForms)('Python, %s', (form) => {
+  scenarios(form)
+})
 
 type Kind = 'embedded' | 'client' | (typeof pythonForms)[number]
 
@@ -103,7 +112,9 @@ function scenarios(kind: Kind): void {
   test('an entry that does not exist reads as the empty value of its type', async () => {
     await using it = await setUp()
     const ada = await it.open('ada')
-    const reads = await Promise.all(entryTypes.map(async (type) => [type, await ada[type]('k').get()] as const))
+    const reads = await Promise.all(
+      entryTypes.map(async (type) => [type, await handleOf(ada, type, 'k').get()] as const),
+    )
     for (const [, read] of reads) expect(read).toMatchObject({ exists: false, version: '', concurrent: [] })
     expect(Object.fromEntries(reads.map(([type, { value }]) => [type, value]))).toEqual({
       register: undefined,
@@ -114,7 +125,7 @@ function scenarios(kind: Kind): void {
       log: [],
       list: [],
       claim: { holder: null, fence: 0, until: 0 },
-      budget: expect.objectContaining({ granted: 0, available: 0, rights: {} }),
+      budget: expect.objectContaining({ granted: 0, available: 0, rights: {} }) as unknown,
       text: '',
       doc: {},
     })
@@ -165,7 +176,7 @@ function scenarios(kind: Kind): void {
     const listed = await Array.fromAsync(ada.entries())
     expect(Object.fromEntries(listed.map(({ key, value }) => [key, value]))).toEqual(values)
     for (const [type, value] of Object.entries(values))
-      expect((await ada[type as keyof typeof values](type).get()).value, type).toEqual(value)
+      expect((await handleOf(ada, type, type).get()).value, type).toEqual(value)
     expect(keysOf(await Array.fromAsync(ada.entries({ prefix: 'l', limit: 1 })))).toEqual(['list'])
   })
 
@@ -177,8 +188,9 @@ function scenarios(kind: Kind): void {
     expect(await card.get()).toMatchObject({ key: 'card/1', exists: true, by: { agent: 'scout' } })
     expect(await card.history()).toMatchObject([{ agent: 'scout', reason: 'für Ada' }])
     expect(await card.siblings()).toMatchObject([{ value: 'todo' }])
-    const replicated = card.set({ status: 'done' }).reached({ peers: 1, timeoutMs: 1 })
-    await expect(replicated).rejects.toMatchObject({ code: 'replication_timeout' })
+    const write = card.set({ status: 'done' })
+    await write
+    expect(await codeOf(() => write.reached({ peers: 1, timeoutMs: 1 }))).toBe('replication_timeout')
   })
 
   test('a text has Markdown, versions, authors and undo', async () => {
@@ -724,7 +736,7 @@ test.runIf(hasPython).each(pythonForms)('the %s Python client has every method o
     conflicts: client.conflicts,
     space,
     presence: space.presence,
-    ...Object.fromEntries(entryTypes.map((type) => [type, space[type]('k')])),
+    ...Object.fromEntries(entryTypes.map((type) => [type, handleOf(space, type, 'k')])),
   })
   const inPython = handlesOf(proxy) as Record<string, { __dir__(): Promise<string[]> }>
   const lacking: Record<string, string[]> = {}

@@ -126,7 +126,7 @@ export class PythonProcess {
         this.#callbacks[message.listener]?.(message.event)
       } else if ('function' in message) {
         const { reply, arguments: args } = message
-        Promise.try(this.#callbacks[message.function] as Callback, args).then(
+        Promise.resolve(this.#callbacks[message.function]?.(args)).then(
           (result) => this.send({ reply, result }),
           (error: unknown) => this.send({ reply, error: String(error) }),
         )
@@ -194,7 +194,7 @@ class Connection {
     if (typeof work !== 'function') return this.#encode(work)
     const calls: Path[] = (this.#staged = [])
     try {
-      work(this.#handle('space', { root: 'tx', steps: [] }))
+      Reflect.apply(work, undefined, [this.#handle('space', { root: 'tx', steps: [] })])
     } finally {
       this.#staged = undefined
     }
@@ -255,7 +255,8 @@ class Connection {
     if (value === Infinity) return { $: 'infinity' }
     if (value instanceof Uint8Array) return { $: 'bytes', base64: Buffer.from(value).toString('base64') }
     if (typeof value === 'function') {
-      const callback: Callback = async (args) => this.#encode(await value(...(this.#decode(args) as unknown[])))
+      const callback: Callback = async (args) =>
+        this.#encode(await Reflect.apply(value, undefined, this.#decode(args) as unknown[]))
       return { $: 'function', id: this.#python.register(callback) }
     }
     if (typeof value !== 'object' || value === null) return value
