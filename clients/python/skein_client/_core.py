@@ -10,6 +10,7 @@ import weakref
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from inspect import iscoroutinefunction
 from threading import Lock
 from typing import Literal
 
@@ -49,6 +50,8 @@ class Core:
     ) -> None:
         if timeout_ms < 0:
             raise invalid(f"timeout_ms must not be negative, but is {timeout_ms}")
+        if iscoroutinefunction(on_event):
+            raise invalid("on_event must be a plain function, because it is not awaited")
         if node is None:
             node = os.environ.get("SKEIN_NODE") or None
             token = token or os.environ.get("SKEIN_TOKEN") or None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from inspect import iscoroutine
+from inspect import isasyncgen, iscoroutine, isgenerator
 from typing import Any, Literal, TypedDict
 
 from ._core import Core
@@ -148,6 +148,8 @@ class Scope:
         if iscoroutine(result):
             result.close()
             raise invalid("the function of a transaction must not be a coroutine function: its writes are not awaited")
+        if isgenerator(result) or isasyncgen(result):
+            raise invalid("the function of a transaction must not return a generator, whose writes would never run")
         return staged.operations
 
 

@@ -198,6 +198,8 @@ class Handles(WithSpace):
             tx.delete("log")
 
         self.assertRaisesRegex(InvalidArgumentError, "coroutine", space.transact, awaiting)
+        with self.assertRaisesRegex(InvalidArgumentError, "generator"):
+            space.transact(lambda tx: (tx.delete(key) for key in ["log"]))
         self.assertEqual((space.log("log").get().value, space.transact(lambda tx: None).changed), ([{"n": 1}], False))
 
     def test_a_stale_write_is_rejected_with_the_current_value(self):
@@ -493,6 +495,20 @@ class Blocking(WithSpace):
         self.assertEqual(
             (self.direct.counter("n").get().value, self.direct.claim("lock").get().value.holder), (1, None)
         )
+
+    def test_a_callback_that_exits_does_not_stop_the_thread_of_all_clients(self):
+        with self.assertLogs("skein_client"), connect(on_event=sys.exit) as exiting:
+            self.assertFalse(exiting.space(self.name).has("k"))
+
+    def test_a_coroutine_function_that_would_never_run_is_rejected_at_once(self):
+        async def handle(_):
+            pass
+
+        stop = skein_client.Stop()
+        stop.set()
+        self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", handle, stop=stop)
+        self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", print, find=handle, stop=stop)
+        self.assertRaises(InvalidArgumentError, connect_async, on_event=handle)
 
     def test_a_call_fails_if_no_node_is_reachable_or_the_client_is_closed(self):
         with self.assertRaisesRegex(UnavailableError, "127.0.0.1:1: .*127.0.0.1:2: "):

@@ -78,6 +78,10 @@ async def sleep(seconds: float) -> None:
     await asyncio.sleep(seconds)
 
 
+def check_functions(*functions: object) -> None:
+    """Raises `invalid_argument` for a function of the application whose result this form cannot wait for."""
+
+
 async def result_of(result: MaybeAwaitable[T]) -> T:
     """Returns what a function of the application has produced."""
     return cast(T, await result if isawaitable(result) else result)

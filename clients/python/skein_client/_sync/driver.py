@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager
 from functools import partial
-from inspect import iscoroutine
+from inspect import iscoroutine, iscoroutinefunction
 from typing import Annotated, Any, TypeAlias, TypeVar
 
 from .._core import Core
@@ -97,10 +97,18 @@ def sleep(seconds: float) -> None:
     time.sleep(seconds)
 
 
+_CANNOT_AWAIT = "the blocking client cannot await a coroutine function: pass a plain one, or use connect_async"
+
+
+def check_functions(*functions: object) -> None:
+    if any(map(iscoroutinefunction, functions)):
+        raise invalid(_CANNOT_AWAIT)
+
+
 def result_of(result: T) -> T:
     if iscoroutine(result):
         result.close()
-        raise invalid("the blocking client cannot await a coroutine function: pass a plain one, or use connect_async")
+        raise invalid(_CANNOT_AWAIT)
     return result
 
 

@@ -230,6 +230,8 @@ class Tasks:
         a task whose earlier attempt may have taken effect is escalated. `effect` overrides the settings with which the
         task was added: for the task `NAME:undo`, `{"idempotencyWindowMs": 2**53 - 1}` declares the call idempotent.
         """
+        # Otherwise every task of the queue would use up its attempts.
+        driver.check_functions(do, find)
         while stop is None or not stop.is_set():
             try:
                 task = self.next(name, wait_ms=_POLL_MS, lease_ms=lease_ms, stop=stop)
