@@ -2,9 +2,11 @@
 
 import asyncio
 import gc
+import inspect
 import json
 import os
 import signal
+import sys
 import time
 import unittest
 from http import HTTPStatus
@@ -231,6 +233,38 @@ class Protocol(unittest.IsolatedAsyncioTestCase):
         await self.node.reject(failure, "stale_fence")
         with self.assertRaises(asyncio.CancelledError):
             await working
+
+    async def test_an_attempt_has_one_write_in_flight_because_its_node_recognizes_only_the_latest(self):
+        taking = start(self.space.tasks.next("mail"))
+        taken = {"id": "mail/1", "attempt": "x", "input": 1, "fence": 1, "previousAttempts": [], "idempotencyKey": "k"}
+        await self.node.respond(await self.node.take(), {"task": {**taken, "leaseMs": 1}})
+        task = await taking
+        writes = [task.write(lambda tx: tx.counter("n").incr()) for _ in range(2)]
+        calls = asyncio.gather(*writes, task.finish())
+        for operation in ("writeForTask", "writeForTask", "finishTask"):
+            request = await self.node.take()
+            read = start(self.space.has("n"))
+            behind = await self.node.take()
+            self.assertEqual((request["do"], behind["do"]), (operation, "get"))
+            await self.node.respond(request)
+            await self.node.respond(behind)
+            await read
+        await calls
+
+    async def test_a_thread_can_dial_after_the_main_thread_has_returned(self):
+        program = f"""
+            import threading
+            from skein_client import connect
+            def work():
+                threading.main_thread().join()
+                connect("{self.node.url}", token=lambda: "late")
+            threading.Thread(target=work).start()"""
+        process = await asyncio.create_subprocess_exec(sys.executable, "-c", inspect.cleandoc(program))
+        request, exit = start(self.node.take()), start(process.wait())
+        await asyncio.wait([request, exit], return_when=asyncio.FIRST_COMPLETED)
+        self.assertEqual(self.node.tokens, ["Bearer late"])
+        await self.node.respond(await request)
+        await exit
 
     async def test_close_fails_what_is_still_pending(self):
         write, read = start(self.space.counter("n").incr()), start(self.space.has("n"))

@@ -11,12 +11,13 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import Annotated, Any, TypeAlias, TypeVar
 
-from .._core import Core
+from .._core import Core, log
 from .._errors import SkeinError, error_of, invalid
 from .._protocol.calls import Call, Signal, Stop
 from .._protocol.session import Session
@@ -27,13 +28,39 @@ Pending: TypeAlias = Annotated[T, "returned when the call has completed"]
 MaybeAwaitable: TypeAlias = Annotated[T, "returned by a function of the application"]
 
 
+class _DialExecutor(ThreadPoolExecutor):
+    """
+    Resolves a host name or fetches a token in a thread of its own. A pool rejects all work once the main thread has
+    returned, although other threads may use their clients for much longer.
+    """
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(fn(*args, **kwargs))
+            except Exception as error:
+                future.set_exception(error)
+
+        threading.Thread(target=run, name="skein-dial", daemon=True).start()
+        return future
+
+
 class _LoopThread(threading.Thread):
     def __init__(self) -> None:
         super().__init__(name="skein", daemon=True)
         self.loop = asyncio.new_event_loop()
+        self.loop.set_default_executor(_DialExecutor())
 
     def run(self) -> None:
-        self.loop.run_forever()
+        while True:
+            try:
+                self.loop.run_forever()
+            except (SystemExit, KeyboardInterrupt):
+                # Without this thread, every blocking call of the process would wait forever.
+                log.exception("a callback such as on_event or on_lost cannot end the process from the client's thread")
 
 
 _threads: dict[int, _LoopThread] = {}
