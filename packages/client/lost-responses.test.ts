@@ -78,6 +78,21 @@ test.each([
   expect([await written, counter.get().value]).toEqual([outcome, 1])
 })
 
+test('[RS1] concurrent writes for a task are applied once, although its node recognizes only the latest', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using proxy = await startProxy(it.server.port)
+  await using client = await connect({ node: proxy.url })
+  const counter = it.node.space('s').counter('n')
+  const { tasks } = client.space('s')
+  const { attempt = '' } = (await tasks.begin('job/1', { input: null, leaseMs: 600_000 })) ?? {}
+  proxy.deaf = true
+  const writes = [1, 10].map((by) => tasks.write('job/1', attempt, (tx) => tx.counter('n').incr(by)))
+  while (counter.get().value === 0) await new Promise((resolve) => setTimeout(resolve, 5))
+  proxy.cut()
+  await Promise.all([...writes, tasks.finish('job/1', attempt, { result: null })])
+  expect(counter.get().value).toBe(11)
+})
+
 test('a retried deletion of a space does not delete a new one of the same name', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using proxy = await startProxy(it.server.port)

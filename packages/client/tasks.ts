@@ -19,6 +19,9 @@ import { checkJson } from './check-json.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
 import { stageOperations, type ClientTransaction } from './transaction.ts'
 
+/** The last pending write of each attempt, by the main session of its client. */
+const lastWrites = new WeakMap<object, Map<string, Promise<unknown>>>()
+
 /**
  * The task queue of a space, for a client. Every task request is safe to resend to the same node after a lost
  * connection, because the node deduplicates it by its content or its request id.
@@ -60,7 +63,10 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
     options: AttemptWriteOptions = {},
   ): Promise<void> {
     const { basedOn } = checkOptions(options, ['basedOn'])
-    await this.#request('writeForTask', { task: id, attempt, operations: this.#staged(write), basedOn, request })
+    const operations = this.#staged(write)
+    await this.#inTurn(attempt, () =>
+      this.#request('writeForTask', { task: id, attempt, operations, basedOn, request }),
+    )
   }
 
   async finish(
@@ -72,13 +78,8 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
   ): Promise<void> {
     const { basedOn } = checkOptions(options, ['basedOn'])
     const operations = write === undefined ? [] : this.#staged(write)
-    await this.#request('finishTask', {
-      task: id,
-      attempt,
-      ...outcome,
-      basedOn,
-      ...(operations.length > 0 && { operations }),
-    })
+    const args = { task: id, attempt, ...outcome, basedOn, ...(operations.length > 0 && { operations }) }
+    await this.#inTurn(attempt, () => this.#request('finishTask', args))
   }
 
   async decide(id: string, choice: string, reason?: string): Promise<void> {
@@ -113,6 +114,19 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
    */
   #staged(write: (tx: ClientTransaction) => unknown): readonly KeyedOperation[] {
     return stageOperations(write, this.#access.pending(), this.#access)
+  }
+
+  /** Sends a write after the attempt's earlier ones. The node recognizes only the latest write if it is resent. */
+  async #inTurn(attempt: string, send: () => Promise<unknown>): Promise<void> {
+    const { mainSession } = this.#access
+    const writes = lastWrites.get(mainSession) ?? new Map<string, Promise<unknown>>()
+    const write = writes.get(attempt)?.then(send, send) ?? send()
+    lastWrites.set(mainSession, writes.set(attempt, write))
+    try {
+      await write
+    } finally {
+      if (writes.get(attempt) === write) writes.delete(attempt)
+    }
   }
 
   #request<Name extends CallName>(

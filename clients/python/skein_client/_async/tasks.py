@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Any
 from uuid import uuid4
@@ -15,7 +15,7 @@ from .._attempts import Attempt, Later, RejectedError, Unknown, outcome_of
 from .._core import log
 from .._errors import SkeinError, StaleFenceError
 from .._leases import DEFAULT_LEASE_MS, renew_forever
-from .._protocol.calls import Call, Stop, call_of
+from .._protocol.calls import Call, Signal, Stop, call_of
 from .._scope import Scope, Transaction
 from .._values import Value, omit_none
 from . import driver
@@ -39,6 +39,8 @@ class AsyncTask(Attempt):
         self._interrupt: driver.Interrupt | None = None
         self._loss: SkeinError | None = None
         self._is_ending = False
+        self._turns: list[object] = []
+        self._turn_ended = Signal()
 
     async def note(self, note: Value) -> None:
         """Leaves a note for the next worker, should this one die."""
@@ -47,7 +49,8 @@ class AsyncTask(Attempt):
     async def write(self, work: Callable[[Transaction], object], *, based_on: Mapping[str, str] | None = None) -> None:
         """Like `space.transact`, but raises `StaleFenceError` if another worker has taken over the task."""
         operations = self._access.scope.stage(work)
-        await self._send("writeForTask", operations=operations, request=uuid4().hex, **omit_none(basedOn=based_on))
+        async with self._turn():
+            await self._send("writeForTask", operations=operations, request=uuid4().hex, **omit_none(basedOn=based_on))
 
     async def finish(
         self,
@@ -111,10 +114,23 @@ class AsyncTask(Attempt):
     async def _end(self, **outcome: Any) -> None:
         self._is_ending = True
         try:
-            await self._send("finishTask", **outcome)
+            async with self._turn():
+                await self._send("finishTask", **outcome)
             self.is_over = True
         finally:
             self._is_ending = False
+
+    @asynccontextmanager
+    async def _turn(self) -> AsyncGenerator[None]:
+        """Waits for the attempt's earlier writes. The node recognizes only the latest write if it is resent."""
+        turn = object()
+        self._turns.append(turn)
+        try:
+            await driver.until(self._turn_ended, lambda: self._turns[0] is turn)
+            yield
+        finally:
+            self._turns.remove(turn)
+            self._turn_ended.notify()
 
     async def _send(self, operation: str, **arguments: Any) -> None:
         try:

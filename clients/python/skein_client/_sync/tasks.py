@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Generator, Iterator, Callable, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any
 from uuid import uuid4
@@ -16,7 +16,7 @@ from .._attempts import Attempt, Later, RejectedError, Unknown, outcome_of
 from .._core import log
 from .._errors import SkeinError, StaleFenceError
 from .._leases import DEFAULT_LEASE_MS, renew_forever
-from .._protocol.calls import Call, Stop, call_of
+from .._protocol.calls import Call, Signal, Stop, call_of
 from .._scope import Scope, Transaction
 from .._values import Value, omit_none
 from . import driver
@@ -40,6 +40,8 @@ class Task(Attempt):
         self._interrupt: driver.Interrupt | None = None
         self._loss: SkeinError | None = None
         self._is_ending = False
+        self._turns: list[object] = []
+        self._turn_ended = Signal()
 
     def note(self, note: Value) -> None:
         """Leaves a note for the next worker, should this one die."""
@@ -48,7 +50,8 @@ class Task(Attempt):
     def write(self, work: Callable[[Transaction], object], *, based_on: Mapping[str, str] | None = None) -> None:
         """Like `space.transact`, but raises `StaleFenceError` if another worker has taken over the task."""
         operations = self._access.scope.stage(work)
-        self._send("writeForTask", operations=operations, request=uuid4().hex, **omit_none(basedOn=based_on))
+        with self._turn():
+            self._send("writeForTask", operations=operations, request=uuid4().hex, **omit_none(basedOn=based_on))
 
     def finish(
         self,
@@ -112,10 +115,23 @@ class Task(Attempt):
     def _end(self, **outcome: Any) -> None:
         self._is_ending = True
         try:
-            self._send("finishTask", **outcome)
+            with self._turn():
+                self._send("finishTask", **outcome)
             self.is_over = True
         finally:
             self._is_ending = False
+
+    @contextmanager
+    def _turn(self) -> Generator[None]:
+        """Waits for the attempt's earlier writes. The node recognizes only the latest write if it is resent."""
+        turn = object()
+        self._turns.append(turn)
+        try:
+            driver.until(self._turn_ended, lambda: self._turns[0] is turn)
+            yield
+        finally:
+            self._turns.remove(turn)
+            self._turn_ended.notify()
 
     def _send(self, operation: str, **arguments: Any) -> None:
         try:
