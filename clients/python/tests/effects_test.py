@@ -6,6 +6,7 @@ import sys
 import threading
 import time
 import unittest
+from http import HTTPStatus
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from uuid import uuid4
@@ -30,6 +31,13 @@ class Effects(unittest.TestCase):
         self.assertEqual([refund("1", 5, context=object()), refund("1", amount=6)], [{"amount": 5}] * 2)
         self.assertEqual((refund("2", 7), amounts), ({"amount": 7}, [(5, True), (7, True)]))
         self.assertEqual(refund.__name__, "refund")
+
+    def test_a_tool_receives_its_own_arguments_and_not_their_json(self) -> None:
+        @effect(space, key=lambda: "once")
+        def convert(status: HTTPStatus, rate: float, pair: tuple) -> str:
+            return f"{status.name} {rate} {pair}"
+
+        self.assertEqual(convert(HTTPStatus.OK, 4.0, (1, 2)), "OK 4.0 (1, 2)")
 
     def test_an_async_tool_that_two_agents_call_concurrently_runs_once(self) -> None:
         calls = []

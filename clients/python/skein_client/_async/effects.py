@@ -9,7 +9,7 @@ from .._attempts import EffectOptions, RejectedError, call_with_accepted, curren
 from .._core import log
 from .._errors import SkeinError
 from .._scope import Scope
-from .._values import Value
+from .._values import Value, dumps, loads
 from . import driver
 from .access import AsyncAccess
 from .tasks import AsyncTask, AsyncTasks, attempt
@@ -23,17 +23,23 @@ async def run_once(
     id = f"{tool.__name__}/{call_with_accepted(options.key, arguments)}"
     input = {name: value for name, value in arguments.items() if is_storable(value)}
 
+    def arguments_of(task: AsyncTask) -> dict[str, Any]:
+        """Those of the first call apply. One that is the same as this call's keeps its class, such as an enum."""
+        own = {name: loads(dumps(value)) for name, value in arguments.items() if is_storable(value)}
+        others = {name: value for name, value in task.input.items() if name not in own or own[name] != value}
+        return {**arguments, **others}
+
     async def do(task: AsyncTask) -> Value:
         token = current_key.set(task.idempotency_key)
         try:
-            result: Value = await driver.result_of(tool(**{**arguments, **task.input}))
+            result: Value = await driver.result_of(tool(**arguments_of(task)))
         finally:
             current_key.reset(token)
         return result if is_storable(result) else str(result)
 
     async def look_up(task: AsyncTask) -> None:
         assert options.find is not None
-        found: Value = await driver.call_function(call_with_accepted, options.find, {**arguments, **task.input})
+        found: Value = await driver.call_function(call_with_accepted, options.find, arguments_of(task))
         if found is not None:
             await task.found(found)
 

@@ -10,7 +10,7 @@ from .._attempts import EffectOptions, RejectedError, call_with_accepted, curren
 from .._core import log
 from .._errors import SkeinError
 from .._scope import Scope
-from .._values import Value
+from .._values import Value, dumps, loads
 from . import driver
 from .access import Access
 from .tasks import Task, Tasks, attempt
@@ -24,17 +24,23 @@ def run_once(
     id = f"{tool.__name__}/{call_with_accepted(options.key, arguments)}"
     input = {name: value for name, value in arguments.items() if is_storable(value)}
 
+    def arguments_of(task: Task) -> dict[str, Any]:
+        """Those of the first call apply. One that is the same as this call's keeps its class, such as an enum."""
+        own = {name: loads(dumps(value)) for name, value in arguments.items() if is_storable(value)}
+        others = {name: value for name, value in task.input.items() if name not in own or own[name] != value}
+        return {**arguments, **others}
+
     def do(task: Task) -> Value:
         token = current_key.set(task.idempotency_key)
         try:
-            result: Value = driver.result_of(tool(**{**arguments, **task.input}))
+            result: Value = driver.result_of(tool(**arguments_of(task)))
         finally:
             current_key.reset(token)
         return result if is_storable(result) else str(result)
 
     def look_up(task: Task) -> None:
         assert options.find is not None
-        found: Value = driver.call_function(call_with_accepted, options.find, {**arguments, **task.input})
+        found: Value = driver.call_function(call_with_accepted, options.find, arguments_of(task))
         if found is not None:
             task.found(found)
 
