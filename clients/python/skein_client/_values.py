@@ -19,6 +19,9 @@ Value: TypeAlias = Any
 _BYTES_TAG = "$base64"
 _TAG = re.compile(r"\$+base64")
 _MAX_INTEGER = 2**53 - 1
+_LONG_NUMBER = b"0" * len(str(_MAX_INTEGER))
+_DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+"""Finds a long number much faster than a regular expression does."""
 _ENVELOPE_DEPTH = 4
 """The levels of a request above the values in it."""
 _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":")).encode
@@ -28,7 +31,7 @@ _encode = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=
 class Model(Protocol):
     """An instance of a Pydantic model. It is stored as its JSON."""
 
-    def model_dump(self, *, mode: Any, by_alias: Any) -> Any: ...
+    def model_dump(self, *, mode: Any, by_alias: Any, round_trip: Any) -> Any: ...
 
 
 @dataclass(frozen=True)
@@ -60,7 +63,16 @@ def dumps(value: Value) -> bytes:
 
 
 def loads(text: bytes) -> Any:
-    return json.loads(text.decode(), object_hook=_from_json if b'$base64"' in text else None)
+    return json.loads(
+        text.decode(),
+        object_hook=_from_json if b'$base64"' in text else None,
+        parse_int=_parse_number if _LONG_NUMBER in text.translate(_DIGITS_TO_ZERO) else None,
+    )
+
+
+def _parse_number(digits: str) -> int | float:
+    """A node writes a float below 1e21 without an exponent, and its last digits are then not those of the value."""
+    return float(digits) if abs(number := int(digits)) > _MAX_INTEGER else number
 
 
 def json_of(value: Value) -> Any:
@@ -117,7 +129,8 @@ def _parts_of(parts: Iterable[tuple[Any, Any]], levels_left: int, path: list[obj
 
 
 def dump_model(model: Model) -> Any:
-    return model.model_dump(mode="json", by_alias=True)
+    """Omits computed fields, which the model's schema does not have."""
+    return model.model_dump(mode="json", by_alias=True, round_trip=True)
 
 
 def _from_json(fields: dict[str, Any]) -> Any:

@@ -22,7 +22,7 @@ from typing import Literal
 from unittest.mock import patch
 from uuid import uuid4
 
-from pydantic import BaseModel, Field, field_validator
+from pydantic import BaseModel, Field, computed_field, field_validator
 
 import skein_client
 from skein_client import (
@@ -160,6 +160,11 @@ class Handles(WithSpace):
         self.assertEqual([entry.value for entry in self.space.entries()], [fields, fields])
         read = self.space.record("copy").update(lambda value: {"scan": value["scan"] + b"\x02"})
         self.assertEqual([read.value["scan"], self.space.read("copy").value["scan"]], [b"\x00\xff\x02"] * 2)
+
+    def test_a_large_float_is_read_as_a_float_and_can_be_written_back(self):
+        numbers = [1.2345678901234568e18, -(2.0**53), 2**53 - 1]
+        self.direct.register("k").set(numbers)
+        self.assertEqual(repr(self.direct.register("k").get().value), repr(numbers))
 
     def test_a_value_that_cannot_be_stored_fails_without_a_node(self):
         space = connect("http://127.0.0.1:1", timeout_ms=0).space("s")
@@ -370,6 +375,18 @@ class Definitions(WithSpace):
             self.assertRaises(SchemaViolationError, self.direct.record("o-1").set, fields)
         self.assertRaises(SchemaViolationError, self.direct.log("n-1").append, "one")
         self.assertEqual(Order.model_validate(self.direct.record("o-1").get().value).status, "paid")
+
+    def test_a_model_with_a_computed_field_matches_its_own_schema(self):
+        class Line(BaseModel):
+            net: int
+
+            @computed_field
+            def gross(self) -> int:
+                return 2 * self.net
+
+        record = client.space(self.name, define_space(schema=Line)).record("k")
+        record.set(Line(net=1))
+        self.assertEqual(record.get().value, {"net": 1})
 
     def test_a_validator_holds_for_this_program_with_a_warning(self):
         class Even(BaseModel):
