@@ -44,6 +44,8 @@ class View:
 
     # Type checkers would accept any attribute if they saw this method.
     if not TYPE_CHECKING:
+        # Otherwise a loop over a page would call `__getitem__` with 0.
+        __iter__ = None
 
         def __getattr__(self, name):
             attribute = _attributes_of(self).get(name)

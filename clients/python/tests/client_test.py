@@ -128,6 +128,7 @@ class Handles(WithSpace):
         self.assertEqual([sibling.value for sibling in task.siblings()], ["todo"])
         self.assertEqual([pickle.loads(pickle.dumps(read)), copy.deepcopy(read)], [read, read])
         self.assertRaises(AttributeError, getattr, read, "vlaue")
+        self.assertRaisesRegex(TypeError, "not iterable", list, self.space.query())
         with self.assertRaises(ReplicationTimeoutError):
             receipt.reached(peers=1, timeout_ms=0)
         self.assertIn(self.name, client.space_names())
