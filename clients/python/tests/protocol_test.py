@@ -251,6 +251,19 @@ class Protocol(unittest.IsolatedAsyncioTestCase):
             await read
         await calls
 
+    async def test_calls_that_wait_leave_room_for_those_that_would_end_their_wait(self):
+        waits = asyncio.gather(*(self.space.tasks.get(f"t/{at}", wait_ms=60_000) for at in range(1_025)))
+        write = start(self.space.counter("n").incr())
+        requests = [await self.node.take() for _ in range(1_001)]
+        self.assertEqual(requests[-1]["do"], "ops")
+        await self.node.respond(requests.pop())
+        await write
+        await self.node.respond(requests[0])
+        self.assertEqual((await self.node.take())["task"], "t/1000")
+        await self.client.close(timeout_ms=0)
+        with self.assertRaises(ClosedError):
+            await waits
+
     async def test_a_thread_can_dial_after_the_main_thread_has_returned(self):
         program = f"""
             import threading

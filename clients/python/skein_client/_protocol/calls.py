@@ -31,6 +31,8 @@ class Call:
     error: SkeinError | None = None
     is_done = False
     is_cancelled = False
+    is_wait = False
+    """Whether the node may hold the request for long, because it has a `waitMs`."""
     is_forwarded = False
     """Whether a node has rejected the call with `not_held`. It is not forwarded a second time."""
     queued_ms = 0
@@ -72,6 +74,7 @@ def call_of(operation: str, arguments: Mapping[str, Any], kind: Kind | None = No
             f"has {len(text)} bytes: split it",
         )
     call = Call(operation, kind, text, arguments.get("space"))
+    call.is_wait = bool(arguments.get("waitMs"))
     # A deletion removes only what its node has.
     call.sees_own_writes = (kind == "read" and not arguments.get("local")) or operation == "delete"
     return call

@@ -14,6 +14,8 @@ from .calls import Call, Kind
 _MAX_GROUP_WRITES = 64
 _MAX_GROUP_BYTES = 65_536
 """A group amortizes the cost of a request, and the node starts on it while the next is encoded. Untuned."""
+_MAX_WAITS = STREAM_REQUESTS - 24
+"""The remaining requests of a connection are kept for heartbeats, and for the writes that would end the waits."""
 
 
 class Request:
@@ -57,6 +59,10 @@ class Requests:
         self._unsent: deque[Request] = deque()
         self._calls: deque[Call] = deque()
         """These get their ids and numbers when they are sent, so that cancelling one leaves no trace."""
+        self._waits: set[int] = set()
+        """The ids of the requests that wait at the node, such as for a task."""
+        self._excess_waits: deque[Call] = deque()
+        """Later calls overtake these."""
         self._unconfirmed: dict[int, None] = {}
         """The numbers of the writes that may be resent, in ascending order."""
         self._last_id = 0
@@ -64,11 +70,12 @@ class Requests:
 
     @property
     def is_empty(self) -> bool:
-        return not self._calls and all(request.kind == "connection" for request in self._all.values())
+        has_calls = self._calls or self._excess_waits
+        return not has_calls and all(request.kind == "connection" for request in self._all.values())
 
     @property
     def has_unsent(self) -> bool:
-        return bool(self._calls or self._unsent or self._controls)
+        return bool(self._calls or self._excess_waits or self._unsent or self._controls)
 
     @property
     def confirmed(self) -> int:
@@ -113,9 +120,17 @@ class Requests:
         """
         Makes a request of the next call, and of the rows that can join it. Returns False if there is none to send.
         """
-        waiting = self._calls
-        while waiting and waiting[0].is_cancelled:
-            waiting.popleft()
+        waiting, excess = self._calls, self._excess_waits
+        may_wait = len(self._waits) < _MAX_WAITS
+        while waiting or (may_wait and excess):
+            if may_wait and excess:
+                waiting.appendleft(excess.popleft())
+            if waiting[0].is_cancelled:
+                waiting.popleft()
+            elif waiting[0].is_wait and not may_wait:
+                excess.append(waiting.popleft())
+            else:
+                break
         # The node keeps the response to each write until it is confirmed, up to a limit.
         if not waiting or self._last_number - self.confirmed >= SESSION_RESPONSES // 2:
             return False
@@ -138,10 +153,13 @@ class Requests:
             self._unconfirmed[number] = None
         request = Request(self.next_id(), calls, number)
         self._all[request.id] = request
+        if request.first.is_wait:
+            self._waits.add(request.id)
         return request
 
     def remove(self, request: Request) -> None:
         self._all.pop(request.id, None)
+        self._waits.discard(request.id)
         self.in_flight.pop(request.id, None)
         if request.number is not None:
             self._unconfirmed.pop(request.number, None)
@@ -172,6 +190,7 @@ class Requests:
     def take_calls(self, queued_before_ms: float = float("inf")) -> list[Call]:
         """Removes calls that have not become requests yet."""
         taken: list[Call] = []
-        while self._calls and self._calls[0].queued_ms < queued_before_ms:
-            taken.append(self._calls.popleft())
+        for calls in (self._excess_waits, self._calls):
+            while calls and calls[0].queued_ms < queued_before_ms:
+                taken.append(calls.popleft())
         return taken
