@@ -15,7 +15,8 @@ const roundS = 2
 async function runCase<Result>(name: string, ...args: readonly unknown[]): Promise<Result> {
   const python = await pythonWith(packages, false)
   const env = { PYTHONPATH: pythonClientDir, PYTHONDONTWRITEBYTECODE: '1' }
-  return JSON.parse(await run(python, [join(import.meta.dirname, 'cases.py'), name, JSON.stringify(args)], { env }))
+  const output = await run(python, [join(import.meta.dirname, 'cases.py'), name, JSON.stringify(args)], { env })
+  return JSON.parse(output) as Result
 }
 
 async function startNode(daemons: Daemons): Promise<string> {
