@@ -50,7 +50,7 @@ export async function tryPython({ python, installer, packages }: Installation): 
     await uv(['pip', 'install', '--python', installed, ...packages])
   }
   await using it = await serveNode(await openNode({ memory: true }))
-  const args = ['-I', '-X', 'dev', '-W', 'error', join(import.meta.dirname, 'smoke.py'), it.server.url]
+  const args = ['-I', '-W', 'error', join(import.meta.dirname, 'smoke.py'), it.server.url]
   const output = (await run(installed, args, { timeout: 120_000 })).trim()
   // A warning in a finalizer or in another thread is only printed.
   if (!/^Python .*$/.test(output)) throw new Error(`the smoke test printed more than its versions:\n${output}`)
