@@ -23,7 +23,7 @@ from typing import Literal
 from unittest.mock import patch
 from uuid import uuid4
 
-from pydantic import BaseModel, Field, field_validator
+from pydantic import BaseModel, Field, computed_field, field_validator
 
 from skein_client import (
     REMOVE,
@@ -70,6 +70,7 @@ class Handles(WithSpace):
         self.assertEqual([sibling.value for sibling in task.siblings()], ["todo"])
         self.assertEqual([pickle.loads(pickle.dumps(read)), copy.deepcopy(read)], [read, read])
         self.assertRaises(AttributeError, getattr, read, "vlaue")
+        self.assertRaisesRegex(TypeError, "not iterable", list, self.space.query())
         with self.assertRaises(ReplicationTimeoutError):
             receipt.reached(peers=1, timeout_ms=0)
         self.assertIn(self.name, client.space_names())
@@ -89,6 +90,11 @@ class Handles(WithSpace):
         self.assertEqual([entry.value for entry in self.space.entries()], [fields, fields])
         read = self.space.record("copy").update(lambda value: {"scan": value["scan"] + b"\x02"})
         self.assertEqual([read.value["scan"], self.space.read("copy").value["scan"]], [b"\x00\xff\x02"] * 2)
+
+    def test_a_large_float_is_read_as_a_float_and_can_be_written_back(self):
+        numbers = [1.2345678901234568e18, -(2.0**53), 2**53 - 1]
+        self.direct.register("k").set(numbers)
+        self.assertEqual(repr(self.direct.register("k").get().value), repr(numbers))
 
     def test_a_value_that_cannot_be_stored_fails_without_a_node(self):
         space = connect("http://127.0.0.1:1", timeout_ms=0).space("s")
@@ -127,6 +133,8 @@ class Handles(WithSpace):
             tx.delete("log")
 
         self.assertRaisesRegex(InvalidArgumentError, "coroutine", space.transact, awaiting)
+        with self.assertRaisesRegex(InvalidArgumentError, "generator"):
+            space.transact(lambda tx: (tx.delete(key) for key in ["log"]))
         self.assertEqual((space.log("log").get().value, space.transact(lambda tx: None).changed), ([{"n": 1}], False))
 
     def test_a_stale_write_is_rejected_with_the_current_value(self):
@@ -297,6 +305,18 @@ class Definitions(WithSpace):
         self.assertRaises(SchemaViolationError, self.direct.log("n-1").append, "one")
         self.assertEqual(Order.model_validate(self.direct.record("o-1").get().value).status, "paid")
 
+    def test_a_model_with_a_computed_field_matches_its_own_schema(self):
+        class Line(BaseModel):
+            net: int
+
+            @computed_field
+            def gross(self) -> int:
+                return 2 * self.net
+
+        record = client.space(self.name, define_space(schema=Line)).record("k")
+        record.set(Line(net=1))
+        self.assertEqual(record.get().value, {"net": 1})
+
     def test_a_validator_holds_for_this_program_with_a_warning(self):
         class Even(BaseModel):
             n: int
@@ -415,6 +435,20 @@ class Blocking(WithSpace):
         self.assertEqual(
             (self.direct.counter("n").get().value, self.direct.claim("lock").get().value.holder), (1, None)
         )
+
+    def test_a_callback_that_exits_does_not_stop_the_thread_of_all_clients(self):
+        with self.assertLogs("skein_client"), connect(on_event=sys.exit) as exiting:
+            self.assertFalse(exiting.space(self.name).has("k"))
+
+    def test_a_coroutine_function_that_would_never_run_is_rejected_at_once(self):
+        async def handle(_):
+            pass
+
+        stop = skein_client.Stop()
+        stop.set()
+        self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", handle, stop=stop)
+        self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", print, find=handle, stop=stop)
+        self.assertRaises(InvalidArgumentError, connect_async, on_event=handle)
 
     def test_a_call_fails_if_no_node_is_reachable_or_the_client_is_closed(self):
         with self.assertRaisesRegex(UnavailableError, "127.0.0.1:1: .*127.0.0.1:2: "):
