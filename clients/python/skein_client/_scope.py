@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from inspect import iscoroutine
+from inspect import isasyncgen, iscoroutine, isgenerator
 from typing import Any, Literal, TypedDict
 
 from ._core import Core
@@ -121,7 +121,7 @@ class Scope:
         return row_of(self.space, self._head[1], row)
 
     def _write_fields(self) -> dict[str, Any]:
-        timeout_ms = min(int(self.core.timeout_ms), WAIT_MS)
+        timeout_ms = int(min(self.core.timeout_ms, WAIT_MS))
         return {**omit_none(space=self.space, agent=self.core.agent, timeoutMs=timeout_ms), **self.settings}
 
     def check(self, key: str, type: str, operation: str, arguments: Mapping[str, Any], may_be_large: bool) -> None:
@@ -148,6 +148,8 @@ class Scope:
         if iscoroutine(result):
             result.close()
             raise invalid("the function of a transaction must not be a coroutine function: its writes are not awaited")
+        if isgenerator(result) or isasyncgen(result):
+            raise invalid("the function of a transaction must not return a generator, whose writes would never run")
         return staged.operations
 
 

@@ -1,6 +1,7 @@
 """
-The handles, against a real node. src/service/http/python.test.ts runs this, with the node's address in SKEIN_NODE, and in
-LOSSY_NODE that of a proxy which loses the connection at every third response to a write.
+What packages/client/space-contract.test.ts does not cover, against a real node. src/service/http/python.test.ts runs
+this, with the node's address in SKEIN_NODE, and in LOSSY_NODE that of a proxy which loses the connection at every third
+response to a write.
 """
 
 import asyncio
@@ -8,7 +9,6 @@ import copy
 import inspect
 import os
 import pickle
-import re
 import signal
 import subprocess
 import sys
@@ -18,16 +18,15 @@ import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from types import SimpleNamespace
 from typing import Literal
 from unittest.mock import patch
 from uuid import uuid4
 
-from pydantic import BaseModel, Field, field_validator
+from pydantic import BaseModel, Field, computed_field, field_validator
 
-import skein_client
 from skein_client import (
     REMOVE,
-    BudgetExceededError,
     ClaimHeldError,
     ClosedError,
     ConstraintViolationError,
@@ -59,63 +58,6 @@ class WithSpace(unittest.TestCase):
 
 
 class Handles(WithSpace):
-    def test_an_entry_that_does_not_exist_reads_as_the_empty_value_of_its_type(self):
-        empty = {"register": None, "record": None, "counter": 0, "set": [], "flag": False, "log": [], "list": []}
-        for type, value in {**empty, "text": "", "doc": {}}.items():
-            read = getattr(self.space, type)("k").get()
-            self.assertEqual(
-                (read.value, read.exists, read.version, read.by, read.concurrent), (value, False, "", None, [])
-            )
-        self.assertEqual(
-            (self.space.claim("k").get().value.fence, self.space.budget("k").get().value.available), (0, 0)
-        )
-        self.assertEqual(
-            (self.space.read("k"), self.space.has("k"), self.space.delete("k").changed), (None, False, False)
-        )
-
-    def test_each_type_has_its_operations(self):
-        space = self.space
-        space.register("register").set(None)
-        space.record("record").replace({"a": 1, "b": {"c": 2, "d": 3}, "e": 4})
-        space.record("record").unset("a", ["b", "c"])
-        space.record("record").set({"e": REMOVE, "f": None})
-        space.counter("counter").incr()
-        space.counter("counter").incr(by=2)
-        space.set("set").add("a", "b", "c")
-        space.set("set").remove("a")
-        space.set("set").remove_permanently("b")
-        space.flag("flag").disable(wins="disable")
-        space.flag("flag").enable()
-        space.log("log").append(1, 2)
-        space.log("log").append_keeping(10, 3)
-        space.list("list").insert(0, "a", "b", "c")
-        space.list("list").move(0, 2)
-        space.list("list").remove(0)
-        space.text("text").insert(0, "Design: open!")
-        space.text("text").delete(12, 1)
-        space.text("text").replace("open", "done")
-        space.doc("doc").set(["title"], "Plan")
-        space.doc("doc").set(["draft"], True)
-        space.doc("doc").unset(["draft"])
-        values = {"register": None, "record": {"b": {"d": 3}, "f": None}, "counter": 3, "set": ["c"], "flag": True}
-        values |= {"log": [1, 2, 3], "list": ["c", "a"], "text": "Design: done", "doc": {"title": "Plan"}}
-        self.assertEqual({entry.key: entry.value for entry in space.entries()}, values)
-        self.assertEqual({type: getattr(space, type)(type).get().value for type in values}, values)
-        self.assertEqual((space.log("log").newest(2), len([*space.entries(limit=2)])), ([2, 3], 2))
-        with self.assertRaises(TypeMismatchError):
-            space.counter("record").get()
-
-    def test_every_operation_of_the_typescript_handles_has_its_name_in_snake_case(self):
-        with open(os.path.join(os.path.dirname(__file__), "../../../src/crdt/handles/handles.ts")) as file:
-            classes = re.findall(r"^(?:export |abstract )class (?:Any)?(\w+)(.*?)^}", file.read(), re.M | re.S)
-        self.assertEqual(len(classes), 13)
-        for name, body in classes:
-            handle = {"Handle": "CounterHandle", "Handles": "Space"}.get(name, f"{name}Handle")
-            for method in set(re.findall(r"^  (?:override )?(\w+)[(<]", body, re.M)) - {"constructor"}:
-                for form in (handle, f"Async{handle}"):
-                    attribute = re.sub("[A-Z]", r"_\g<0>", method).lower()
-                    self.assertTrue(hasattr(getattr(skein_client, form), attribute), f"{form}.{attribute}")
-
     def test_reads_and_receipts_have_attributes(self):
         task = self.space.as_(agent="scout", reason="für Ada").record("t/1")
         receipt = task.set({"status": "todo"})
@@ -128,25 +70,13 @@ class Handles(WithSpace):
         self.assertEqual([sibling.value for sibling in task.siblings()], ["todo"])
         self.assertEqual([pickle.loads(pickle.dumps(read)), copy.deepcopy(read)], [read, read])
         self.assertRaises(AttributeError, getattr, read, "vlaue")
+        self.assertRaisesRegex(TypeError, "not iterable", list, self.space.query())
         with self.assertRaises(ReplicationTimeoutError):
             receipt.reached(peers=1, timeout_ms=0)
         self.assertIn(self.name, client.space_names())
         self.assertEqual(client.status().node, client.node)
         client.synced()
         self.assertEqual([lossy.delete_space(self.name), lossy.delete_space(self.name)], [True, False])
-
-    def test_a_text_has_markdown_versions_authors_and_undo(self):
-        memo = self.space.text("memo")
-        memo.replace("", "# Pay **now**", format="markdown", schema=["tiptap"])
-        memo.save_version("draft")
-        self.space.as_(agent="bob").text("memo").replace("now", "later")
-        self.assertEqual([memo.versions()[0].name, memo.read(version_name="draft")], ["draft", "Pay now"])
-        self.assertEqual([run.agent for run in memo.authors()], ["ada", "bob"])
-        self.assertGreater(memo.undo(agent="bob").edits, 0)
-        self.space.text("copy").update(memo.read(format="yjs"))
-        self.assertEqual(self.space.text("copy").read(format="markdown"), "# Pay **now**")
-        with self.assertRaises(InvalidArgumentError):
-            memo.delete(None, None)
 
     def test_a_log_that_is_too_large_for_a_response_is_read_in_pages(self):
         for start in range(0, 10_500, 3_500):
@@ -160,6 +90,11 @@ class Handles(WithSpace):
         self.assertEqual([entry.value for entry in self.space.entries()], [fields, fields])
         read = self.space.record("copy").update(lambda value: {"scan": value["scan"] + b"\x02"})
         self.assertEqual([read.value["scan"], self.space.read("copy").value["scan"]], [b"\x00\xff\x02"] * 2)
+
+    def test_a_large_float_is_read_as_a_float_and_can_be_written_back(self):
+        numbers = [1.2345678901234568e18, -(2.0**53), 2**53 - 1]
+        self.direct.register("k").set(numbers)
+        self.assertEqual(repr(self.direct.register("k").get().value), repr(numbers))
 
     def test_a_value_that_cannot_be_stored_fails_without_a_node(self):
         space = connect("http://127.0.0.1:1", timeout_ms=0).space("s")
@@ -198,6 +133,8 @@ class Handles(WithSpace):
             tx.delete("log")
 
         self.assertRaisesRegex(InvalidArgumentError, "coroutine", space.transact, awaiting)
+        with self.assertRaisesRegex(InvalidArgumentError, "generator"):
+            space.transact(lambda tx: (tx.delete(key) for key in ["log"]))
         self.assertEqual((space.log("log").get().value, space.transact(lambda tx: None).changed), ([{"n": 1}], False))
 
     def test_a_stale_write_is_rejected_with_the_current_value(self):
@@ -232,7 +169,27 @@ class Handles(WithSpace):
         self.assertRaisesRegex(InvalidArgumentError, "changed its argument", card.update, lambda value: value.clear())
         self.assertRaisesRegex(InvalidArgumentError, "needs a read", self.space.record("card/1").update, {})
 
-    def test_queries(self):
+    def test_update_pauses_briefly_so_that_its_node_keeps_its_place_and_gives_up_at_its_deadline(self):
+        def overtaken(_):
+            self.direct.record("k").set({"owner": uuid4().hex})
+            return {"owner": "ada"}
+
+        pauses = []
+        # Each attempt takes 2.5 s, of the 30 s after the first rejection.
+        clock = SimpleNamespace(monotonic=lambda: 1 + 2.5 * len(pauses))
+        with patch("skein_client._sync.records.time", clock), patch("skein_client._sync.driver.sleep", pauses.append):
+            self.assertRaises(VersionMismatchError, self.direct.record("k").update, overtaken)
+        self.assertEqual(len(pauses), 13)
+        self.assertLess(max(pauses), 0.05)  # `lingerMs` of the node
+
+    def test_a_mistake_deletes_no_entry(self):
+        self.assertRaises(InvalidArgumentError, self.direct.text("k").delete, None, None)
+        self.assertRaises(TypeError, self.direct.set("k").delete, "element")
+
+    def test_a_timeout_may_be_infinite(self):
+        self.assertTrue(connect(timeout_ms=float("inf")).space(self.name).counter("n").incr().changed)
+
+    def test_indexes_and_the_warning_of_a_misspelt_field(self):
         jobs = self.direct
         self.assertEqual((jobs.query().rows, jobs.count().count, jobs.indexes(), jobs.first()), ([], 0, [], None))
         self.assertTrue(jobs.create_index(fields=["at"]))
@@ -245,27 +202,6 @@ class Handles(WithSpace):
         with self.assertWarnsRegex(UserWarning, "no examined record has the field stauts") as warned:
             self.assertEqual(jobs.query(where={"stauts": "failed"}).missing_fields, ["stauts"])
         self.assertEqual((warned.filename, jobs.drop_index(["at"]), jobs.indexes()), (__file__, True, []))
-
-    def test_a_budget_is_created_once_and_is_not_overspent(self):
-        tokens = self.space.budget("tokens")
-        tokens.grant_once(100)
-        tokens.grant_once(100)
-        tokens.spend(10)
-        tokens.settle(tokens.reserve(50, ttl_ms=60_000).id, 30)
-        tokens.refund(tokens.reserve(20).result.id)
-        tokens.reimburse(2)
-        tokens.revoke(2)
-        self.assertRaises(BudgetExceededError, tokens.spend, 61, wait_ms=600_000)
-        self.assertEqual(tokens.get().value.available, 60)
-
-    def test_hold_excludes_others_and_releases_its_claim(self):
-        lock, rival = self.space.claim("lock"), self.direct.as_(agent="bob").claim("lock")
-        with self.assertRaises(ZeroDivisionError), lock.hold(ttl_ms=600_000) as hold:
-            self.assertEqual((hold.fence, hold.confirmed, hold.is_lost), (1, True, False))
-            self.assertRaises(ClaimHeldError, rival.acquire, 1_000)
-            self.assertRaises(ClaimHeldError, lock.hold().__enter__)
-            raise ZeroDivisionError
-        self.assertEqual(rival.acquire(1_000).fence, 2)
 
     @patch("skein_client._leases._RENEW_AFTER", 0.0001)
     def test_hold_renews_its_claim_and_fails_if_that_is_lost(self):
@@ -369,6 +305,18 @@ class Definitions(WithSpace):
         self.assertRaises(SchemaViolationError, self.direct.log("n-1").append, "one")
         self.assertEqual(Order.model_validate(self.direct.record("o-1").get().value).status, "paid")
 
+    def test_a_model_with_a_computed_field_matches_its_own_schema(self):
+        class Line(BaseModel):
+            net: int
+
+            @computed_field
+            def gross(self) -> int:
+                return 2 * self.net
+
+        record = client.space(self.name, define_space(schema=Line)).record("k")
+        record.set(Line(net=1))
+        self.assertEqual(record.get().value, {"net": 1})
+
     def test_a_validator_holds_for_this_program_with_a_warning(self):
         class Even(BaseModel):
             n: int
@@ -401,17 +349,11 @@ class Definitions(WithSpace):
 
 
 class Watches(WithSpace):
-    def test_a_watch_starts_at_the_call_and_resumes_from_a_token(self):
-        space = self.direct
-        changes = space.watch(prefix="w/")
-        self.space.record("w/1").set({"size": 1})
-        first = next(changes)
-        self.assertEqual((first.kind, first.key, first.agent, first.deleted), ("change", "w/1", "ada", False))
-        space.doc("w/2").set(["title"], "Plan")
-        space.delete("w/1")
-        with space.watch("w/", since=first.token, values=True) as later:
-            self.assertEqual([next(later).value, next(later).deleted], [{"title": "Plan"}, True])
-        self.assertEqual([*later], [])
+    def test_a_watch_fetches_the_value_of_a_document_and_ends_with_its_block(self):
+        with self.direct.watch("w/", values=True) as changes:
+            self.direct.doc("w/1").set(["title"], "Plan")
+            self.assertEqual(next(changes).value, {"title": "Plan"})
+        self.assertEqual([*changes], [])
 
     def test_a_watch_misses_nothing_while_its_connection_is_lost(self):
         self.direct.counter("other").incr()
@@ -494,6 +436,20 @@ class Blocking(WithSpace):
             (self.direct.counter("n").get().value, self.direct.claim("lock").get().value.holder), (1, None)
         )
 
+    def test_a_callback_that_exits_does_not_stop_the_thread_of_all_clients(self):
+        with self.assertLogs("skein_client"), connect(on_event=sys.exit) as exiting:
+            self.assertFalse(exiting.space(self.name).has("k"))
+
+    def test_a_coroutine_function_that_would_never_run_is_rejected_at_once(self):
+        async def handle(_):
+            pass
+
+        stop = skein_client.Stop()
+        stop.set()
+        self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", handle, stop=stop)
+        self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", print, find=handle, stop=stop)
+        self.assertRaises(InvalidArgumentError, connect_async, on_event=handle)
+
     def test_a_call_fails_if_no_node_is_reachable_or_the_client_is_closed(self):
         with self.assertRaisesRegex(UnavailableError, "127.0.0.1:1: .*127.0.0.1:2: "):
             connect("http://127.0.0.1:1, http://127.0.0.1:2", timeout_ms=1_000)
@@ -529,14 +485,6 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
                 await asyncio.wait_for(anext(changes), 0.01)
             await self.space.counter("n").incr()
             self.assertEqual((await anext(changes)).key, "n")
-
-    async def test_update_takes_a_coroutine_function(self):
-        async def add(total):
-            await asyncio.sleep(0)
-            return {"n": total["n"] + 1 if total else 1}
-
-        reads = await asyncio.gather(*(self.space.record("total").update(add) for _ in range(5)))
-        self.assertEqual(sorted(read.value["n"] for read in reads), [1, 2, 3, 4, 5])
 
     async def test_a_lost_claim_cancels_its_block(self):
         lock = self.space.claim("lock")

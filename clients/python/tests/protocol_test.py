@@ -2,9 +2,11 @@
 
 import asyncio
 import gc
+import inspect
 import json
 import os
 import signal
+import sys
 import time
 import unittest
 from http import HTTPStatus
@@ -232,6 +234,51 @@ class Protocol(unittest.IsolatedAsyncioTestCase):
         with self.assertRaises(asyncio.CancelledError):
             await working
 
+    async def test_an_attempt_has_one_write_in_flight_because_its_node_recognizes_only_the_latest(self):
+        taking = start(self.space.tasks.next("mail"))
+        taken = {"id": "mail/1", "attempt": "x", "input": 1, "fence": 1, "previousAttempts": [], "idempotencyKey": "k"}
+        await self.node.respond(await self.node.take(), {"task": {**taken, "leaseMs": 1}})
+        task = await taking
+        writes = [task.write(lambda tx: tx.counter("n").incr()) for _ in range(2)]
+        calls = asyncio.gather(*writes, task.finish())
+        for operation in ("writeForTask", "writeForTask", "finishTask"):
+            request = await self.node.take()
+            read = start(self.space.has("n"))
+            behind = await self.node.take()
+            self.assertEqual((request["do"], behind["do"]), (operation, "get"))
+            await self.node.respond(request)
+            await self.node.respond(behind)
+            await read
+        await calls
+
+    async def test_calls_that_wait_leave_room_for_those_that_would_end_their_wait(self):
+        waits = asyncio.gather(*(self.space.tasks.get(f"t/{at}", wait_ms=60_000) for at in range(1_025)))
+        write = start(self.space.counter("n").incr())
+        requests = [await self.node.take() for _ in range(1_001)]
+        self.assertEqual(requests[-1]["do"], "ops")
+        await self.node.respond(requests.pop())
+        await write
+        await self.node.respond(requests[0])
+        self.assertEqual((await self.node.take())["task"], "t/1000")
+        await self.client.close(timeout_ms=0)
+        with self.assertRaises(ClosedError):
+            await waits
+
+    async def test_a_thread_can_dial_after_the_main_thread_has_returned(self):
+        program = f"""
+            import threading
+            from skein_client import connect
+            def work():
+                threading.main_thread().join()
+                connect("{self.node.url}", token=lambda: "late")
+            threading.Thread(target=work).start()"""
+        process = await asyncio.create_subprocess_exec(sys.executable, "-c", inspect.cleandoc(program))
+        request, exit = start(self.node.take()), start(process.wait())
+        await asyncio.wait([request, exit], return_when=asyncio.FIRST_COMPLETED)
+        self.assertEqual(self.node.tokens, ["Bearer late"])
+        await self.node.respond(await request)
+        await exit
+
     async def test_close_fails_what_is_still_pending(self):
         write, read = start(self.space.counter("n").incr()), start(self.space.has("n"))
         await self.node.take()
@@ -249,6 +296,16 @@ class Protocol(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(UnauthenticatedError):
                 await read
         self.assertEqual(self.node.tokens, ["Bearer first", "Bearer second"])
+
+    async def test_a_node_that_refuses_a_connection_because_it_is_closing_is_dialled_again(self):
+        self.node.refusal = "closed"
+        events = asyncio.Queue()
+        async with connect_async(self.node.url, timeout_ms=0, on_event=events.put_nowait) as client:
+            write = start(client.space("s").counter("n").incr())
+            self.assertEqual((await events.get()).error.code, "peer_unreachable")
+            self.node.refusal = None
+            await self.node.respond(await self.node.take())
+            await write
 
     async def test_the_token_of_the_environment_is_not_sent_to_a_named_node(self):
         with patch.dict(os.environ, SKEIN_TOKEN="secret"):
