@@ -85,7 +85,7 @@ def _own_node_dir(address: str) -> Path | None:
 
 
 def _entry_name(address: str) -> str:
-    parts = urlsplit(address)
+    parts = urlsplit(address if "://" in address else f"http://{address}")
     return f"{'127.0.0.1' if parts.hostname in _LOCAL_HOSTS else parts.hostname}-{parts.port}"
 
 

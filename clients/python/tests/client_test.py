@@ -18,6 +18,8 @@ import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Literal
 from unittest.mock import patch
@@ -43,6 +45,7 @@ from skein_client import (
     connect_async,
     define_space,
 )
+from skein_client._discovery import prefer_own_socket
 from skein_client._remembered_reads import SOLE_READER, Read, RememberedReads
 
 client = connect(agent="ada")
@@ -185,6 +188,17 @@ class Handles(WithSpace):
     def test_a_mistake_deletes_no_entry(self):
         self.assertRaises(InvalidArgumentError, self.direct.text("k").delete, None, None)
         self.assertRaises(TypeError, self.direct.set("k").delete, "element")
+
+    @patch("skein_client._discovery._is_serving", lambda _: True)
+    def test_an_address_without_a_scheme_finds_the_socket_of_an_own_node(self):
+        with TemporaryDirectory() as home, patch.dict(os.environ, HOME=home):
+            Path(home, ".skein-nodes").mkdir()
+            Path(home, ".skein-nodes", "127.0.0.1-7501").write_text(home)
+            Path(home, "owner.json").write_text('{"http": "http://127.0.0.1:7501"}')
+            for address in ("http://127.0.0.1:7501", "127.0.0.1:7501", "localhost:7501"):
+                self.assertEqual(prefer_own_socket(address), f"unix:{home}/node.sock")
+            for address in ("localhost:7502", "example.org:7501", "unix:/node.sock"):
+                self.assertEqual(prefer_own_socket(address), address)
 
     def test_a_timeout_may_be_infinite(self):
         self.assertTrue(connect(timeout_ms=float("inf")).space(self.name).counter("n").incr().changed)
