@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from inspect import iscoroutinefunction
 from threading import Lock
-from typing import Literal
+from typing import Literal, NoReturn
 
 from ._errors import SkeinError, error_of, invalid
 from ._protocol.nodes import Node, Token
@@ -103,6 +103,9 @@ class Core:
         core.last_event = ClientEvent("connected" if error is None else "disconnected", node or None, error)
         if core._on_event is not None:
             asyncio.get_running_loop().call_soon(core._on_event, core.last_event)
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a client, a space or a handle cannot be pickled or copied: call connect() in each process")
 
     def leave_parent(self) -> None:
         """Makes this a client of its own in a forked process."""

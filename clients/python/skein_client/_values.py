@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Iterable, Mapping
 from dataclasses import dataclass
+from datetime import date, time
 from math import isfinite
 from typing import Any, Protocol, TypeAlias, TypeGuard, runtime_checkable
 
@@ -114,7 +115,18 @@ def _json_of(value: Any, levels_left: int, path: list[object]) -> Any:
         return {_BYTES_TAG: b64encode(value).decode()}
     if isinstance(value, Model):
         return _json_of(dump_model(value), levels_left - 1, path)
-    raise invalid(f"a value of type {type(value).__name__} cannot be stored; send JSON data or bytes")
+    raise invalid(f"a value of type {type(value).__name__} cannot be stored; {_advice_for(value)}")
+
+
+def _advice_for(value: object) -> str:
+    """No value is converted silently, because it would be read back as another type."""
+    if isinstance(value, (date, time)):
+        return "send its isoformat()"
+    if isinstance(value, (set, frozenset)):
+        return "send a list"
+    if isinstance(value, Awaitable):
+        return "await it first"
+    return "send JSON data or bytes"
 
 
 def _parts_of(parts: Iterable[tuple[Any, Any]], levels_left: int, path: list[object]) -> dict[Any, Any]:

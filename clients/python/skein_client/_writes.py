@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from typing import Any, Generic, Literal, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, cast, overload
 
 from ._errors import invalid
 from ._fields import Fields, fields_of, set_arguments
@@ -36,6 +36,14 @@ class EntryWrites(Generic[W]):
 
     def _run(self, operation: str, **arguments: Any) -> W:
         return self._writer.run(self.key, self._type, operation, arguments)
+
+    if not TYPE_CHECKING:  # A type checker would accept every name.
+
+        def __getattr__(self, name):
+            # Only the handles of a transaction lack `get`.
+            if name == "get":
+                raise AttributeError("a transaction can only write: read before it, and pass the version in based_on")
+            return object.__getattribute__(self, name)
 
 
 class RegisterWrites(EntryWrites[W]):

@@ -200,6 +200,17 @@ class Handles(WithSpace):
             for address in ("localhost:7502", "example.org:7501", "unix:/node.sock"):
                 self.assertEqual(prefer_own_socket(address), address)
 
+    def test_the_error_of_a_common_mistake_says_what_to_do(self):
+        space = self.direct
+        self.assertRaisesRegex(InvalidArgumentError, "isoformat", space.register("k").set, datetime.now())
+        self.assertRaisesRegex(InvalidArgumentError, "send a list", space.register("k").set, {"a"})
+        self.assertRaisesRegex(InvalidArgumentError, "await it", space.register("k").set, forgotten := asyncio.sleep(0))
+        forgotten.close()
+        self.assertRaisesRegex(AttributeError, "only write", space.transact, lambda tx: tx.record("k").get())
+        self.assertRaisesRegex(AttributeError, "no attribute 'sett'", getattr, space.record("k"), "sett")
+        for each in (client, space, space.record("k")):
+            self.assertRaisesRegex(TypeError, "in each process", pickle.dumps, each)
+
     def test_a_timeout_may_be_infinite(self):
         self.assertTrue(connect(timeout_ms=float("inf")).space(self.name).counter("n").incr().changed)
 
