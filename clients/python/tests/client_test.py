@@ -211,6 +211,17 @@ class Handles(WithSpace):
         for each in (client, space, space.record("k")):
             self.assertRaisesRegex(TypeError, "in each process", pickle.dumps, each)
 
+    def test_a_lease_outside_a_with_statement_is_reported(self):
+        lock = self.direct.claim("lock")
+        self.assertRaisesRegex(InvalidArgumentError, "`with` statement", lock.hold, lambda: None)
+        for forget in (lock.hold, lambda: self.direct.presence.keep("busy")):
+            with self.assertWarnsRegex(RuntimeWarning, "did nothing") as warned:
+                forget()
+            self.assertEqual(warned.filename, __file__)
+        with warnings.catch_warnings(record=True) as caught, lock.hold():
+            warnings.simplefilter("always", RuntimeWarning)
+        self.assertEqual([each for each in caught if "did nothing" in str(each.message)], [])
+
     def test_a_timeout_may_be_infinite(self):
         self.assertTrue(connect(timeout_ms=float("inf")).space(self.name).counter("n").incr().changed)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
@@ -40,6 +39,7 @@ from .access import (
     AsyncUndoReceipt,
     check_durable,
 )
+from .blocks import block
 from .records import AsyncRecordRead, AsyncUpdater, read_fields
 from .watches import AsyncWatch, watch_changes
 
@@ -160,7 +160,7 @@ class AsyncClaimHandle(
     def _value_of(self, stored: Any) -> Any:
         return ClaimState(stored or {"holder": None, "fence": 0, "until": 0})
 
-    @asynccontextmanager
+    @block
     async def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> AsyncGenerator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if

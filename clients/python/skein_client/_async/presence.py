@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 
 from .. import types
@@ -15,6 +15,7 @@ from .._protocol.subscriptions import Event, PresenceChanges
 from .._values import JsonForm, Value, json_of, omit_none
 from . import driver
 from .access import AsyncAccess
+from .blocks import block
 from .watches import AsyncWatch
 
 
@@ -29,7 +30,7 @@ class AsyncPresence:
     async def clear(self) -> None:
         await self._access.request("setPresence", agent=self._access.scope.agent)
 
-    @asynccontextmanager
+    @block
     async def keep(self, value: Value, *, ttl_ms: int = DEFAULT_LEASE_MS) -> AsyncGenerator[None]:
         """Publishes a value for the duration of a `with` block."""
         publication = partial(self._publication, JsonForm(json_of(value)), ttl_ms)

@@ -6,7 +6,6 @@ from __future__ import annotations
 import time
 from base64 import b64decode
 from collections.abc import Generator, Callable
-from contextlib import contextmanager
 from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
@@ -41,6 +40,7 @@ from .access import (
     UndoReceipt,
     check_durable,
 )
+from .blocks import block
 from .records import RecordRead, Updater, read_fields
 from .watches import Watch, watch_changes
 
@@ -161,7 +161,7 @@ class ClaimHandle(
     def _value_of(self, stored: Any) -> Any:
         return ClaimState(stored or {"holder": None, "fence": 0, "until": 0})
 
-    @contextmanager
+    @block
     def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> Generator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 
 from .. import types
@@ -16,6 +16,7 @@ from .._protocol.subscriptions import Event, PresenceChanges
 from .._values import JsonForm, Value, json_of, omit_none
 from . import driver
 from .access import Access
+from .blocks import block
 from .watches import Watch
 
 
@@ -30,7 +31,7 @@ class Presence:
     def clear(self) -> None:
         self._access.request("setPresence", agent=self._access.scope.agent)
 
-    @contextmanager
+    @block
     def keep(self, value: Value, *, ttl_ms: int = DEFAULT_LEASE_MS) -> Generator[None]:
         """Publishes a value for the duration of a `with` block."""
         publication = partial(self._publication, JsonForm(json_of(value)), ttl_ms)
