@@ -30,6 +30,9 @@ class AsyncClient:
         self._core = core
         self.conflicts = AsyncConflicts(core)
 
+    def __repr__(self) -> str:
+        return f"<AsyncClient {self.state}>"
+
     @property
     def state(self) -> Literal["connected", "disconnected", "closed"]:
         """While it is disconnected, the client dials again, and calls wait."""

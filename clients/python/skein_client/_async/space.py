@@ -50,6 +50,9 @@ class AsyncSpace(HasScope):
         self.name = scope.space
         self._access = AsyncAccess(scope)
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r}>"
+
     def as_(self, **settings: Unpack[WriteSettings]) -> AsyncSpace:
         """Returns the same space with other settings for writes. `local` also applies to reads of entries."""
         return AsyncSpace(self._scope.with_settings(settings))

@@ -31,6 +31,9 @@ class Client:
         self._core = core
         self.conflicts = Conflicts(core)
 
+    def __repr__(self) -> str:
+        return f"<AsyncClient {self.state}>"
+
     @property
     def state(self) -> Literal["connected", "disconnected", "closed"]:
         """While it is disconnected, the client dials again, and calls wait."""

@@ -57,6 +57,9 @@ class Handle(EntryWrites[driver.Pending[Receipt]], Generic[T]):
         super().__init__(access, check_key(key))
         self._access = access
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.key!r} in {self._access.scope.space!r}; get() reads it>"
+
     def get(self, *, after: str | None = None, timeout_ms: int | None = None) -> Read[T]:
         """
         Reads the entry. Raises `TypeMismatchError` if it has another type. `after` is a version from another node, for

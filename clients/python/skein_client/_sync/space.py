@@ -51,6 +51,9 @@ class Space(HasScope):
         self.name = scope.space
         self._access = Access(scope)
 
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r}>"
+
     def as_(self, **settings: Unpack[WriteSettings]) -> Space:
         """Returns the same space with other settings for writes. `local` also applies to reads of entries."""
         return Space(self._scope.with_settings(settings))
