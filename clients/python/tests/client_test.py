@@ -37,6 +37,7 @@ from skein_client import (
     SchemaViolationError,
     SchemaWarning,
     StaleFenceError,
+    Stop,
     TooLargeError,
     TypeMismatchError,
     UnavailableError,
@@ -485,7 +486,7 @@ class Blocking(WithSpace):
         async def handle(_):
             pass
 
-        stop = skein_client.Stop()
+        stop = Stop()
         stop.set()
         self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", handle, stop=stop)
         self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", print, find=handle, stop=stop)
