@@ -15,6 +15,7 @@ const replacements: readonly (readonly [RegExp, string])[] = [
   [/\baclos(e|ing)\b/g, 'clos$1'],
   [/\basynccontextmanager\b/g, 'contextmanager'],
   [/\bStopAsyncIteration\b/g, 'StopIteration'],
+  [/\bAbstractAsyncContextManager\b/g, 'AbstractContextManager'],
   [/\b(_?)Async(?=[A-Z])/g, '$1'],
 ]
 

@@ -226,7 +226,9 @@ class Handles(WithSpace):
     def test_handles_print_what_they_refer_to(self):
         space = client.space("s")
         printed = [repr(each) for each in (client, space, space.counter("n"))]
-        self.assertEqual(printed, ["<Client connected>", "<Space 's'>", "<CounterHandle 'n' in 's'; get() reads it>"])
+        self.assertEqual(
+            printed, ["<Skein client, connected>", "<Space 's'>", "<CounterHandle 'n' in 's'; get() reads it>"]
+        )
 
     def test_a_timeout_may_be_infinite(self):
         self.assertTrue(connect(timeout_ms=float("inf")).space(self.name).counter("n").incr().changed)

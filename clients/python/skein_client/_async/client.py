@@ -31,7 +31,7 @@ class AsyncClient:
         self.conflicts = AsyncConflicts(core)
 
     def __repr__(self) -> str:
-        return f"<AsyncClient {self.state}>"
+        return f"<Skein client, {self.state}>"
 
     @property
     def state(self) -> Literal["connected", "disconnected", "closed"]:

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Callable
-from contextlib import AbstractAsyncContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import wraps
 from typing import Any, Generic, ParamSpec, TypeVar
 
@@ -18,7 +18,7 @@ T = TypeVar("T")
 class Block(Generic[T]):
     """Warns if it is never entered, because its caller would take a lease for held that was never requested."""
 
-    def __init__(self, name: str, manager: AbstractAsyncContextManager[T]) -> None:
+    def __init__(self, name: str, manager: AbstractContextManager[T]) -> None:
         self._name = name
         self._manager = manager
         self._is_entered = False

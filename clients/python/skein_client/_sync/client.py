@@ -32,7 +32,7 @@ class Client:
         self.conflicts = Conflicts(core)
 
     def __repr__(self) -> str:
-        return f"<AsyncClient {self.state}>"
+        return f"<Skein client, {self.state}>"
 
     @property
     def state(self) -> Literal["connected", "disconnected", "closed"]:
