@@ -18,6 +18,8 @@ import unittest
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Literal
 from unittest.mock import patch
@@ -35,6 +37,7 @@ from skein_client import (
     SchemaViolationError,
     SchemaWarning,
     StaleFenceError,
+    Stop,
     TooLargeError,
     TypeMismatchError,
     UnavailableError,
@@ -43,6 +46,7 @@ from skein_client import (
     connect_async,
     define_space,
 )
+from skein_client._discovery import prefer_own_socket
 from skein_client._remembered_reads import SOLE_READER, Read, RememberedReads
 
 client = connect(agent="ada")
@@ -185,6 +189,46 @@ class Handles(WithSpace):
     def test_a_mistake_deletes_no_entry(self):
         self.assertRaises(InvalidArgumentError, self.direct.text("k").delete, None, None)
         self.assertRaises(TypeError, self.direct.set("k").delete, "element")
+
+    @patch("skein_client._discovery._is_serving", lambda _: True)
+    def test_an_address_without_a_scheme_finds_the_socket_of_an_own_node(self):
+        with TemporaryDirectory() as home, patch.dict(os.environ, HOME=home):
+            Path(home, ".skein-nodes").mkdir()
+            Path(home, ".skein-nodes", "127.0.0.1-7501").write_text(home)
+            Path(home, "owner.json").write_text('{"http": "http://127.0.0.1:7501"}')
+            for address in ("http://127.0.0.1:7501", "127.0.0.1:7501", "localhost:7501"):
+                self.assertEqual(prefer_own_socket(address), f"unix:{home}/node.sock")
+            for address in ("localhost:7502", "example.org:7501", "unix:/node.sock"):
+                self.assertEqual(prefer_own_socket(address), address)
+
+    def test_the_error_of_a_common_mistake_says_what_to_do(self):
+        space = self.direct
+        self.assertRaisesRegex(InvalidArgumentError, "isoformat", space.register("k").set, datetime.now())
+        self.assertRaisesRegex(InvalidArgumentError, "send a list", space.register("k").set, {"a"})
+        self.assertRaisesRegex(InvalidArgumentError, "await it", space.register("k").set, forgotten := asyncio.sleep(0))
+        forgotten.close()
+        self.assertRaisesRegex(AttributeError, "only write", space.transact, lambda tx: tx.record("k").get())
+        self.assertRaisesRegex(AttributeError, "no attribute 'sett'", getattr, space.record("k"), "sett")
+        for each in (client, space, space.record("k")):
+            self.assertRaisesRegex(TypeError, "in each process", pickle.dumps, each)
+
+    def test_a_lease_outside_a_with_statement_is_reported(self):
+        lock = self.direct.claim("lock")
+        self.assertRaisesRegex(InvalidArgumentError, "`with` statement", lock.hold, lambda: None)
+        for forget in (lock.hold, lambda: self.direct.presence.keep("busy")):
+            with self.assertWarnsRegex(RuntimeWarning, "did nothing") as warned:
+                forget()
+            self.assertEqual(warned.filename, __file__)
+        with warnings.catch_warnings(record=True) as caught, lock.hold():
+            warnings.simplefilter("always", RuntimeWarning)
+        self.assertEqual([each for each in caught if "did nothing" in str(each.message)], [])
+
+    def test_handles_print_what_they_refer_to(self):
+        space = client.space("s")
+        printed = [repr(each) for each in (client, space, space.counter("n"))]
+        self.assertEqual(
+            printed, ["<Skein client, connected>", "<Space 's'>", "<CounterHandle 'n' in 's'; get() reads it>"]
+        )
 
     def test_a_timeout_may_be_infinite(self):
         self.assertTrue(connect(timeout_ms=float("inf")).space(self.name).counter("n").incr().changed)
@@ -444,7 +488,7 @@ class Blocking(WithSpace):
         async def handle(_):
             pass
 
-        stop = skein_client.Stop()
+        stop = Stop()
         stop.set()
         self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", handle, stop=stop)
         self.assertRaises(InvalidArgumentError, self.direct.tasks.work, "mail", print, find=handle, stop=stop)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from base64 import b64decode
 from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
@@ -40,6 +39,7 @@ from .access import (
     AsyncUndoReceipt,
     check_durable,
 )
+from .blocks import block
 from .records import AsyncRecordRead, AsyncUpdater, read_fields
 from .watches import AsyncWatch, watch_changes
 
@@ -55,6 +55,9 @@ class AsyncHandle(EntryWrites[driver.Pending[AsyncReceipt]], Generic[T]):
     def __init__(self, access: AsyncAccess, key: str) -> None:
         super().__init__(access, check_key(key))
         self._access = access
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.key!r} in {self._access.scope.space!r}; get() reads it>"
 
     async def get(self, *, after: str | None = None, timeout_ms: int | None = None) -> Read[T]:
         """
@@ -160,7 +163,7 @@ class AsyncClaimHandle(
     def _value_of(self, stored: Any) -> Any:
         return ClaimState(stored or {"holder": None, "fence": 0, "until": 0})
 
-    @asynccontextmanager
+    @block
     async def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> AsyncGenerator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if

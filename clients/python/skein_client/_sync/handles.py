@@ -6,7 +6,6 @@ from __future__ import annotations
 import time
 from base64 import b64decode
 from collections.abc import Generator, Callable
-from contextlib import contextmanager
 from functools import partial
 from typing import Any, Generic, Literal, TypeVar, overload
 
@@ -41,6 +40,7 @@ from .access import (
     UndoReceipt,
     check_durable,
 )
+from .blocks import block
 from .records import RecordRead, Updater, read_fields
 from .watches import Watch, watch_changes
 
@@ -56,6 +56,9 @@ class Handle(EntryWrites[driver.Pending[Receipt]], Generic[T]):
     def __init__(self, access: Access, key: str) -> None:
         super().__init__(access, check_key(key))
         self._access = access
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.key!r} in {self._access.scope.space!r}; get() reads it>"
 
     def get(self, *, after: str | None = None, timeout_ms: int | None = None) -> Read[T]:
         """
@@ -161,7 +164,7 @@ class ClaimHandle(
     def _value_of(self, stored: Any) -> Any:
         return ClaimState(stored or {"holder": None, "fence": 0, "until": 0})
 
-    @contextmanager
+    @block
     def hold(self, *, ttl_ms: int = DEFAULT_LEASE_MS) -> Generator[Hold]:
         """
         Acquires the claim for a `with` block, renews it meanwhile, and then releases it. Raises `ClaimHeldError` if
