@@ -331,7 +331,7 @@ async function getPaged(client: Client, query: AsTyped<ArgumentsOf<'get'>>): Pro
 }
 
 /** Lists entries page by page, so that a large space does not require a large response. */
-export async function* listEntriesPaged(
+async function* listEntriesPaged(
   client: Client,
   inSpace: string,
   {

@@ -3,14 +3,22 @@
  * value only. It omits the history, authors, concurrent writes, expiry times and the amounts spent from budgets. Use
  * `skein backup` to preserve everything.
  */
-import { countText, oneLine, SkeinError } from '@skein/core/base'
+import { countText, limits, oneLine, SkeinError } from '@skein/core/base'
 import { createReadStream, createWriteStream } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
 import { once } from 'node:events'
 import { addAbortSignal } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { importCount, lineText, planImport, type ExistenceCheck, type ImportStep } from '@skein/core/handles'
-import { responseTimeoutMs, type Client } from '../http-client.ts'
+import {
+  importCount,
+  lineText,
+  partsOf,
+  planImport,
+  type EntryPart,
+  type ExistenceCheck,
+  type ImportStep,
+} from '@skein/core/handles'
+import { pagesOf, responseTimeoutMs, type Client } from '../http-client.ts'
 import { readLines } from '../read-files.ts'
 import {
   UnreachableError,
@@ -21,7 +29,7 @@ import {
   type Call,
   type Command,
 } from '../command.ts'
-import { localOption, listEntriesPaged } from './entries.ts'
+import { localOption } from './entries.ts'
 import { spacesOf } from './fleet-status.ts'
 
 export const exportImportCommands: readonly Command[] = [
@@ -29,7 +37,7 @@ export const exportImportCommands: readonly Command[] = [
     name: 'export',
     summary: 'export entries as JSON Lines',
     description:
-      'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"$base64": BASE64}, and are imported as bytes.',
+      'Writes to FILE or to standard output. The export contains values only, without history, expiry times, rules, conflicts, tasks or the rich text of editors: use `backup` for everything, and `memory export` for memories. Bytes are written as {"$base64": BASE64}, and are imported as bytes. A large log, set or list takes several lines.',
     args: [{ name: 'FILE', optional: true }],
     options: {
       space: { placeholder: 'SPACE', repeatable: true, help: 'Only this space. Default: all spaces.' },
@@ -50,10 +58,11 @@ export const exportImportCommands: readonly Command[] = [
       let count = 0
       const lines = async function* (): AsyncGenerator<string, void, void> {
         for (const space of spaces) {
-          for await (const entry of listEntriesPaged(client, space, selection)) {
+          for await (const part of listEntryParts(client, space, selection)) {
             if (stop?.aborted === true) return
-            const line = lineText({ space, ...entry })
+            const line = lineText(space, part)
             yield `${file === undefined ? call.screen.shown(line) : line}\n`
+            if (part.more === true) continue
             if (++count % 1000 === 0 && file !== undefined) call.screen.progress(`${count} entries, now in ${space}`)
           }
         }
@@ -94,6 +103,22 @@ export const exportImportCommands: readonly Command[] = [
     run: importLines,
   },
 ]
+
+/** Yields the entries of a space, and a large one in parts, so that it is never in memory as a whole. */
+async function* listEntryParts(
+  client: Client,
+  inSpace: string,
+  { prefix, local }: { readonly prefix: string | undefined; readonly local: boolean },
+): AsyncGenerator<EntryPart, void, void> {
+  const paging = { space: inSpace, local, limit: limits.pageItems }
+  for await (const { entries } of pagesOf(client, 'list', { ...paging, prefix })) {
+    for (const entry of entries) {
+      const { key, type, isLarge } = entry
+      if (isLarge === true) yield* partsOf(entry, pagesOf(client, 'get', { ...paging, key, type }))
+      else yield entry
+    }
+  }
+}
 
 /** Returns the file argument, or undefined for standard input or output (no argument, or `-`). */
 function fileOf({ args: [file] }: Call): string | undefined {
@@ -142,7 +167,7 @@ async function importLines(call: Call): Promise<CommandResult> {
     // Explain how to resume with the remaining lines.
     const rest =
       error instanceof SkeinError && error.code !== 'file_failed'
-        ? 'Each line must be {"space", "key", "type", "value"}. The preceding lines were written. Correct this one, then import the rest.'
+        ? malformedLineHint(error)
         : `${report.hint}${written > 0 ? `\n${partialImportHint(written, count.lines)}` : ''}`
     throw new (error instanceof UnreachableError ? UnreachableError : CommandRejectedError)(
       report.code,
@@ -173,8 +198,14 @@ async function importLines(call: Call): Promise<CommandResult> {
   }
 }
 
+function malformedLineHint({ details }: SkeinError): string {
+  if (details['key'] === undefined)
+    return 'Each line must be {"space", "key", "type", "value"}. The preceding lines were written. Correct this one, then import the rest.'
+  return 'A large entry takes several lines. The preceding lines were written. Import all lines of this entry with --replace, and the rest with --skip.'
+}
+
 function partialImportHint(written: number, lines: number): string {
-  return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} is a large entry, check that it is complete.`
+  return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} belongs to a large entry, check that the entry is complete.`
 }
 
 /** Maximum number of concurrent existence checks. Untuned. */

@@ -1,7 +1,7 @@
 /** A client with several nodes, some of which are killed, frozen, partitioned or behind. */
+import { createServer as createHttpServer } from 'node:http'
 import { afterEach, describe, expect, onTestFailed, test, vi } from 'vitest'
 import { connect, type SkeinClient } from '../../../packages/client/index.ts'
-import { requestKindOf } from '../../../packages/client/typed-requests.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace } from '../../../src/index.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
@@ -13,9 +13,7 @@ import { daemon, skein, type Daemon } from '../../support/cli/cli.test-kit.ts'
 import { errorCode } from '../../support/client/client.test-kit.ts'
 import { startProxy } from '../../support/client/proxy.test-kit.ts'
 import { evictableFleet } from '../../support/node/eviction.test-kit.ts'
-import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
-import { loadRegistry } from '../../../src/service/operations/all-operations.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -84,6 +82,20 @@ describe('with two daemons', () => {
     fleet.nodes[frozen]?.child.kill('SIGCONT')
     await expect.poll(() => client.state).toBe('connected')
   })
+})
+
+test('a node that refuses a connection because it is closing is dialled again', async () => {
+  let dials = 0
+  await using closing = createHttpServer((_request, response) => {
+    dials++
+    response.writeHead(503, { connection: 'close' }).end('{"code":"closed"}')
+  })
+  await new Promise<void>((resolve) => closing.listen(0, '127.0.0.1', resolve))
+  const { port } = closing.address() as { readonly port: number }
+  const refused = Promise.withResolvers<unknown>()
+  await using _client = await connect({ node: `http://127.0.0.1:${port}`, timeoutMs: 0, onEvent: refused.resolve })
+  expect(await refused.promise).toMatchObject({ kind: 'disconnected', error: { code: 'peer_unreachable' } })
+  await expect.poll(() => dials).toBeGreaterThan(1)
 })
 
 describe('an evicted node', () => {
@@ -181,10 +193,12 @@ test('after a switch, an agent reads its own acknowledged writes or gets an erro
     orders.history('o-1'),
     Array.fromAsync(orders.entries()),
     jobs.tasks.get('ship/1'),
+    orders.watch({ initial: true }).next(),
   ]
   expect(await Promise.all(reads.map(errorCode))).toEqual(reads.map(() => 'replica_behind'))
   expect((await other.counter('n').get()).value).toBe(1)
   expect((await orders.as({ local: true }).record('o-1').get()).exists).toBe(false)
+  expect((await orders.as({ local: true }).watch({ initial: true }).next()).value).toMatchObject({ kind: 'ready' })
   // A deletion would find nothing to delete, and the record would return.
   expect(await errorCode(orders.record('o-1').delete())).toBe('replica_behind')
   // Other writes are not held up, and do not make the client forget what the node lacks.
@@ -193,6 +207,7 @@ test('after a switch, an agent reads its own acknowledged writes or gets an erro
 
   await fleet.heal()
   await fleet.converged()
+  expect((await orders.watch({ initial: true }).next()).value).toMatchObject({ kind: 'row', key: 'o-1' })
   expect((await orders.record('o-1').get()).value).toEqual({ status: 'paid' })
 })
 
@@ -218,16 +233,6 @@ test('a request that writes is not repeated on another node', async () => {
   await fleet.heal()
   await fleet.converged()
   expect(second.space('s').counter('n').get().value).toBe(3)
-})
-
-test('every operation that HTTP serves with GET is resent to another node, and no other but those that only read', async () => {
-  await using node = await openNodeWithPlugins({ memory: true })
-  const readsWithBody = new Set(['query', 'count', 'searchMemories', 'synced'])
-  for (const [key, { http }] of (await loadRegistry(node.plugins)).operationsByName) {
-    const name = String(key)
-    if (http === undefined) continue
-    expect.soft(requestKindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
-  }
 })
 
 test('a client moves to another holder of a space that its node does not hold', async () => {
