@@ -10,7 +10,7 @@ import { replicate } from './redis-replica.ts'
 const textBytes = 600
 const recordsPerWrite = 250
 
-async function fill(daemon: Daemon, records: number): Promise<void> {
+export async function fillWithRecords(daemon: Daemon, records: number): Promise<void> {
   await using client = await daemon.connect()
   await pump(records / recordsPerWrite, 2, (write) =>
     client.space('s').transact((tx) => {
@@ -45,7 +45,7 @@ async function measure(records: number, progress: Plan['progress']): Promise<Fig
   await using daemons = await Daemons.open()
   progress(`writing ${size}`)
   const sender = await daemons.start(0)
-  await fill(sender, records)
+  await fillWithRecords(sender, records)
   await sender.usage()
   progress(`fetching ${size}`)
   const receiver = await daemons.start(1)

@@ -1,4 +1,4 @@
-/** Whether cost follows the change and not the size. Each scenario measures two sizes that are ten times apart or more. */
+/** Whether cost follows the change and not the size. Most scenarios measure two sizes, at least ten times apart. */
 import type { Suite } from '../harness/scenario.ts'
 import { firstJoin } from './first-join.ts'
 import { interruptedJoin } from './interrupted-join.ts'
@@ -9,6 +9,7 @@ import { scrapes } from './scrapes.ts'
 import { busyLink, catchUpUnderWrites, simulatedLink } from './slow-link.ts'
 import { tail } from './tail.ts'
 import { transferSteps } from './transfer-steps.ts'
+import { whatFits } from './what-fits.ts'
 
 export const growth: Suite = {
   name: 'growth',
@@ -26,5 +27,6 @@ export const growth: Suite = {
     catchUpUnderWrites,
     simulatedLink,
     tail,
+    whatFits,
   ],
 }

@@ -1,0 +1,102 @@
+/** The figures of "What fits" in docs/guide/fleet.md, apart from those of long logs and lists. */
+import { readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { exactly } from '../harness/measure.ts'
+import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
+import { Daemons, pump, type Daemon } from './daemons.ts'
+import { fillWithRecords } from './first-join.ts'
+
+/** Longer than the interval at which a daemon's probe samples its live memory. */
+const sampleMs = 1500
+
+function diskMb(dir: string): number {
+  const files = readdirSync(dir, { recursive: true, encoding: 'utf8' })
+  return files.reduce((sum, file) => sum + statSync(join(dir, file)).size, 0) / 1e6
+}
+
+async function restartSeconds(daemons: Daemons): Promise<number> {
+  const startMs = performance.now()
+  await (await daemons.start(0)).answers('/readyz')
+  return (performance.now() - startMs) / 1000
+}
+
+/** Returns the live memory that `add` leaves in a daemon, in kB. */
+async function liveKbOf(daemon: Daemon, add: () => Promise<void>): Promise<number> {
+  const liveMb = async (): Promise<number> => {
+    await sleep(sampleMs)
+    await daemon.usage()
+    await sleep(sampleMs)
+    return (await daemon.usage()).peakLiveMb
+  }
+  daemon.watchLiveMemory()
+  const beforeMb = await liveMb()
+  await add()
+  return 1000 * ((await liveMb()) - beforeMb)
+}
+
+async function records(count: number, name: string): Promise<Figure[]> {
+  await using daemons = await Daemons.open()
+  const daemon = await daemons.start(0)
+  await fillWithRecords(daemon, count)
+  const { peakMb, peakAnonymousMb } = await daemon.usage()
+  await daemon.stop()
+  return [
+    { name: `${name}: disk`, unit: 'MB', value: exactly(diskMb(daemon.dir)) },
+    { name: `${name}: peak resident memory`, unit: 'MB', value: exactly(peakMb) },
+    { name: `${name}: the same without mapped files`, unit: 'MB', value: exactly(peakAnonymousMb) },
+    { name: `${name}: restart`, unit: 's', value: exactly(await restartSeconds(daemons)) },
+  ]
+}
+
+async function spaces(count: number, name: string): Promise<Figure[]> {
+  await using daemons = await Daemons.open()
+  const daemon = await daemons.start(0)
+  const liveKb = await liveKbOf(daemon, async () => {
+    await using client = await daemon.connect()
+    await pump(count, 100, (index) => client.space(`s${index}`).register('key').set(index))
+  })
+  await daemon.stop()
+  return [
+    { name: `${name}: live memory of each`, unit: 'kB', value: exactly(liveKb / count) },
+    { name: `${name}: restart`, unit: 's', value: exactly(await restartSeconds(daemons)) },
+  ]
+}
+
+async function watchingClients(count: number, name: string): Promise<Figure[]> {
+  await using daemons = await Daemons.open()
+  const daemon = await daemons.start(0)
+  await using clients = new AsyncDisposableStack()
+  const liveKb = await liveKbOf(daemon, () =>
+    pump(count, 20, async () => {
+      const client = clients.use(await daemon.connect())
+      await client.space('s').watch().ready
+    }),
+  )
+  return [{ name: `${name}: live memory of each`, unit: 'kB', value: exactly(liveKb / count) }]
+}
+
+const rows = [
+  { measure: records, count: 1_000_000, noun: 'records' },
+  // The limit is 10,000 spaces, and the fleet needs a few of its own.
+  { measure: spaces, count: 9_990, noun: 'spaces' },
+  { measure: watchingClients, count: 2_000, noun: 'watching clients' },
+]
+
+async function run({ quick, progress }: Plan): Promise<Outcome> {
+  const figures: Figure[] = []
+  for (const { measure, count, noun } of rows) {
+    const size = quick ? Math.ceil(count / 100) : count
+    const name = `${size.toLocaleString('en')} ${noun}`
+    progress(name)
+    figures.push(...(await measure(size, name)))
+  }
+  return { figures }
+}
+
+export const whatFits: Scenario = {
+  name: 'what fits',
+  measures:
+    'The disk, memory and restart time of one daemon. Live memory is what its heap and buffers hold after a full collection.',
+  run,
+}
