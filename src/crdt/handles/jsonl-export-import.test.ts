@@ -71,10 +71,10 @@ test.each(['stored', 'not stored yet'])(
     if (state === 'stored') await node.flush()
     const snapshots = vi.spyOn(node.store, 'snapshot')
     const exported: unknown[] = []
-    let mostReads = 0
+    let maxReads = 0
     let reads = { mock: { calls: [] as [Uint8Array][] } }
     for await (const line of exportLines(node, { spaces: ['s'], prefix: 'log' })) {
-      mostReads = Math.max(mostReads, reads.mock.calls.splice(0).filter(([key]) => key[0] === table.chunk).length)
+      maxReads = Math.max(maxReads, reads.mock.calls.splice(0).filter(([key]) => key[0] === table.chunk).length)
       const { value, items } = JSON.parse(line) as { value?: unknown[]; items?: unknown[] }
       exported.push(...(value ?? items ?? []))
       if (value === undefined) continue
@@ -83,7 +83,7 @@ test.each(['stored', 'not stored yet'])(
       await node.flush()
     }
     expect(exported).toEqual(numbers)
-    expect(mostReads).toBeLessThan(15)
+    expect(maxReads).toBeLessThan(15)
   },
 )
 
