@@ -23,7 +23,9 @@ test('files are created, viewed, edited, renamed and deleted', async () => {
   expect(await files.view({ path: '/memories' })).toBe(
     `${heading}\n13B\t/memories\n13B\t/memories/notes\n13B\t/memories/notes/a.md`,
   )
-  await files.str_replace({ path: '/memories/notes/a.md', old_str: 'two', new_str: '2' })
+  expect(await files.str_replace({ path: '/memories/notes/a.md', old_str: 'two', new_str: '2' })).toBe(
+    'The memory file has been edited. Here is the snippet showing the change (with line numbers):\n     1\tone\n     2\t2\n     3\tthree',
+  )
   await files.insert({ path: '/memories/notes/a.md', insert_line: 0, insert_text: 'zero' })
   await files.insert({ path: '/memories/notes/a.md', insert_line: 4, insert_text: 'four\n' })
   expect(await files.view({ path: '/memories/notes/a.md', view_range: [2, -1] })).toBe(

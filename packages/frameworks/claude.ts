@@ -31,6 +31,8 @@ const maxSubjects = 200
 const prefix = 'file'
 /** Maximum length of a file view, which is the limit that the tool describes to Claude. */
 const maxViewCharacters = 16_000
+/** Lines before and after a replacement that its response shows, as in the SDK's own backend. */
+const snippetLines = 2
 /** Maximum attempts to insert a line while other agents edit the same file. Untuned; allows for a few dozen agents. */
 const maxAttempts = 50
 
@@ -104,10 +106,14 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
     },
     async str_replace({ path, old_str: old, new_str: text = '' }) {
       const key = writableKeyOf(path)
-      if ((await read(path)) === undefined) throw missing(path)
+      const file = await read(path)
+      if (file === undefined) throw missing(path)
       if (old === '') throw new Error('old_str must not be empty')
       await space.text(key).replace(old, text).durable
-      return 'The memory file has been edited.'
+      const line = file.value.slice(0, Math.max(0, file.value.indexOf(old))).split('\n').length
+      const edited = file.value.replace(old, () => text)
+      const snippet = withLineNumbers(edited, [Math.max(1, line - snippetLines), line + snippetLines])
+      return `The memory file has been edited. Here is the snippet showing the change (with line numbers):\n${snippet}`
     },
     async insert({ path, insert_line: line, insert_text: text }) {
       const key = writableKeyOf(path)
