@@ -126,8 +126,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     file: 'test/e2e/python-wheel/run.ts',
   },
   conformance: {
-    purpose: 'the test suites of Yjs, Automerge, MCP, OpenAPI tools and agent frameworks',
-    minutes: 20,
+    purpose: 'the test suites of Yjs, Automerge, MCP, OpenAPI tools and agent frameworks, and public agent programs',
+    minutes: 25,
     file: 'test/conformance/upstream/run.ts',
   },
   mutation: {

@@ -70,12 +70,12 @@ const savers = ['langgraph-checkpoint-conformance==0.0.2', 'langgraph-checkpoint
 /** Additional packages that an extra's suites need. */
 const needs: Readonly<Record<string, readonly string[]>> = { langgraph: [...savers, ...pytest], openai: pytest }
 
-async function pythonOf(extra: string): Promise<string> {
+export async function pythonOf(extra: string): Promise<string> {
   const { name, version } = frameworkOf(extra)
   return pythonWith([`${name}==${version}`, 'websockets', ...(needs[extra] ?? [])], !isNewest)
 }
 
-function frameworkOf(extra: string): { readonly name: string; readonly version: string } {
+export function frameworkOf(extra: string): { readonly name: string; readonly version: string } {
   const framework = extras.get(extra)
   if (framework === undefined) throw new Error(`clients/python/pyproject.toml has no extra ${extra}`)
   return framework
@@ -123,7 +123,7 @@ function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = 
   }
 }
 
-async function sourcesOf(python: string, source: string): Promise<string> {
+export async function sourcesOf(python: string, source: string): Promise<string> {
   const folder = await once(join(cache, 'sources', source), async () => {
     const to = join(cache, 'sources', source)
     const how = ['--no-deps', '--no-binary', ':all:', '--no-build-isolation', '--disable-pip-version-check']

@@ -132,3 +132,11 @@ export async function pythonWith(packages: readonly string[], isConstrained = tr
   })
   return python
 }
+
+/** Returns a folder with one Python package, such as `examples==1.0`, and none of its dependencies. */
+export function pythonPackage(requirement: string): Promise<string> {
+  return once(join(cache, 'sources', requirement), (folder) => {
+    const how = ['-q', '--disable-pip-version-check', '--no-deps', '--target', folder]
+    return run('python3', ['-m', 'pip', 'install', ...how, requirement], { timeout })
+  })
+}

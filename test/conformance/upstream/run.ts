@@ -13,6 +13,7 @@ const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly P
   requests: () => import('./requests.ts'),
   clients: () => import('./clients.ts'),
   frameworks: () => import('./frameworks.ts'),
+  programs: () => import('./programs/scenarios.ts'),
 }
 
 /** Runs a part, and returns whether it ran and whether it regressed. */
@@ -39,7 +40,7 @@ async function runAll(names: readonly string[]): Promise<{ readonly hasRun: bool
   const all = { hasRun: false, isWorse: false }
   for (const [suite, load] of Object.entries(suites)) {
     const isWhole = names.length === 0 || names.includes(suite)
-    if (!isWhole && suite !== 'frameworks') continue
+    if (!isWhole && suite !== 'frameworks' && suite !== 'programs') continue
     for (const part of (await load()).parts) {
       if (!isWhole && !names.includes(part.of)) continue
       const { hasRun, isWorse } = await run(part)
@@ -57,7 +58,7 @@ const { values, positionals } = parseArgs({
 if (values.help === true) {
   console.log(`npm run test:suite -- conformance [--newest] [NAME...]
 
-  NAME      only these: ${Object.keys(suites).join(', ')}, or one framework
+  NAME      only these: ${Object.keys(suites).join(', ')}, or one framework or program
   --newest  the newest versions instead of the pinned ones`)
   process.exit()
 }

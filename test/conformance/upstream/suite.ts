@@ -16,7 +16,7 @@ export interface Result {
   readonly leftOut?: Readonly<Record<string, number>>
 }
 
-const mustBeZero = ['failed', 'rejected', 'different', 'server errors']
+const mustBeZero = ['failed', 'rejected', 'different', 'server errors', 'lost', 'stale turns']
 
 /** Describes the counts that violate their bounds. */
 export function regressions({ figures, min }: Result): readonly string[] {
