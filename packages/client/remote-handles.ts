@@ -31,6 +31,8 @@ export interface ReadOptions extends CallOptions {
   readonly timeoutMs?: number
   /** For a log: read only this many of the most recent items. */
   readonly newest?: number
+  /** @internal First waits for the entry's conditional and announced writes that reachable nodes have acknowledged. */
+  readonly latest?: boolean
 }
 
 export interface ClientRegister<T = Value> extends AnyRegister<Remote, T> {}

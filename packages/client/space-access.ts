@@ -36,6 +36,8 @@ export interface ClientWriteSettings extends WriteSettings {
    * applied.
    */
   readonly signal?: AbortSignal
+  /** @internal For transactions only: keys whose later reads with `latest` wait for the write, on any node. */
+  readonly announce?: readonly string[]
 }
 
 /**
@@ -126,7 +128,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     options: ReadOptions = {},
     extra: { readonly siblings?: true } = {},
   ): Promise<EntryResponse | undefined> {
-    const { signal, ...rest } = checkOptions(options, ['signal', 'after', 'timeoutMs', 'newest'])
+    const { signal, ...rest } = checkOptions(options, ['signal', 'after', 'timeoutMs', 'newest', 'latest'])
     const query = { key, type, ...extra, ...rest }
     try {
       return await this.request('get', query, signal)

@@ -69,12 +69,12 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /** The same space with other settings for writes. The setting `local` also applies to reads of entries. */
-  as({ signal, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
+  as({ signal, announce, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
     const { mainSession, settings: before, schemas } = this.access
     return new ClientSpace(
       mainSession,
       this.name,
-      { ...before, ...checkSettings(settings), ...(signal && { signal }) },
+      { ...before, ...checkSettings(settings), ...(signal && { signal }), ...(announce && { announce }) },
       schemas,
     )
   }

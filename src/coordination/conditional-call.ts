@@ -85,7 +85,7 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {} }: PlannedWrite,
+  { operations, versions = {}, announced = [], awaited = [] }: PlannedWrite,
 ): { readonly keys: TurnKeys; readonly isComplete: boolean } {
   const based = new Set(Object.keys(versions).filter((key) => versions[key] !== anyVersion))
   const byKey = Map.groupBy(operations, ({ key }) => key)
@@ -94,8 +94,8 @@ function keysOf(
     isConditionalOperation(operation.type, operation.op) &&
     (byKey.get(operation.key)?.length !== 1 || canRace(handle, operation))
   const racing = operations.filter((operation) => based.has(operation.key) || isRacing(operation))
-  const written = new Set(racing.map(({ key }) => key))
-  const read = operations.length === 0 ? [] : [...based].filter((key) => !written.has(key))
+  const written = new Set([...racing.map(({ key }) => key), ...announced])
+  const read = operations.length === 0 ? [...awaited] : [...based].filter((key) => !written.has(key))
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => isKey(key) && (freeBytes -= 3 + utf8Length(key)) >= 0

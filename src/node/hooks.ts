@@ -76,11 +76,15 @@ export interface OnceWrite {
 /** An operation with its arguments as further fields. Without a type, it deletes the entry. */
 export type PlannedOperation = Arguments & { readonly key: string; readonly type?: string; readonly op: string }
 
-/** A write that has `basedOn`, or a conditional operation. It has not been validated yet. */
+/** A write that has `basedOn`, `announce` or a conditional operation, or a read with `latest`. It has not been validated yet. */
 export interface PlannedWrite {
   readonly operations: readonly PlannedOperation[]
   readonly versions: EntryVersions | undefined
   readonly agent: string
+  /** Keys on which the call takes a turn as if it wrote them on a condition. */
+  readonly announced?: readonly string[]
+  /** Keys on which the call takes a turn as if they were its premises. */
+  readonly awaited?: readonly string[]
 }
 
 /** The time in which a conditional write may run without racing one on another node. */

@@ -1,35 +1,53 @@
-/** The turn for which a caller's conditional write waits. */
+/** The turn for which a caller's conditional write waits, or its read of the latest value. */
 import { versionsOf, type BasedOn } from '../../base/based-on-validation.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { isConditionalOperation } from '../../crdt/types/all-types.ts'
 import type { PlannedWrite, WriteTurn } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'
-import { agentOf, type Caller } from '../auth/authorize.ts'
+import { agentOf, hasPermission, type Caller } from '../auth/authorize.ts'
 import { runInTransaction, type KeyedOperation } from './client-transaction.ts'
 
 interface TurnArguments {
   readonly space: string
   readonly key?: string
   readonly basedOn?: BasedOn
+  readonly announce?: readonly string[]
   readonly agent?: string
   readonly local?: boolean
   readonly allowReserved?: boolean
   readonly deadline?: number
 }
 
-/** Returns undefined if the request is not conditional, or asks for the local state. */
+/** Returns undefined if the request is neither conditional nor announced, or asks for the local state. */
 export function turnOf(
   node: SkeinNode,
   caller: Caller,
   operations: readonly KeyedOperation[],
   request: TurnArguments,
 ): WriteTurn | undefined {
-  const { key, basedOn, agent, local } = request
+  const { key, basedOn, announce: announced = [], local } = request
   if (local === true) return undefined
-  if (basedOn === undefined && !operations.some(({ type, op }) => isConditionalOperation(type, op))) return undefined
+  const isConditional = basedOn !== undefined || operations.some(({ type, op }) => isConditionalOperation(type, op))
+  if (!isConditional && announced.length === 0) return undefined
   const versions = basedOn === undefined ? undefined : versionsOf(basedOn, key)
-  return new RequestTurn(node, request, { operations, versions, agent: agentOf(caller, agent) ?? node.settings.agent })
+  const agent = agentOf(caller, request.agent) ?? node.settings.agent
+  return new RequestTurn(node, request, { operations, versions, announced, agent })
+}
+
+/**
+ * Waits until this node has the writes that have had their turn on a key. Like a write, it goes on alone if other nodes
+ * do not answer. Another node may have only just created the space, so a caller that may write the key creates it too.
+ */
+export async function awaitLatest(node: SkeinNode, caller: Caller, space: string, key: string): Promise<void> {
+  if (node.replica.find(space) === undefined && !hasPermission(caller, 'write', space, key)) return
+  const read = { operations: [], versions: undefined, awaited: [key], agent: node.settings.agent }
+  const turn = new RequestTurn(node, { space }, read)
+  try {
+    for (let pause = turn.wait(); pause !== undefined; pause = turn.wait()) await pause
+  } finally {
+    turn.end(false)
+  }
 }
 
 const rollback = new Error('the trial is rolled back')
