@@ -19,6 +19,7 @@ import {
   readFieldNotes,
 } from '../../crdt/field-notes.ts'
 import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { register } from '../../crdt/types/register.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConflictRecordWriter } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
@@ -49,7 +50,7 @@ export function spareDisputes(
   const removed = conflict.disputes.filter((dispute) => isDeleted || isRemoved(change, entry, dispute, writes))
   for (const dispute of conflict.disputes.filter((each) => !removed.includes(each))) {
     const own = writes.filter((write) => overlaps(write, dispute))
-    if (own.length === 0) continue
+    if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
     const outliving = outlivingValues(entry, dispute, own)
     // A value that an opposite pick has removed counts only while the visible one continues what that pick had kept.
     const needsRecord =
@@ -75,6 +76,13 @@ export function spareDisputes(
   const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`
   const message = `${place} must not be removed until a person has decided conflict ${conflict.id}`
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
+}
+
+/** A write of a register that `replaces` a hidden value, or none, is one more rival, and has itself spared the others. */
+function leavesVisibleValue({ type, shown }: Dispute, writes: readonly CellWrite[]): boolean {
+  const leaves = ({ value, supersedes }: CellWrite): boolean =>
+    value !== undefined && shown.some((visible) => !hasDot(supersedes, visible))
+  return type === register.id && writes.some(leaves)
 }
 
 /** Reports whether a cleared entry keeps a value from before the transaction. */

@@ -212,7 +212,10 @@ function sidesOf({ reasons, witnesses }: DerivedConflict): readonly Side[] {
       const first = own.filter(({ isLater, absence }) => isLater !== true && absence !== 'repeated')
       const sharesOrigin =
         dispute !== undefined && new Set(first.map(({ origin, path }) => origin + path)).size < first.length
-      if (sharesOrigin || (rule.kind.hasSideForEachWrite === true && own.length > 1)) splits.set(agent, dotName)
+      // The rivals that writes with `replaces` leave may all have one agent and origin.
+      const isAlone = dispute !== undefined && differs && !hasSeveralAgents && !hasOrigins
+      if (sharesOrigin || isAlone || (rule.kind.hasSideForEachWrite === true && own.length > 1))
+        splits.set(agent, dotName)
       else if (splits.has(agent) || rule.kind.hasOneSide === true) continue
       else if (hasOrigins && (dispute !== undefined || !hasSeveralAgents)) splits.set(agent, ({ origin }) => origin)
     }

@@ -3,13 +3,21 @@
  * writes remain readable as siblings until a write replaces them (multi-value register; Shapiro et al., 2011, read as
  * last-writer-wins).
  *
+ * A write with `replaces` continues one line of values, such as a branch of a conversation. It names the value that it
+ * follows by some of its fields. If that is not the visible value, the write leaves the visible one as its rival, as if
+ * the two had been written on different nodes.
+ *
  * It does not merge inside a value. For writers of different fields of one object, use a record.
  */
-import type { Value } from '../../base/encoding/value.ts'
-import { rootPath } from '../cell-model-and-merge.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asFields, type Value } from '../../base/encoding/value.ts'
+import { limits } from '../../base/limits.ts'
+import { rootPath, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly } from '../change-set.ts'
 import type { CrdtType } from '../crdt-type-interface.ts'
-import { valueArgument } from './argument-validators.ts'
+import { fieldsArgument, hasArgument, valueArgument, type Arguments } from './argument-validators.ts'
 import { readableSiblings } from './cell-helpers.ts'
 
 export const register: CrdtType<Value | undefined> = {
@@ -22,10 +30,13 @@ export const register: CrdtType<Value | undefined> = {
   operations: {
     set: {
       parameters: ['value'],
+      options: ['replaces'],
       run(cells, change, args) {
         const bytes = valueArgument(args, 'value')
-        if (holdsOnly(cells.get(rootPath), bytes, change.expires)) change.repeat(rootPath)
-        else change.putBytes(rootPath, bytes)
+        const siblings = cells.get(rootPath)
+        const replaced = hasArgument(args, 'replaces') ? replacedAmong(siblings, args) : undefined
+        if (holdsOnly(siblings, bytes, change.expires)) change.repeat(rootPath)
+        else change.putBytes(rootPath, bytes, replaced)
       },
     },
   },
@@ -34,4 +45,23 @@ export const register: CrdtType<Value | undefined> = {
     const newest = readable.pop()
     return { value: newest?.value, concurrent: readable.reverse() }
   },
+}
+
+/** Returns the siblings that a write with `replaces` supersedes, or undefined if it is an ordinary write. */
+function replacedAmong(siblings: Siblings, args: Arguments): Siblings | undefined {
+  const wanted = Object.entries(fieldsArgument(args, 'replaces')).map(([name, value]) => ({
+    name,
+    bytes: encodeValue(value ?? null),
+  }))
+  const matches = ({ value }: Sibling): boolean => {
+    const fields = asFields(tryDecodeValue(value))
+    return wanted.every(
+      ({ name, bytes }) => Object.hasOwn(fields, name) && equalBytes(encodeValue(fields[name]), bytes),
+    )
+  }
+  // An ordinary write bounds the number of hidden values, and counts those that it drops.
+  if (siblings.length > limits.conflictWrites + 1) return undefined
+  const replaced = siblings.findLast(matches)
+  if (replaced === siblings.at(-1)) return undefined
+  return replaced === undefined ? [] : [replaced]
 }
