@@ -15,6 +15,7 @@ import {
   type TransactionGuard,
 } from './chunked-strings.ts'
 import type { CheckpointRow, SavedState, WritesRow } from './langgraph-checkpointer.ts'
+import { readHeads, type Head } from './thread-head.ts'
 
 interface StoredCheckpoint {
   readonly key: string
@@ -41,8 +42,12 @@ interface Thread {
  */
 const barrierTimeoutMs = 2_000
 
+export async function headKeyOf(thread: string): Promise<string> {
+  return `threads/${await keyPath(thread)}`.slice(0, -1)
+}
+
 /**
- * Deletes all but the last `keep` checkpoints of each namespace.
+ * Deletes all but the last `keep` checkpoints of each namespace. The last one of a branch that can be picked stays too.
  *
  * Checkpoints share the pieces in which their long strings are stored (see chunked-strings.ts). A piece that becomes
  * unused cannot be deleted at once, because a host that has not yet seen this pruning may still continue from a deleted
@@ -55,8 +60,15 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
   // Read the existing deletion marks before anything else. A piece is deleted below only if its mark still has the
   // version read here. If another host changes or removes the mark in the meantime, the piece is kept.
   const marks = await Array.fromAsync(space.entries(parts + unusedMark))
-  const before = await readThread(space, path)
-  const retained = selectRetained(before.checkpoints, keep)
+  let before = await readThread(space, path)
+  if (before.checkpoints.some(({ rebuilt }) => rebuilt.length > 0)) {
+    // A branch that this node has not received may need any checkpoint to rebuild its channels.
+    if (!(await space.barrier(barrierTimeoutMs))) return
+    before = await readThread(space, path)
+  }
+  // Read the heads last, so that they cover every branch that has arrived.
+  const heads = await readHeads(space.as({ local: true }), await headKeyOf(thread))
+  const retained = selectRetained(before.checkpoints, heads, keep)
   const dropped = before.checkpoints.filter((checkpoint) => !retained.has(checkpoint))
   const isDropped = ({ key }: { readonly key: string }): boolean =>
     dropped.some(({ results }) => key.startsWith(results))
@@ -137,15 +149,27 @@ async function readCheckpoints(space: ClientSpace, path: string): Promise<Stored
   return checkpoints
 }
 
-function selectRetained(checkpoints: readonly StoredCheckpoint[], keep: number): ReadonlySet<StoredCheckpoint> {
+function selectRetained(
+  checkpoints: readonly StoredCheckpoint[],
+  heads: readonly Head[],
+  keep: number,
+): ReadonlySet<StoredCheckpoint> {
   const retained = new Set<StoredCheckpoint>()
   const byId = new Map(
     checkpoints.map((checkpoint) => [`${checkpoint.row.id} ${checkpoint.row.namespace}`, checkpoint]),
   )
   const namespaces = Map.groupBy(checkpoints, ({ row }) => row.namespace)
-  const oldest = namespaces.get('')?.slice(0, keep).at(-1)?.row.id ?? ''
+  // The visible branch need not have the newest ids, because of a pick or a slow clock.
+  const branches = heads.flatMap(({ id }, rank) => {
+    const branch: StoredCheckpoint[] = []
+    for (let next = byId.get(`${id} `); next !== undefined; next = byId.get(`${next.row.parent} `))
+      if (branch.push(next) === (rank === 0 ? keep : 1)) break
+    return branch
+  })
+  const roots = [...(namespaces.get('')?.slice(0, keep) ?? []), ...branches]
+  const [oldest = ''] = roots.map(({ row }) => row.id).sort()
   for (const [namespace, all] of namespaces) {
-    for (const last of all.slice(0, keep)) {
+    for (const last of namespace === '' ? roots : all.slice(0, keep)) {
       // A namespace with a colon belongs to a subgraph that ran during a single step of the root namespace. Do not
       // retain its checkpoints once they are older than every retained checkpoint of the root namespace.
       if (namespace.includes(':') && last.row.id < oldest) continue

@@ -53,6 +53,10 @@ interface WriteConditions {
   readonly requiredKeys?: () => readonly string[]
   /** The precondition of the last transaction, which writes the entries. */
   readonly basedOn?: EntryVersions
+  /** Keys whose reads with `latest` wait for the last transaction, on any node. */
+  readonly announce?: readonly string[]
+  /** Whether only this node checks `basedOn`. */
+  readonly local?: boolean
 }
 
 /**
@@ -97,7 +101,7 @@ export class LongTexts {
    */
   async write(
     entries: (tx: ClientTransaction) => unknown,
-    { check, requiredKeys, basedOn }: WriteConditions = {},
+    { check, requiredKeys, basedOn, ...settings }: WriteConditions = {},
   ): Promise<void> {
     const batches: (readonly [digest: string, piece: string])[][] = [[]]
     let characters = 0
@@ -112,7 +116,7 @@ export class LongTexts {
     for (const batch of batches) {
       const isLast = batch === batches.at(-1)
       const required = Object.fromEntries((requiredKeys?.() ?? []).map((key) => [key, '*']))
-      const space = this.#space.as({ basedOn: { ...required, ...(isLast && basedOn) } })
+      const space = this.#space.as({ basedOn: { ...required, ...(isLast && basedOn) }, ...(isLast && settings) })
       await space.transact((tx) => {
         check?.(tx)
         for (const [digest, piece] of batch) {

@@ -1,6 +1,11 @@
-/** Stores Claude Agent SDK transcripts in a space, so that any host can resume a session. */
-import type { ClientSpace } from '@skein/client'
+/**
+ * Stores Claude Agent SDK transcripts in a space, so that any host can resume a session. A transcript is a tree, of which
+ * the SDK resumes one branch. So a session has a head, as a LangGraph thread has: see thread-head.ts.
+ */
+import type { ClientSpace, ClientTransaction } from '@skein/client'
+import { keyPath } from './chunked-strings.ts'
 import { Log, listLogs } from './conversation-log.ts'
+import { excerptOf, moveHead, readHeads, setBounded, type Head } from './thread-head.ts'
 
 interface SessionKey {
   readonly projectKey: string
@@ -15,33 +20,63 @@ interface Entry {
   [field: string]: unknown
 }
 
+/** What a store knows of the runs of a session. */
+interface Runs {
+  /** The head when the session was last loaded, which the first entries of a run follow. */
+  readonly loaded: Head | undefined
+  /** The runs that have appended since, by the ids of their entries. */
+  readonly byEntry: Map<unknown, { head: Head | undefined }>
+}
+
+/** Number of sessions whose runs are remembered. Untuned. */
+const maxSessions = 1_000
+
 /** A session store for the Claude Agent SDK. Pass it as `sessionStore` in the options of `query`. */
 export class SkeinSessionStore {
   readonly #space: ClientSpace
+  /** By the key of the head. */
+  readonly #runs = new Map<string, Runs>()
 
   constructor(space: ClientSpace) {
     this.#space = space
   }
 
   async append(key: SessionKey, entries: Entry[]): Promise<void> {
-    await this.#log(key).append(entries)
+    const linked = key.subpath === undefined ? entries.filter(isLinked) : []
+    const [first, id] = [linked[0], linked.at(-1)?.uuid]
+    if (first === undefined || id === undefined) return void (await this.#log(key).append(entries))
+    const headKey = await headKeyOf(key)
+    const runs: Runs = this.#runs.get(headKey) ?? { loaded: undefined, byEntry: new Map() }
+    setBounded(this.#runs, headKey, runs, maxSessions)
+    const run = runs.byEntry.get(first.uuid) ?? runs.byEntry.get(parentOf(first)) ?? { head: runs.loaded }
+    const added = linked.flatMap(({ message }) => message ?? [])
+    const head = { id, messages: excerptOf([...(run.head?.messages ?? []), ...added]) }
+    const also = (tx: ClientTransaction): void => moveHead(tx, headKey, head, run.head?.id)
+    await this.#log(key).change({ items: entries, also, announce: [headKey] })
+    run.head = head
+    for (const { uuid } of linked) runs.byEntry.set(uuid, run)
   }
 
   async load(key: SessionKey): Promise<Entry[] | null> {
+    const headKey = await headKeyOf(key)
+    const [head] = key.subpath === undefined ? await readHeads(this.#space, headKey) : []
+    if (key.subpath === undefined) setBounded(this.#runs, headKey, { loaded: head, byEntry: new Map() }, maxSessions)
     // The SDK resends entries that were not acknowledged. Deduplicate those that have a `uuid`.
     const unique = new Map<string | number, Entry>()
     for (const [index, entry] of (await this.#log(key).last()).entries()) {
       const id = entry.uuid ?? index
       if (!unique.has(id)) unique.set(id, entry)
     }
-    return unique.size === 0 ? null : [...unique.values()]
+    return unique.size === 0 ? null : withoutNewerBranches([...unique.values()], head?.id)
   }
 
   async listSessions(projectKey: string): Promise<{ sessionId: string; mtime: number }[]> {
     const sessions: { sessionId: string; mtime: number }[] = []
+    // Waiting for other hosts would take a round trip for each session.
+    const local = this.#space.as({ local: true })
     for await (const [, sessionId = '', ...subpath] of listLogs(this.#space, projectKey)) {
       if (subpath.length > 0) continue
-      for await (const { atMs: mtime } of this.#log({ projectKey, sessionId }).read(1))
+      for await (const { atMs: mtime } of this.#log({ projectKey, sessionId }, local).read(1))
         sessions.push({ sessionId, mtime })
     }
     return sessions
@@ -57,8 +92,47 @@ export class SkeinSessionStore {
     return names.flatMap(([, , subpath]) => (subpath === undefined ? [] : [subpath]))
   }
 
-  #log({ projectKey, sessionId, subpath }: SessionKey): Log<Entry> {
+  #log({ projectKey, sessionId, subpath }: SessionKey, space: ClientSpace = this.#space): Log<Entry> {
     const names = [projectKey, sessionId, ...(subpath === undefined ? [] : [subpath])]
-    return new Log(this.#space, names, 'claude-agent-sdk')
+    return new Log(space, names, 'claude-agent-sdk')
   }
+}
+
+async function headKeyOf({ projectKey, sessionId }: SessionKey): Promise<string> {
+  return `log/${await keyPath(projectKey, sessionId)}@head`
+}
+
+function isLinked(entry: Entry): boolean {
+  return entry.uuid !== undefined && 'parentUuid' in entry && entry['isSidechain'] !== true
+}
+
+/** The entry that follows a compaction has only a logical parent. */
+function parentOf(entry: Entry | undefined): unknown {
+  return entry?.['parentUuid'] ?? entry?.['logicalParentUuid']
+}
+
+function isPrompt({ type, message, isMeta }: Entry): boolean {
+  const { content } = (message ?? {}) as { readonly content?: string | readonly { readonly type?: string }[] }
+  const isToolResult = typeof content === 'object' && content.some((block) => block.type === 'tool_result')
+  return type === 'user' && isMeta !== true && !isToolResult
+}
+
+/** The SDK resumes the newest branch. If that is not the head's, this omits the turns of all other branches. */
+function withoutNewerBranches(entries: Entry[], headId: string | undefined): Entry[] {
+  const linked = new Map<unknown, Entry>(entries.filter(isLinked).map((entry) => [entry.uuid, entry]))
+  const head = linked.get(headId)
+  if (head === undefined) return entries
+  const ancestors = new Set<unknown>()
+  for (let id: unknown = headId; linked.has(id) && !ancestors.has(id); id = parentOf(linked.get(id))) ancestors.add(id)
+  // 0.5 appends without moving the head.
+  const descendants = new Set<unknown>([headId])
+  const others = new Set<unknown>()
+  for (const [id, entry] of linked) {
+    if (descendants.has(parentOf(entry))) descendants.add(id)
+    else if (!ancestors.has(id) && (isPrompt(entry) || others.has(parentOf(entry)))) others.add(id)
+  }
+  const headAt = entries.indexOf(head)
+  const isNewer = (entry: Entry, at: number): boolean =>
+    others.has(entry.uuid) && (at > headAt || String(entry['timestamp']) > String(head['timestamp']))
+  return entries.some(isNewer) ? entries.filter((entry) => !others.has(entry.uuid ?? entry['leafUuid'])) : entries
 }

@@ -44,6 +44,8 @@ interface Change<Item> {
   readonly decide?: (removed: readonly Item[]) => Promise<boolean>
   /** Additional writes for the same transaction. */
   readonly also?: (tx: ClientTransaction) => unknown
+  /** Keys, besides the log's, whose reads with `latest` wait for the change. */
+  readonly announce?: readonly string[]
 }
 
 export class Log<Item = unknown> {
@@ -79,7 +81,14 @@ export class Log<Item = unknown> {
   }
 
   /** Changes the end of the log, and returns the removed items. Returns undefined if nothing was changed. */
-  async change({ removes = 0, items = [], once, decide, also }: Change<Item>): Promise<readonly Item[] | undefined> {
+  async change({
+    removes = 0,
+    items = [],
+    once,
+    decide,
+    also,
+    announce = [],
+  }: Change<Item>): Promise<readonly Item[] | undefined> {
     const [path, marker] = [await keyPath(...this.#names), once === undefined ? undefined : await sha256Of(once)]
     const prefix = `log/${path}@`
     const framework = this.#framework
@@ -128,7 +137,7 @@ export class Log<Item = unknown> {
             if (marker !== undefined) tx.register(`${prefix}once/${marker}`).set(name)
             also?.(tx)
           },
-          { basedOn },
+          { basedOn, announce: [prefix, ...announce] },
         )
         if (items.length > 0) this.#lastSeen = name
         return removed
@@ -139,9 +148,10 @@ export class Log<Item = unknown> {
     }
   }
 
-  /** Yields the appended batches, newest first. */
+  /** Yields the appended batches, newest first, having waited for the appends that other hosts have completed. */
   async *read(limit?: number): AsyncGenerator<Appended<Item>, void, void> {
     const prefix = `log/${await keyPath(...this.#names)}@`
+    await this.#space.read(prefix, undefined, { latest: true })
     const ids = new Set<string>()
     const query = { prefix: `${prefix}items/`, ...(limit !== undefined && { limit }) }
     for await (const { key, value, version } of this.#space.entries(query)) {
@@ -180,7 +190,9 @@ export class Log<Item = unknown> {
   async clear(): Promise<void> {
     const path = await keyPath(...this.#names)
     this.#lastSeen = undefined
-    for (const prefix of [`log/${path}`, `logs/${path}`]) await deleteAll(this.#space, prefix)
+    await this.#space.read(`log/${path}@`, undefined, { latest: true })
+    const space = this.#space.as({ announce: [`log/${path}@`] })
+    for (const prefix of [`log/${path}`, `logs/${path}`]) await deleteAll(space, prefix)
   }
 }
 

@@ -67,8 +67,9 @@ test('[M47] reading a checkpoint that lacks pieces fails, and names the one befo
   await expect(saver.getTuple(at('t'))).rejects.toMatchObject(failure)
   await expect(saver.getTuple(at('t', later.id))).rejects.toMatchObject(failure)
   await expect(Array.fromAsync(saver.list(at('t')))).rejects.toMatchObject(failure)
-  expect((await saver.getTuple(first))?.checkpoint).toEqual(checkpoint)
-  await new SkeinSaver(space, { keep: 1 }).put(first, { ...checkpoint, id: uuid6(3) }, metadata, {})
+  const pruning = new SkeinSaver(space, { keep: 1 })
+  expect((await pruning.getTuple(first))?.checkpoint).toEqual(checkpoint)
+  await pruning.put(first, { ...checkpoint, id: uuid6(3) }, metadata, {})
   expect(await Array.fromAsync(saver.list(at('t')))).toHaveLength(1)
 })
 
@@ -240,7 +241,9 @@ test('a host that goes on from a checkpoint while another one prunes the thread 
   forgetful.mockRestore()
   last = await put(other, last, 6, 6)
   expect(await textOf(branch)).toMatch(/^1+$/)
-  // Its last checkpoint is deleted too, with all pieces.
+  // Once the fork is decided, its last checkpoint is deleted too, with all pieces.
+  for await (const { id, revision } of client.conflicts.list({ space: space.name }))
+    await client.conflicts.resolve(id, { space: space.name, revision, choice: { kind: 'keep-both' } })
   for (const n of [7, 8, 9, 10, 11, 12]) last = await put(other, last, n, n)
   expect(await textOf(branch)).toBeUndefined()
   expect(await textOf(await put(slow, branch, 13, 1))).toMatch(/^1+$/)
@@ -249,8 +252,14 @@ test('a host that goes on from a checkpoint while another one prunes the thread 
 test('after a pruning that failed, the next checkpoint deletes the old ones', async () => {
   const space = client.space(`graph-${++spaces}`)
   const saver = new SkeinSaver(space, { keep: 1 })
+  const ids = [undefined, uuid6(1), uuid6(2)]
   const put = (n: number) =>
-    saver.put(at('t'), { ...emptyCheckpoint(), id: uuid6(n), channel_values: { n } }, { ...metadata, step: n }, { n })
+    saver.put(
+      at('t', ids[n - 1]),
+      { ...emptyCheckpoint(), id: ids[n] as string, channel_values: { n } },
+      { ...metadata, step: n },
+      { n },
+    )
   vi.spyOn(space, 'entries').mockImplementationOnce(() => {
     throw new Error('the node is away')
   })

@@ -1,8 +1,10 @@
 /**
  * A LangGraph.js checkpointer that stores checkpoints in a space. If two workers resume the same thread, the thread
- * forks into two branches. Their states never mix, because a checkpoint refers only to the values of its own branch.
+ * forks into two branches, which is a conflict of its head. Their states never mix, because a checkpoint refers only to
+ * the values of its own branch.
  *
  * A thread is stored in these entries, where each capitalized name is one path segment:
+ * - `threads/THREAD`: the checkpoint of the root namespace from which the thread goes on, see thread-head.ts
  * - `checkpoints/THREAD/NAMESPACE/ID`: a checkpoint. The keys sort newest first
  * - `writes/THREAD/NAMESPACE/ID/TASK/INDEX`: the results of a task, pending until the next checkpoint includes them
  * - `parts/THREAD/DIGEST`: a piece of a long string, see chunked-strings.ts
@@ -12,6 +14,8 @@
  */
 import {
   BaseCheckpointSaver,
+  INTERRUPT,
+  RESUME,
   TASKS,
   WRITES_IDX_MAP,
   compareWritesSortKeys,
@@ -37,6 +41,7 @@ import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '@skein/c
 import {
   LongTexts,
   deleteAll,
+  deleteKeys,
   isVersionMismatch,
   keyPath,
   pieceDigestsOf,
@@ -44,7 +49,8 @@ import {
   unlessDeleted,
 } from './chunked-strings.ts'
 import type { TransactionGuard, StoredText } from './chunked-strings.ts'
-import { prune } from './checkpoint-pruning.ts'
+import { headKeyOf, prune } from './checkpoint-pruning.ts'
+import { excerptOf, moveHead, readHeads, setBounded, textOf, type Head } from './thread-head.ts'
 import { beginTurn, type IfBusy, type Turn } from './turn.ts'
 
 export type Config = CheckpointTuple['config']
@@ -64,6 +70,27 @@ export interface CheckpointRow extends CheckpointRef {
   readonly base: string
   /** A `SavedState` as JSON. */
   readonly state: StoredText
+  /** The thread's head has named this checkpoint, or moved past it. Absent if 0.5 wrote it, which has no head. */
+  readonly isTracked?: true
+}
+
+/** What a saver knows of a checkpoint that it has read, or for which it has been given results. */
+interface Step {
+  /**
+   * Whether another checkpoint is certain to follow. If one is, `put` need not wait for its write to be durable. False
+   * if one of the checkpoint's task results can end the run, as an interrupt or an error does. The results may arrive
+   * before `put` writes the checkpoint, because the graph can run many steps ahead.
+   */
+  hasSuccessor?: boolean
+  /** The checkpoint has been read, so runs on several hosts may be going on from it. */
+  isShared?: boolean
+  /** The caller has asked for the checkpoint by its id, although the thread was elsewhere. */
+  isTimeTravel?: boolean
+  /** The id in the head that a successor replaces, if that is not the checkpoint's own. */
+  headId?: string | undefined
+  /** An excerpt of the checkpoint's messages and of those in its results. A `DeltaChannel` has no other source. */
+  lines?: readonly string[]
+  addedLines?: readonly string[]
 }
 
 export interface SavedState {
@@ -108,10 +135,12 @@ const maxCachedThreads = 100
 /** Number of a thread's checkpoints that may be sent before the first of them is durable. Untuned. */
 const maxCheckpointsInFlight = 64
 /**
- * Maximum number of checkpoints tracked in `#hasSuccessor`. It is large because a graph with trivial steps can run a
+ * Maximum number of checkpoints tracked in `#steps`. It is large because a graph with trivial steps can run a
  * few thousand steps ahead of the checkpoints that have been written. Untuned.
  */
 const maxTrackedCheckpoints = 10_000
+/** Length of the excerpt in a head that the next checkpoint is about to replace. Untuned. */
+const maxPassingExcerptCharacters = 250
 
 interface SaverOptions {
   /** Enables pruning. Each thread retains at least this many checkpoints, and usually at most twice as many. */
@@ -122,21 +151,16 @@ interface SaverOptions {
 export class SkeinSaver extends BaseCheckpointSaver {
   readonly #space: ClientSpace
   readonly #keep: number | undefined
+  /** A custom serializer may encrypt the state, which an excerpt must not reveal. */
+  readonly #showsMessages: boolean
   /** The claims that this saver has acquired through `hold`, by thread id. */
   readonly #claims = new Map<string, { readonly key: string; readonly fence: number }>()
   /** The last checkpoint that this saver wrote, by thread and namespace, cached because the next one is based on it. */
   readonly #last = new Map<string, ParentCheckpoint>()
   /** By thread and namespace: a promise that resolves when the checkpoints sent so far are durable. */
   readonly #inFlight = new Map<string, Promise<unknown>>()
-  /**
-   * By checkpoint key, whether another checkpoint is certain to follow that checkpoint. If one is, `put` need not wait
-   * for its write to be durable. The value is false if one of the checkpoint's task results can end the run, as an
-   * interrupt or an error does.
-   *
-   * `putWrites` sets the value when the task results arrive. They may arrive before `put` writes the checkpoint,
-   * because the graph can run many steps ahead.
-   */
-  readonly #hasSuccessor = new Map<string, boolean>()
+  /** By thread, namespace and checkpoint id. The empty id stands for the start of a thread. */
+  readonly #steps = new Map<string, Step>()
 
   constructor(space: ClientSpace, { keep, serde }: SaverOptions = {}) {
     super(serde)
@@ -145,25 +169,76 @@ export class SkeinSaver extends BaseCheckpointSaver {
     }
     this.#space = space
     this.#keep = keep
+    this.#showsMessages = serde === undefined
   }
 
   async getTuple(config: Config): Promise<CheckpointTuple | undefined> {
     const { thread_id: thread, checkpoint_ns: namespace = '' } = configurableOf(config)
     if (thread === undefined) return undefined
     const id = getCheckpointId(config)
-    if (id !== '') {
-      const row = await this.#row({ thread, namespace, id })
-      return row && this.#tuple(row, config)
+    if (id === '' && namespace === '') return this.#current(thread)
+    if (id === '') return this.#newest(thread, namespace)
+    const heads = await readHeads(this.#space, await headKeyOf(thread))
+    const tuple = await this.#tupleAt(config)
+    const head = heads.find((each) => each.id === id)
+    if (tuple !== undefined) this.#noteRead({ thread, namespace, id }, head, head === undefined)
+    return tuple
+  }
+
+  /** Loads the checkpoint from which a thread goes on, having waited for the turns that other hosts have completed. */
+  async #current(thread: string): Promise<CheckpointTuple | undefined> {
+    const [namespace, headKey] = ['', await headKeyOf(thread)]
+    const prefix = `checkpoints/${await keyPath(thread, namespace)}`
+    for (let missingId: string | undefined; ;) {
+      const [head] = await readHeads(this.#space, headKey)
+      if (head === undefined || head.id === missingId) {
+        const tuple = await this.#newest(thread, namespace)
+        this.#noteRead({ thread, namespace, id: tuple?.checkpoint.id ?? '' }, head)
+        return tuple
+      }
+      const [newest] = await Array.fromAsync(this.#rows<CheckpointRow>({ prefix, limit: 1 }))
+      const named = newest?.id === head.id ? newest : await this.#row({ thread, namespace, id: head.id })
+      const row = named && newest?.isTracked !== true ? newest : named
+      const tuple = row && (await this.#tuple(row))
+      if (row !== undefined && tuple !== undefined) {
+        this.#noteRead(row, { ...head, id: await this.#lastTracked(row, head) })
+        return tuple
+      }
+      // The checkpoint has been deleted. Either the head has moved on meanwhile, or 0.5 has left it behind.
+      missingId = head.id
     }
+  }
+
+  /** Returns the id of the checkpoint itself, or of the ancestor from which 0.5 has continued the thread. */
+  async #lastTracked(last: CheckpointRow, head: Head): Promise<string> {
+    let row: CheckpointRow | undefined = last
+    while (row !== undefined && row.isTracked !== true && row.id !== head.id)
+      row = row.parent === undefined ? undefined : await this.#row({ ...row, id: row.parent })
+    return row?.id ?? last.id
+  }
+
+  async #newest(thread: string, namespace: string): Promise<CheckpointTuple | undefined> {
     const prefix = `checkpoints/${await keyPath(thread, namespace)}`
     // The newest checkpoint may be deleted while it is being read; then fall back to the next newest.
     for (const query of [{ prefix, limit: 1 }, { prefix }]) {
       for await (const row of this.#rows<CheckpointRow>(query)) {
         const tuple = await this.#tuple(row)
-        if (tuple !== undefined) return tuple
+        if (tuple === undefined) continue
+        this.#stepOf(row).isShared = true
+        return tuple
       }
     }
     return undefined
+  }
+
+  async #tupleAt(config: Config): Promise<CheckpointTuple | undefined> {
+    const row = await this.#row({ ...refOf(config), id: getCheckpointId(config) })
+    return row && this.#tuple(row, config)
+  }
+
+  /** A run may go on from this checkpoint. `head` is the one that it would replace. */
+  #noteRead(ref: CheckpointRef, head: Head | undefined, isTimeTravel: boolean = false): void {
+    Object.assign(this.#stepOf(ref), { isShared: true, isTimeTravel, headId: head?.id, lines: head?.messages ?? [] })
   }
 
   /**
@@ -178,7 +253,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
     let child: CheckpointTuple | undefined
     const remaining = new Set(options.channels)
     const getTuple = async (config: Config): Promise<CheckpointTuple | undefined> => {
-      const tuple = await this.getTuple(config)
+      const tuple = await (getCheckpointId(config) === '' ? this.getTuple(config) : this.#tupleAt(config))
       if (child !== undefined && tuple === undefined) checkNotRebuilt(child, remaining)
       for (const channel of Object.keys(tuple?.checkpoint.channel_values ?? {})) remaining.delete(channel)
       return (child = tuple)
@@ -191,6 +266,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const { before, limit = Infinity, filter = {} } = options
     const end = before && getCheckpointId(before)
     let count = 0
+    if (thread !== undefined) await readHeads(this.#space, await headKeyOf(thread))
     const names = thread === undefined ? [] : [thread, ...(namespace === undefined ? [] : [namespace])]
     for await (const row of this.#rows<CheckpointRow>({ prefix: `checkpoints/${await keyPath(...names)}` })) {
       if (count >= limit) return
@@ -216,25 +292,27 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const fullMetadata = turn === undefined ? metadata : { ...metadata, turn }
     const ref = { thread, namespace, id: checkpoint.id, ...(parent !== undefined && { parent }) }
     const path = await keyPath(thread, namespace)
-    const draft = (before?: ParentCheckpoint) =>
-      this.#draft(ref, { checkpoint, metadata: fullMetadata, newVersions }, before)
+    // A copy of a checkpoint gets the parent of the original, and LangGraph reports none of its values as new.
+    const changed = metadata.source === 'fork' ? checkpoint.channel_versions : newVersions
+    const update = { checkpoint, metadata: fullMetadata, newVersions: changed }
+    const draft = (before?: ParentCheckpoint) => this.#draft(ref, update, before)
     const before = parent === undefined ? undefined : await this.#loadParent({ thread, namespace, id: parent })
     const { fitsOneTransaction, send } = await draft(before)
     // If another checkpoint is certain to follow, do not wait for this write. Once the later checkpoint is durable,
     // this checkpoint is durable too.
-    const isFollowed = fitsOneTransaction && this.#hasSuccessor.get(await keyOf(ref)) === true
-    const written = send().catch(async (error: unknown) => {
+    const isFollowed = fitsOneTransaction && this.#stepOf(ref).hasSuccessor === true
+    const written = send(isFollowed).catch(async (error: unknown) => {
       if (!isVersionMismatch(error)) throw error
       // A version mismatch means that another host has deleted pieces that this checkpoint reuses. Forget the cached
       // parent checkpoint, so that the next write stores all its pieces afresh.
       this.#last.delete(path)
-      if (!isFollowed) await (await draft()).send()
+      if (!isFollowed) await (await draft()).send(false)
     })
     const sent = Promise.all([this.#inFlight.get(path), written])
     if (isFollowed && metadata.step % maxCheckpointsInFlight !== 0) {
       // Suppress the unhandled rejection. The next call of `put` that awaits these writes reports the failure.
       sent.catch(() => undefined)
-      setBounded(this.#inFlight, path, sent)
+      setBounded(this.#inFlight, path, sent, maxCachedThreads)
     } else {
       this.#inFlight.delete(path)
       await sent
@@ -252,7 +330,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
     ref: Omit<CheckpointRow, 'base' | 'state'>,
     { checkpoint, metadata, newVersions }: CheckpointUpdate,
     before?: ParentCheckpoint,
-  ): Promise<{ readonly fitsOneTransaction: boolean; readonly send: () => Promise<void> }> {
+  ): Promise<{ readonly fitsOneTransaction: boolean; readonly send: (isFollowed: boolean) => Promise<void> }> {
     const { thread, namespace, id, parent } = ref
     const { channel_values: current, ...rest } = copyCheckpoint(checkpoint)
     const { row: { base } = { base: id }, values: earlier = [] } = before ?? {}
@@ -277,8 +355,10 @@ export class SkeinSaver extends BaseCheckpointSaver {
       metadata: await this.#serialize(metadata),
       values,
     }
-    const row: CheckpointRow = { ...ref, base, state: await texts.add(JSON.stringify(state)) }
-    const key = await keyOf(ref)
+    const isRoot = namespace === ''
+    const stateText = await texts.add(JSON.stringify(state))
+    const row: CheckpointRow = { ...ref, base, state: stateText, ...(isRoot && { isTracked: true }) }
+    const [key, headKey] = [await keyOf(ref), await headKeyOf(thread)]
     const mark = `${parts}~${encodeURIComponent(base)}`
     let isMarked = before !== undefined
     // Fail if another host has deleted the thread, and with it the mark, or has pruned the parent checkpoint.
@@ -288,12 +368,45 @@ export class SkeinSaver extends BaseCheckpointSaver {
       if (!isMarked) tx.list(mark).insert(0, id)
       isMarked = true
     }
-    setBounded(this.#last, await keyPath(thread, namespace), { key, row, values })
+    setBounded(this.#last, await keyPath(thread, namespace), { key, row, values }, maxCachedThreads)
     const { fitsOneTransaction } = texts
-    return {
-      fitsOneTransaction,
-      send: () => texts.write((tx) => tx.register<CheckpointRow>(key).set(row), { check, requiredKeys }),
+    const send = (isFollowed: boolean): Promise<void> => {
+      const write = (tx: ClientTransaction): void => {
+        tx.register<CheckpointRow>(key).set(row)
+        if (!isRoot) return
+        if (before !== undefined && before.row.isTracked !== true)
+          tx.register<CheckpointRow>(before.key).set({ ...before.row, isTracked: true })
+        const { isTimeTravel, headId = parent ?? '' } = this.#stepOf({ ...ref, id: parent ?? '' })
+        const head = { id, messages: this.#excerpt(ref, checkpoint, isFollowed) }
+        // A fork is deliberate, and its parent may be that of the checkpoint that was read.
+        moveHead(tx, headKey, head, isTimeTravel === true || metadata.source === 'fork' ? undefined : headId)
+      }
+      return texts.write(write, { check, requiredKeys, ...(!isFollowed && { announce: [headKey] }) })
     }
+    return { fitsOneTransaction, send }
+  }
+
+  /** Returns the last messages of a checkpoint, or its other values if the graph has no channel `messages`. */
+  #excerpt(ref: Omit<CheckpointRow, 'base' | 'state'>, checkpoint: Checkpoint, isFollowed: boolean): string[] {
+    if (!this.#showsMessages) return []
+    const { channel_values: values, channel_versions: versions } = checkpoint
+    const maxCharacters = isFollowed ? maxPassingExcerptCharacters : undefined
+    if (Array.isArray(values['messages'])) return excerptOf(values['messages'], maxCharacters)
+    if (Object.hasOwn(versions, 'messages')) {
+      const { lines = [], addedLines = [] } = this.#stepOf({ ...ref, id: ref.parent ?? '' })
+      return (this.#stepOf(ref).lines = excerptOf([...lines, ...addedLines]))
+    }
+    const named = Object.entries(values).filter(([channel]) => !/^(__|branch:)/.test(channel))
+    const items = named.flatMap(([, value]) => (Array.isArray(value) ? (value as unknown[]) : []))
+    const others = named.flatMap(([channel, value]) => (Array.isArray(value) ? [] : `${channel}: ${textOf(value)}`))
+    return excerptOf([...items, ...others], maxCharacters)
+  }
+
+  #stepOf({ thread, namespace, id }: CheckpointRef): Step {
+    const name = JSON.stringify([thread, namespace, id])
+    const step = this.#steps.get(name) ?? {}
+    setBounded(this.#steps, name, step, maxTrackedCheckpoints)
+    return step
   }
 
   /**
@@ -309,40 +422,61 @@ export class SkeinSaver extends BaseCheckpointSaver {
       return [index, channel, ...(await this.#serialize(value))]
     })
     const all = await Promise.all(serialized)
-    const checkpoint = await keyOf({ thread, namespace, id })
-    const areOrdinary = all.every(([index]) => index >= 0) && this.#hasSuccessor.get(checkpoint) !== false
-    setBounded(this.#hasSuccessor, checkpoint, areOrdinary, maxTrackedCheckpoints)
-    for (let end = 0; ;) {
+    const step = this.#stepOf({ thread, namespace, id })
+    step.hasSuccessor = all.every(([index]) => index >= 0) && step.hasSuccessor !== false
+    const shown = writes.flatMap(([channel, value]) => (channel === 'messages' || channel === RESUME ? value : []))
+    if (this.#showsMessages) step.addedLines = excerptOf([...(step.addedLines ?? []), ...shown])
+    const headKey = await headKeyOf(thread)
+    const isShared = step.isShared === true
+    // A run that resumes a step and stops in it again writes no checkpoint, but is a turn of the thread all the same.
+    const movesHead =
+      isShared && namespace === '' && step.isTimeTravel !== true && writes.some(([channel]) => channel === INTERRUPT)
+    // Runs that share a checkpoint write entries of their own, so that only the head shows their fork.
+    const run = crypto.randomUUID().slice(0, 8)
+    const keyAt = (first: number): string => `${prefix}${first}${isShared ? `~${run}` : ''}`
+    for (let readsFirst = isShared; ; readsFirst = true) {
+      const stored = readsFirst ? await Array.fromAsync(this.#space.entries(prefix)) : []
+      const end = Math.max(0, ...stored.map(({ value }) => (value as unknown as WritesRow).end))
       // Select the writes that are not stored yet, and all special writes (those with a negative index). The ordinary
       // writes go into one entry, so that a reader never sees only some of them.
       const fresh = all.filter(([index]) => index < 0 || index >= end)
       const texts = new LongTexts(this.#space, `parts/${await keyPath(thread)}`)
-      const rows: [first: number, row: WritesRow][] = []
+      const rows = new Map<number, WritesRow>()
       for (const [first, group] of Map.groupBy(fresh, ([index]) => Math.min(index, end))) {
-        const stored = await texts.add(JSON.stringify(group))
-        rows.push([first, { task, path, end: first < 0 ? 0 : all.length, writes: stored }])
+        const text = await texts.add(JSON.stringify(group))
+        rows.set(first, { task, path, end: first < 0 ? 0 : all.length, writes: text })
       }
-      if (rows.length === 0) return
-      const basedOn = Object.fromEntries(rows.flatMap(([first]) => (first < 0 ? [] : [[prefix + first, '']])))
+      if (rows.size === 0) return
+      const replaced = stored.filter(({ key }) => rows.has(Number.parseInt(key.slice(prefix.length))))
+      const write = (tx: ClientTransaction): void => {
+        for (const { key } of replaced) tx.delete(key)
+        for (const [first, row] of rows) tx.register<WritesRow>(keyAt(first)).set(row)
+        if (!movesHead) return
+        const messages = excerptOf([...(step.lines ?? []), ...(step.addedLines ?? [])])
+        moveHead(tx, headKey, { id, messages, run }, step.headId ?? id)
+        step.headId = id
+      }
       try {
-        return await texts.write(
-          (tx) => {
-            for (const [first, row] of rows) tx.register<WritesRow>(prefix + first).set(row)
-          },
-          { check: (tx) => this.#checkFence(tx, thread), basedOn },
-        )
+        return await texts.write(write, {
+          check: (tx) => this.#checkFence(tx, thread),
+          ...(rows.has(end) && { basedOn: { [keyAt(end)]: '' } }),
+          // No other host writes these entries, so the condition needs no turn.
+          ...(step.hasSuccessor ? { local: true } : { announce: [headKey] }),
+        })
       } catch (error) {
         if (!isVersionMismatch(error)) throw error
       }
-      for await (const row of this.#rows<WritesRow>({ prefix })) end = Math.max(end, row.end)
     }
   }
 
   async deleteThread(thread: string): Promise<void> {
-    const path = await keyPath(thread)
+    const [path, headKey] = [await keyPath(thread), await headKeyOf(thread)]
+    const check: TransactionGuard = (tx) => this.#checkFence(tx, thread)
+    await readHeads(this.#space, headKey)
     for (const kind of ['checkpoints', 'writes', 'parts']) {
-      await deleteAll(this.#space, `${kind}/${path}`, (tx) => this.#checkFence(tx, thread))
+      await deleteAll(this.#space, `${kind}/${path}`, check)
     }
+    await deleteKeys(this.#space.as({ announce: [headKey] }), [headKey], check)
   }
 
   /**
@@ -350,6 +484,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
    * forked, deliberately or by workers that resumed it concurrently. Each branch can be resumed.
    */
   async branches(thread: string, namespace: string = ''): Promise<Config[]> {
+    await readHeads(this.#space, await headKeyOf(thread))
     const prefix = `checkpoints/${await keyPath(thread, namespace)}`
     const rows = await Array.fromAsync(this.#rows<CheckpointRow>({ prefix }))
     const parents = new Set(rows.map(({ parent }) => parent))
@@ -439,14 +574,23 @@ export class SkeinSaver extends BaseCheckpointSaver {
 
   /** Returns a checkpoint's pending writes, in the order in which the graph applies them. */
   async #writes({ thread, namespace, id }: CheckpointRef) {
-    const all: { readonly order: ReturnType<typeof writesSortKey>; readonly write: CheckpointPendingWrite }[] = []
+    const all = new Map<
+      string,
+      { readonly order: ReturnType<typeof writesSortKey>; readonly write: CheckpointPendingWrite }
+    >()
     const prefix = `writes/${await keyPath(thread, namespace, id)}`
-    for await (const { task, path, writes } of this.#rows<WritesRow>({ prefix })) {
+    const entries = await Array.fromAsync(this.#space.entries(prefix))
+    for (const { value } of entries.sort((a, b) => (a.by?.at ?? 0) - (b.by?.at ?? 0))) {
+      const { task, path, writes } = value as unknown as WritesRow
       for (const [index, channel, ...text] of JSON.parse(await this.#load(thread, writes)) as WriteText[]) {
-        all.push({ order: writesSortKey(path, task, index), write: [task, channel, await this.#deserialize(text)] })
+        // Concurrent runs may both have stored a write. The first ordinary one counts, and the last special one.
+        const name = `${index} ${task}`
+        if (index >= 0 && all.has(name)) continue
+        const write: CheckpointPendingWrite = [task, channel, await this.#deserialize(text)]
+        all.set(name, { order: writesSortKey(path, task, index), write })
       }
     }
-    return all.sort((a, b) => compareWritesSortKeys(a.order, b.order))
+    return [...all.values()].sort((a, b) => compareWritesSortKeys(a.order, b.order))
   }
 
   async #loadParent(ref: CheckpointRef): Promise<ParentCheckpoint | undefined> {
@@ -511,14 +655,6 @@ function checkNotRebuilt({ config, metadata }: CheckpointTuple, channels: Readon
 
 function missingSetting(name: string): SkeinError {
   return new SkeinError('invalid_argument', `the checkpointer needs a ${name}: { configurable: { ${name}: '...' } }`)
-}
-
-/** Inserts into a bounded map, evicting the least recently set key. */
-function setBounded<Item>(items: Map<string, Item>, key: string, item: Item, maxSize: number = maxCachedThreads): void {
-  items.delete(key)
-  items.set(key, item)
-  const [oldest = ''] = items.keys()
-  if (items.size > maxSize) items.delete(oldest)
 }
 
 function configOf({ thread, namespace, id }: CheckpointRef): Config {

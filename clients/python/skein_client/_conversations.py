@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from ._texts import StoredText, path_of
@@ -46,6 +47,24 @@ class Snapshot(NamedTuple):
     values: Mapping[str, tuple[str, StoredText]]
     """The type of each value and its text. `Snapshots.load` reads them."""
     pieces: frozenset[str]
+
+
+@dataclass
+class Step:
+    """What a writer knows of a snapshot that it has read, or for which it has been given results."""
+
+    has_successor: bool | None = None
+    """Whether its results are all ordinary. A special result, such as an interrupt or an error, can end the run."""
+    is_shared: bool = False
+    """The snapshot has been read, so runs on several hosts may be going on from it."""
+    is_time_travel: bool = False
+    """The caller has asked for the snapshot by its id, although the thread was elsewhere."""
+    head_id: str | None = None
+    """The id in the head that a successor replaces, if that is not the snapshot's own."""
+    lines: Sequence[str] = ()
+    """An excerpt of the snapshot's messages."""
+    added_lines: Sequence[str] = ()
+    """An excerpt of the messages in its results."""
 
 
 class Result(NamedTuple):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 from ._async.access import AsyncAccess
+from ._async.space import AsyncSpace
 from ._async.texts import AsyncTexts, Operation, read_text
 from ._scope import scope_of
 from ._texts import json_of
@@ -27,7 +28,7 @@ from pydantic_core import to_jsonable_python  # noqa: E402
 from .adk_turns import take_turn  # noqa: E402
 
 if TYPE_CHECKING:
-    from . import AsyncSpace, Space
+    from . import Space
 
 __all__ = ["SkeinSessionService", "take_turn"]
 
@@ -47,7 +48,8 @@ class SkeinSessionService(BaseSessionService):
 
     async def _state(self, prefix: str, *names: str) -> dict[str, Any]:
         path = AsyncLog(self._space, *names).path
-        entry = await self._access.get(f"{path}state", None)
+        # Other sessions write the shared state.
+        entry = await self._access.get(f"{path}state", None, latest=len(names) < 3)
         fields: dict[str, Any] = entry["value"] if entry else {}
         parts = f"{path}parts/"
         return {prefix + key: json.loads(await read_text(self._access, parts, text)) for key, text in fields.items()}
@@ -105,7 +107,9 @@ class SkeinSessionService(BaseSessionService):
     async def list_sessions(self, *, app_name: str, user_id: str | None = None) -> ListSessionsResponse:
         paths = logs_async(self._space, app_name, *([] if user_id is None else [user_id]))
         no_events = GetSessionConfig(num_recent_events=0)
-        loaded = [await self._get(path, no_events) async for path in paths if len(path) == 3]
+        # Waiting for other hosts would take a round trip for each session.
+        local = SkeinSessionService(AsyncSpace(scope_of(self._space)).as_(local=True))
+        loaded = [await local._get(path, no_events) async for path in paths if len(path) == 3]
         sessions = sorted(
             (session for session in loaded if session),
             key=lambda session: (session.last_update_time, session.user_id, session.id),

@@ -1,9 +1,17 @@
-"""Claude Agent SDK: `SkeinSessionStore` stores transcripts in a space, so that any host can resume a session."""
+"""
+Claude Agent SDK: `SkeinSessionStore` stores transcripts in a space, so that any host can resume a session. A transcript
+is a tree, of which the SDK resumes one branch. So a session has a head, as a LangGraph thread has: see `_heads.py`.
+"""
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from ._async.access import AsyncAccess
+from ._async.space import AsyncSpace
+from ._heads import drop_oldest, excerpt_of, heads_in, moving
+from ._scope import scope_of
 from .log import AsyncLog, logs_async
 from .versions import check_framework
 
@@ -18,7 +26,25 @@ from claude_agent_sdk import (  # noqa: E402
 )
 
 if TYPE_CHECKING:
-    from . import AsyncSpace, Space
+    from . import Space
+
+MAX_SESSIONS = 1_000
+"""Maximum sessions whose runs are remembered. Untuned."""
+
+
+@dataclass
+class _Run:
+    head: Any
+
+
+@dataclass
+class _Runs:
+    """What a store knows of the runs of a session."""
+
+    loaded: Any = None
+    """The head when the session was last loaded, which the first entries of a run follow."""
+    by_entry: dict[object, _Run] = field(default_factory=dict[object, _Run])
+    """The runs that have appended since, by the ids of their entries."""
 
 
 class SkeinSessionStore(SessionStore):
@@ -26,6 +52,8 @@ class SkeinSessionStore(SessionStore):
 
     def __init__(self, space: Space | AsyncSpace) -> None:
         self._space = space
+        self._runs: dict[str, _Runs] = {}
+        """By the key of the head."""
 
     def _log(self, key: SessionKey | SessionListSubkeysKey) -> AsyncLog:
         subpath: Any = key.get("subpath")
@@ -33,19 +61,44 @@ class SkeinSessionStore(SessionStore):
         return AsyncLog(self._space, *names, framework="claude-agent-sdk")
 
     async def append(self, key: SessionKey, entries: list[SessionStoreEntry]) -> None:
-        await self._log(key).append(entries)
+        log = self._log(key)
+        linked: list[Any] = [] if key.get("subpath") else [*filter(_is_linked, entries)]
+        if not linked:
+            await log.append(entries)
+            return
+        head_key = f"{log.path}head"
+        runs = self._remember(head_key, self._runs.get(head_key) or _Runs())
+        run = runs.by_entry.get(linked[0]["uuid"]) or runs.by_entry.get(_parent_of(linked[0])) or _Run(runs.loaded)
+        earlier: list[str] = run.head["messages"] if run.head else []
+        added = [entry["message"] for entry in linked if "message" in entry]
+        head = {"id": linked[-1]["uuid"], "messages": excerpt_of([*earlier, *added])}
+        await log.append(entries, also=[moving(head_key, head, run.head["id"] if run.head else None)])
+        run.head = head
+        runs.by_entry.update((entry["uuid"], run) for entry in linked)
+
+    def _remember(self, head_key: str, runs: _Runs) -> _Runs:
+        self._runs.pop(head_key, None)
+        self._runs[head_key] = runs
+        drop_oldest(self._runs, MAX_SESSIONS)
+        return runs
 
     async def load(self, key: SessionKey) -> list[SessionStoreEntry] | None:
+        log, head = self._log(key), None
+        if not key.get("subpath"):
+            stored = await AsyncAccess(scope_of(self._space)).get(f"{log.path}head", "register", latest=True)
+            head = self._remember(f"{log.path}head", _Runs(next(iter(heads_in(stored)), None))).loaded
         # The SDK resends entries if it gets no response, so those with a `uuid` are deduplicated.
         unique: dict[object, SessionStoreEntry] = {}
-        for index, entry in enumerate(await self._log(key).last()):
+        for index, entry in enumerate(await log.last()):
             unique.setdefault(entry.get("uuid", index), entry)
-        return [*unique.values()] or None
+        return _without_newer_branches([*unique.values()], head["id"] if head else None) or None
 
     async def list_sessions(self, project_key: str) -> list[SessionStoreListEntry]:
         sessions = [names[1] async for names in logs_async(self._space, project_key) if len(names) == 2]
         keys: list[SessionKey] = [{"project_key": project_key, "session_id": id} for id in sessions]
-        ends = [(key["session_id"], await anext(self._log(key).read(1), None)) for key in keys]
+        # Waiting for other hosts would take a round trip for each session.
+        local = SkeinSessionStore(AsyncSpace(scope_of(self._space)).as_(local=True))
+        ends = [(key["session_id"], await anext(local._log(key).read(1), None)) for key in keys]
         return [{"session_id": id, "mtime": end.at_ms} for id, end in ends if end]
 
     async def delete(self, key: SessionKey) -> None:
@@ -54,3 +107,42 @@ class SkeinSessionStore(SessionStore):
     async def list_subkeys(self, key: SessionListSubkeysKey) -> list[str]:
         paths = logs_async(self._space, key["project_key"], key["session_id"])
         return [names[2] async for names in paths if len(names) == 3]
+
+
+def _is_linked(entry: Any) -> bool:
+    return "uuid" in entry and "parentUuid" in entry and not entry.get("isSidechain")
+
+
+def _parent_of(entry: Any) -> Any:
+    """The entry that follows a compaction has only a logical parent."""
+    return entry["parentUuid"] or entry.get("logicalParentUuid")
+
+
+def _is_prompt(entry: Any) -> bool:
+    content: Any = entry.get("message", {}).get("content", "")
+    is_tool_result = not isinstance(content, str) and any(block.get("type") == "tool_result" for block in content)
+    return entry["type"] == "user" and not entry.get("isMeta") and not is_tool_result
+
+
+def _without_newer_branches(entries: list[Any], head_id: str | None) -> list[Any]:
+    """The SDK resumes the newest branch. If that is not the head's, this omits the turns of all other branches."""
+    linked = {entry["uuid"]: entry for entry in entries if _is_linked(entry)}
+    if head_id not in linked:
+        return entries
+    ancestors: set[object] = set()
+    id = head_id
+    while id in linked and id not in ancestors:
+        ancestors.add(id)
+        id = _parent_of(linked[id])
+    descendants: set[object] = {head_id}  # 0.5 appends without moving the head.
+    others: set[object] = set()
+    for id, entry in linked.items():
+        if _parent_of(entry) in descendants:
+            descendants.add(id)
+        elif id not in ancestors and (_is_prompt(entry) or _parent_of(entry) in others):
+            others.add(id)
+    head_at, head_time = entries.index(linked[head_id]), linked[head_id].get("timestamp", "")
+    newer = [entry for at, entry in enumerate(entries) if at > head_at or entry.get("timestamp", "") > head_time]
+    if not any(entry.get("uuid") in others for entry in newer):
+        return entries
+    return [entry for entry in entries if entry.get("uuid", entry.get("leafUuid")) not in others]

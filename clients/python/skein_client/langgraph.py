@@ -119,10 +119,12 @@ class SkeinSaver(BaseCheckpointSaver[int]):
         await self._async.prune(thread_ids, strategy)
 
     def get_delta_channel_history(self, *, config: RunnableConfig, channels: Sequence[str]) -> Mapping[str, Any]:
-        return _Ancestors(self, channels).get_delta_channel_history(config=config, channels=channels)
+        ancestors = _Ancestors(self._blocking, self._async, channels)
+        return ancestors.get_delta_channel_history(config=config, channels=channels)
 
     async def aget_delta_channel_history(self, *, config: RunnableConfig, channels: Sequence[str]) -> Mapping[str, Any]:
-        return await _Ancestors(self, channels).aget_delta_channel_history(config=config, channels=channels)
+        ancestors = _Ancestors(self._blocking, self._async, channels)
+        return await ancestors.aget_delta_channel_history(config=config, channels=channels)
 
 
 class _Ancestors(BaseCheckpointSaver[int]):
@@ -131,17 +133,18 @@ class _Ancestors(BaseCheckpointSaver[int]):
     instead fails with `checkpoint_incomplete` if a channel needs the ancestor.
     """
 
-    def __init__(self, saver: SkeinSaver, channels: Sequence[str]) -> None:
+    def __init__(self, blocking: Checkpoints, asynchronous: AsyncCheckpoints, channels: Sequence[str]) -> None:
         super().__init__()
-        self._saver = saver
+        self._blocking = blocking
+        self._async = asynchronous
         self._remaining = set(channels)
         self._child: CheckpointTuple | None = None
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        return self._checked(self._saver.get_tuple(config))
+        return self._checked(self._blocking.get_ancestor(config))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        return self._checked(await self._saver.aget_tuple(config))
+        return self._checked(await self._async.get_ancestor(config))
 
     def _checked(self, found: CheckpointTuple | None) -> CheckpointTuple | None:
         if found is not None:

@@ -216,6 +216,7 @@ class States(unittest.TestCase):
                 self.snapshots.get("t/1")
             self.assertEqual(raised.exception.code, "checkpoint_incomplete")
             self.assertEqual(raised.exception.details["parent"], "1")
+            self.snapshots.get("t/1", "", "1")
             self.put("3", "1", text="b")
             self.snapshots.prune("t/1", 1)
             self.assertEqual([snapshot.ref.id for snapshot in self.snapshots.list("t/1")], ["3"])
@@ -229,9 +230,9 @@ class States(unittest.TestCase):
         self.assertIsNone(self.values("1"))
         transact = texts.transact
 
-        def without_condition(access, operations, based_on, is_followed):
+        def without_condition(access, operations, based_on, is_followed, **settings):
             others = {key: version for key, version in based_on.items() if not key.startswith("checkpoints/")}
-            return transact(access, operations, others, is_followed)
+            return transact(access, operations, others, is_followed, **settings)
 
         # The host has not seen the pruning, as if it were connected to another node.
         with patch.object(texts, "transact", without_condition):

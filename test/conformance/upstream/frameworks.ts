@@ -84,7 +84,7 @@ function frameworkOf(extra: string): { readonly name: string; readonly version: 
 interface PythonSuite {
   readonly extra: string
   readonly part: string
-  /** The package whose sources contain the tests. If absent, the suite is a function in ours.py. */
+  /** The package whose sources contain the tests. Without `tests`, the suite is a function in ours.py. */
   readonly source?: string
   readonly tests?: readonly string[]
   /** Framework classes that ours.py replaces. */
@@ -112,7 +112,7 @@ function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = 
       const pytest = ['-m', 'pytest', '-q', '--tb=short', '-p', 'ours', '-p', 'no:cacheprovider', '--asyncio-mode=auto']
       const words = part === 'guide' ? ['ours.py', 'guide', extra] : ['ours.py', extra]
       const own = ['approvals', 'merges', 'loop'].includes(part) ? [`${part}.py`, extra] : words
-      const program = source === undefined ? own : [...pytest, ...tests]
+      const program = tests.length === 0 ? own : [...pytest, ...tests]
       const output = await outputOf(python, program, { cwd: sources, env })
       const counts = /^\{"passed".*$/m.exec(output)?.[0]
       if (counts === undefined) throw new Error(output)
@@ -235,6 +235,7 @@ function types(extra: string): Part {
 
 export const parts: readonly Part[] = [
   ofPython({ extra: 'langgraph', part: 'checkpointer', min: 66 }),
+  ofPython({ extra: 'langgraph', part: 'forks', min: 7, tests: ['forks.py'] }),
   ofPython({
     extra: 'langgraph',
     part: 'store',

@@ -11,9 +11,12 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_metadata
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+from langgraph.checkpoint.serde.types import INTERRUPT, RESUME
 
 from .._conversations import CheckpointRef, Serialized, Snapshot
 from .._errors import NotFoundError
+from .._heads import excerpt_of, text_of
 from .snapshots import AsyncSnapshots
 
 if TYPE_CHECKING:
@@ -33,18 +36,26 @@ class AsyncCheckpoints:
         self._snapshots = snapshots
         self._serde = serde
         self._keep = keep
+        self._shows_messages = type(serde) is JsonPlusSerializer
+        """Another serializer may encrypt the state, which an excerpt must not reveal."""
 
     async def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         names = config.get("configurable", {})
         path, id = (names["thread_id"], names.get("checkpoint_ns", "")), names.get("checkpoint_id")
-        if id:
-            found = await self._snapshots.get(*path, id)
-            return None if found is None else await self._tuple(found)
-        # If the newest checkpoint is deleted during the read, fall back to the next one.
-        async for snapshot in self._snapshots.list(*path, page_size=1):
-            if (loaded := await self._tuple(snapshot)) is not None:
+        # If the checkpoint is deleted during the read, the thread has gone on from another.
+        while (found := await self._snapshots.get(*path, id or None)) is not None:
+            if (loaded := await self._tuple(found)) is not None:
                 return loaded
         return None
+
+    async def get_ancestor(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """Like `get_tuple`, for a checkpoint from which no run goes on."""
+        names = config.get("configurable", {})
+        if not names.get("checkpoint_id"):
+            return await self.get_tuple(config)
+        ref = CheckpointRef(names["thread_id"], names.get("checkpoint_ns", ""), names["checkpoint_id"])
+        found = await self._snapshots.at(ref)
+        return None if found is None else await self._tuple(found)
 
     async def list(
         self,
@@ -90,10 +101,32 @@ class AsyncCheckpoints:
         state = {"checkpoint": self._dump(rest), "metadata": metadata_json}
         # An input checkpoint is always followed by that of the first step.
         is_input = metadata.get("source") == "input"
-        await self._snapshots.put(ref, names.get("checkpoint_id"), state, values, new_versions, is_input)
+        parent = names.get("checkpoint_id")
+        messages = self._messages(ref, parent, checkpoint) if self._shows_messages else ()
+        is_fork = metadata.get("source") == "fork"
+        # A copy of a checkpoint gets the parent of the original, and LangGraph reports none of its values as new.
+        changed = values if is_fork else new_versions
+        await self._snapshots.put(
+            ref, parent, state, values, changed, is_input, messages=messages, is_deliberate_fork=is_fork
+        )
         if self._keep is not None and metadata.get("step", 0) % self._keep == 0:
             await self._prune(ref.thread, self._keep)
         return _config_of(ref)
+
+    def _messages(self, ref: CheckpointRef, parent: str | None, checkpoint: Checkpoint) -> Sequence[Any]:
+        """Returns the messages of a checkpoint, or its other values if the graph has no channel `messages`."""
+        values = checkpoint["channel_values"]
+        if type(values.get("messages")) is list:
+            messages: Sequence[Any] = values["messages"]
+            return messages
+        if "messages" in checkpoint["channel_versions"]:
+            # A checkpoint does not have the value of a delta channel.
+            before = self._snapshots.step(ref._replace(id=parent or ""))
+            lines = self._snapshots.step(ref).lines = excerpt_of([*before.lines, *before.added_lines])
+            return lines
+        named = {name: value for name, value in values.items() if not name.startswith(("__", "branch:"))}
+        items = [item for value in named.values() if type(value) is list for item in _items_of(value)]
+        return [*items, *(f"{name}: {text_of(value)}" for name, value in named.items() if type(value) is not list)]
 
     async def put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str
@@ -101,7 +134,12 @@ class AsyncCheckpoints:
         names = config.get("configurable", {})
         ref = CheckpointRef(names["thread_id"], names.get("checkpoint_ns", ""), names["checkpoint_id"])
         results = [(WRITES_IDX_MAP.get(name, at), name, self._dump(value)) for at, (name, value) in enumerate(writes)]
-        await self._snapshots.add_results(ref, task_id, task_path, results)
+        shown = [value for name, value in writes if name in ("messages", RESUME) and self._shows_messages]
+        messages = [item for value in shown for item in _items_of(value)]
+        is_interrupt = any(name == INTERRUPT for name, _ in writes)
+        await self._snapshots.add_results(
+            ref, task_id, task_path, results, messages=messages, is_interrupt=is_interrupt
+        )
 
     async def prune(self, thread_ids: Sequence[str], strategy: str) -> None:
         if strategy not in ("keep_latest", "delete"):
@@ -156,6 +194,12 @@ def _base64_of(kind: str, content: bytes) -> str:
         offsets += [found.end(), min(found.end() + int.from_bytes(found[1], "big"), len(content))]
     offsets = [offset - offset % 3 for offset in ([0, 0, len(content)] if kind == "bytes" else offsets)]
     return b" ".join(b64encode(content[start:end]) for start, end in pairwise([*offsets, len(content)])).decode()
+
+
+def _items_of(value: Any) -> Sequence[Any]:
+    untyped: Any = value
+    items: Sequence[Any] = untyped if isinstance(value, list) else [value]
+    return items
 
 
 def _metadata_of(snapshot: Snapshot) -> Any:

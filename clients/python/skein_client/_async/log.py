@@ -68,10 +68,11 @@ class AsyncLog:
         ]
         if seen is None:
             operations.append(setting(f"logs/{self._path}", self._names))
+        announced = [self.path, *(operation["key"] for operation in also)]
         based_on = {} if once is None else {f"{self.path}once/{id}": ""}
         operations += [setting(marker, name) for marker in based_on]
         try:
-            await texts.write(operations, based_on=based_on)
+            await texts.write(operations, based_on=based_on, settings={"announce": announced})
         except VersionMismatchError:
             if once is None:
                 raise
@@ -80,7 +81,8 @@ class AsyncLog:
         return True
 
     async def read(self, page_size: int = PAGE_ITEMS) -> AsyncIterator[LogBatch]:
-        """Yields the appended batches, newest first."""
+        """Yields the appended batches, newest first, having waited for the appends that other hosts have completed."""
+        await self._access.get(self.path, None, latest=True)
         ids: set[str] = set()
         async for entry in self._access.entries(self._items, page_size):
             name = entry["key"][len(self._items) :]
@@ -132,7 +134,7 @@ class AsyncLog:
             value = omit_none(items=texts.add(json_of(rest)), after=last.after, framework=self._framework)
             change = setting(key, value) if rest else deletion(key)
             try:
-                await texts.write([change], based_on={key: last.version})
+                await texts.write([change], based_on={key: last.version}, settings={"announce": [self.path]})
                 return item
             except VersionMismatchError:
                 continue
@@ -141,7 +143,8 @@ class AsyncLog:
     async def clear(self) -> None:
         """Deletes the log and all logs nested under it."""
         self._seen = None
-        await delete_all(self._access, f"log/{self._path}", f"logs/{self._path}")
+        await self._access.get(self.path, None, latest=True)
+        await delete_all(self._access, f"log/{self._path}", f"logs/{self._path}", announce=[self.path])
 
 
 async def logs(space: HasScope, *names: str) -> AsyncIterator[tuple[str, ...]]:

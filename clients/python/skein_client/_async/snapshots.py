@@ -11,10 +11,12 @@ from contextlib import suppress
 from itertools import groupby, islice
 from os.path import commonprefix
 from typing import Any
+from uuid import uuid4
 
-from .._conversations import CheckpointRef, Result, Serialized, Snapshot
+from .._conversations import CheckpointRef, Result, Serialized, Snapshot, Step
 from .._errors import NotFoundError, VersionMismatchError, error_of
 from .._generated import PAGE_ITEMS
+from .._heads import drop_oldest, excerpt_of, heads_in, moving
 from .._scope import HasScope, scope_of
 from .._texts import PIECES_PER_TRANSACTION, UNUSED, StoredText, digests_in, json_of, path_of
 from .._values import Value, omit_none
@@ -25,6 +27,10 @@ REPEATED_CHARACTERS = 4_000
 """Longer values are stored once, and later snapshots refer to them. Untuned."""
 MAX_CACHED_THREADS = 100
 """Maximum threads whose last snapshot is cached as the base of the next one. Untuned."""
+MAX_STEPS = 10_000
+"""Maximum snapshots that are remembered as a `Step`. A graph can run thousands of steps ahead of its writes. Untuned."""
+PASSING_EXCERPT_CHARACTERS = 250
+"""Length of the excerpt in a head that the next snapshot is about to replace. Untuned."""
 BARRIER_MS = 2_000
 """How long pruning waits for members that appear alive. It does not wait for unreachable ones. Untuned."""
 MAX_ATTEMPTS = 3
@@ -37,11 +43,13 @@ class AsyncSnapshots:
     def __init__(self, space: HasScope) -> None:
         self._access = AsyncAccess(scope_of(space))
         self._last: dict[tuple[str, str], Snapshot] = {}
-        self._reached: dict[tuple[str, str], tuple[str, bool]] = {}
-        """
-        For each thread and namespace, the newest snapshot for which the graph has reported results, and whether all of
-        them are ordinary. A special result, such as an interrupt or an error, can end the run.
-        """
+        self._steps: dict[CheckpointRef, Step] = {}
+        """The empty id stands for the start of a thread."""
+
+    def step(self, ref: CheckpointRef) -> Step:
+        step = self._steps.setdefault(ref, Step())
+        drop_oldest(self._steps, MAX_STEPS)
+        return step
 
     async def put(
         self,
@@ -51,18 +59,27 @@ class AsyncSnapshots:
         values: Mapping[str, Callable[[], Serialized]],
         changed: Container[str],
         is_followed: bool = False,
+        *,
+        messages: Sequence[Any] = (),
+        is_deliberate_fork: bool = False,
     ) -> None:
         """
         Stores the values that have `changed` since the parent, and refers to the others. `is_followed` declares that
         another snapshot is certain to follow, so this one does not wait for the disk.
+
+        In the main namespace, the thread then goes on from this snapshot. If it had moved on from the parent, that is a
+        conflict, which shows the last `messages`, unless the parent was read by its id or `is_deliberate_fork`.
         """
         before = self._last.get(ref[:2])
         if parent is not None and (before is None or before.ref.id != parent):
             entry = await self._access.get(ref._replace(id=parent).key, None)
             before = None if entry is None else await self._read(entry["value"])
+        origin = self.step(ref._replace(id=parent or ""))
+        follows = None if is_deliberate_fork or origin.is_time_travel else origin.head_id or parent or ""
+        content = state, values, changed, is_followed, messages, follows
         for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
-                return await self._put(ref, parent, before if parent else None, (state, values, changed, is_followed))
+                return await self._put(ref, parent, before if parent else None, content)
             except VersionMismatchError:
                 if attempt == MAX_ATTEMPTS:
                     raise
@@ -71,7 +88,7 @@ class AsyncSnapshots:
     async def _put(
         self, ref: CheckpointRef, parent: str | None, before: Snapshot | None, content: tuple[Any, ...]
     ) -> None:
-        state, values, changed, is_followed = content
+        state, values, changed, is_followed, messages, follows = content
         base = before and before.row.get("base")
         earlier: Mapping[str, tuple[str, StoredText]] = before.values if before and base else {}
         known = digests_in(*(text for _, text in earlier.values()))
@@ -84,33 +101,98 @@ class AsyncSnapshots:
                 kind, text = serialize()
                 stored[name] = (kind, texts.add(text, REPEATED_CHARACTERS))
         stored_state = texts.add(json_of({**state, "values": list(stored.items())}))
+        is_main = ref.namespace == ""
         row = omit_none(**ref._asdict(), parent=parent, base=base or ref.id, state=stored_state)
+        row.update({"isTracked": True} if is_main else {})
         # The marker entry exists until the thread is deleted. Another host may also have pruned the parent.
         mark = f"{_parts(ref)}~{row['base']}"
         required = [mark, before.ref.key] if before and base else []
         creation: Operation = {"key": mark, "type": "list", "op": "insert", "at": 0, "values": [ref.id]}
         first = [] if required else [creation]
         # If the graph has already advanced, a later snapshot follows, and persisting that one persists this one too.
-        reached = self._reached.get(ref[:2], ("", False))
-        is_followed = (is_followed and ref.id != reached[0]) or (ref.id, False) < reached
-        await texts.write([setting(ref.key, row)], first=first, required=required, is_followed=is_followed)
+        if (has_successor := self.step(ref).has_successor) is not None:
+            is_followed = has_successor
+        operations = [setting(ref.key, row)]
+        if is_main:
+            lines = excerpt_of(messages, PASSING_EXCERPT_CHARACTERS) if is_followed else excerpt_of(messages)
+            operations.append(moving(_head_key(ref.thread), {"id": ref.id, "messages": lines}, follows))
+            if before and not before.row.get("isTracked"):
+                operations.append(setting(before.ref.key, {**before.row, "isTracked": True}))
+        settings = {} if is_followed else {"announce": [_head_key(ref.thread)]}
+        await texts.write(operations, first=first, required=required, is_followed=is_followed, settings=settings)
         pieces = digests_in(stored_state, *(text for _, text in stored.values()))
         self._cache(Snapshot(ref, parent, row, state, stored, pieces))
 
     def _cache(self, snapshot: Snapshot) -> None:
         self._last.pop(snapshot.ref[:2], None)
         self._last[snapshot.ref[:2]] = snapshot
-        _drop_oldest(self._last)
+        drop_oldest(self._last, MAX_CACHED_THREADS)
 
     async def get(self, thread: str, namespace: str = "", id: str | None = None) -> Snapshot | None:
-        """Returns the newest snapshot, or the one with this id."""
-        if id is None:
-            return await anext(self.list(thread, namespace, page_size=1), None)
-        entry = await self._access.get(CheckpointRef(thread, namespace, id).key, None)
+        """
+        Returns the snapshot from which the thread goes on, or the one with this id, having waited for the turns that
+        other hosts have completed. Outside the main namespace, the thread goes on from the newest snapshot.
+        """
+        if id is not None:
+            head = next((head for head in await self._heads(thread) if head["id"] == id), None)
+            found = await self.at(CheckpointRef(thread, namespace, id))
+            if found is not None:
+                self._note_read(found.ref, head, is_time_travel=head is None)
+            return found
+        missing_id = None
+        while True:
+            head = next(iter(await self._heads(thread)), None) if namespace == "" else None
+            if head is None or head["id"] == missing_id:
+                found = await anext(self._list(thread, namespace, page_size=1), None)
+                self._note_read(found.ref if found else CheckpointRef(thread, namespace, ""), head)
+                return found
+            if (found := await self._current(thread, head)) is not None:
+                return found
+            # The snapshot has been deleted. Either the head has moved on meanwhile, or 0.5 has left it behind.
+            missing_id = head["id"]
+
+    async def _current(self, thread: str, head: Mapping[str, Any]) -> Snapshot | None:
+        """Returns the snapshot that the head names, or a newer one that 0.5 has written without moving the head."""
+        entry = await anext(self._access.entries(f"checkpoints/{path_of(thread, '')}", 1), None)
+        newest = entry["value"] if entry else None
+        named = newest if newest and newest["id"] == head["id"] else await self._row(thread, head["id"])
+        if named is None or newest is None:
+            return None
+        found = await self._snapshot(named if newest.get("isTracked") else newest)
+        if found is not None:
+            row: Mapping[str, Any] | None = found.row
+            while row and not row.get("isTracked") and row["id"] != head["id"]:
+                row = await self._row(thread, row["parent"]) if "parent" in row else None
+            self._note_read(found.ref, {**head, "id": (row or found.row)["id"]})
+        return found
+
+    async def _row(self, thread: str, id: str) -> Mapping[str, Any] | None:
+        entry = await self._access.get(CheckpointRef(thread, "", id).key, None)
+        return entry["value"] if entry else None
+
+    async def _heads(self, thread: str) -> Sequence[Mapping[str, Any]]:
+        return heads_in(await self._access.get(_head_key(thread), "register", latest=True))
+
+    def _note_read(self, ref: CheckpointRef, head: Mapping[str, Any] | None, is_time_travel: bool = False) -> None:
+        """A run may go on from this snapshot. `head` is the one that it would replace."""
+        step = self._steps[ref] = self._steps.pop(ref, None) or Step()
+        step.is_shared, step.is_time_travel = True, is_time_travel
+        step.head_id, step.lines = (head["id"], head["messages"]) if head else (None, ())
+        drop_oldest(self._steps, MAX_STEPS)
+
+    async def at(self, ref: CheckpointRef) -> Snapshot | None:
+        """Returns a snapshot that this node has, for a caller that will not go on from it."""
+        entry = await self._access.get(ref.key, None)
         return None if entry is None else await self._snapshot(entry["value"])
 
     async def list(self, *names: str, page_size: int = PAGE_ITEMS) -> AsyncIterator[Snapshot]:
         """Yields the snapshots of a thread, of one of its namespaces, or of all threads; newest first per namespace."""
+        if names:
+            await self._heads(names[0])
+        async for snapshot in self._list(*names, page_size=page_size):
+            yield snapshot
+
+    async def _list(self, *names: str, page_size: int) -> AsyncIterator[Snapshot]:
         async for entry in self._access.entries(f"checkpoints/{path_of(*names)}", page_size):
             snapshot = await self._snapshot(entry["value"])
             if snapshot is not None:
@@ -159,64 +241,88 @@ class AsyncSnapshots:
         return [snapshot for snapshot in found if snapshot.ref.id not in parents]
 
     async def add_results(
-        self, ref: CheckpointRef, task: str, path: str, results: Sequence[tuple[int, str, Serialized]]
+        self,
+        ref: CheckpointRef,
+        task: str,
+        path: str,
+        results: Sequence[tuple[int, str, Serialized]],
+        *,
+        messages: Sequence[Any] = (),
+        is_interrupt: bool = False,
     ) -> None:
-        """Stores a task's results. For ordinary results the first write wins, and for special ones the last."""
+        """
+        Stores a task's results. For ordinary results the first write wins, and for special ones the last.
+        `is_interrupt` declares that the run stops at this snapshot, having added `messages`.
+        """
         special = [[result] for result in results if result[0] < 0]
-        before = self._reached.pop(ref[:2], ("", True))
-        is_ordinary = not special and (before[1] or before[0] != ref.id)
-        self._reached[ref[:2]] = before if before[0] > ref.id else (ref.id, is_ordinary)
-        _drop_oldest(self._reached)
-        prefix = f"writes/{path_of(*ref, task)}"
-        end = 0
+        step = self.step(ref)
+        is_followed = step.has_successor = not special and step.has_successor is not False
+        step.added_lines = excerpt_of([*step.added_lines, *messages])
+        prefix, head_key = f"writes/{path_of(*ref, task)}", _head_key(ref.thread)
+        # Runs that share a snapshot write entries of their own, so that only the head shows their fork.
+        run = uuid4().hex[:8] if step.is_shared else None
+        moves: list[Operation] = []
+        # A run that resumes a step and stops in it again writes no snapshot, but is a turn of the thread all the same.
+        if is_interrupt and run and ref.namespace == "" and not step.is_time_travel:
+            head = {"id": ref.id, "messages": excerpt_of([*step.lines, *step.added_lines]), "run": run}
+            moves, step.head_id = [moving(head_key, head, step.head_id or ref.id)], ref.id
+        reads_first = run is not None
         while True:
+            stored = [entry async for entry in self._access.entries(prefix)] if reads_first else []
+            end = max((entry["value"]["end"] for entry in stored), default=0)
             # All ordinary results are one entry, so that a reader never sees half of them.
             ordinary = [result for result in results if result[0] >= end]
             texts = AsyncTexts(self._access, _parts(ref), is_pruned=True)
-            operations: list[Operation] = []
+            operations = [*moves]
             based_on: dict[str, str] = {}
             for group in [*special, ordinary] if ordinary else special:
                 first = min(group[0][0], end)
                 text = json_of([[index, name, *value] for index, name, value in group])
                 end_of_group = max(0, group[-1][0] + 1)
                 row = {"task": task, "path": path, "end": end_of_group, "writes": texts.add(text)}
-                operations.append(setting(f"{prefix}{first}", row))
+                key = f"{prefix}{first}~{run}" if run else f"{prefix}{first}"
+                replaced = [each["key"] for each in stored if each["key"][len(prefix) :].split("~")[0] == str(first)]
+                operations += [*map(deletion, replaced), setting(key, row)]
                 if first >= 0:
-                    based_on[f"{prefix}{first}"] = ""
+                    based_on[key] = ""
+            # No other host writes these entries, so the condition needs no turn.
+            settings: Mapping[str, Value] = {"local": True} if is_followed else {"announce": [head_key]}
             with suppress(VersionMismatchError):
                 # The next snapshot waits for the disk. If ordinary results are lost before then, the task reruns.
-                return await texts.write(operations, based_on=based_on, is_followed=not special)
-            end = max([entry["value"]["end"] async for entry in self._access.entries(prefix)])
+                return await texts.write(operations, based_on=based_on, is_followed=is_followed, settings=settings)
+            reads_first = True
 
     async def with_results(
         self, snapshots: AsyncIterable[Snapshot], batch_size: int
     ) -> AsyncIterator[tuple[Snapshot, Sequence[Any]]]:
-        """Yields each snapshot with the rows of its results, which are read in batches of `batch_size` snapshots."""
+        """Yields each snapshot with the entries of its results, which are read in batches of `batch_size` snapshots."""
         async for batch in _neighbours(snapshots, batch_size):
             rows: dict[str, list[Any]] = {f"writes/{path_of(*snapshot.ref)}": [] for snapshot in batch}
             # Ids start with a timestamp, so the common prefix of neighbours matches few other snapshots.
             async for entry in self._access.entries(commonprefix(list(rows))):
-                rows.get(entry["key"].rsplit("/", 2)[0] + "/", []).append(entry["value"])
+                rows.get(entry["key"].rsplit("/", 2)[0] + "/", []).append(entry)
             for pair in zip(batch, rows.values(), strict=True):
                 yield pair
 
     async def results(self, ref: CheckpointRef, rows: Sequence[Any] | None = None) -> Sequence[Result]:
         """Returns the results in the order in which their tasks were planned."""
-        found: list[Result] = []
+        found: dict[tuple[str, int], Result] = {}
         if rows is None:
-            rows = [entry["value"] async for entry in self._access.entries(f"writes/{path_of(*ref)}")]
-        for row in rows:
+            rows = [entry async for entry in self._access.entries(f"writes/{path_of(*ref)}")]
+        for row in (entry["value"] for entry in sorted(rows, key=lambda entry: entry["by"]["at"])):
             for index, name, *value in json.loads(await read_text(self._access, _parts(ref), row["writes"])):
-                found.append(Result(row["path"], row["task"], index, name, value))
-        return sorted(found)
+                # Concurrent runs may both have stored a result. The first ordinary one counts, and the last special one.
+                if index < 0 or (row["task"], index) not in found:
+                    found[row["task"], index] = Result(row["path"], row["task"], index, name, value)
+        return sorted(found.values())
 
     async def prune(
         self, thread: str, keep: int, rebuilt: Callable[[Snapshot], Collection[str]] = lambda _: ()
     ) -> None:
         """
-        Deletes all but the last `keep` snapshots of each namespace, and the data that only the deleted ones need.
-        `rebuilt` names the values of a snapshot that the graph rebuilds from its ancestors, which are retained back to
-        one that has the full value.
+        Deletes all but the last `keep` snapshots of each namespace, and the data that only the deleted ones need. The
+        last snapshot of a branch that can be picked stays too. `rebuilt` names the values of a snapshot that the graph
+        rebuilds from its ancestors, which are retained back to one that has the full value.
 
         A host that has not seen this pruning may continue from a deleted snapshot and refer to its pieces. Pieces are
         therefore only marked, and a later pruning deletes them once no such host can remain.
@@ -225,13 +331,27 @@ class AsyncSnapshots:
         # Read the marks first: a mark that changes from here on protects its piece.
         marks = [mark async for mark in self._access.entries(parts + UNUSED)]
         found, results = await self._thread(thread)
+        if any(snapshot.state and rebuilt(snapshot) for snapshot in found):
+            # A branch that this node has not received may need any snapshot to rebuild its values.
+            if not await self._barrier():
+                return
+            found, results = await self._thread(thread)
         by_ref = {snapshot.ref: snapshot for snapshot in found}
-        main = [snapshot.ref.id for snapshot in found if snapshot.ref.namespace == ""][:keep]
+        main = [snapshot for snapshot in found if snapshot.ref.namespace == ""][:keep]
+        # Read the heads last, so that they cover every branch that has arrived. The visible branch need not have the
+        # newest ids, because of a pick or a slow clock.
+        for rank, head in enumerate(heads_in(await self._access.get(_head_key(thread), "register"))):
+            id = head["id"]
+            for _ in range(keep if rank == 0 else 1):
+                if (ancestor := by_ref.get(CheckpointRef(thread, "", id or ""))) is not None:
+                    main.append(ancestor)
+                    id = ancestor.parent
+        oldest = min((snapshot.ref.id for snapshot in main), default="")
         kept: set[CheckpointRef] = set()
         for namespace, group in groupby(found, key=lambda snapshot: snapshot.ref.namespace):
-            for snapshot in islice(group, keep):
+            for snapshot in main if namespace == "" else islice(group, keep):
                 # A namespace with a colon belongs to one step of the main namespace. Skip it if that step is old.
-                if ":" in namespace and main and snapshot.ref.id < main[-1]:
+                if ":" in namespace and snapshot.ref.id < oldest:
                     continue
                 kept.add(snapshot.ref)
                 missing = set(rebuilt(snapshot) if snapshot.state else ())
@@ -253,10 +373,14 @@ class AsyncSnapshots:
         marked = {mark["key"].removeprefix(parts + UNUSED): mark for mark in marks}
         await self._sweep(thread, {piece: mark["version"] for piece, mark in marked.items() if piece not in protected})
 
+    async def _barrier(self) -> bool:
+        """Syncs the space with every member. Returns False if one is absent."""
+        barrier = await self._access.find("barrier", timeoutMs=BARRIER_MS)
+        return barrier is not None and not barrier["missing"]
+
     async def _sweep(self, thread: str, due: Mapping[str, str]) -> None:
         """Deletes marked pieces that no snapshot refers to. `due` has the version of each mark."""
-        barrier = await self._access.find("barrier", timeoutMs=BARRIER_MS) if due else None
-        if barrier is None or barrier["missing"]:
+        if not due or not await self._barrier():
             return
         # No host can start to refer to these pieces without writing them again, and all earlier references are here.
         found, results = await self._thread(thread)
@@ -283,7 +407,10 @@ class AsyncSnapshots:
     async def delete(self, thread: str) -> None:
         for key in [key for key in self._last.copy() if key[0] == thread]:
             self._last.pop(key, None)
+        heads = await self._heads(thread)
         await delete_all(self._access, *(f"{kind}/{path_of(thread)}" for kind in ("checkpoints", "writes", "parts")))
+        if heads:
+            await delete_keys(self._access, [_head_key(thread)], announce=[_head_key(thread)])
 
 
 async def _neighbours(snapshots: AsyncIterable[Snapshot], size: int) -> AsyncIterator[Sequence[Snapshot]]:
@@ -306,9 +433,8 @@ def _batches(pieces: Collection[str]) -> Sequence[Sequence[str]]:
     return [ordered[at : at + PIECES_PER_TRANSACTION] for at in range(0, len(ordered), PIECES_PER_TRANSACTION)]
 
 
-def _drop_oldest(threads: dict[Any, Any]) -> None:
-    if len(threads) > MAX_CACHED_THREADS:
-        threads.pop(list(threads)[0], None)  # noqa: RUF015 - one step, whatever other threads do
+def _head_key(thread: str) -> str:
+    return f"threads/{path_of(thread)}"[:-1]
 
 
 def _parts(ref: CheckpointRef) -> str:

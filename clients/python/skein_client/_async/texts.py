@@ -54,11 +54,13 @@ class AsyncTexts:
         required: Iterable[str] = (),
         based_on: Mapping[str, str] | None = None,
         is_followed: bool = False,
+        settings: Mapping[str, Value] = {},
     ) -> None:
         """
         Writes the pieces, then the entries that refer to them, so a reader finds either the whole text or nothing. The
         first transaction also applies the operations in `first`. Each transaction fails unless the entries in
-        `required`, and those that `first` has written, still exist. `based_on` is the precondition of the last one.
+        `required`, and those that `first` has written, still exist. `based_on` is the precondition of the last one,
+        and `settings` are further fields of its request.
         """
         existing = dict.fromkeys(required, "*")
         batch: list[str] = []
@@ -74,7 +76,7 @@ class AsyncTexts:
                 is_followed = False  # The graph may have stopped in the meantime, so no later write can be assumed.
             batch.append(digest)
         if batch or operations:
-            await self._transact(first, batch, operations, {**existing, **(based_on or {})}, is_followed)
+            await self._transact(first, batch, operations, {**existing, **(based_on or {})}, is_followed, **settings)
 
     async def _transact(
         self,
@@ -83,6 +85,7 @@ class AsyncTexts:
         operations: Sequence[Operation],
         based_on: Mapping[str, str],
         is_followed: bool,
+        **settings: Value,
     ) -> None:
         pieces = [setting(self._prefix + digest, self._pieces[digest]) for digest in digests]
         # Setting an equal value writes nothing, which saves storing a file twice. But only a new write survives a
@@ -92,12 +95,12 @@ class AsyncTexts:
         # store each mark as a premise, although a concurrent marking is harmless.
         unmarked: list[Operation] = [{"key": mark, "type": "set", "op": "remove", "values": []} for mark in marks]
         try:
-            await transact(self._access, [*first, *unmarked, *pieces, *operations], based_on, is_followed)
+            await transact(self._access, [*first, *unmarked, *pieces, *operations], based_on, is_followed, **settings)
         except TypeMismatchError:
             if not marks:
                 raise
             deletions = map(deletion, [*marks, *(piece["key"] for piece in pieces)])
-            await transact(self._access, [*first, *deletions, *pieces, *operations], based_on, is_followed)
+            await transact(self._access, [*first, *deletions, *pieces, *operations], based_on, is_followed, **settings)
 
 
 async def read_text(access: AsyncAccess, prefix: str, stored: StoredText) -> str:
@@ -128,16 +131,18 @@ async def transact(
     operations: Sequence[Operation],
     based_on: Mapping[str, str] | None = None,
     is_followed: bool = False,
+    **settings: Value,
 ) -> None:
     """`is_followed` declares that a later write will wait for the disk, which makes this one durable too."""
-    settings = omit_none(basedOn=based_on or None, durability="memory" if is_followed else None)
+    settings |= omit_none(basedOn=based_on or None, durability="memory" if is_followed else None)
     check_durable(await access.send(access.scope.write_call("transact", operations=operations, **settings)))
 
 
-async def delete_keys(access: AsyncAccess, keys: Sequence[str]) -> None:
+async def delete_keys(access: AsyncAccess, keys: Sequence[str], **settings: Value) -> None:
     for start in range(0, len(keys), DELETIONS_PER_TRANSACTION):
-        await transact(access, [deletion(key) for key in keys[start : start + DELETIONS_PER_TRANSACTION]])
+        await transact(access, [deletion(key) for key in keys[start : start + DELETIONS_PER_TRANSACTION]], **settings)
 
 
-async def delete_all(access: AsyncAccess, *prefixes: str) -> None:
-    await delete_keys(access, [entry["key"] for prefix in prefixes async for entry in access.entries(prefix)])
+async def delete_all(access: AsyncAccess, *prefixes: str, **settings: Value) -> None:
+    keys = [entry["key"] for prefix in prefixes async for entry in access.entries(prefix)]
+    await delete_keys(access, keys, **settings)

@@ -69,10 +69,11 @@ class Log:
         ]
         if seen is None:
             operations.append(setting(f"logs/{self._path}", self._names))
+        announced = [self.path, *(operation["key"] for operation in also)]
         based_on = {} if once is None else {f"{self.path}once/{id}": ""}
         operations += [setting(marker, name) for marker in based_on]
         try:
-            texts.write(operations, based_on=based_on)
+            texts.write(operations, based_on=based_on, settings={"announce": announced})
         except VersionMismatchError:
             if once is None:
                 raise
@@ -81,7 +82,8 @@ class Log:
         return True
 
     def read(self, page_size: int = PAGE_ITEMS) -> Iterator[LogBatch]:
-        """Yields the appended batches, newest first."""
+        """Yields the appended batches, newest first, having waited for the appends that other hosts have completed."""
+        self._access.get(self.path, None, latest=True)
         ids: set[str] = set()
         for entry in self._access.entries(self._items, page_size):
             name = entry["key"][len(self._items) :]
@@ -133,7 +135,7 @@ class Log:
             value = omit_none(items=texts.add(json_of(rest)), after=last.after, framework=self._framework)
             change = setting(key, value) if rest else deletion(key)
             try:
-                texts.write([change], based_on={key: last.version})
+                texts.write([change], based_on={key: last.version}, settings={"announce": [self.path]})
                 return item
             except VersionMismatchError:
                 continue
@@ -142,7 +144,8 @@ class Log:
     def clear(self) -> None:
         """Deletes the log and all logs nested under it."""
         self._seen = None
-        delete_all(self._access, f"log/{self._path}", f"logs/{self._path}")
+        self._access.get(self.path, None, latest=True)
+        delete_all(self._access, f"log/{self._path}", f"logs/{self._path}", announce=[self.path])
 
 
 def logs(space: HasScope, *names: str) -> Iterator[tuple[str, ...]]:

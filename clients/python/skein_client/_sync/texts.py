@@ -55,11 +55,13 @@ class Texts:
         required: Iterable[str] = (),
         based_on: Mapping[str, str] | None = None,
         is_followed: bool = False,
+        settings: Mapping[str, Value] = {},
     ) -> None:
         """
         Writes the pieces, then the entries that refer to them, so a reader finds either the whole text or nothing. The
         first transaction also applies the operations in `first`. Each transaction fails unless the entries in
-        `required`, and those that `first` has written, still exist. `based_on` is the precondition of the last one.
+        `required`, and those that `first` has written, still exist. `based_on` is the precondition of the last one,
+        and `settings` are further fields of its request.
         """
         existing = dict.fromkeys(required, "*")
         batch: list[str] = []
@@ -75,7 +77,7 @@ class Texts:
                 is_followed = False  # The graph may have stopped in the meantime, so no later write can be assumed.
             batch.append(digest)
         if batch or operations:
-            self._transact(first, batch, operations, {**existing, **(based_on or {})}, is_followed)
+            self._transact(first, batch, operations, {**existing, **(based_on or {})}, is_followed, **settings)
 
     def _transact(
         self,
@@ -84,6 +86,7 @@ class Texts:
         operations: Sequence[Operation],
         based_on: Mapping[str, str],
         is_followed: bool,
+        **settings: Value,
     ) -> None:
         pieces = [setting(self._prefix + digest, self._pieces[digest]) for digest in digests]
         # Setting an equal value writes nothing, which saves storing a file twice. But only a new write survives a
@@ -93,12 +96,12 @@ class Texts:
         # store each mark as a premise, although a concurrent marking is harmless.
         unmarked: list[Operation] = [{"key": mark, "type": "set", "op": "remove", "values": []} for mark in marks]
         try:
-            transact(self._access, [*first, *unmarked, *pieces, *operations], based_on, is_followed)
+            transact(self._access, [*first, *unmarked, *pieces, *operations], based_on, is_followed, **settings)
         except TypeMismatchError:
             if not marks:
                 raise
             deletions = map(deletion, [*marks, *(piece["key"] for piece in pieces)])
-            transact(self._access, [*first, *deletions, *pieces, *operations], based_on, is_followed)
+            transact(self._access, [*first, *deletions, *pieces, *operations], based_on, is_followed, **settings)
 
 
 def read_text(access: Access, prefix: str, stored: StoredText) -> str:
@@ -129,16 +132,18 @@ def transact(
     operations: Sequence[Operation],
     based_on: Mapping[str, str] | None = None,
     is_followed: bool = False,
+    **settings: Value,
 ) -> None:
     """`is_followed` declares that a later write will wait for the disk, which makes this one durable too."""
-    settings = omit_none(basedOn=based_on or None, durability="memory" if is_followed else None)
+    settings |= omit_none(basedOn=based_on or None, durability="memory" if is_followed else None)
     check_durable(access.send(access.scope.write_call("transact", operations=operations, **settings)))
 
 
-def delete_keys(access: Access, keys: Sequence[str]) -> None:
+def delete_keys(access: Access, keys: Sequence[str], **settings: Value) -> None:
     for start in range(0, len(keys), DELETIONS_PER_TRANSACTION):
-        transact(access, [deletion(key) for key in keys[start : start + DELETIONS_PER_TRANSACTION]])
+        transact(access, [deletion(key) for key in keys[start : start + DELETIONS_PER_TRANSACTION]], **settings)
 
 
-def delete_all(access: Access, *prefixes: str) -> None:
-    delete_keys(access, [entry["key"] for prefix in prefixes for entry in access.entries(prefix)])
+def delete_all(access: Access, *prefixes: str, **settings: Value) -> None:
+    keys = [entry["key"] for prefix in prefixes for entry in access.entries(prefix)]
+    delete_keys(access, keys, **settings)
