@@ -14,7 +14,7 @@ import { checkResponses, rowsOf } from './inspect.ts'
 import { Ledger, type Item } from './ledger.ts'
 import { RunHistory, rebuild } from './rebuild.ts'
 import { checkEffect } from './tasks/checker.ts'
-import { make, Model, Workload, type Operation } from './workload.ts'
+import { make, Model, scratchDeletion, Workload, type Operation } from './workload.ts'
 
 const tables = { entry: 5, writer: 7, log: 8, segment: 9, leaf: 10, expiry: 11 }
 
@@ -81,6 +81,26 @@ test('a run without a fault has no findings', async () => {
   expect(await model.compare(node)).toEqual([])
   const memory = new RunHistory()
   expect([...memory.observe(stored), ...memory.observe(stored)]).toEqual([])
+})
+
+test('a deletion that a kill interrupts is not mistaken for an earlier one', async () => {
+  await using killed = await openNode({ memory: true })
+  const sessions = await Sessions.open(killed)
+  const run = new Ledger()
+  const write = async (name: string, operation: Operation): Promise<void> => {
+    run.issue(name, operation)
+    const { outcome, durable } = make(killed, operation, name, sessions)
+    run.made(name, outcome)
+    await durable
+  }
+  const parts = [{ kind: 'incr', key: 'counter/0', amount: 1 }] as const
+  const increment = { kind: 'write', space: 'scratch', agent: 'ann', durability: 'memory', parts } as const
+  await write('stored write', increment)
+  await write('stored deletion', scratchDeletion(killed))
+  const stored = rebuild(await rowsOf(killed))
+  await write('lost write', increment)
+  run.issue('interrupted deletion', scratchDeletion(killed))
+  expect(run.settle(stored).findings).toEqual([])
 })
 
 describe('finds a fault in the rows:', () => {

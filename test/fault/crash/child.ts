@@ -10,7 +10,7 @@ import { prng } from '../../../src/base/prng.ts'
 import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import type { InjectedFault } from './jobs.ts'
 import { openWithFault } from './inject.ts'
-import { largeWrite, make, pad, Workload, type Operation, type Outcome } from './workload.ts'
+import { largeWrite, make, pad, scratchDeletion, Workload, type Operation, type Outcome } from './workload.ts'
 
 export interface ChildOptions {
   readonly dir: string
@@ -119,7 +119,7 @@ async function main(orders: ChildOptions): Promise<void> {
   } else if (special !== undefined) {
     await sleep(20 + chance.below(100))
     report({ is: 'special' })
-    await write(special === 'prune' ? { kind: 'prune' } : { kind: 'delete-space', space: 'scratch' })
+    await write(special === 'prune' ? { kind: 'prune' } : scratchDeletion(node))
   }
   if (closeAfterMs === undefined) await sleep(maxLifetimeMs)
   else await sleep(closeAfterMs)

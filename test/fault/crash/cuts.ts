@@ -16,7 +16,7 @@ import { inspect } from './inspect.ts'
 import { count, type Counters, type Job, type Progress, type Report, type Violation } from './jobs.ts'
 import { Ledger } from './ledger.ts'
 import { injectBelowStore, nodeOver, faultyStore } from './inject.ts'
-import { make, pad, Workload, type Operation } from './workload.ts'
+import { make, pad, scratchDeletion, Workload, type Operation } from './workload.ts'
 
 /** A captured state, with what the driver knew at that time. */
 export interface Moment {
@@ -94,7 +94,7 @@ export async function runScript({ dir, scratch, commits, chance, name, job }: Sc
       const lazy = Math.floor(commit / 20) % 2 === 1
       const durability = chance.chance(lazy ? 0.1 : 0.5) ? 'disk' : 'os'
       const acknowledged: Promise<unknown>[] = []
-      if (chance.chance(0.02)) acknowledged.push(write({ kind: 'delete-space', space: 'scratch' }))
+      if (chance.chance(0.02)) acknowledged.push(write(scratchDeletion(node)))
       else if (prunes && chance.chance(0.03)) acknowledged.push(write({ kind: 'prune' }))
       if (chance.chance(0.2)) pad(node, chance)
       for (let burst = 1 + chance.below(6); burst > 0; burst--) {

@@ -144,16 +144,12 @@ class Presence {
 
   fateOf({ name, operation, outcome }: Item): Fate {
     if (operation.kind === 'prune') return 'unknown'
-    if (outcome === undefined) {
-      if (operation.kind === 'write') return this.#reasons.has(name) ? 'survived' : 'lost'
-      // It was the last operation. So if the space is deleted and has no successor, that was its effect.
-      const last = [...this.#spaces.values()].filter((space) => space.name === operation.space).at(-1)
-      return last?.deleted === true ? 'survived' : 'lost'
-    }
-    const { dot, generation, error } = outcome
-    if (error !== undefined) return 'rejected'
+    if (outcome?.error !== undefined) return 'rejected'
+    if (operation.kind === 'delete-space')
+      return this.#spaces.get(`${operation.space}#${operation.generation}`)?.deleted === true ? 'survived' : 'lost'
+    if (outcome === undefined) return this.#reasons.has(name) ? 'survived' : 'lost'
+    const { dot, generation } = outcome
     const space = this.#spaces.get(`${operation.space}#${generation}`)
-    if (operation.kind === 'delete-space') return space?.deleted === true ? 'survived' : 'lost'
     if (dot === undefined) return 'changed nothing'
     if (space === undefined) return 'lost'
     if (space.deleted) return 'went with its space'

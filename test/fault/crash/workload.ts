@@ -45,7 +45,14 @@ export interface Write {
   readonly parts: readonly Part[]
 }
 
-export type Operation = Write | { readonly kind: 'delete-space'; readonly space: string } | { readonly kind: 'prune' }
+interface SpaceDeletion {
+  readonly kind: 'delete-space'
+  readonly space: string
+  /** Tells this deletion from earlier ones, even if the process dies before it reports an outcome. */
+  readonly generation: number
+}
+
+export type Operation = Write | SpaceDeletion | { readonly kind: 'prune' }
 
 /** The immediate result of the operation. */
 export interface Outcome {
@@ -87,10 +94,8 @@ export function make(node: SkeinNode, operation: Operation, reason: string, sess
     if (operation.kind === 'prune') {
       return { outcome: { atMs }, durable: node.prune({ retentionMs: 0, retentionBytes: 0 }) }
     }
+    if (operation.kind === 'delete-space') return { outcome: { atMs }, durable: node.deleteSpace(operation.space) }
     const { generation } = node.space(operation.space).status()
-    if (operation.kind === 'delete-space') {
-      return { outcome: { generation, atMs }, durable: node.deleteSpace(operation.space) }
-    }
     const { agent, durability, ttlMs, parts } = operation
     const settings = { agent, durability, reason, local: true, ...(ttlMs !== undefined && { ttlMs }) }
     const space = node.space(operation.space).as(settings)
@@ -178,6 +183,11 @@ export function largeWrite(kind: 'append' | 'delete', name: string): Write {
   return { kind: 'write', space: 'work', agent: 'ann', durability: 'disk', parts: [part] }
 }
 
+/** Deletes the present generation of the space `scratch`. */
+export function scratchDeletion(node: SkeinNode): Operation {
+  return { kind: 'delete-space', space: 'scratch', generation: node.space('scratch').status().generation }
+}
+
 interface Reservation {
   readonly space: string
   readonly key: string
@@ -206,7 +216,7 @@ export class Workload {
     if (this.#habits.hasLargeEntry === true && count % 40 === 0)
       return largeWrite(node.space('work').has(largeKey) ? 'delete' : 'append', `${this.#name}.${count}`)
     if (this.#habits.prunes && chance.chance(0.01)) return { kind: 'prune' }
-    if (this.#habits.deletesSpaces && chance.chance(0.008)) return { kind: 'delete-space', space: 'scratch' }
+    if (this.#habits.deletesSpaces && chance.chance(0.008)) return scratchDeletion(node)
     const space = chance.pick(spaces)
     const agent = chance.pick(['ann', 'bob', 'cyd'])
     const durability = chance.pick(['os', 'disk'] as const)
