@@ -212,7 +212,8 @@ function logNames(db: string): string[] {
     .sort()
 }
 
-function listing(db: string): string {
+/** Describes LevelDB's files. It differs whenever one of them has changed. */
+export function listing(db: string): string {
   return fs
     .readdirSync(db)
     .sort()

@@ -12,6 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { backup, openNode, restore, SkeinError, type SkeinNode } from '../../../src/index.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { Sessions } from '../../../src/service/dedup/sessions.ts'
+import { listing } from './disk.ts'
 import { Findings } from './findings.ts'
 import { checkResponses, failure, inspect } from './inspect.ts'
 import { count, type Counters, type Job, type Progress, type Report } from './jobs.ts'
@@ -198,19 +199,20 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
   return { figures, violations }
 }
 
-/**
- * LevelDB may delete a file while it is being copied, which a kill could not cause. Then everything is copied again.
- */
+/** Copies the state that a kill would leave. If LevelDB changes its files meanwhile, everything is copied again. */
 function copyAll(from: string, to: string): void {
-  for (let left = 5; ; left--) {
+  const db = join(from, 'db')
+  for (let left = 100; left > 0; left--) {
+    const before = listing(db)
     try {
       cpSync(from, to, { recursive: true })
-      return
+      if (listing(db) === before) return
     } catch (error) {
-      if (left === 0 || (error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
-      rmSync(to, { recursive: true, force: true })
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     }
+    rmSync(to, { recursive: true, force: true })
   }
+  throw new Error(`${db} kept changing while it was copied`)
 }
 
 function system(command: string, args: readonly string[]): void {
