@@ -175,12 +175,12 @@ async function shownInConflicts({ conflicts }: SkeinClient, space: string): Prom
   return shown
 }
 
-/** Removes what differs between two runs on one backend. */
+/** Removes what differs between two runs on one backend: ids, times, and the host's folder and device. */
 function normalize(text: string): string {
   return text
     .replaceAll(/[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}/g, 'UUID')
     .replaceAll(/\d{4}-\d\d-\d\dT[\d:.]+/g, 'TIME')
-    .replaceAll(/host-\d/g, 'HOST')
+    .replaceAll(/host-\d|device_id\W+[\da-f]{64}/g, 'HOST')
 }
 
 function describeDifference(stock = '', skein = ''): string | undefined {
