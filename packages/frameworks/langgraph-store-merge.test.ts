@@ -38,6 +38,12 @@ let items = 0
 const order = { status: 'open', notes: [], address: { city: 'Lima', zip: '1' } }
 const storeOf = (client: number): SkeinStore => new SkeinStore(clients[client]!.space('memory'))
 
+const largeFile = (author: string): Value => ({ content: author.repeat(90_000), author })
+/** The author of a large file, if it is whole. */
+const authorOf = (file: Value | null): unknown =>
+  file?.['content'] === largeFile(String(file?.['author']))['content'] && file?.['author']
+const longTextsOf = async (id: string) => (await clients[0]!.space('memory').set(`long/${id}`).get()).value
+
 async function newItem(value: Value | null = order) {
   const key = `order-${++items}`
   const id = `memory/orders//${key}`
@@ -104,6 +110,30 @@ describe.each([
     expect([(await item.get())['notes'], await item.conflict()]).toEqual([['both'], undefined])
   })
 
+  test('have one conflict with both whole versions if they rewrite a large file', async () => {
+    const item = await race(
+      () => largeFile('ada'),
+      () => largeFile('bob'),
+      { content: '', author: '' },
+    )
+    const store = storeOf(0)
+    // A later put collects nothing that a side needs.
+    await item.put(store, { ...(await item.get(store)), read: true })
+    const sides = await store.sidesOf((await item.conflict())!)
+    expect(
+      Object.entries(sides)
+        .map(([name, value]) => [name, authorOf(value)])
+        .sort(),
+    ).toEqual([
+      ['ada', 'ada'],
+      ['bob', 'bob'],
+    ])
+    await item.resolve({ kind: 'pick', side: 'ada' })
+    await item.put(store, { ...(await item.get(store)), read: false })
+    expect([authorOf(await item.get()), await item.conflict()]).toEqual(['ada', undefined])
+    expect(await longTextsOf(item.id)).toHaveLength(1)
+  })
+
   test('have a conflict if both count to the same number', async () => {
     const count: Change = (value) => ({ n: Number(value['n']) + 1 })
     expect(await (await race(count, count, { n: 1 })).conflict()).toMatchObject({ rule: 'field' })
@@ -147,6 +177,37 @@ describe.each([
     await deleted.resolve({ kind: 'pick', side: 'deletion' })
     expect([await deleted.get(), await deleted.conflict()]).toEqual([undefined, undefined])
   })
+})
+
+test('a large field that one agent rewrites, and another leaves unchanged, is no conflict', async () => {
+  const [item, ada, bob] = [await newItem(largeFile('old')), storeOf(0), storeOf(1)]
+  const [, value] = await Promise.all([item.get(ada), item.get(bob)])
+  await item.put(ada, largeFile('ada'))
+  await item.put(bob, { ...value, read: true })
+  const merged = await item.get()
+  expect([authorOf(merged), merged['read'], await item.conflict()]).toEqual(['ada', true, undefined])
+  expect(await longTextsOf(item.id)).toHaveLength(1)
+})
+
+test('a large value that one side of a partition has discarded is whole if the other has picked it', async () => {
+  const [item, ada, bob] = [await newItem(), storeOf(0), storeOf(1)]
+  await Promise.all([item.get(ada), item.get(bob)])
+  await item.put(ada, largeFile('ada'))
+  await item.put(bob, largeFile('bob'))
+  await fleet.converged()
+  const { id, revision } = (await item.conflict())!
+  await fleet.partition([0], [1])
+  await fleet.nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, reason: 'older' })
+  await item.resolve({ kind: 'pick', side: 'bob' })
+  await item.put(bob, { ...(await item.get(bob)), read: true })
+  await fleet.heal()
+  await fleet.converged()
+  await item.put(bob, { ...(await item.get(bob)), read: false })
+  expect(
+    Object.values(await ada.sidesOf((await item.conflict())!))
+      .map(authorOf)
+      .sort(),
+  ).toEqual(['ada', 'bob'])
 })
 
 test('[M65] a second put follows the first, but has not seen what others wrote before it', async () => {

@@ -139,7 +139,7 @@ export class ClientMemory {
    * values set under that key.
    */
   async *list(options: ListOptions = {}): AsyncGenerator<MemoryView, void, void> {
-    const { about, key } = options
+    const { about, key } = checkOptions(options, ['about', 'isExact', 'key', 'signal'])
     let absent = about === undefined || key === undefined ? undefined : entryOf(about, key)
     for await (const memory of this.peekList(options)) {
       if (memory.id === absent) absent = undefined
@@ -150,8 +150,10 @@ export class ClientMemory {
   }
 
   /** @internal Like `list`, but remembers nothing. */
-  async *peekList(options: ListOptions = {}): AsyncGenerator<MemoryView, void, void> {
-    const { signal, ...rest } = checkOptions(options, ['about', 'isExact', 'key', 'signal'])
+  async *peekList(
+    options: ListOptions & { readonly limit?: number; readonly withEmbeddings?: true } = {},
+  ): AsyncGenerator<MemoryView, void, void> {
+    const { signal, ...rest } = options
     for await (const { memories } of this.#access.pages('memories', rest, signal)) yield* memories
   }
 

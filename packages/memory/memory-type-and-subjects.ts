@@ -13,6 +13,8 @@ export interface Memory {
   readonly reason?: string
   /** The id (entry key) of the memory that this memory corrects. */
   readonly replaces?: string
+  /** What the writer's library keeps beside the value. The node does not interpret it. */
+  readonly annotation?: string
 }
 
 /**

@@ -22,6 +22,15 @@ const about = { ...name, description: 'The subject, such as `customers/bob`.' }
 const id = { ...string, description: 'The entry key of the memory, used to correct or remove it.' }
 const fields: Schema<Readonly<Record<string, unknown>>> = { type: 'object', additionalProperties: true }
 
+const annotation = {
+  ...string,
+  description: 'Any text that a library keeps beside the value. It is never in conflict.',
+}
+const embeddings = {
+  ...fields,
+  description: 'By name, embeddings that a client has computed. They are erased with the value, and never in conflict.',
+}
+
 const rival = object({
   conflict: { ...string, description: 'The id of the open conflict between the two memories.' },
   id,
@@ -43,6 +52,8 @@ export const memoryView = object({
   'expires?': { ...integer, description: 'When it expires.' },
   'reason?': string,
   'replaces?': { ...string, description: 'The memory that this one corrected.' },
+  'annotation?': annotation,
+  'embeddings?': embeddings,
   'isUnconfirmed?': {
     ...boolean,
     description:
@@ -78,6 +89,8 @@ export const newMemory = {
     'replaces?': { ...changedId, description: 'The id of the memory that this one corrects. That memory is removed.' },
     'expires?': { ...integer, description: 'The expiry time in milliseconds since the epoch. Overrides `ttlMs`.' },
     'isDefault?': { ...boolean, description: 'Write the value only if there is none under its key.' },
+    'annotation?': annotation,
+    'embeddings?': embeddings,
   }),
   dependentRequired: { value: ['key'], to: ['text'] },
   not: { required: ['text', 'value'] },
@@ -110,6 +123,7 @@ export const memoryQuery = object({
   'isExact?': { ...boolean, description: 'Exclude descendants.' },
   'key?': { ...string, minLength: 0, maxLength: 4096 },
   'to?': { ...string, description: 'Only relations to this subject.' },
+  'withEmbeddings?': { ...boolean, description: 'Include the `embeddings` of each memory.' },
   ...paging,
   'cursor?': { ...paging['cursor?'], description: 'The `cursor` of the previous page, or the id of any memory.' },
 })

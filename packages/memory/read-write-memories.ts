@@ -3,7 +3,7 @@
  * functions. `packages/memory/storage-layout.ts` defines the records.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { limits, roughSize, SkeinError, type Fields } from '@skein/core/base'
+import { isObject, limits, roughSize, SkeinError, type Fields } from '@skein/core/base'
 import { compareUtf8, PageItems } from '@skein/core/primitives'
 import { checkName } from '@skein/core/handles'
 import { conflictsOf, declareRules } from '@skein/core/conflicts/node'
@@ -28,6 +28,8 @@ import {
 import type { CellSibling, SpaceHandle, Transaction } from '@skein/core'
 import { authorsEntry, parseAuthors, isUnconfirmed, type Authors } from './trusted-authors.ts'
 import {
+  annotationField,
+  embeddingsField,
   entryOf,
   filePrefix,
   isFactEntry,
@@ -129,6 +131,8 @@ export async function changeMemories(
 interface Addition {
   readonly id: string
   readonly memory: Memory
+  /** The field with the client's embeddings, if it has given any. */
+  readonly embedded: Fields
   readonly replaces: string | undefined
   /**
    * True for a plain fact, whose key is derived from its text. Adding a fact again keeps the stored value, whereas a
@@ -140,7 +144,7 @@ interface Addition {
 }
 
 function toAddition(
-  { about, text, to, key, value, replaces: corrected, isDefault = false, expires }: NewMemory,
+  { about, text, to, key, value, replaces: corrected, isDefault = false, expires, annotation, embeddings }: NewMemory,
   reason: string | undefined,
 ): Addition {
   if ((text === undefined) === (value === undefined))
@@ -155,8 +159,10 @@ function toAddition(
     value: (value ?? { text, ...(to !== undefined && { to }) }) as Fields,
     ...(reason !== undefined && { reason }),
     ...(replaces !== undefined && { replaces }),
+    ...(annotation !== undefined && { annotation }),
   }
-  return { id, memory, replaces, isFact: key === undefined, isDefault, expires }
+  const embedded = embeddings === undefined ? {} : { [embeddingsField]: embeddings as Fields }
+  return { id, memory, embedded, replaces, isFact: key === undefined, isDefault, expires }
 }
 
 /** What a writer knew of a memory, as `mergeRecord` takes it. */
@@ -190,7 +196,7 @@ function removeMemory(
 /** Sets a value that is based on a read. */
 function mergeMemory(
   tx: Transaction,
-  { id, memory }: Addition,
+  { id, memory, embedded }: Addition,
   basis: Basis,
 ): { readonly isNew: boolean; readonly version: string } {
   const entry = tx.record(id)
@@ -199,28 +205,34 @@ function mergeMemory(
   const isChanged = !isDeepStrictEqual(basis.before?.['value'], memory.value)
   const { value: _, ...bookkeeping } = memoryRecord(memory)
   if (isChanged) {
-    entry.unset(...['removed', 'replaces', reasonField, vectorField].filter((name) => !(name in bookkeeping)))
+    const outdated = ['removed', 'replaces', reasonField, vectorField, embeddingsField]
+    entry.unset(...outdated.filter((name) => !(name in bookkeeping)))
     entry.set(bookkeeping)
   }
-  const exists = parseMemory(id, entry.get().value) !== undefined
-  if (exists && !isChanged) entry.set({ [pathField]: bookkeeping[pathField] as Fields[string] })
+  const merged = entry.get().value as Fields | undefined
+  const exists = parseMemory(id, merged) !== undefined
+  // These fields take the write's time to live, even if it does not name them, so that they expire with the value.
+  const renewed = Object.entries({ ...merged, ...bookkeeping, ...embedded }).filter(([name]) =>
+    [pathField, annotationField, embeddingsField].includes(name),
+  )
+  if (exists) entry.set(Object.fromEntries(renewed))
   return { isNew: exists && before === undefined, version }
 }
 
 /** Adds a memory and returns whether it is new. Adding a fact again never shortens its lifetime. */
 function addMemory(
   tx: Transaction,
-  { id, memory, isFact, isDefault }: Omit<Addition, 'expires'>,
+  { id, memory, embedded, isFact, isDefault }: Omit<Addition, 'expires'>,
   isShorter: () => boolean,
 ): boolean {
   const entry = tx.record(id)
   const record = entry.get().value as Fields | undefined
   const before = parseMemory(id, record)
-  if (before === undefined) entry.replace(memoryRecord(memory))
+  if (before === undefined) entry.replace({ ...memoryRecord(memory), ...embedded })
   // If the fact already exists, write its stored value back unchanged. `replace` does not rewrite unchanged fields, so
   // the fact keeps its embedding.
   else if (isFact && !isShorter()) entry.replace({ ...record, ...memoryRecord(memory), value: before.value })
-  else if (!isFact && !isDefault) entry.replace(memoryRecord(memory))
+  else if (!isFact && !isDefault) entry.replace({ ...memoryRecord(memory), ...embedded })
   return before === undefined
 }
 
@@ -243,7 +255,16 @@ function declareCorrections({ node }: Service, name: string): void {
 export async function listMemories(
   service: Service,
   caller: Caller,
-  { space, about, isExact = false, key, to, limit = 100, cursor = '' }: ValueOf<typeof memoryQuery>,
+  {
+    space,
+    about,
+    isExact = false,
+    key,
+    to,
+    withEmbeddings = false,
+    limit = 100,
+    cursor = '',
+  }: ValueOf<typeof memoryQuery>,
 ): Promise<Page<MemoryRow>> {
   const handle = readableSpace(service, caller, space)
   const page = new PageItems<MemoryRow>(limit)
@@ -256,10 +277,14 @@ export async function listMemories(
     id.startsWith(prefix) && compareUtf8(id, cursor) > 0 && hasPermission(caller, 'read', space, id)
   const { replica } = service.node
   const ids = to === undefined ? undefined : await memoriesOf(service.node).of(replica.open(space)).relationsTo(to)
+  const toListed = (entry: StoredEntry): ListedMemory => ({
+    id: entry.key,
+    memory: readMemoryRow(entry, withEmbeddings),
+  })
   const rows =
     ids === undefined
-      ? handle.scan(prefix, cursor, (entry) => (isListed(entry.key) ? toListedMemory(entry) : undefined), caller.id)
-      : readCooperatively(service, caller, handle, ids.filter(isListed))
+      ? handle.scan(prefix, cursor, (entry) => (isListed(entry.key) ? toListed(entry) : undefined), caller.id)
+      : readCooperatively(service, caller, handle, ids.filter(isListed), toListed)
   let last = cursor
   for await (const row of rows) {
     if (row === undefined) continue
@@ -285,10 +310,6 @@ interface ListedMemory {
   readonly memory: MemoryRow | undefined
 }
 
-function toListedMemory(entry: StoredEntry): ListedMemory {
-  return { id: entry.key, memory: readMemoryRow(entry) }
-}
-
 /**
  * Reads entries by id, yielding to the scheduler as needed, because thousands of relations may point to one subject.
  */
@@ -297,10 +318,11 @@ async function* readCooperatively(
   caller: Caller,
   handle: SpaceHandle,
   ids: readonly string[],
+  toListed: (entry: StoredEntry) => ListedMemory,
 ): AsyncGenerator<ListedMemory, void, void> {
   for (const id of ids) {
     if (!node.scheduler.tryContinue(caller.id)) await node.yieldToScheduler(caller.id)
-    yield toListedMemory(handle.entry(id))
+    yield toListed(handle.entry(id))
   }
 }
 
@@ -316,15 +338,19 @@ function readableSpace(service: Service, caller: Caller, name: string): SpaceHan
   return service.node.replica.find(name) === undefined ? undefined : service.node.space(name)
 }
 
-function readMemoryRow(entry: StoredEntry): MemoryRow | undefined {
+function readMemoryRow(entry: StoredEntry, withEmbeddings: boolean = false): MemoryRow | undefined {
   const read = readEntry(entry, { wanted: record.id, isListed: true })
   const memory = read && parseMemory(entry.key, read.value)
   if (read === undefined || memory === undefined) return undefined
-  // Ignore the embedding field when finding the last author. A node writes that field automatically.
-  const cells = siblingsOf(entry.cells(record.id)).filter(({ path }) => !Array.isArray(path) || path[0] !== vectorField)
+  // Ignore embeddings when finding the last author. Nodes and searching clients write them automatically.
+  const cells = siblingsOf(entry.cells(record.id)).filter(
+    ({ path }) => !Array.isArray(path) || (path[0] !== vectorField && path[0] !== embeddingsField),
+  )
   const { agent: by, at } = cells.reduce((newest, cell) => (cell.at > newest.at ? cell : newest), cells[0] ?? read.by)
   const { at: createdAt = at, expires = 0 } = creationCell(cells) ?? {}
-  return { id: entry.key, ...memory, by, at, createdAt, version: read.version, ...(expires > 0 && { expires }) }
+  const row = { id: entry.key, ...memory, by, at, createdAt, version: read.version, ...(expires > 0 && { expires }) }
+  const embeddings = withEmbeddings ? (read.value as Fields)[embeddingsField] : undefined
+  return isObject(embeddings) ? { ...row, embeddings } : row
 }
 
 interface FileView {

@@ -1,7 +1,7 @@
 /**
  * Storage layout of a space's memory. Each memory is one record:
  *
- *   memory/<labels of its subject>//<key>   { .skein/path, value, .skein/reason?, replaces? }
+ *   memory/<labels of its subject>//<key>   { .skein/path, value, .skein/reason?, replaces?, .skein/annotation? }
  *
  * The bookkeeping fields have reserved names, so they are never in conflict. A removed fact leaves the tombstone
  * { removed: '', .skein/reason? }, which wins over concurrent adds, until a later add restores the fact. A value under a
@@ -23,6 +23,9 @@ export const filePrefix = 'file/'
 /** The labels of the subject, and the key. It is written when the memory is added, and never changes. */
 export const pathField: string = `${reservedPrefix}path`
 export const reasonField: string = `${reservedPrefix}reason`
+export const annotationField: string = `${reservedPrefix}annotation`
+/** The embeddings that clients compute with their own models, by name. Writing one does not make a client the author. */
+export const embeddingsField: string = `${reservedPrefix}embeddings`
 
 /** The record that names the space's embedding model. */
 export const modelEntry: string = `${reservedPrefix}memory/model`
@@ -83,13 +86,14 @@ function pathInKey(entry: string): string[] {
   return labels.map((label) => (label === '#' ? '' : label.replaceAll(/%(?:25|2F|23)/g, decodeURIComponent)))
 }
 
-export function memoryRecord({ about, key, value, reason, replaces }: Memory): Fields {
+export function memoryRecord({ about, key, value, reason, replaces, annotation }: Memory): Fields {
   const path = [...subjectLabels(about), key]
   return {
     [pathField]: path,
     value,
     ...(reason !== undefined && { [reasonField]: reason }),
     ...(replaces !== undefined && { replaces }),
+    ...(annotation !== undefined && { [annotationField]: annotation }),
   }
 }
 
@@ -103,7 +107,7 @@ export function parseMemory(entry: string, record: unknown): Memory | undefined 
   // An export of version 0.4 has the plain names. An update that met a deletion has no path at all.
   const { [pathField]: path = fields['path'] ?? pathInKey(entry), [reasonField]: reason = fields['reason'] } = fields
   // No cell of the value is left if concurrent writers have each removed some of its fields.
-  const { value = pathField in fields ? {} : undefined, replaces, removed } = fields
+  const { value = pathField in fields ? {} : undefined, replaces, removed, [annotationField]: annotation } = fields
   if (removed !== undefined || !Array.isArray(path) || path.length < 2) return undefined
   if (!path.every((label) => typeof label === 'string') || !isObject(value)) return undefined
   const about = subjectName(path.slice(0, -1))
@@ -115,6 +119,7 @@ export function parseMemory(entry: string, record: unknown): Memory | undefined 
     value,
     ...(typeof reason === 'string' && { reason }),
     ...(typeof replaces === 'string' && { replaces }),
+    ...(typeof annotation === 'string' && { annotation }),
   }
 }
 

@@ -1611,6 +1611,10 @@ class Memory(View):
     reason: str | None
     replaces: str | None
     """The memory that this one corrected."""
+    annotation: str | None
+    """Any text that a library keeps beside the value. It is never in conflict."""
+    embeddings: dict[str, Any] | None
+    """By name, embeddings that a client has computed. They are erased with the value, and never in conflict."""
     is_unconfirmed: bool | None
     """It mentions a subject for which its writer is not an [authorized author](../guide/memory.md#authors-of-facts)."""
     disputed_by: list[MemoryDisputedBy] | None
@@ -1654,6 +1658,10 @@ class NewMemory(TypedDict):
     """The expiry time in milliseconds since the epoch. Overrides `ttlMs`."""
     isDefault: NotRequired[bool]
     """Write the value only if there is none under its key."""
+    annotation: NotRequired[str]
+    """Any text that a library keeps beside the value. It is never in conflict."""
+    embeddings: NotRequired[dict[str, Any]]
+    """By name, embeddings that a client has computed. They are erased with the value, and never in conflict."""
 
 
 class StoredMemory(View):

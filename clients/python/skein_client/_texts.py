@@ -61,10 +61,10 @@ def json_of(value: Value) -> str:
     except (TypeError, ValueError) as error:
         raise TypeError(f"Skein stores JSON, and this value is not JSON: {error}") from error
     # A lone surrogate has no UTF-8 encoding, so it must be escaped.
-    return text if _is_well_formed(text) else json.dumps(value, separators=(",", ":"))
+    return text if is_well_formed(text) else json.dumps(value, separators=(",", ":"))
 
 
-def _is_well_formed(text: str) -> bool:
+def is_well_formed(text: str) -> bool:
     try:
         return bool(text.encode()) or True
     except UnicodeEncodeError:

@@ -19,8 +19,8 @@ Value: TypeAlias = Any
 
 _BYTES_TAG = "$base64"
 _TAG = re.compile(r"\$+base64")
-_MAX_INTEGER = 2**53 - 1
-_LONG_NUMBER = b"0" * len(str(_MAX_INTEGER))
+MAX_INTEGER = 2**53 - 1
+_LONG_NUMBER = b"0" * len(str(MAX_INTEGER))
 _DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 """Finds a long number much faster than a regular expression does."""
 _ENVELOPE_DEPTH = 4
@@ -66,14 +66,14 @@ def dumps(value: Value) -> bytes:
 def loads(text: bytes) -> Any:
     return json.loads(
         text.decode(),
-        object_hook=_from_json if b'$base64"' in text else None,
+        object_hook=from_json if b'$base64"' in text else None,
         parse_int=_parse_number if _LONG_NUMBER in text.translate(_DIGITS_TO_ZERO) else None,
     )
 
 
 def _parse_number(digits: str) -> int | float:
     """A node writes a float below 1e21 without an exponent, and its last digits are then not those of the value."""
-    return float(digits) if abs(number := int(digits)) > _MAX_INTEGER else number
+    return float(digits) if abs(number := int(digits)) > MAX_INTEGER else number
 
 
 def json_of(value: Value) -> Any:
@@ -91,7 +91,7 @@ def _json_of(value: Any, levels_left: int, path: list[object]) -> Any:
     if value is None or isinstance(value, (str, bool)):
         return value
     if isinstance(value, int):
-        if abs(value) > _MAX_INTEGER:
+        if abs(value) > MAX_INTEGER:
             raise invalid("an integer must be at most 2**53 - 1 in size: store a larger one as a string")
         return value
     if isinstance(value, float):
@@ -145,7 +145,20 @@ def dump_model(model: Model) -> Any:
     return model.model_dump(mode="json", by_alias=True, round_trip=True)
 
 
-def _from_json(fields: dict[str, Any]) -> Any:
+def tagged(value: Value) -> Any:
+    """Returns the JSON form of a value without checking it, for JSON that a node does not parse."""
+    if isinstance(value, bytes):
+        return {_BYTES_TAG: b64encode(value).decode()}
+    if is_list(value):
+        return [tagged(item) for item in value]
+    if not is_mapping(value):
+        return value
+    fields = {name: tagged(part) for name, part in value.items()}
+    tag = _tag_of(fields)
+    return fields if tag is None else {f"${tag}": fields[tag]}
+
+
+def from_json(fields: dict[str, Any]) -> Any:
     tag = _tag_of(fields)
     if tag is None:
         return fields

@@ -9,35 +9,64 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Hashable, Iterable
 from threading import current_thread
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from weakref import ref
 
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph.store.base import BaseStore, Op, Result
+from langgraph.store.base import BaseStore, IndexConfig, Op, Result, TTLConfig, ensure_embeddings
 
+from ._async.langgraph_index import AsyncItemIndex
 from ._async.langgraph_store import AsyncItems
 from ._remembered_reads import SOLE_READER, Reader, RememberedReads, Task
+from ._sync.langgraph_index import ItemIndex
 from ._sync.langgraph_store import Items
 
 if TYPE_CHECKING:
-    from . import AsyncSpace, Space
+    from . import AsyncSpace, Space, types
 
 
 class SkeinStore(BaseStore):
-    """Serves blocking and asynchronous calls, with a space of either client."""
+    """Serves blocking and asynchronous calls, with a space of either client. `index` and `ttl` are LangGraph's."""
 
-    def __init__(self, space: Space | AsyncSpace) -> None:
+    supports_ttl = True
+
+    def __init__(
+        self, space: Space | AsyncSpace, *, index: IndexConfig | None = None, ttl: TTLConfig | None = None
+    ) -> None:
+        self.index_config = index
+        self.ttl_config = ttl
+        self.embeddings = ensure_embeddings(index.get("embed")) if index else None
+        blocking_index = async_index = None
+        if index and self.embeddings is not None:
+            # `SqliteStore` has its own name for the setting.
+            paths: Any = index.get("fields") or index.get("text_fields") or "$"
+            fields = [paths] if isinstance(paths, str) else [*paths]
+            blocking_index = ItemIndex(fields, self.embeddings.embed_documents, self.embeddings.embed_query)
+            async_index = AsyncItemIndex(fields, self.embeddings.aembed_documents, self.embeddings.aembed_query)
         # A `put` may follow an `aget`, and the other way round.
         reads = RememberedReads()
-        self._blocking = Items(space, reads)
-        self._async = AsyncItems(space, reads)
+        self._blocking = Items(space, reads, blocking_index)
+        self._async = AsyncItems(space, reads, async_index)
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
-        """Reads see the state before the batch. Writes are applied atomically, and an item's last write wins."""
+        """
+        Reads see the state before the batch, and an item's last write wins. The writes are applied atomically if they
+        fit into one transaction and have the same time to live.
+        """
         return self._blocking.batch(ops, _current_reader())
 
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
         return await self._async.batch(ops, _current_reader())
+
+    def sides_of(self, conflict: types.Conflict) -> dict[str, dict[str, Any] | None]:
+        """
+        Returns, by the name of each side of an item's open conflict, the value that picking it would leave: None for a
+        deletion. The conflict itself shows only the beginning of a long value.
+        """
+        return self._blocking.sides_of(conflict)
+
+    async def asides_of(self, conflict: types.Conflict) -> dict[str, dict[str, Any] | None]:
+        return await self._async.sides_of(conflict)
 
 
 def _current_reader() -> Reader:

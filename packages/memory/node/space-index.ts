@@ -9,7 +9,7 @@
 import type { Authors } from '../trusted-authors.ts'
 import { SkeinError, type Fields } from '@skein/core/base'
 import { monotonicMs, pathOf, record, stampOf, text, type Sibling, type StoredEntry } from '@skein/core/plugin'
-import { filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
+import { embeddingsField, filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
 import { MemoryIndex, type FoundMemory, type MemoryChange, type IndexQuota } from '../memory-index.ts'
 import { parseSpaceModel, encodeEmbedding, vectorField, decodeEmbedding, type SpaceModel } from '../embedding-codec.ts'
 import { meanDirection } from '../embedding-search.ts'
@@ -82,6 +82,8 @@ interface VectorChange {
 const otherSubjectsShare = 1 / 3
 
 const vectorPath = pathOf([vectorField])
+/** The encoded name that follows the first byte in the path of each embedding of a client. */
+const embeddingsName = pathOf([embeddingsField]).slice(1)
 
 /** How long to batch writes into one request to the model. Untuned. */
 const batchDelayMs = 20
@@ -460,11 +462,11 @@ export function readMemoryFile(entry: StoredEntry): {
   }
 }
 
-/** Returns the agent that wrote the newest field. The node that computed the embedding does not count as an author. */
+/** Returns the agent that wrote the newest field. Whoever computed an embedding does not count as an author. */
 function writerOf(entry: StoredEntry): string | undefined {
   let last: Sibling | undefined
   for (const [path, siblings] of entry.cells(record.id).all()) {
-    if (path === vectorPath) continue
+    if (path === vectorPath || path.startsWith(embeddingsName, 1)) continue
     for (const sibling of siblings) if (last === undefined || sibling.time > last.time) last = sibling
   }
   return last?.agent

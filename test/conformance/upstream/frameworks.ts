@@ -111,7 +111,7 @@ function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = 
       const sources = source === undefined ? programs : await sourcesOf(python, source)
       const pytest = ['-m', 'pytest', '-q', '--tb=short', '-p', 'ours', '-p', 'no:cacheprovider', '--asyncio-mode=auto']
       const words = part === 'guide' ? ['ours.py', 'guide', extra] : ['ours.py', extra]
-      const own = ['approvals', 'merges', 'loop'].includes(part) ? [`${part}.py`, extra] : words
+      const own = ['approvals', 'merges', 'loop', 'stores'].includes(part) ? [`${part}.py`, extra] : words
       const program = source === undefined ? own : [...pytest, ...tests]
       const output = await outputOf(python, program, { cwd: sources, env })
       const counts = /^\{"passed".*$/m.exec(output)?.[0]
@@ -243,11 +243,11 @@ export const parts: readonly Part[] = [
     tests: ['tests/test_store.py'],
     replaces: ['SqliteStore'],
     leavesOut: {
-      'the node computes vectors': 'test_vector|test_embed|test_scores|test_non_ascii',
-      'about SQL': 'MIGRATIONS|_escape_glob|_match_pattern|sql_injection_vuln|indexable',
+      'about SQL': 'MIGRATIONS|_escape_glob|_match_pattern|sql_injection_vuln|indexable|sqlite_master',
     },
   }),
   ofPython({ extra: 'langgraph', part: 'merges', min: 10 }),
+  ofPython({ extra: 'langgraph', part: 'stores', min: 16 }),
   ofPython({
     extra: 'openai',
     part: 'session',

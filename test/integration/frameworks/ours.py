@@ -39,7 +39,7 @@ class SqliteStore:
     def from_conn_string(_address, index=None):
         from skein_client.langgraph import SkeinStore
 
-        store = SkeinStore(new_space())
+        store = SkeinStore(new_space(), index=index)
         store.setup = lambda: None
         yield store
 

@@ -87,9 +87,9 @@ class AsyncMemory:
             self._remember(SOLE_READER, absent, None)
 
     async def _peek_list(
-        self, about: str | None = None, key: str | None = None, exact: bool = False
+        self, about: str | None = None, key: str | None = None, exact: bool = False, **options: Any
     ) -> AsyncIterator[types.Memory]:
-        async for page in self._access.pages("memories", about=about, key=key, isExact=exact or None):
+        async for page in self._access.pages("memories", about=about, key=key, isExact=exact or None, **options):
             for memory in page["memories"]:
                 yield types.Memory(memory)
 

@@ -25,14 +25,26 @@ Operation = Mapping[str, Value]
 
 
 class AsyncTexts:
-    """The long texts of one write. `is_pruned` says that pieces under the prefix may be marked for deletion."""
+    """
+    The long texts of one write. `is_pruned` says that pieces under the prefix may be marked for deletion. With
+    `is_anew`, a piece is written even if it exists, and so survives a concurrent deletion.
+    """
 
-    def __init__(self, access: AsyncAccess, prefix: str, known: Iterable[str] = (), *, is_pruned: bool = False) -> None:
+    def __init__(
+        self,
+        access: AsyncAccess,
+        prefix: str,
+        known: Iterable[str] = (),
+        *,
+        is_pruned: bool = False,
+        is_anew: bool = False,
+    ) -> None:
         self._access = access
         self._prefix = prefix
         self._known = frozenset(known)
         """Digests of pieces that need not be written again."""
         self._is_pruned = is_pruned
+        self._is_anew = is_anew
         self._pieces: dict[str, str] = {}
 
     def add(self, text: str, max_inline: int = INLINE_CHARACTERS) -> StoredText:
@@ -85,6 +97,8 @@ class AsyncTexts:
         is_followed: bool,
     ) -> None:
         pieces = [setting(self._prefix + digest, self._pieces[digest]) for digest in digests]
+        if self._is_anew:
+            first = [*first, *(deletion(piece["key"]) for piece in pieces)]
         # Setting an equal value writes nothing, which saves storing a file twice. But only a new write survives a
         # concurrent deletion, so marked pieces are deleted and written again.
         marks = [self._prefix + UNUSED + digest for digest in digests] if self._is_pruned else []

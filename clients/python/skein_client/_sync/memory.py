@@ -88,9 +88,9 @@ class Memory:
             self._remember(SOLE_READER, absent, None)
 
     def _peek_list(
-        self, about: str | None = None, key: str | None = None, exact: bool = False
+        self, about: str | None = None, key: str | None = None, exact: bool = False, **options: Any
     ) -> Iterator[types.Memory]:
-        for page in self._access.pages("memories", about=about, key=key, isExact=exact or None):
+        for page in self._access.pages("memories", about=about, key=key, isExact=exact or None, **options):
             for memory in page["memories"]:
                 yield types.Memory(memory)
 
