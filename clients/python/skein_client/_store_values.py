@@ -42,16 +42,16 @@ class _Stored(NamedTuple):
     texts: Mapping[str, str]
 
 
-def plain(value: Any) -> Value:
+def plain(value: Any, keeps_infinity: bool = False) -> Value:
     """Returns a copy that is JSON data, converted as by LangGraph's stores for SQL. It may contain `bytes` too."""
     if isinstance(value, Enum):
         return plain(value.value)
     if isinstance(value, float):
-        return float(value) if isfinite(value) else None
+        return float(value) if keeps_infinity or isfinite(value) else None
     if value is None or isinstance(value, (str, int, bytes)):
         return value
     if is_mapping(value):
-        return {_name_of(plain(name)): plain(part) for name, part in value.items()}
+        return {_name_of(plain(name)): plain(part, keeps_infinity) for name, part in value.items()}
     if is_list(value):
         return [plain(item) for item in value]
     if isinstance(value, (date, time)):

@@ -239,7 +239,7 @@ export const parts: readonly Part[] = [
   ofPython({
     extra: 'langgraph',
     part: 'store',
-    min: 76,
+    min: 96,
     source: 'langgraph-checkpoint-sqlite==3.1.2',
     tests: ['tests/test_store.py'],
     replaces: ['SqliteStore'],

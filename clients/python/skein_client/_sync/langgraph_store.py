@@ -184,7 +184,7 @@ class Items(Memory):
     def _search(self, op: SearchOp, reads: dict[str, types.Memory | None]) -> builtins.list[SearchItem]:
         """A query orders the items, and excludes none. Items that it does not rank come last, the newest first."""
         index = self._index if op.query else None
-        expected = plain(op.filter or {})
+        expected = plain(op.filter or {}, keeps_infinity=True)
         matches: list[_Found] = []
         for memory in self._candidates(name_of(op.namespace_prefix) or None, op.query):
             found = self._load(_Found(memory)) if index or expected else _Found(memory)
