@@ -21,7 +21,7 @@ import type {
 import { isObject, limits, SkeinError, type Fields } from '@skein/core/base'
 import type { ClientSpace } from '@skein/client'
 import { memoryOf, type ClientMemory, type MemoryView } from '@skein/memory/client'
-import { embeddingsField, entryOf } from '@skein/memory/layout'
+import { embeddingsField, entryOf, memoryPrefix } from '@skein/memory/layout'
 import { maxNameCharacters, subjectLabels, subjectName } from '@skein/memory/names'
 import type { MemoryReader } from '@skein/memory/reads'
 import { sha256Of } from './chunked-strings.ts'
@@ -133,7 +133,7 @@ export class SkeinStore extends BaseStore {
     super()
     this.#space = space
     this.#memory = memoryOf(space)
-    this.#longValues = new LongValues(space, digestOf)
+    this.#longValues = new LongValues(space, memoryPrefix, digestOf)
     this.#index = index && new ItemIndex(index)
     this.#ttl = ttl
     this.indexConfig = index

@@ -24,13 +24,15 @@ export type Texts = ReadonlyMap<string, string>
 
 export class LongValues {
   readonly #space: ClientSpace
+  readonly #prefix: string
   readonly #digestOf: (value: unknown) => string | undefined
   #sweptAtMs = -Infinity
 
-  /** `digestOf` returns the digest of the text to which the value of a field refers. */
-  constructor(space: ClientSpace, digestOf: (value: unknown) => string | undefined) {
+  /** Serves the records under `prefix`. `digestOf` returns the digest of the text to which the value of a field refers. */
+  constructor(space: ClientSpace, prefix: string, digestOf: (value: unknown) => string | undefined) {
     // A piece must outlive the value that refers to it, whatever time to live the space gives to writes.
     this.#space = space.access.settings.ttlMs === undefined ? space : space.as({ ttlMs: limits.ttlMs })
+    this.#prefix = prefix
     this.#digestOf = digestOf
   }
 
@@ -62,7 +64,7 @@ export class LongValues {
       // Only uploads add garbage, so only they sweep.
       if (uploads.length === 0 || Date.now() - this.#sweptAtMs < sweepIntervalMs) return
       this.#sweptAtMs = Date.now()
-      for await (const { key } of this.#space.entries(inventoryPrefix))
+      for await (const { key } of this.#space.entries(inventoryPrefix + this.#prefix))
         await ignoringFailure(() => this.#collect(key.slice(inventoryPrefix.length)))
     })
   }

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 from ._async.access import AsyncAccess
+from ._async.long_values import AsyncLongValues
 from ._async.space import AsyncSpace
 from ._async.texts import AsyncTexts, Operation, read_text
+from ._errors import NotFoundError
 from ._scope import scope_of
-from ._texts import json_of
+from ._texts import StoredText, digest_of, json_of, pieces_of
+from ._values import Value, is_list
 from .log import AsyncLog, logs_async
 from .versions import check_framework
 
@@ -34,6 +38,8 @@ __all__ = ["SkeinSessionService", "take_turn"]
 
 CREATED = "createdAt"
 """The only field of each log's first item, which is not an event: the session's creation time."""
+INLINE_CHARACTERS = 4_000
+"""A longer value of the state is cut into pieces, so that one change can have many keys."""
 
 
 class SkeinSessionService(BaseSessionService):
@@ -42,34 +48,57 @@ class SkeinSessionService(BaseSessionService):
     def __init__(self, space: Space | AsyncSpace) -> None:
         self._space = space
         self._access = AsyncAccess(scope_of(space))
+        self._shared_values = AsyncLongValues(
+            scope_of(space), "log/", lambda key: f"{key.removesuffix('state')}parts/", _digest_in
+        )
 
     def _log(self, names: tuple[str, ...]) -> AsyncLog:
         return AsyncLog(self._space, *names, framework="google-adk")
 
     async def _state(self, prefix: str, *names: str) -> dict[str, Any]:
         path = AsyncLog(self._space, *names).path
-        # Other sessions write the shared state.
-        entry = await self._access.get(f"{path}state", None, latest=len(names) < 3)
-        fields: dict[str, Any] = entry["value"] if entry else {}
-        parts = f"{path}parts/"
-        return {prefix + key: json.loads(await read_text(self._access, parts, text)) for key, text in fields.items()}
+        parts, version = f"{path}parts/", None
+        while True:
+            # Other sessions write the shared state.
+            entry = await self._access.get(f"{path}state", None, latest=len(names) < 3)
+            if entry is None:
+                return {}
+            try:
+                texts = {key: await read_text(self._access, parts, text) for key, text in entry["value"].items()}
+                return {prefix + key: json.loads(text) for key, text in texts.items()}
+            except NotFoundError:
+                # A write may have replaced a long value since the entry was read.
+                if entry["version"] == version:
+                    raise
+                version = entry["version"]
 
-    async def _changes(self, names: tuple[str, ...], state: Mapping[str, Any]) -> list[Operation]:
-        """Returns the operations that store a state change."""
+    @asynccontextmanager
+    async def _changing(self, names: tuple[str, ...], state: Mapping[str, Any]) -> AsyncGenerator[list[Operation]]:
+        """
+        Yields the operations that store a state change. The pieces of a session's own values are deleted with it.
+        Shared state outlives the sessions, so its pieces are deleted when their value has been replaced.
+        """
         operations: list[Operation] = []
+        shared: dict[str, dict[str, str]] = {}
         for prefix, owner in ((State.APP_PREFIX, names[:1]), (State.USER_PREFIX, names[:2]), ("", names)):
             scopes = (State.APP_PREFIX, State.USER_PREFIX, State.TEMP_PREFIX)
             keys = [key for key in state if (key.startswith(prefix) if prefix else not key.startswith(scopes))]
+            if not keys:
+                continue
             path = AsyncLog(self._space, *owner).path
-            texts = AsyncTexts(self._access, f"{path}parts/")
-            fields = {
-                key[len(prefix) :]: texts.add(json_of(to_jsonable_python(state[key], fallback=str)), 4_000)
-                for key in keys
-            }
-            if fields:
+            values = {key[len(prefix) :]: json_of(to_jsonable_python(state[key], fallback=str)) for key in keys}
+            if prefix:
+                fields = {key: _stored_shared(text) for key, text in values.items()}
+                shared[f"{path}state"] = {
+                    digest: values[key] for key, field in fields.items() if (digest := _digest_in(field))
+                }
+            else:
+                texts = AsyncTexts(self._access, f"{path}parts/")
+                fields = {key: texts.add(text, INLINE_CHARACTERS) for key, text in values.items()}
                 await texts.write([])
-                operations.append({"key": f"{path}state", "type": "record", "op": "set", "fields": fields})
-        return operations
+            operations.append({"key": f"{path}state", "type": "record", "op": "set", "fields": fields})
+        async with self._shared_values.writing(shared):
+            yield operations
 
     async def _session(self, names: tuple[str, ...], items: list[Any]) -> Session:
         app, user, id = names
@@ -84,7 +113,9 @@ class SkeinSessionService(BaseSessionService):
     ) -> Session:
         id = (session_id or "").strip() or str(uuid4())
         names, created = (app_name, user_id, id), {CREATED: time.time()}
-        if not await self._log(names).append([created], once="created", also=await self._changes(names, state or {})):
+        async with self._changing(names, state or {}) as changes:
+            is_new = await self._log(names).append([created], once="created", also=changes)
+        if not is_new:
             raise AlreadyExistsError(f"Session with id {id} already exists.")
         return await self._session(names, [created])
 
@@ -132,6 +163,19 @@ class SkeinSessionService(BaseSessionService):
             raise SessionNotFoundError(f"Session {session.id} not found.")
         item = stored.model_dump(mode="json", exclude_none=True)
         delta = stored.actions.state_delta if stored.actions else {}
-        await log.append([item], once=json_of(item), also=await self._changes(names, delta))
+        async with self._changing(names, delta) as changes:
+            await log.append([item], once=json_of(item), also=changes)
         session.last_update_time = event.timestamp
         return await super().append_event(session, event)
+
+
+def _stored_shared(text: str) -> StoredText:
+    """Names the pieces of a long value under the digest of the whole, where `AsyncLongValues` stores them."""
+    if len(text) <= INLINE_CHARACTERS:
+        return text
+    digest = digest_of(text)
+    return [f"{digest}/{digest_of(piece)}" for piece in pieces_of(text)]
+
+
+def _digest_in(field: Value) -> str | None:
+    return str(field[0]).partition("/")[0] if is_list(field) and field else None

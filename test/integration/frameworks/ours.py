@@ -257,6 +257,17 @@ async def adk() -> None:
             return
         raise AssertionError
 
+    async def shared_state_keeps_only_its_present_pieces() -> None:
+        shared = SkeinSessionService(space := new_space())
+        session = await shared.create_session(**app)
+        for letter in "abc":
+            delta = {"user:notes": letter * 300_000}
+            await shared.append_event(session, Event(author="ada", actions=EventActions(state_delta=delta)))
+        _texts._recent.clear()
+        assert await shared.get_user_state(**app) == {"notes": "c" * 300_000}
+        pieces = [entry.value for entry in space.entries("log/shop/ada/@parts/") if isinstance(entry.value, str)]
+        assert set("".join(pieces)) == {"c", '"'}
+
     contracts = (
         an_unknown_session_is_none,
         a_session_is_read_as_it_was_created,
@@ -266,6 +277,7 @@ async def adk() -> None:
         the_last_events_are_read,
         sessions_are_listed_by_their_last_change,
         a_deleted_session_takes_no_events,
+        shared_state_keeps_only_its_present_pieces,
     )
     for contract in contracts:
         try:

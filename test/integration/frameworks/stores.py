@@ -170,7 +170,12 @@ def large_values():
     space = new_space()
     store = SkeinStore(space)
     wide = {f"f{at}": at for at in range(12_000)}
-    for value in (wide, dict.fromkeys("abcd", "x" * 250_000), {"file": bytes(300_000)}, {"content": "line 😀\n" * 700_000}):
+    for value in (
+        wide,
+        dict.fromkeys("abcd", "x" * 250_000),
+        {"file": bytes(300_000)},
+        {"content": "line 😀\n" * 700_000},
+    ):
         store.put(("files",), "f", value)
         _texts._recent.clear()  # as in the program of another host
         assert [item.value for item in store.search(("files",))] == [value]

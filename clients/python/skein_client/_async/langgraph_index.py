@@ -84,6 +84,8 @@ def storable(embeddings: Embeddings) -> Embeddings:
 
 def _cosine(unit: Sequence[float], packed: bytes) -> float:
     if len(packed) != 4 * len(unit):
-        raise ValueError(f"the embedding of the query has {len(unit)} dimensions, but that of a text {len(packed) // 4}")
+        raise ValueError(
+            f"the embedding of the query has {len(unit)} dimensions, but that of a text {len(packed) // 4}"
+        )
     vector: tuple[float, ...] = struct.unpack(f"<{len(unit)}f", packed)
     return float(sum(map(mul, unit, vector))) / (hypot(*vector) or 1)

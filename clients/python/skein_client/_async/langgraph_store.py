@@ -95,7 +95,7 @@ class AsyncItems(AsyncMemory):
         super().__init__(AsyncAccess(scope_of(space)))
         self._reads = reads
         self._index = index
-        self._long_values = AsyncLongValues(scope_of(space), digest_in)
+        self._long_values = AsyncLongValues(scope_of(space), "memory/", lambda id: f"long-parts/{id}/", digest_in)
 
     async def batch(self, ops: Iterable[Op], reader: Reader) -> builtins.list[Result]:
         results: list[Result] = []

@@ -21,8 +21,6 @@ from .texts import AsyncTexts, Operation, deletion, read_text, setting, transact
 
 INVENTORY_PREFIX = "long/"
 """Precedes a record's key in that of its inventory: the set of its texts' digests, and of the uploads in progress."""
-PIECES_PREFIX = "long-parts/"
-"""Precedes a record's key in those of its texts' pieces, and of the list of each text's pieces."""
 ABANDONED_AFTER_MS = 86_400_000
 """An upload that began this long ago has lost its writer."""
 SWEEP_INTERVAL_S = 600
@@ -32,21 +30,28 @@ BARRIER_MS = 2_000
 
 
 class AsyncLongValues:
-    """`digest_in` returns the digest of the text to which the value of a field refers."""
+    """
+    Serves the records under `prefix`. `parts_of` maps a record's key to the prefix of its texts' entries, and
+    `digest_in` returns the digest of the text to which the value of a field refers.
+    """
 
-    def __init__(self, scope: Scope, digest_in: Callable[[Value], str | None]) -> None:
+    def __init__(
+        self, scope: Scope, prefix: str, parts_of: Callable[[str], str], digest_in: Callable[[Value], str | None]
+    ) -> None:
         # A piece must outlive the value that refers to it, whatever time to live the space gives to writes.
         settings = {name: value for name, value in scope.settings.items() if name != "ttlMs"}
         self._access = AsyncAccess(Scope(scope.core, scope.space, scope.definition, settings))
+        self._prefix = prefix
+        self._parts_of = parts_of
         self._digest_in = digest_in
         self._swept_at = -inf
 
     async def read(self, key: str, digest: str) -> str:
         """Raises `NotFoundError` if the text was deleted, because the value that referred to it has been replaced."""
-        pieces = await self._access.get(_list_key(key, digest), "register")
+        pieces = await self._access.get(self._parts_of(key) + digest, "register")
         if pieces is None:
             raise error_of("not_found", f"a long value of {key} was deleted")
-        return await read_text(self._access, f"{_list_key(key, digest)}/", pieces["value"])
+        return await read_text(self._access, f"{self._parts_of(key)}{digest}/", pieces["value"])
 
     @asynccontextmanager
     async def writing(self, records: Mapping[str, Mapping[str, str]]) -> AsyncGenerator[None]:
@@ -70,14 +75,14 @@ class AsyncLongValues:
             # Only uploads add garbage, so only they sweep.
             if uploads and time.monotonic() - self._swept_at >= SWEEP_INTERVAL_S:
                 self._swept_at = time.monotonic()
-                async for entry in self._access.entries(INVENTORY_PREFIX):
+                async for entry in self._access.entries(INVENTORY_PREFIX + self._prefix):
                     with suppress(SkeinError):
                         await self._collect(entry["key"].removeprefix(INVENTORY_PREFIX))
 
     async def _upload(self, key: str, digest: str, text: str) -> str:
         """Writes every entry anew, even if it exists, because only a new write survives a concurrent collection."""
         upload = f"{digest} {time.time_ns() // 1_000_000} {uuid4()}"
-        list_key = _list_key(key, digest)
+        list_key = self._parts_of(key) + digest
         texts = AsyncTexts(self._access, f"{list_key}/", is_anew=True)
         pieces = texts.add(text, 0)
         await transact(self._access, [_change(key, "add", upload), deletion(list_key), setting(list_key, pieces)])
@@ -99,7 +104,7 @@ class AsyncLongValues:
         # An upload that this node has seen since has changed the inventory. One that it has not seen survives.
         access = AsyncAccess(self._access.scope.with_settings({"local": True}))
         unchanged = {INVENTORY_PREFIX + key: inventory["version"]}
-        lists = [_list_key(key, digest) for digest in unused]
+        lists = [self._parts_of(key) + digest for digest in unused]
         for list_key in lists:
             entry = await access.get(list_key, "register")
             deletions = [deletion(f"{list_key}/{piece}") for piece in set(entry["value"] if entry else ())]
@@ -116,10 +121,6 @@ class AsyncLongValues:
         if record.get("conflicts"):
             return set()
         return digests - {self._digest_in(sibling["value"]) for sibling in record["siblings"]}
-
-
-def _list_key(key: str, digest: str) -> str:
-    return f"{PIECES_PREFIX}{key}/{digest}"
 
 
 def _change(key: str, operation: str, *elements: str) -> Operation:

@@ -96,7 +96,7 @@ class Items(Memory):
         super().__init__(Access(scope_of(space)))
         self._reads = reads
         self._index = index
-        self._long_values = LongValues(scope_of(space), digest_in)
+        self._long_values = LongValues(scope_of(space), "memory/", lambda id: f"long-parts/{id}/", digest_in)
 
     def batch(self, ops: Iterable[Op], reader: Reader) -> builtins.list[Result]:
         results: list[Result] = []
