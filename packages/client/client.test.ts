@@ -236,8 +236,15 @@ test('values that JSON would silently change are rejected, as are invalid names'
     expect(() => here.register('k').set(value as never), typeof value).toThrow(SkeinError)
   }
   expect(() => space.register('k').set(new Uint16Array(1) as never)).toThrow(/not JSON data/)
+  for (const value of ['日'.repeat(90_000), [new Uint8Array(300_000)]]) {
+    const advice = /^k: a value must have at most 262144 bytes, not \d+: cut it into smaller parts/
+    expect(() => space.register('k').set(value)).toThrow(advice)
+    expect(() => space.record('k').set({ a: { value } })).toThrow(advice)
+    expect(() => space.transact((tx) => tx.log('k').append(value))).toThrow(advice)
+  }
   // The node would close the connection for a request above its limit in bytes.
-  await expect(space.register('k').set('日'.repeat(800_000)).durable).rejects.toMatchObject({
+  const parts = Array.from({ length: 10 }, () => '日'.repeat(80_000))
+  await expect(space.log('k').append(...parts).durable).rejects.toMatchObject({
     code: 'too_large',
     message: expect.stringContaining('entry "k" in space "s"') as string,
   })
@@ -308,7 +315,7 @@ test('a write that is rejected before it is sent does not delay later ones', asy
   await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
-  expect(await errorCode(space.register('k').set('日'.repeat(800_000)).durable)).toBe('too_large')
+  expect(await errorCode(space.text('k').insert(0, '日'.repeat(800_000)).durable)).toBe('too_large')
   const count = limits.sessionResponses
   for (let i = 0; i < count; i++) space.counter('n').incr()
   await client.flush()

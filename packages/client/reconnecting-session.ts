@@ -743,7 +743,7 @@ function countJsonParts(text: string): number {
 function tooLarge({ space, key }: Readonly<Record<string, unknown>>, text: string): SkeinError {
   const error = new SkeinError(
     'too_large',
-    `a request of ${text.length} characters is too large for one message, or has too many fields and items`,
+    `a request of ${text.length} characters is too large for one message, or has too many fields and items: split it into several calls`,
   )
   return typeof space === 'string' && typeof key === 'string' ? withEntryContext(error, 'entry', key, space) : error
 }

@@ -23,7 +23,7 @@ import type {
   WriteSettings,
 } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
-import { checkJson } from './check-json.ts'
+import { checkJson, checkSizes } from './check-json.ts'
 import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
@@ -212,6 +212,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
       if (row.length <= maxRowCharacters)
         return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.space, this.#head, id, write))
     }
+    checkSizes(key, type, op, args)
     return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
   }
 

@@ -4,7 +4,7 @@ import { base64Of, fromJson, jsonOf } from '@skein/core/base'
 import { checkOperation, Handles, invalidOption, type Access } from '@skein/core/handles'
 import type { SpaceSchemas } from '@skein/core'
 import type { Remote } from './remote-handles.ts'
-import { checkJson } from './check-json.ts'
+import { checkJson, checkSizes } from './check-json.ts'
 import type { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
@@ -56,6 +56,7 @@ class StagedAccess implements Access<Remote> {
 
   run(key: string, type: string, op: string, args: Arguments): ClientReceipt<unknown> {
     checkJson(args)
+    checkSizes(key, type, op, args)
     if (this.#schemas !== undefined) checkOperation(this.#schemas, key, type, op, args)
     // The request is encoded only after the function has returned, which may change its arguments before then.
     return this.#add({ ...fromJson(JSON.parse(JSON.stringify(jsonOf(args))) as Arguments), key, type, op })

@@ -2,7 +2,7 @@
 import { fromJson, jsonOf, SkeinError } from '@skein/core/base'
 import { checkOptions, splitIntoRequests } from '@skein/core/primitives'
 import type { CallsOf } from '@skein/core/plugin'
-import { checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
+import { checkFieldSizes, checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
 import type { ClientSpace, SkeinClient } from '@skein/client'
 import type { memoryOperations } from './operations.ts'
 import { RememberedReads, soleReader, type RememberedRead, type MemoryReader } from './remembered-reads.ts'
@@ -181,6 +181,7 @@ export class ClientMemory {
     readerOf: (id: string) => MemoryReader = () => soleReader,
   ): Promise<ResponseOf<'changeMemories'>['result']> {
     checkJson(changes)
+    for (const memory of changes.memories ?? []) checkFieldSizes(`memory about ${memory.about}`, memory)
     const based = [...valuesAfter(changes)].flatMap(([id, value]) => {
       const basis = this.#reads.find(readerOf(id), id)
       return basis === undefined ? [] : [{ id, basis, json: value && JSON.stringify(jsonOf(value)) }]

@@ -9,10 +9,10 @@ from typing import Any, Literal, TypedDict
 
 from ._core import Core
 from ._definition import SpaceDefinition
-from ._errors import error_of, invalid
+from ._errors import invalid
 from ._generated import KEY_BYTES, SPACE_NAME_BYTES, VALUE_BYTES, WAIT_MS
 from ._protocol.calls import Call, call_of, row_of
-from ._values import JsonForm, Value, dumps, is_mapping, json_of, min_size, omit_none
+from ._values import JsonForm, Value, check_size, dumps, json_of, leaves, omit_none
 from ._writes import (
     BudgetWrites,
     ClaimWrites,
@@ -127,9 +127,7 @@ class Scope:
     def check(self, key: str, type: str, operation: str, arguments: Mapping[str, Any], may_be_large: bool) -> None:
         """Raises `too_large` or `schema_violation` for a write that is invalid whatever its entry holds."""
         for value in _stored_values(type, operation, arguments) if may_be_large else ():
-            if (size := min_size(value)) > VALUE_BYTES:
-                message = f"{key}: a value must have at most {VALUE_BYTES} bytes, not {size}: split it, or use a text"
-                raise error_of("too_large", message, {"key": key, "limit": VALUE_BYTES})
+            check_size(key, value)
         if self.definition is not None:
             self.definition.check(key, type, operation, arguments)
 
@@ -257,14 +255,6 @@ def _stored_values(type: str, operation: str, arguments: Mapping[str, Any]) -> I
     if type == "register":
         yield arguments.get("value")
     elif type == "record":
-        yield from _leaves(arguments.get("fields"))
+        yield from leaves(arguments.get("fields"))
     elif operation in ("add", "append", "insert"):
         yield from arguments.get("values", ())
-
-
-def _leaves(value: Value) -> Iterator[Value]:
-    if is_mapping(value):
-        for field in value.values():
-            yield from _leaves(field)
-    else:
-        yield value

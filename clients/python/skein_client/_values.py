@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Awaitable, Iterable, Mapping
+from collections.abc import Awaitable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import date, time
 from math import isfinite
 from typing import Any, Protocol, TypeAlias, TypeGuard, runtime_checkable
 
 from ._errors import SkeinError, error_of, invalid
-from ._generated import VALUE_DEPTH
+from ._generated import VALUE_BYTES, VALUE_DEPTH
 
 Value: TypeAlias = Any
 """JSON data: None, booleans, finite numbers, strings, lists and dictionaries. It may contain `bytes` too."""
@@ -175,6 +175,23 @@ def _tag_of(fields: dict[str, Any]) -> str | None:
     """Returns the name of the only field, if that is `base64` after one or more `$`."""
     name = next(iter(fields)) if len(fields) == 1 else None
     return name if name is not None and _TAG.fullmatch(name) else None
+
+
+def check_size(name: str, value: Value) -> None:
+    """Raises `too_large` for a value that a node could not store in one piece."""
+    if (size := min_size(value)) > VALUE_BYTES:
+        advice = "cut it into smaller parts and append each to a log, or store it elsewhere and write its address"
+        message = f"{name}: a value must have at most {VALUE_BYTES} bytes, not {size}: {advice}"
+        raise error_of("too_large", message, {"key": name, "limit": VALUE_BYTES})
+
+
+def leaves(value: Value) -> Iterator[Value]:
+    """Yields the values that a record stores for these fields."""
+    if is_mapping(value):
+        for field in value.values():
+            yield from leaves(field)
+    else:
+        yield value
 
 
 def min_size(value: Value) -> int:

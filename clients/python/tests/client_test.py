@@ -111,6 +111,7 @@ class Handles(WithSpace):
             self.assertRaises(TooLargeError, space.transact, lambda tx: tx.log("k").append(value))
         self.assertRaises(TooLargeError, space.log("k").append, *["x" * 200_000] * 11)
         self.assertRaises(TooLargeError, space.log("k").append, *[0] * 130_000)
+        self.assertRaisesRegex(TooLargeError, "append each to a log", space.memory.add, "x" * 300_000, about="bob")
         with self.assertRaisesRegex(InvalidArgumentError, r"^fields\.due\.0: a value of type datetime"):
             space.record("k").set({"due": [datetime.now()]})
         self.assertRaises(TypeError, space.as_, basedOn="")

@@ -10,7 +10,7 @@ from typing import Any
 from .. import types
 from .._memory_ids import id_of
 from .._remembered_reads import SOLE_READER, Read, Reader, RememberedReads
-from .._values import Value, dumps, loads, omit_none
+from .._values import Value, check_size, dumps, leaves, loads, omit_none
 from .access import AsyncAccess, check_durable
 
 FACTS_PER_TRANSACTION = 200
@@ -122,6 +122,9 @@ class AsyncMemory:
             }
             body = {**body, "reads": reads}
         call = self._access.scope.write_call("changeMemories", **body, **omit_none(ttlMs=ttl_ms))
+        for memory in body.get("memories", ()):
+            for leaf in leaves(memory):
+                check_size(f"memory about {memory.get('about')}", leaf)
         result = check_durable(await self._access.send(call))["result"]
         versions = {each["id"]: each.get("version") for each in (*result["removed"], *result["memories"])}
         for id, basis in bases.items():

@@ -71,7 +71,7 @@ def call_of(operation: str, arguments: Mapping[str, Any], kind: Kind | None = No
         raise error_of(
             "too_large",
             f"a request must have at most {_MAX_CALL_BYTES} bytes and {REQUEST_PARTS} fields and items, and this one "
-            f"has {len(text)} bytes: split it",
+            f"has {len(text)} bytes: split it into several calls",
         )
     call = Call(operation, kind, text, arguments.get("space"))
     call.is_wait = bool(arguments.get("waitMs"))
