@@ -42,6 +42,8 @@ const largeFile = (author: string): Value => ({ content: author.repeat(90_000), 
 /** The author of a large file, if it is whole. */
 const authorOf = (file: Value | null): unknown =>
   file?.['content'] === largeFile(String(file?.['author']))['content'] && file?.['author']
+const authorsOf = (sides: Record<string, Value | null>): Value =>
+  Object.fromEntries(Object.entries(sides).map(([name, file]) => [name, authorOf(file)]))
 const longTextsOf = async (id: string) => (await clients[0]!.space('memory').set(`long/${id}`).get()).value
 
 async function newItem(value: Value | null = order) {
@@ -120,14 +122,7 @@ describe.each([
     // A later put collects nothing that a side needs.
     await item.put(store, { ...(await item.get(store)), read: true })
     const sides = await store.sidesOf((await item.conflict())!)
-    expect(
-      Object.entries(sides)
-        .map(([name, value]) => [name, authorOf(value)])
-        .sort(),
-    ).toEqual([
-      ['ada', 'ada'],
-      ['bob', 'bob'],
-    ])
+    expect(authorsOf(sides)).toEqual({ ada: 'ada', bob: 'bob' })
     await item.resolve({ kind: 'pick', side: 'ada' })
     await item.put(store, { ...(await item.get(store)), read: false })
     expect([authorOf(await item.get()), await item.conflict()]).toEqual(['ada', undefined])
@@ -203,11 +198,7 @@ test('a large value that one side of a partition has discarded is whole if the o
   await fleet.heal()
   await fleet.converged()
   await item.put(bob, { ...(await item.get(bob)), read: false })
-  expect(
-    Object.values(await ada.sidesOf((await item.conflict())!))
-      .map(authorOf)
-      .sort(),
-  ).toEqual(['ada', 'bob'])
+  expect(authorsOf(await ada.sidesOf((await item.conflict())!))).toEqual({ ada: 'ada', bob: 'bob' })
 })
 
 test('[M65] a second put follows the first, but has not seen what others wrote before it', async () => {

@@ -123,7 +123,8 @@ function operation(random: Prng): Operation {
 /** The fields in their order, without times, which differ. Items by their place, since the stock stores differ in order. */
 function comparable(answer: unknown): unknown {
   if (answer === null) return answer
-  if (Array.isArray(answer)) return answer.some(Array.isArray) ? answer : answer.map(comparable).sort()
+  if (Array.isArray(answer))
+    return answer.some(Array.isArray) ? answer : answer.map((item) => String(comparable(item))).sort()
   const { namespace, key, value, score } = answer as SearchItem
   return JSON.stringify([namespace, key, value, score?.toFixed(4)])
 }
@@ -260,7 +261,7 @@ test('values of any size are stored, show their beginning to other readers, and 
   await store.put(['files'], 'h', { content: 'short' })
   expect(await longKeys()).toEqual([])
 
-  await store.batch([...'abcde'].map((key) => ({ namespace: ['batch'], key, value: { field } })))
+  await store.batch(['a', 'b', 'c', 'd', 'e'].map((key) => ({ namespace: ['batch'], key, value: { field } })))
   expect(await store.search(['batch'])).toHaveLength(5)
 })
 
@@ -268,16 +269,15 @@ test('a collection spares an upload in progress, and a reader follows a value th
   const space = client.space('races')
   const [ada, bob] = [new SkeinStore(space), new SkeinStore(space)]
   const [first, second] = ['a', 'b'].map((letter) => ({ content: letter.repeat(270_000) }))
-  const { change, peekList } = ClientMemory.prototype
   onTestFinished(() => void vi.restoreAllMocks())
   vi.spyOn(ClientMemory.prototype, 'change').mockImplementationOnce(async function (this: ClientMemory, ...args) {
     await bob.put(['files'], 'f', { content: 'short' })
-    return change.apply(this, args)
+    return this.change(...args)
   })
   await ada.put(['files'], 'f', first!)
   expect((await ada.get(['files'], 'f'))?.value['content'] === first!.content).toBe(true)
   vi.spyOn(ClientMemory.prototype, 'peekList').mockImplementationOnce(async function* (this: ClientMemory, ...args) {
-    yield* peekList.apply(this, args)
+    yield* this.peekList(...args)
     await bob.put(['files'], 'f', second!)
   })
   expect((await ada.get(['files'], 'f'))?.value['content'] === second!.content).toBe(true)

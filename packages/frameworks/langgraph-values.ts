@@ -134,7 +134,8 @@ export function shapeOf(value: unknown): unknown {
 
 /** Orders the fields of a value as in a shape. After a merge they may differ, and the other fields then come last. */
 export function withShape<T>(value: T, shape: unknown): T {
-  if (Array.isArray(value) && Array.isArray(shape)) return value.map((item, at) => withShape(item, shape[at])) as T
+  if (Array.isArray(value) && Array.isArray(shape))
+    return value.map((item: unknown, at) => withShape(item, shape[at])) as T
   if (!isObject(value) || !isObject(shape)) return value
   const names = [...new Set([...Object.keys(shape), ...Object.keys(value)])].filter((name) =>
     Object.hasOwn(value, name),

@@ -89,7 +89,7 @@ export class LongValues {
     const digestIn = (element: string): string => element.split(' ')[0] as string
     const isInProgress = (element: string): boolean => Date.now() - Number(element.split(' ')[1]) < abandonedAfterMs
     const uploading = new Set(elements.filter(isInProgress).map(digestIn))
-    let unused = await this.#unused(key, new Set(elements.map(digestIn)).difference(uploading))
+    let unused = await this.#unused(key, new Set(elements.map(digestIn).filter((digest) => !uploading.has(digest))))
     // An absent member may have picked a value that is gone here. After the barrier, its decision has arrived.
     if (unused.size === 0 || !(await this.#space.barrier(barrierTimeoutMs))) return
     unused = await this.#unused(key, unused)
@@ -113,7 +113,8 @@ export class LongValues {
     const { siblings = [], conflicts = [] } =
       (await this.#space.access.get(key, 'record', {}, { siblings: true })) ?? {}
     if (conflicts.length > 0) return new Set()
-    return digests.difference(new Set(siblings.map(({ value }) => this.#digestOf(value))))
+    const used = new Set(siblings.map(({ value }) => this.#digestOf(value)))
+    return new Set([...digests].filter((digest) => !used.has(digest)))
   }
 }
 
