@@ -131,7 +131,7 @@ test('[M47] a member that is gone keeps pieces from being deleted until an opera
   expect(await storedDrafts()).toEqual([3, 4])
 }, 120_000)
 
-test('[M47] a DeltaChannel whose ancestors the other side of a partition pruned fails to load', async () => {
+test('[M47] a DeltaChannel is not pruned during a partition, and fails to load if its ancestors are deleted', async () => {
   const { nodes, partition, heal } = await partitionedFleet(2)
   const State = Annotation.Root({
     notes: () =>
@@ -156,7 +156,12 @@ test('[M47] a DeltaChannel whose ancestors the other side of a partition pruned 
   const [trunk, branch] = [await here.getState(thread), await there.getState(thread)]
   expect(branch.values).toEqual({ notes: ['first', 'there'] })
   await heal()
+  expect((await there.getState(trunk.config)).values).toHaveProperty('notes.length', 16)
+  expect((await there.getState(branch.config)).values).toEqual(branch.values)
+  const space = (nodes[1] as SkeinNode).space('s')
+  const parent = (branch.parentConfig?.configurable ?? {})['checkpoint_id'] as string
+  for await (const { key, value } of space.entries('checkpoints/'))
+    if ((value as { id: string }).id === parent) space.delete(key)
   const failure = { code: 'checkpoint_incomplete', details: { thread: 't', channel: 'notes' } }
   await expect(there.getState(branch.config)).rejects.toMatchObject(failure)
-  expect((await there.getState(trunk.config)).values).toHaveProperty('notes.length', 16)
 }, 120_000)
