@@ -33,11 +33,14 @@ const packages = [
 ]
 
 /** A node in a process of its own, as on a host with agents. */
-export async function startNode(dir: string): Promise<{ readonly url: string; readonly close: () => Promise<void> }> {
+export async function startNode(
+  dir: string,
+): Promise<{ readonly url: string; readonly pid: number | undefined; readonly close: () => Promise<void> }> {
   const node = fork(join(here, 'node-process.ts'), [dir])
   const [url] = (await once(node, 'message')) as [string]
   return {
     url,
+    pid: node.pid,
     async close() {
       node.send('close')
       await once(node, 'exit')
@@ -86,6 +89,35 @@ export const inPython: Scenario = {
         ratio('Postgres', Postgres, name === 'a turn' ? { atMost: 1 } : undefined),
         ratio('SQLite', SQLite),
         ...each,
+      ]
+    })
+    return { figures, notes: [packages.join(', ')] }
+  },
+}
+
+export const processorTime: Scenario = {
+  name: 'processor time',
+  measures:
+    'The same graph in Python. A step is a checkpoint with its results, and its time includes that of LangGraph and of the node. With a model, each node of the graph sleeps for 20 ms.',
+  async run(plan: Plan): Promise<Outcome> {
+    if (process.platform !== 'linux') return { figures: [], notes: ["left out: reading the node's clock needs Linux"] }
+    const python = await pythonWith(packages)
+    const times = await inFolder(async (dir) => {
+      const { url, pid, close } = await startNode(join(dir, 'node'))
+      const program = [join(here, 'processor.py'), join(dir, 'graphs.sqlite'), url, `${pid}`, plan.quick ? '2' : '9']
+      const env = { PYTHONPATH: client, PYTHONDONTWRITEBYTECODE: '1' }
+      return JSON.parse(await run(python, program, { env }).finally(close)) as Times
+    })
+    const figures = Object.entries(times).flatMap(([name, all]): Figure[] => {
+      const { Skein = [], SQLite = [] } = all
+      const ratios = Skein.map((ms, at) => ms / (SQLite[at] ?? NaN))
+      return [
+        { name: `${name}, Skein / SQLite`, unit: 'x', value: spread(ratios), goal: { atMost: 1 } },
+        ...Object.entries(all).map(([part, ms]): Figure => ({
+          name: `${name}, ${part}`,
+          unit: 'ms',
+          value: spread(ms),
+        })),
       ]
     })
     return { figures, notes: [packages.join(', ')] }

@@ -10,7 +10,7 @@ import { installPackages, versionsIn } from '../../convergence/competitors/packa
 import { inFolder } from '../../harness/temp-dir.ts'
 import { spread } from '../../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Scenario, Suite } from '../../harness/scenario.ts'
-import { inPython, startNode } from './python.ts'
+import { inPython, processorTime, startNode } from './python.ts'
 
 export interface OpenSaver {
   readonly saver: BaseCheckpointSaver
@@ -154,6 +154,7 @@ export const checkpoints: Suite = {
   description: 'checkpoints of LangGraph in both languages, beside its own checkpointers for SQLite and Postgres',
   scenarios: [
     inPython,
+    processorTime,
     scenario('short notes', { steps: 500, noteCharacters: 64 }, { steps: 100, noteCharacters: 64 }),
     scenario('long notes', { steps: 200, noteCharacters: 1_500 }, { steps: 50, noteCharacters: 1_500 }),
   ],
