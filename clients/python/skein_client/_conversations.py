@@ -55,6 +55,8 @@ class Step:
 
     has_successor: bool | None = None
     """Whether its results are all ordinary. A special result, such as an interrupt or an error, can end the run."""
+    has_child: bool = False
+    """Its successor has been sent, and can carry no further results."""
     is_shared: bool = False
     """The snapshot has been read, so runs on several hosts may be going on from it."""
     is_time_travel: bool = False

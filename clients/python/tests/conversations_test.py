@@ -187,6 +187,36 @@ class States(unittest.TestCase):
         found = [(result.task, result.number, result.value[1][:1]) for result in self.snapshots.results(ref)]
         self.assertEqual(found, [("other", 0, "d"), ("task", -3, "b"), ("task", 0, "a"), ("task", 1, "c")])
 
+    def test_the_next_snapshot_carries_results_and_the_first_ones_still_count(self) -> None:
+        ref, snapshots = CheckpointRef("t/1", "", "1"), AsyncSnapshots(self.space)
+
+        async def step(value: str, id: str) -> None:
+            await asyncio.gather(
+                snapshots.add_results(ref, "task", "", [(0, "x", ("json", value))]),
+                snapshots.put(ref._replace(id=id), "1", {}, {}, ()),
+            )
+            snapshots.step(ref).has_child = False
+
+        with patch("skein_client._async.snapshots.HOLD_S", 3600):
+            asyncio.run(step("a", "2"))
+            asyncio.run(step("b", "3"))
+        self.assertEqual([result.value[1] for result in self.snapshots.results(ref)], ["a"])
+        result, snapshot = (self.space.read(key) for key in ("writes/t%2F1//1/task/0", ref._replace(id="2").key))
+        self.assertEqual(result.version.split("~")[0], snapshot.version.split("~")[0])
+        self.assertIsNotNone(self.values("3"))
+
+    def test_a_thread_goes_on_from_a_slow_clock_and_from_snapshots_that_0_5_wrote(self) -> None:
+        for id, is_old in (("3", True), ("4", False), ("5", True), ("6", True), ("1", False), ("2", False)):
+            parent = self.snapshots.get("t/1")
+            if is_old:
+                names = {"thread": "t/1", "namespace": "", "id": id, **({"parent": parent.ref.id} if parent else {})}
+                self.space.register(CheckpointRef("t/1", "", id).key).set({**names, "state": '{"values":[]}'})
+            else:
+                self.put(id, parent.ref.id)
+                self.snapshots.prune("t/1", 1)
+            self.assertEqual(self.snapshots.get("t/1").ref.id, id)
+        self.assertEqual(self.space.read("threads/t%2F1").concurrent or [], [])
+
     def test_old_snapshots_are_pruned_with_what_only_they_needed(self) -> None:
         shared = "s" * 10_000
         for at in range(1, 7):

@@ -74,6 +74,15 @@ async def until(signal: Signal, is_done: Callable[[], bool]) -> None:
             signal.listeners.discard(wake)
 
 
+async def until_set(stop: Stop, seconds: float) -> None:
+    """Sets `stop` after some time, unless another caller does so first, and waits for that."""
+    timer = loop().call_later(seconds, stop.set)
+    try:
+        await until(stop, stop.is_set)
+    finally:
+        timer.cancel()
+
+
 async def sleep(seconds: float) -> None:
     await asyncio.sleep(seconds)
 

@@ -120,6 +120,13 @@ def until(signal: Signal, is_done: Callable[[], bool]) -> None:
         signal.listeners.discard(woken.set)
 
 
+def until_set(stop: Stop, seconds: float) -> None:
+    woken = threading.Event()
+    with stop.calling(woken.set):
+        woken.wait(seconds)
+    stop.set()
+
+
 def sleep(seconds: float) -> None:
     time.sleep(seconds)
 

@@ -104,6 +104,9 @@ class Checkpoints:
         is_input = metadata.get("source") == "input"
         parent = names.get("checkpoint_id")
         messages = self._messages(ref, parent, checkpoint) if self._shows_messages else ()
+        if "counters_since_delta_snapshot" in metadata:
+            # LangGraph stores a checkpoint only after the results for its delta channels.
+            self._snapshots.holds_results = False
         is_fork = metadata.get("source") == "fork"
         # A copy of a checkpoint gets the parent of the original, and LangGraph reports none of its values as new.
         changed = values if is_fork else new_versions

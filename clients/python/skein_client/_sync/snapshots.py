@@ -9,18 +9,21 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Callable, Collection, Container, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import groupby, islice
 from os.path import commonprefix
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import uuid4
 
 from .._conversations import CheckpointRef, Result, Serialized, Snapshot, Step
 from .._errors import NotFoundError, VersionMismatchError, error_of
 from .._generated import PAGE_ITEMS
 from .._heads import drop_oldest, excerpt_of, heads_in, moving
+from .._protocol.calls import Stop
 from .._scope import HasScope, scope_of
 from .._texts import PIECES_PER_TRANSACTION, UNUSED, StoredText, digests_in, json_of, path_of
 from .._values import Value, omit_none
+from . import driver
 from .access import Access
 from .texts import Texts, Operation, delete_all, delete_keys, deletion, read_text, setting, transact
 
@@ -32,10 +35,21 @@ MAX_STEPS = 10_000
 """Maximum snapshots that are remembered as a `Step`. A graph can run thousands of steps ahead of its writes. Untuned."""
 PASSING_EXCERPT_CHARACTERS = 250
 """Length of the excerpt in a head that the next snapshot is about to replace. Untuned."""
+HOLD_S = 0.02
+"""How long short results wait for the next snapshot of their thread, to share its transaction. Untuned."""
+MAX_CARRIED_RESULTS = 16
+"""Maximum results in the transaction of a snapshot, each of at most `REPEATED_CHARACTERS`. Untuned."""
 BARRIER_MS = 2_000
 """How long pruning waits for members that appear alive. It does not wait for unreachable ones. Untuned."""
 MAX_ATTEMPTS = 3
 """Maximum attempts to store a snapshot while its thread keeps being deleted. Untuned."""
+
+
+class _HeldResults(NamedTuple):
+    thread: str
+    operation: Operation
+    write_alone: Callable[[], driver.Pending[None]]
+    released: Stop
 
 
 class Snapshots:
@@ -46,6 +60,10 @@ class Snapshots:
         self._last: dict[tuple[str, str], Snapshot] = {}
         self._steps: dict[CheckpointRef, Step] = {}
         """The empty id stands for the start of a thread."""
+        self._held: dict[str, _HeldResults] = {}
+        """By the key of their entry. Whichever call removes an item must write it."""
+        self.holds_results = True
+        """Whether results wait briefly for the next snapshot. Disable it if that snapshot waits for them."""
 
     def step(self, ref: CheckpointRef) -> Step:
         step = self._steps.setdefault(ref, Step())
@@ -120,7 +138,24 @@ class Snapshots:
             if before and not before.row.get("isTracked"):
                 operations.append(setting(before.ref.key, {**before.row, "isTracked": True}))
         settings = {} if is_followed else {"announce": [_head_key(ref.thread)]}
-        texts.write(operations, first=first, required=required, is_followed=is_followed, settings=settings)
+        self.step(ref._replace(id=parent or "")).has_child = True
+        keys = [key for key, held in self._held.copy().items() if held.thread == ref.thread][:MAX_CARRIED_RESULTS]
+        carried = {key: held for key in keys if (held := self._held.pop(key, None))}
+        for held in carried.values():
+            held.released.set()
+        try:
+            texts.write(
+                [*(held.operation for held in carried.values()), *operations],
+                first=first,
+                required=required,
+                based_on=dict.fromkeys(carried, ""),
+                is_followed=is_followed,
+                settings=settings,
+            )
+        except VersionMismatchError:
+            for held in carried.values():
+                held.write_alone()
+            raise
         pieces = digests_in(stored_state, *(text for _, text in stored.values()))
         self._cache(Snapshot(ref, parent, row, state, stored, pieces))
 
@@ -255,18 +290,46 @@ class Snapshots:
         Stores a task's results. For ordinary results the first write wins, and for special ones the last.
         `is_interrupt` declares that the run stops at this snapshot, having added `messages`.
         """
-        special = [[result] for result in results if result[0] < 0]
         step = self.step(ref)
-        is_followed = step.has_successor = not special and step.has_successor is not False
+        is_ordinary = all(index >= 0 for index, *_ in results)
+        is_followed = step.has_successor = is_ordinary and step.has_successor is not False
         step.added_lines = excerpt_of([*step.added_lines, *messages])
-        prefix, head_key = f"writes/{path_of(*ref, task)}", _head_key(ref.thread)
         # Runs that share a snapshot write entries of their own, so that only the head shows their fork.
         run = uuid4().hex[:8] if step.is_shared else None
         moves: list[Operation] = []
         # A run that resumes a step and stops in it again writes no snapshot, but is a turn of the thread all the same.
         if is_interrupt and run and ref.namespace == "" and not step.is_time_travel:
             head = {"id": ref.id, "messages": excerpt_of([*step.lines, *step.added_lines]), "run": run}
-            moves, step.head_id = [moving(head_key, head, step.head_id or ref.id)], ref.id
+            moves, step.head_id = [moving(_head_key(ref.thread), head, step.head_id or ref.id)], ref.id
+        write = partial(self._write_results, ref, task, path, results, run, moves, is_followed)
+        is_short = 0 < sum(len(value[1]) for *_, value in results) < REPEATED_CHARACTERS
+        if self.holds_results and is_short and is_followed and run is None:
+            # A request costs more than the entry that it writes, and the next snapshot usually follows at once.
+            key = f"writes/{path_of(*ref, task)}0"
+            operation = setting(key, _row_of(task, path, results, lambda text: text))
+            held = _HeldResults(ref.thread, operation, write, Stop())
+            if self._held.setdefault(key, held) is held:
+                try:
+                    if not step.has_child:
+                        driver.until_set(held.released, HOLD_S)
+                finally:
+                    is_carried = self._held.get(key) is not held or self._held.pop(key, None) is None
+                if is_carried:
+                    return
+        write()
+
+    def _write_results(
+        self,
+        ref: CheckpointRef,
+        task: str,
+        path: str,
+        results: Sequence[tuple[int, str, Serialized]],
+        run: str | None,
+        moves: Sequence[Operation],
+        is_followed: bool,
+    ) -> None:
+        special = [[result] for result in results if result[0] < 0]
+        prefix, head_key = f"writes/{path_of(*ref, task)}", _head_key(ref.thread)
         reads_first = run is not None
         while True:
             stored = [entry for entry in self._access.entries(prefix)] if reads_first else []
@@ -278,9 +341,7 @@ class Snapshots:
             based_on: dict[str, str] = {}
             for group in [*special, ordinary] if ordinary else special:
                 first = min(group[0][0], end)
-                text = json_of([[index, name, *value] for index, name, value in group])
-                end_of_group = max(0, group[-1][0] + 1)
-                row = {"task": task, "path": path, "end": end_of_group, "writes": texts.add(text)}
+                row = _row_of(task, path, group, texts.add)
                 key = f"{prefix}{first}~{run}" if run else f"{prefix}{first}"
                 replaced = [each["key"] for each in stored if each["key"][len(prefix) :].split("~")[0] == str(first)]
                 operations += [*map(deletion, replaced), setting(key, row)]
@@ -432,6 +493,13 @@ def _neighbours(snapshots: Iterable[Snapshot], size: int) -> Iterator[Sequence[S
 def _batches(pieces: Collection[str]) -> Sequence[Sequence[str]]:
     ordered = list(pieces)
     return [ordered[at : at + PIECES_PER_TRANSACTION] for at in range(0, len(ordered), PIECES_PER_TRANSACTION)]
+
+
+def _row_of(
+    task: str, path: str, results: Sequence[tuple[int, str, Serialized]], store: Callable[[str], StoredText]
+) -> Value:
+    text = json_of([[index, name, *value] for index, name, value in results])
+    return {"task": task, "path": path, "end": max(0, results[-1][0] + 1), "writes": store(text)}
 
 
 def _head_key(thread: str) -> str:
