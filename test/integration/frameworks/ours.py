@@ -183,6 +183,25 @@ async def claude() -> None:
     await run_session_store_conformance(lambda: SkeinSessionStore(new_space()))
     counts.update({"=passed": 13, "list_session_summaries is optional": 1})
 
+    space, key = new_space(), {"project_key": "p", "session_id": "s"}
+    here, there = SkeinSessionStore(space), SkeinSessionStore(space)
+
+    async def say(store, text: str, parent: str | None) -> None:
+        await store.append(key, [{"type": "user", "uuid": text, "parentUuid": parent, "message": {"content": text}}])
+
+    # A rewind is no conflict. Two turns that overlap are one, and the picked branch is resumed.
+    for text, parent in (("hello", None), ("mistake", "hello"), ("rewound", "hello")):
+        await here.load(key)
+        await say(here, text, parent)
+    assert not list(client.conflicts.list(space=space.name))
+    await there.load(key)
+    await say(here, "cancel", "rewound")
+    await say(there, "news", "rewound")
+    [conflict] = client.conflicts.list(space=space.name)
+    [side] = [side.name for side in conflict.sides if side.values[0].value["id"] == "cancel"]
+    client.conflicts.resolve(conflict.id, revision=conflict.revision, choice={"kind": "pick", "side": side})
+    assert [entry["uuid"] for entry in await there.load(key)] == ["hello", "rewound", "cancel"]
+
 
 async def adk() -> None:
     """The tests of ADK are not in its package. These are its contracts in our own words."""

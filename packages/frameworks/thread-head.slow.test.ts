@@ -13,19 +13,23 @@ import { MemorySaver, emptyCheckpoint, uuid6, type BaseCheckpointSaver } from '@
 import { expect, onTestFinished, test } from 'vitest'
 import type { Conflict } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
+import { hasPython, python } from '../../test/support/python.test-kit.ts'
 import { connect, type ClientSpace, type SkeinClient } from '../client/index.ts'
 import { cluster } from '../testing/cluster/index.ts'
+import { SkeinChat } from './ai.ts'
 import { SkeinSessionStore } from './claude-sessions.ts'
-import { Log } from './conversation-log.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
+import { SkeinSession } from './openai-session.ts'
 
 /** All clients have one agent name, as the copies of a program do. */
 async function hosts(count: number) {
   const fleet = await cluster(count, { node: { memory: true } })
   onTestFinished(() => fleet.close())
+  const urls: string[] = []
   const clients = await Promise.all(
-    fleet.nodes.map(async (node) => {
+    fleet.nodes.map(async (node, at) => {
       const server = await createHttp({ node, auth: 'none', port: 0 })
+      urls[at] = server.url
       const client = await connect({ node: server.url, agent: 'bot' })
       onTestFinished(() => client.close().then(() => server.close()))
       return client
@@ -40,6 +44,7 @@ async function hosts(count: number) {
   }
   return {
     fleet,
+    urls,
     here,
     there,
     conflicts,
@@ -47,7 +52,7 @@ async function hosts(count: number) {
     partition: () => fleet.partition([0], { mode: 'reset' }),
     /** Returns the messages that each side of the only conflict shows. */
     async sides(): Promise<string[]> {
-      await expect.poll(conflicts).toHaveLength(1)
+      await expect.poll(conflicts, { timeout: 60_000 }).toHaveLength(1)
       const [conflict] = await conflicts()
       return conflict?.sides.map(({ values }) => JSON.stringify(values.map(({ value }) => value))).sort() ?? []
     },
@@ -92,11 +97,6 @@ test('[OW9] a turn sees every turn before it over slow links, from the first one
   await b.answer('4')
   await a.answer('5')
   expect(await b.say('6')).toEqual(['1', '2', '3??', '4', '5', '6'])
-  for (let turn = 0; turn < 4; turn++) {
-    const log = new Log(turn % 2 === 0 ? here : there, 'log')
-    expect(await log.last()).toHaveLength(turn)
-    await log.append([turn])
-  }
   await heal()
   expect(await conflicts()).toEqual([])
 })
@@ -268,4 +268,65 @@ test('[M90] a Claude session that forks is one conflict, a pick selects its bran
   await pick('refund')
   expect([await say(b, 'thanks'), await say(a, 'bye')]).toEqual(['refund', 'thanks'])
   expect(await conflicts()).toEqual([])
+})
+
+type Hosts = Awaited<ReturnType<typeof hosts>>
+
+/** `say` takes a turn on a host, and returns what that turn saw. Returns what a turn sees after a partition. */
+async function playThroughPartition(
+  { fleet, partition, heal }: Hosts,
+  say: (host: number, text: string) => Promise<unknown>,
+): Promise<unknown> {
+  await fleet.delay(15)
+  const texts = ['a', 'b', 'c']
+  for (const [turn, text] of texts.entries()) expect(await say(turn % 2, text)).toEqual(texts.slice(0, turn))
+  await heal()
+  await partition()
+  await say(0, 'here')
+  await say(1, 'there')
+  await heal()
+  return say(0, 'healed')
+}
+
+const merged = ['a', 'b', 'c', 'here', 'there']
+
+test('[OW9] a session sees the turns before it, and has those of both sides after a partition', async () => {
+  const fleet = await hosts(2)
+  const seen = await playThroughPartition(fleet, async (host, content) => {
+    const space = host === 0 ? fleet.here : fleet.there
+    const [chat, session] = [new SkeinChat(space, 'chat'), new SkeinSession(space, 'session')]
+    const [messages, items] = await Promise.all([chat.last(), session.getItems()])
+    expect(items).toEqual(messages)
+    await Promise.all([chat.append([{ role: 'user', content }]), session.addItems([{ role: 'user', content }])])
+    return messages.map((message) => message.content)
+  })
+  expect(seen).toEqual(merged)
+  expect(await fleet.conflicts()).toEqual([])
+})
+
+test.runIf(hasPython)('[OW9] in Python, a log merges both sides, and snapshots fork into one conflict', async () => {
+  const fleet = await hosts(2)
+  using run = python()
+  await run(`
+from skein_client.log import Log
+from skein_client.snapshots import CheckpointRef, Snapshots
+spaces = [connect(url, agent="bot").space("chat") for url in ${JSON.stringify(fleet.urls)}]
+def append(host, text):
+    log = Log(spaces[host], "log")
+    seen = log.last()
+    log.append([text])
+    return seen
+def put(host, text):
+    snapshots = Snapshots(spaces[host])
+    last = snapshots.get("t")
+    seen = last.state["said"] if last else []
+    ref, said = CheckpointRef("t", "", str(time.time_ns())), [*seen, text]
+    snapshots.put(ref, last and last.ref.id, {"said": said}, {}, (), messages=said)
+    snapshots.prune("t", 1)
+    return seen`)
+  expect(await playThroughPartition(fleet, (host, text) => run(`append(${host}, "${text}")`))).toEqual(merged)
+  await playThroughPartition(fleet, (host, text) => run(`put(${host}, "${text}")`))
+  expect(await fleet.sides()).toEqual(expect.arrayContaining([showing('"here"'), showing('there', 'healed')]))
+  await fleet.pick('"here"')
+  expect(await run('put(1, "end")')).toEqual(['a', 'b', 'c', 'here'])
 })
