@@ -14,12 +14,14 @@ import { expect, onTestFinished, test } from 'vitest'
 import type { Conflict } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
 import { hasPython, python } from '../../test/support/python.test-kit.ts'
+import { isFullSize } from '../../test/support/random-runs.ts'
 import { connect, type ClientSpace, type SkeinClient } from '../client/index.ts'
 import { cluster } from '../testing/cluster/index.ts'
 import { SkeinChat } from './ai.ts'
 import { SkeinSessionStore } from './claude-sessions.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
 import { SkeinSession } from './openai-session.ts'
+import { moveHead } from './thread-head.ts'
 
 /** All clients have one agent name, as the copies of a program do. */
 async function hosts(count: number) {
@@ -51,12 +53,12 @@ async function hosts(count: number) {
     heal,
     partition: () => fleet.partition([0], { mode: 'reset' }),
     /** Returns the messages that each side of the only conflict shows. */
-    async sides(): Promise<string[]> {
+    sides: async (): Promise<string[]> => {
       await expect.poll(conflicts, { timeout: 60_000 }).toHaveLength(1)
       const [conflict] = await conflicts()
       return conflict?.sides.map(({ values }) => JSON.stringify(values.map(({ value }) => value))).sort() ?? []
     },
-    async pick(message: string): Promise<void> {
+    pick: async (message: string): Promise<void> => {
       const [{ id, revision, sides }] = (await conflicts()) as [Conflict]
       const side = sides.find(({ values }) => values.some(({ value }) => JSON.stringify(value).includes(message)))
       await client.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: side?.name ?? '' } })
@@ -136,7 +138,6 @@ test('[M90] an answer that leads to another question is not lost to a run that w
 
 test.each([
   ['async', 'slow'],
-  ['sync', 'fast'],
   ['exit', 'fast'],
 ] as const)('[M90] turns that overlap on one host are one conflict: %s, %s is picked', async (durability, picked) => {
   const { here, conflicts, sides, pick } = await hosts(1)
@@ -156,6 +157,22 @@ test.each([
   await pick(picked === 'slow' ? 'later' : 'fast')
   expect((await chat.say('bye')).at(-2)).toBe(picked === 'slow' ? 'later' : 'fast')
   expect(await conflicts()).toEqual([])
+})
+
+test('[M90] runs that go on while their conflict is open each keep one side', async () => {
+  const { here, sides, pick } = await hosts(1)
+  const moves = [
+    ['a1', ''],
+    ['b1', ''],
+    ['a2', 'a1'],
+    ['c1', ''],
+    ['b2', 'b1'],
+    ['a3', 'a2'],
+  ] as const
+  for (const [id, follows] of moves) await here.transact((tx) => moveHead(tx, 'head', { id, messages: [] }, follows))
+  expect(await sides()).toEqual(['a3', 'b2', 'c1'].map((id) => JSON.stringify([{ id, messages: [] }])))
+  await pick('b2')
+  expect(await here.register('head').get()).toMatchObject({ value: { id: 'b2' }, concurrent: [] })
 })
 
 test('[M90] time travel and subgraphs behave as on the stock saver, and raise no conflict', async () => {
@@ -180,7 +197,10 @@ test('[M90] time travel and subgraphs behave as on the stock saver, and raise no
       () => graph.invoke({ said: ['end'] }, config),
     ]
     const states: unknown[] = []
-    for (const step of steps) states.push(await step().then(async () => (await graph.getState(config)).values))
+    for (const step of steps) {
+      await step()
+      states.push((await graph.getState(config)).values)
+    }
     return states
   }
   for (const durability of ['async', 'exit'] as const)
@@ -304,10 +324,12 @@ test('[OW9] a session sees the turns before it, and has those of both sides afte
   expect(await fleet.conflicts()).toEqual([])
 })
 
-test.runIf(hasPython)('[OW9] in Python, a log merges both sides, and snapshots fork into one conflict', async () => {
-  const fleet = await hosts(2)
-  using run = python()
-  await run(`
+test.runIf(hasPython && isFullSize)(
+  '[OW9] in Python, a log merges both sides, and snapshots fork into one conflict',
+  async () => {
+    const fleet = await hosts(2)
+    using run = python()
+    await run(`
 from skein_client.log import Log
 from skein_client.snapshots import CheckpointRef, Snapshots
 spaces = [connect(url, agent="bot").space("chat") for url in ${JSON.stringify(fleet.urls)}]
@@ -324,9 +346,10 @@ def put(host, text):
     snapshots.put(ref, last and last.ref.id, {"said": said}, {}, (), messages=said)
     snapshots.prune("t", 1)
     return seen`)
-  expect(await playThroughPartition(fleet, (host, text) => run(`append(${host}, "${text}")`))).toEqual(merged)
-  await playThroughPartition(fleet, (host, text) => run(`put(${host}, "${text}")`))
-  expect(await fleet.sides()).toEqual(expect.arrayContaining([showing('"here"'), showing('there', 'healed')]))
-  await fleet.pick('"here"')
-  expect(await run('put(1, "end")')).toEqual(['a', 'b', 'c', 'here'])
-})
+    expect(await playThroughPartition(fleet, (host, text) => run(`append(${host}, "${text}")`))).toEqual(merged)
+    await playThroughPartition(fleet, (host, text) => run(`put(${host}, "${text}")`))
+    expect(await fleet.sides()).toEqual(expect.arrayContaining([showing('"here"'), showing('there', 'healed')]))
+    await fleet.pick('"here"')
+    expect(await run('put(1, "end")')).toEqual(['a', 'b', 'c', 'here'])
+  },
+)

@@ -106,7 +106,11 @@ export const processorTime: Scenario = {
       const { url, pid, close } = await startNode(join(dir, 'node'))
       const program = [join(here, 'processor.py'), join(dir, 'graphs.sqlite'), url, `${pid}`, plan.quick ? '2' : '9']
       const env = { PYTHONPATH: client, PYTHONDONTWRITEBYTECODE: '1' }
-      return JSON.parse(await run(python, program, { env }).finally(close)) as Times
+      try {
+        return JSON.parse(await run(python, program, { env })) as Times
+      } finally {
+        await close()
+      }
     })
     const figures = Object.entries(times).flatMap(([name, all]): Figure[] => {
       const { Skein = [], SQLite = [] } = all

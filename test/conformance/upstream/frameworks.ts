@@ -273,6 +273,7 @@ export const parts: readonly Part[] = [
     ofPython({ extra, part: 'approvals' }),
   ]),
   ofJavaScript('@langchain/langgraph', 'checkpointer', 'packages/frameworks/langgraph-checkpointer.test.ts'),
+  ofJavaScript('@langchain/langgraph', 'forks', 'packages/frameworks/thread-head.slow.test.ts'),
   ofJavaScript('@langchain/langgraph', 'store', 'packages/frameworks/langgraph-store.test.ts'),
   ofJavaScript('@openai/agents-core', 'session', 'packages/frameworks/openai.test.ts'),
   claudeSessions,
