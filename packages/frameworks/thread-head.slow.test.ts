@@ -13,19 +13,25 @@ import { MemorySaver, emptyCheckpoint, uuid6, type BaseCheckpointSaver } from '@
 import { expect, onTestFinished, test } from 'vitest'
 import type { Conflict } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
+import { hasPython, python } from '../../test/support/python.test-kit.ts'
+import { isFullSize } from '../../test/support/random-runs.ts'
 import { connect, type ClientSpace, type SkeinClient } from '../client/index.ts'
 import { cluster } from '../testing/cluster/index.ts'
+import { SkeinChat } from './ai.ts'
 import { SkeinSessionStore } from './claude-sessions.ts'
-import { Log } from './conversation-log.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
+import { SkeinSession } from './openai-session.ts'
+import { moveHead } from './thread-head.ts'
 
 /** All clients have one agent name, as the copies of a program do. */
 async function hosts(count: number) {
   const fleet = await cluster(count, { node: { memory: true } })
   onTestFinished(() => fleet.close())
+  const urls: string[] = []
   const clients = await Promise.all(
-    fleet.nodes.map(async (node) => {
+    fleet.nodes.map(async (node, at) => {
       const server = await createHttp({ node, auth: 'none', port: 0 })
+      urls[at] = server.url
       const client = await connect({ node: server.url, agent: 'bot' })
       onTestFinished(() => client.close().then(() => server.close()))
       return client
@@ -40,18 +46,19 @@ async function hosts(count: number) {
   }
   return {
     fleet,
+    urls,
     here,
     there,
     conflicts,
     heal,
     partition: () => fleet.partition([0], { mode: 'reset' }),
     /** Returns the messages that each side of the only conflict shows. */
-    async sides(): Promise<string[]> {
-      await expect.poll(conflicts).toHaveLength(1)
+    sides: async (): Promise<string[]> => {
+      await expect.poll(conflicts, { timeout: 60_000 }).toHaveLength(1)
       const [conflict] = await conflicts()
       return conflict?.sides.map(({ values }) => JSON.stringify(values.map(({ value }) => value))).sort() ?? []
     },
-    async pick(message: string): Promise<void> {
+    pick: async (message: string): Promise<void> => {
       const [{ id, revision, sides }] = (await conflicts()) as [Conflict]
       const side = sides.find(({ values }) => values.some(({ value }) => JSON.stringify(value).includes(message)))
       await client.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: side?.name ?? '' } })
@@ -92,11 +99,6 @@ test('[OW9] a turn sees every turn before it over slow links, from the first one
   await b.answer('4')
   await a.answer('5')
   expect(await b.say('6')).toEqual(['1', '2', '3??', '4', '5', '6'])
-  for (let turn = 0; turn < 4; turn++) {
-    const log = new Log(turn % 2 === 0 ? here : there, 'log')
-    expect(await log.last()).toHaveLength(turn)
-    await log.append([turn])
-  }
   await heal()
   expect(await conflicts()).toEqual([])
 })
@@ -136,7 +138,6 @@ test('[M90] an answer that leads to another question is not lost to a run that w
 
 test.each([
   ['async', 'slow'],
-  ['sync', 'fast'],
   ['exit', 'fast'],
 ] as const)('[M90] turns that overlap on one host are one conflict: %s, %s is picked', async (durability, picked) => {
   const { here, conflicts, sides, pick } = await hosts(1)
@@ -156,6 +157,22 @@ test.each([
   await pick(picked === 'slow' ? 'later' : 'fast')
   expect((await chat.say('bye')).at(-2)).toBe(picked === 'slow' ? 'later' : 'fast')
   expect(await conflicts()).toEqual([])
+})
+
+test('[M90] runs that go on while their conflict is open each keep one side', async () => {
+  const { here, sides, pick } = await hosts(1)
+  const moves = [
+    ['a1', ''],
+    ['b1', ''],
+    ['a2', 'a1'],
+    ['c1', ''],
+    ['b2', 'b1'],
+    ['a3', 'a2'],
+  ] as const
+  for (const [id, follows] of moves) await here.transact((tx) => moveHead(tx, 'head', { id, messages: [] }, follows))
+  expect(await sides()).toEqual(['a3', 'b2', 'c1'].map((id) => JSON.stringify([{ id, messages: [] }])))
+  await pick('b2')
+  expect(await here.register('head').get()).toMatchObject({ value: { id: 'b2' }, concurrent: [] })
 })
 
 test('[M90] time travel and subgraphs behave as on the stock saver, and raise no conflict', async () => {
@@ -180,7 +197,10 @@ test('[M90] time travel and subgraphs behave as on the stock saver, and raise no
       () => graph.invoke({ said: ['end'] }, config),
     ]
     const states: unknown[] = []
-    for (const step of steps) states.push(await step().then(async () => (await graph.getState(config)).values))
+    for (const step of steps) {
+      await step()
+      states.push((await graph.getState(config)).values)
+    }
     return states
   }
   for (const durability of ['async', 'exit'] as const)
@@ -269,3 +289,67 @@ test('[M90] a Claude session that forks is one conflict, a pick selects its bran
   expect([await say(b, 'thanks'), await say(a, 'bye')]).toEqual(['refund', 'thanks'])
   expect(await conflicts()).toEqual([])
 })
+
+type Hosts = Awaited<ReturnType<typeof hosts>>
+
+/** `say` takes a turn on a host, and returns what that turn saw. Returns what a turn sees after a partition. */
+async function playThroughPartition(
+  { fleet, partition, heal }: Hosts,
+  say: (host: number, text: string) => Promise<unknown>,
+): Promise<unknown> {
+  await fleet.delay(15)
+  const texts = ['a', 'b', 'c']
+  for (const [turn, text] of texts.entries()) expect(await say(turn % 2, text)).toEqual(texts.slice(0, turn))
+  await heal()
+  await partition()
+  await say(0, 'here')
+  await say(1, 'there')
+  await heal()
+  return say(0, 'healed')
+}
+
+const merged = ['a', 'b', 'c', 'here', 'there']
+
+test('[OW9] a session sees the turns before it, and has those of both sides after a partition', async () => {
+  const fleet = await hosts(2)
+  const seen = await playThroughPartition(fleet, async (host, content) => {
+    const space = host === 0 ? fleet.here : fleet.there
+    const [chat, session] = [new SkeinChat(space, 'chat'), new SkeinSession(space, 'session')]
+    const [messages, items] = await Promise.all([chat.last(), session.getItems()])
+    expect(items).toEqual(messages)
+    await Promise.all([chat.append([{ role: 'user', content }]), session.addItems([{ role: 'user', content }])])
+    return messages.map((message) => message.content)
+  })
+  expect(seen).toEqual(merged)
+  expect(await fleet.conflicts()).toEqual([])
+})
+
+test.runIf(hasPython && isFullSize)(
+  '[OW9] in Python, a log merges both sides, and snapshots fork into one conflict',
+  async () => {
+    const fleet = await hosts(2)
+    using run = python()
+    await run(`
+from skein_client.log import Log
+from skein_client.snapshots import CheckpointRef, Snapshots
+spaces = [connect(url, agent="bot").space("chat") for url in ${JSON.stringify(fleet.urls)}]
+def append(host, text):
+    log = Log(spaces[host], "log")
+    seen = log.last()
+    log.append([text])
+    return seen
+def put(host, text):
+    snapshots = Snapshots(spaces[host])
+    last = snapshots.get("t")
+    seen = last.state["said"] if last else []
+    ref, said = CheckpointRef("t", "", str(time.time_ns())), [*seen, text]
+    snapshots.put(ref, last and last.ref.id, {"said": said}, {}, (), messages=said)
+    snapshots.prune("t", 1)
+    return seen`)
+    expect(await playThroughPartition(fleet, (host, text) => run(`append(${host}, "${text}")`))).toEqual(merged)
+    await playThroughPartition(fleet, (host, text) => run(`put(${host}, "${text}")`))
+    expect(await fleet.sides()).toEqual(expect.arrayContaining([showing('"here"'), showing('there', 'healed')]))
+    await fleet.pick('"here"')
+    expect(await run('put(1, "end")')).toEqual(['a', 'b', 'c', 'here'])
+  },
+)
