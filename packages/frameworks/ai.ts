@@ -7,7 +7,7 @@ import type { IfBusy, Turn } from './turn.ts'
 const framework = 'ai'
 
 /** The messages of a conversation. `last()` returns them, and `append` adds more. */
-export class SkeinChat extends Log<ModelMessage> {
+export class SkeinChat<Message = ModelMessage> extends Log<Message> {
   readonly #location: readonly [space: ClientSpace, id: string]
 
   constructor(space: ClientSpace, id: string) {
