@@ -108,6 +108,8 @@ export const programs: readonly Program[] = [
       const input = { content: fact, ...(action !== 'add' && { action: 'update', id: sharedId }) }
       return action === 'recall' ? [] : [{ name: 'manage_memory', input }]
     },
+    // Skein stores an embedding in single precision, which changes the last digits of a score.
+    normalize: (text) => text.replaceAll(/(?<=\b0\.\d{5})\d+/g, ''),
   },
   {
     name: 'deepagents',

@@ -5,17 +5,19 @@
  * A driver takes a turn, gives the program its stock backend or Skein's adapter, and runs it. Whatever is logged
  * meanwhile is what the user is told.
  */
+/* oxlint-disable typescript/no-explicit-any, typescript/no-unsafe-assignment, typescript/no-unsafe-call */
+/* oxlint-disable typescript/no-unsafe-member-access, typescript/no-unsafe-return, typescript/no-unsafe-argument */
 import { existsSync } from 'node:fs'
 import { registerHooks } from 'node:module'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { pathToFileURL } from 'node:url'
 import { inspect } from 'node:util'
+import type { UIMessage } from 'ai'
 import { connect } from '../../../../packages/client/index.ts'
 import type { TurnRequest } from './host.ts'
 
 /** The programs and their packages are not installed when this file is type-checked. */
-// oxlint-disable-next-line typescript/no-explicit-any
 type Untyped = any
 
 const [driverName = '', source = '', modules = ''] = process.argv.slice(2)
@@ -32,9 +34,10 @@ registerHooks({
     const { parentURL = '' } = context
     const swap = parentURL.endsWith(`?run=${runs}`) ? swaps.get(specifier) : undefined
     if (swap !== undefined) {
-      const exports = Object.keys(swap).map((name) => `${name}: _${name}`)
-      const aliases = Object.keys(swap).map((name) => `_${name} as ${name}`)
-      const code = `const { ${exports} } = swaps.get('${specifier}'); export { ${aliases} } // ${runs}`
+      const lines = Object.keys(swap).map(
+        (name) => `const _${name} = swaps.get('${specifier}').${name}; export { _${name} as ${name} }`,
+      )
+      const code = [...lines, `// run ${runs}`].join('\n')
       return { url: `data:text/javascript,${encodeURIComponent(code)}`, shortCircuit: true }
     }
     // As in a user's project, the program and the adapters share one copy of the framework.
@@ -154,8 +157,8 @@ const drivers: Readonly<Record<string, (turn: TurnRequest) => Promise<void>>> = 
   async aiSdk(turn) {
     const { SkeinChat } = await import('../../../../packages/frameworks/ai.ts')
     const onSkein = (space: string): Untyped => {
-      const chat = new SkeinChat(client.space(space), turn.conversation)
-      let loaded: readonly unknown[] = []
+      const chat = new SkeinChat<UIMessage>(client.space(space), turn.conversation)
+      let loaded: readonly UIMessage[] = []
       return {
         loadChat: async () => (loaded = await chat.last()),
         saveChat: ({ messages }: Untyped) => chat.append(messages.slice(loaded.length)),

@@ -80,6 +80,7 @@ function environment({ home, modelUrl, nodeUrl, token }: HostOptions): NodeJS.Pr
     HOME: home,
     TMPDIR: home,
     PYTHONPATH: join(import.meta.dirname, '../../../../clients/python'),
+    PYTHONDONTWRITEBYTECODE: '1',
     SKEIN_NODE: nodeUrl,
     SKEIN_TOKEN: token,
     ANTHROPIC_BASE_URL: modelUrl,

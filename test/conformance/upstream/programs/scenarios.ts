@@ -32,15 +32,17 @@ const outputSizes: Readonly<Record<number, number>> = { 2: 300_000, 3: 5_000_000
 const model = new Model()
 let started: Promise<readonly [Fleet, modelUrl: string]> | undefined
 
-const answersIn = (text: string): ReadonlySet<string> => new Set(text.match(/answer-\d+-\d+/g))
-const factsIn = (text: string): ReadonlySet<string> => new Set(text.match(/fact-\d+/g))
+const answersIn = (text: string): readonly string[] => [...new Set(text.match(/answer-\d+-\d+/g))]
+const factsIn = (text: string): readonly string[] => [...new Set(text.match(/fact-\d+/g))]
+const without = (all: readonly string[], some: readonly string[]): readonly string[] =>
+  all.filter((item) => !some.includes(item))
 
 /** A user who talks to the program, and remembers what it has acknowledged. */
 class User {
   /** The answers that the user was given in the conversation. */
-  answers: ReadonlySet<string> = new Set()
+  answers: readonly string[] = []
   /** The facts that the program has stored, except one that the user has replaced. */
-  readonly facts = new Set<string>()
+  facts: readonly string[] = []
   /** All that the model was sent and the user was told. */
   readonly transcript: string[] = []
   readonly space: string | undefined
@@ -71,10 +73,10 @@ class User {
     const told = await hosts[host].turn({ space: this.space, conversation, isFirst, prompt: `question-${number}` })
     if (!told.includes(`answer-${number}-`)) throw new Error(`turn ${number} has no answer: ${told.slice(0, 1000)}`)
     if (program.keeps.includes('turns') && conversation === this.#conversation) {
-      this.answers = this.answers.union(answersIn(told))
+      this.answers = [...this.answers, ...answersIn(told)]
     }
-    if (program.keeps.includes('facts') && action !== 'recall') this.facts.add(intent.fact)
-    if (action === 'rewrite') this.facts.delete(intent.original)
+    if (program.keeps.includes('facts') && action !== 'recall') this.facts = [...this.facts, intent.fact]
+    if (action === 'rewrite') this.facts = without(this.facts, [intent.original])
     this.transcript.push(...requests, told)
     return requests
   }
@@ -91,7 +93,7 @@ async function compareWithStock(deployment: Deployment): Promise<Figures> {
     for (const action of actions) await user.say(host, action)
     const missing = await findMissing(deployment.program, user, host)
     // Two backends that both forget would be equal.
-    if (backend === 'stock' && missing.size > 0) throw new Error(`the stock backend lacks ${[...missing].join(', ')}`)
+    if (backend === 'stock' && missing.length > 0) throw new Error(`the stock backend lacks ${missing.join(', ')}`)
     return user.transcript.map(normalize).map(normalizeOwn)
   }
   // Using both hosts also loads the program on both, so that the turns of the next scenario follow without a pause.
@@ -116,9 +118,9 @@ async function alternateHosts(deployment: Deployment): Promise<Figures> {
   for (const host of [1, 0, 1] as const) {
     const earlier = user.answers
     const [firstRequest = ''] = await user.say(host, 'add')
-    const unseen = earlier.difference(answersIn(firstRequest))
-    if (unseen.size > 0) report(`a turn on host ${host} did not see ${[...unseen].join(', ')}`)
-    if (unseen.size > 0) stale++
+    const unseen = without(earlier, answersIn(firstRequest))
+    if (unseen.length > 0) report(`a turn on host ${host} did not see ${unseen.join(', ')}`)
+    if (unseen.length > 0) stale++
   }
   return { 'stale turns': stale, ...(await audit(deployment, user)) }
 }
@@ -143,34 +145,36 @@ async function partitionHosts(deployment: Deployment): Promise<Figures> {
 async function audit(deployment: Deployment, user: User): Promise<Figures> {
   const { fleet } = deployment
   await fleet.delay(0)
-  const acknowledged = user.answers.size + user.facts.size
-  let inConflict: ReadonlySet<string> = new Set()
-  let lost: ReadonlySet<string> = new Set()
+  const acknowledged = user.answers.length + user.facts.length
+  const inConflict = new Set<string>()
+  const lost = new Set<string>()
   for (const host of [0, 1] as const) {
     await fleet.converged()
     const missing = await findMissing(deployment.program, user, host)
     const shown = await shownInConflicts(fleet.nodes[host], user.space ?? '')
-    inConflict = inConflict.union(missing.intersection(shown))
-    lost = lost.union(missing.difference(shown))
+    for (const item of missing) {
+      if (shown.includes(item)) inConflict.add(item)
+      else lost.add(item)
+    }
   }
   if (lost.size > 0) report(`lost without a conflict: ${[...lost].join(', ')}`)
   return { acknowledged, 'in a conflict': inConflict.size, lost: lost.size }
 }
 
 /** Asks again, and returns the acknowledged answers and facts that the model was not sent. */
-async function findMissing({ keeps }: Program, user: User, host: 0 | 1): Promise<ReadonlySet<string>> {
+async function findMissing({ keeps }: Program, user: User, host: 0 | 1): Promise<readonly string[]> {
   const { answers, facts } = user
   const [history = ''] = keeps.includes('turns') ? await user.say(host, 'recall') : []
   const recalled = keeps.includes('facts') ? await user.recall(host) : []
-  return answers.difference(answersIn(history)).union(facts.difference(factsIn(recalled.join())))
+  return [...without(answers, answersIn(history)), ...without(facts, factsIn(recalled.join()))]
 }
 
-async function shownInConflicts({ conflicts }: SkeinClient, space: string): Promise<ReadonlySet<string>> {
-  let shown: ReadonlySet<string> = new Set()
+async function shownInConflicts({ conflicts }: SkeinClient, space: string): Promise<readonly string[]> {
+  const shown: string[] = []
   for await (const { id } of conflicts.list({ space })) {
     const text = JSON.stringify(await conflicts.get(id, { space }))
     // The messages of a conversation repeat the facts, but do not tell that the store has lost one.
-    shown = shown.union(answersIn(text).size > 0 ? answersIn(text) : factsIn(text))
+    shown.push(...(answersIn(text).length > 0 ? answersIn(text) : factsIn(text)))
   }
   return shown
 }
