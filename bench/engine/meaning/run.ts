@@ -1,4 +1,4 @@
-/** Measures a detector on labelled pairs: the shipped one with any chat model, or a webhook. */
+/** Measures a detector on labelled memories or pairs: the shipped one with any chat model, or a webhook. */
 import { readFile } from 'node:fs/promises'
 import { parseArgs } from 'node:util'
 import type { DetectorSide } from '../../../src/conflicts/meaning/candidate-pairs.ts'
@@ -8,12 +8,8 @@ import { checkResponse } from '../../../src/conflicts/driver/detector-tasks.ts'
 import type { DetectorBody } from '../../../src/conflicts/driver/endpoints.ts'
 import { callEndpoint } from '../../../src/node/egress/call-endpoint.ts'
 import { accuracyAt, pairExample, parsePairs, type Estimate, type LabelledPair, type Scores } from './accuracy.ts'
-import { contradictions, harmless } from './labelled-pairs.ts'
+import { comparedMemories, type ComparedMemories } from './compared-memories.ts'
 
-const builtInPairs: readonly LabelledPair[] = [
-  ...contradictions.map(([a, b]) => ({ a, b, contradiction: true })),
-  ...harmless.map(([a, b]) => ({ a, b, contradiction: false })),
-]
 const thresholds = [...new Set([0.5, 0.7, 0.9, 0.95, 0.99, 0.995, 0.999, defaultThreshold])].sort((a, b) => a - b)
 const defaultShare = 0.05
 const timeoutMs = 300_000
@@ -22,11 +18,12 @@ const maxFirstFailures = 3
 
 const help = `npm run bench -- meaning --url URL [--model NAME] [--pairs FILE] [--share ${defaultShare}] [--verbose]
 
-Asks a detector about labelled pairs, one call at a time, and prints precision and recall for several thresholds.
+Stores labelled memories on a node, and asks a detector about the pairs that the node compares, one call at a time.
+Prints precision and recall for several thresholds.
 
 --url      With --model, the base of an OpenAI-compatible API, such as http://127.0.0.1:8080/v1. The key is read from
            SKEIN_CONFLICT_MODEL_KEY. Without --model, a detector webhook.
---pairs    A file with one pair per line. The default is ${builtInPairs.length} built-in pairs.
+--pairs    A file with one pair per line, to use instead of the memories.
            ${pairExample}
 --share    The share of contradictions that you expect among the compared pairs.
 --verbose  Prints the score of each pair.
@@ -49,12 +46,15 @@ export async function meaning(args: readonly string[]): Promise<number> {
   if (values.help) return (process.stdout.write(help), 0)
   if (url === undefined || !URL.canParse(url)) return fail(`--url must be a URL\n\n${help}`, 2)
   if (!(share > 0 && share < 1)) return fail(`--share must be between 0 and 1, not ${values.share}`, 2)
-  let pairs = builtInPairs
+  let pairs: readonly LabelledPair[] = []
   try {
     if (values.pairs !== undefined) pairs = parsePairs(await readFile(values.pairs, 'utf8'))
   } catch (error) {
     return fail(`cannot use ${values.pairs}: ${(error as Error).message}`, 2)
   }
+  const memories = values.pairs === undefined ? await comparedMemories() : undefined
+  if (memories !== undefined) pairs = memories.pairs
+  const falseAlarms: LabelledPair[] = []
   let tokens = 0
   let failures = 0
   const detect = detectorAt(url, model, (used) => (tokens += used))
@@ -71,18 +71,32 @@ export async function meaning(args: readonly string[]): Promise<number> {
     if (failures === calls && calls === Math.min(maxFirstFailures, pairs.length))
       return fail(`the first ${calls} calls failed: check --url and --model`, 1)
     scores[contradiction ? 'contradictions' : 'harmless'].push(score)
+    if (!contradiction && score >= defaultThreshold) falseAlarms.push({ a, b, contradiction })
     if (verbose)
       process.stdout.write(`${score.toFixed(3)}  ${contradiction ? 'contradiction' : 'harmless     '}  ${a} | ${b}\n`)
   }
   const seconds = (performance.now() - startMs) / 1000
+  for (const { a, b } of memories?.notCompared ?? []) {
+    scores.contradictions.push(0)
+    if (verbose) process.stdout.write(`-      not compared   ${a} | ${b}\n`)
+  }
   const lines = [
     `${model ?? url}: ${scores.contradictions.length} contradictions, ${scores.harmless.length} harmless pairs, ${failures} failed calls`,
     `per pair: ${(seconds / pairs.length).toFixed(2)} s${tokens > 0 ? `, ${Math.round(tokens / pairs.length)} tokens` : ''}`,
+    ...(memories === undefined ? [] : memorySummary(memories, falseAlarms)),
     '',
     ...table(scores, share),
   ]
   process.stdout.write(`${lines.join('\n')}\n`)
   return 0
+}
+
+function memorySummary({ notCompared, undisputed }: ComparedMemories, falseAlarms: readonly LabelledPair[]): string[] {
+  const marked = undisputed.intersection(new Set(falseAlarms.flatMap(({ a, b }) => [a, b])))
+  return [
+    `contradictions that the node did not compare, which count as missed: ${notCompared.length}`,
+    `memories that contradict none, but are marked at the default threshold: ${marked.size} of ${undisputed.size}`,
+  ]
 }
 
 function fail(message: string, status: number): number {
