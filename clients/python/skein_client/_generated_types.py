@@ -710,6 +710,8 @@ class QueryRow(View):
     """The version of the record, for `If-Match` or `basedOn`."""
     invalid: str | None
     """Set if the record violates its schema, and says how."""
+    conflicts: list[str] | None
+    """The ids of open conflicts that involve the record."""
     is_large: bool | None
     """`value` is empty because it is too large. Use `select`, or select less."""
 

@@ -3,7 +3,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { object, string } from '../../base/schema.ts'
 import { createBudgetAction } from '../views.ts'
 import { commandText } from '../../service/views/presentation-model.ts'
-import { defaultToolSpace, retryKey, tool, type Tool } from '../../service/mcp/tool.ts'
+import { defaultToolSpace, dependsOn, retryKey, tool, type Tool } from '../../service/mcp/tool.ts'
 
 export const budgetTools: readonly Tool[] = [
   tool({
@@ -15,6 +15,7 @@ export const budgetTools: readonly Tool[] = [
       budget: string,
       amount: { type: 'integer', minimum: 1 },
       'idempotencyKey?': retryKey,
+      'dependsOn?': dependsOn,
       'space?': string,
     }),
     async run(context, { budget: key, amount, space = defaultToolSpace, idempotencyKey: name = crypto.randomUUID() }) {

@@ -9,17 +9,17 @@ import type { ResponseOf } from '../../service/operation-types.ts'
 import { tool, toolOf, type OperationTool, type Tool } from '../../service/mcp/tool.ts'
 import { dot } from '../../crdt/entry-version.ts'
 
-const conflict = { ...string, description: 'The conflict id' }
+const conflict = { ...string, description: 'Its id' }
 /** These tools have no default space, so that a conflict is looked up in all spaces unless the agent names one. */
 const defaults = { space: undefined }
 
 const decisionFields: SchemaFields = {
   conflict,
-  revision: { ...string, description: 'The revision that you reviewed' },
+  revision: { ...string, description: 'The one you reviewed' },
   choice: {
     ...object({
       kind: oneOf(decisionKinds),
-      'side?': { ...string, description: 'For pick: the `name` of the side to keep' },
+      'side?': { ...string, description: 'For pick: the `name` to keep' },
       'value?': anything,
       'entries?': {
         ...anyFields,
@@ -104,7 +104,7 @@ export const resolveTool: OperationTool = {
   name: 'resolve_conflict',
   operation: 'resolve',
   access: 'add',
-  description: 'Decide a conflict, if permitted. Fails if the choice has become stale since the given revision.',
+  description: 'Decide a conflict. Fails if it has changed since `revision`.',
   fields: decisionFields,
   defaults,
   complete: withOutline,
@@ -123,8 +123,13 @@ export const everydayConflictTools: readonly Tool[] = [
   tool({
     name: 'list_conflicts',
     access: 'read',
-    description: 'List conflicts: incompatible concurrent writes by agents.',
-    input: object({ 'limit?': { type: 'integer', minimum: 1, maximum: 100 }, 'cursor?': string, 'space?': string }),
+    description: 'List conflicts: incompatible concurrent writes.',
+    input: object({
+      'prefix?': string,
+      'limit?': { type: 'integer', minimum: 1, maximum: 100 },
+      'cursor?': string,
+      'space?': string,
+    }),
     async run(context, query) {
       const { conflicts, cursor } = await context.read('conflicts', { limit: 10, ...query })
       return { conflicts: conflicts.map(conflictOutline), cursor }

@@ -120,6 +120,7 @@ export const queryOperations = [
           value: anyFields,
           version: { ...string, description: 'The version of the record, for `If-Match` or `basedOn`.' },
           'invalid?': { ...string, description: 'Set if the record violates its schema, and says how.' },
+          'conflicts?': { ...listOf(string), description: 'The ids of open conflicts that involve the record.' },
           'isLarge?': {
             ...boolean,
             description: '`value` is empty because it is too large. Use `select`, or select less.',
@@ -136,7 +137,12 @@ export const queryOperations = [
     run(service, caller, { space, local, after: _after, timeoutMs: _timeoutMs, ...options }, signal) {
       const query = checkQuery(options)
       const queried = service.queriedSpace(space, { local })
-      return service.node.queries.page(queried, query, readResponseRow, { caller: caller.id, signal })
+      const handle = service.requireSpace(space, { local })
+      const read: typeof readResponseRow = (entry, select) => ({
+        ...readResponseRow(entry, select),
+        ...handle.conflictsOn(entry.key),
+      })
+      return service.node.queries.page(queried, query, read, { caller: caller.id, signal })
     },
   }),
   operation({

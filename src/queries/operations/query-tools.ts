@@ -2,7 +2,7 @@
 import { boolean, listOf, object, oneOf, string, type Schema } from '../../base/schema.ts'
 import { defaultToolSpace, pickFields, tool, type Tool } from '../../service/mcp/tool.ts'
 
-const prefix = { ...string, description: 'Only keys that begin with this' }
+const prefix = { ...string, description: 'Of the keys' }
 const where: Schema = {
   type: 'object',
   description: 'Such as {"status": "todo", "owner.age": {"gte": 2}}. Operators: eq, ne, in, gt, gte, lt, lte, exists',
@@ -12,14 +12,14 @@ export const queryTools: readonly Tool[] = [
   tool({
     name: 'query_records',
     access: 'read',
-    description: 'Select records by their fields, in order. For more, pass the `cursor` of the result.',
+    description: 'Select records by their fields. For more, pass the returned `cursor`.',
     input: object({
       'prefix?': prefix,
       'where?': where,
       'orderBy?': listOf(string),
       'order?': oneOf(['asc', 'desc']),
-      'select?': { ...listOf(string), description: 'Only these fields. This does not count as a read' },
-      'count?': { ...boolean, description: 'Only count them' },
+      'select?': { ...listOf(string), description: 'Only these fields. Does not count as a read' },
+      'count?': boolean,
       'limit?': { type: 'integer', minimum: 1, maximum: 100 },
       'cursor?': string,
       'space?': string,

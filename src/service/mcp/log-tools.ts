@@ -1,6 +1,6 @@
 /** Tools for logs, in which agents leave each other messages. Appends never conflict, so they need no earlier read. */
 import { anything, object, string } from '../../base/schema.ts'
-import { defaultToolSpace, tool, unlessNotFound, type Tool } from './tool.ts'
+import { defaultToolSpace, dependsOn, tool, unlessNotFound, type Tool } from './tool.ts'
 
 export const defaultLogItems = 20
 
@@ -10,7 +10,7 @@ export const logTools: readonly Tool[] = [
     access: 'add',
     isIdempotent: false,
     description: 'Append an item, such as a message, to a shared log.',
-    input: object({ key: string, item: anything, 'space?': string }),
+    input: object({ key: string, item: anything, 'dependsOn?': dependsOn, 'space?': string }),
     async run(context, { key, item, space = defaultToolSpace }) {
       await context.write('op', { space, key, operation: { type: 'log', op: 'append', values: [item] } })
       return { appended: true }

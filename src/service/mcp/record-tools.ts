@@ -1,11 +1,12 @@
 /** The default tools: they read, write and wait for records. Each write is based on the agent's last read. */
+import { SkeinError } from '../../base/errors.ts'
 import { anyFields, invalid, listOf, object, string } from '../../base/schema.ts'
 import { defaultLogItems } from './log-tools.ts'
 import type { EntryName } from './read-versions.ts'
-import { defaultToolSpace, maxToolWaitMs, pickFields, showEntry, tool, unlessNotFound } from './tool.ts'
+import { defaultToolSpace, dependsOn, maxToolWaitMs, pickFields, showEntry, tool, unlessNotFound } from './tool.ts'
 import type { Tool, ToolContext, ToolInput } from './tool.ts'
 
-const prefix = { ...string, description: 'Only keys that begin with this' }
+const prefix = { ...string, description: 'Of the keys' }
 
 const changeFields = ['kind', 'key', 'type', 'deleted', 'agent', 'reason', 'at', 'conflict']
 /**
@@ -27,11 +28,12 @@ export const recordTools: readonly Tool[] = [
     access: 'add',
     rereadWith: 'get_record',
     description:
-      'Create a record, or change fields of one that you have read. Other fields stay. Writes nothing if it has changed since your read.',
+      'Create a record, or change fields of one that you have read. Other fields stay. Fails if it has changed since.',
     input: object({
       key: string,
       'fields?': { ...anyFields, description: 'Nested, such as {"owner": {"age": 3}}' },
-      'remove?': { ...listOf(string), description: 'Fields to remove, such as ["owner.age"]' },
+      'remove?': { ...listOf(string), description: 'Fields, such as ["owner.age"]' },
+      'dependsOn?': dependsOn,
       'space?': string,
     }),
     async run(context, { key, fields = {}, remove = [], space = defaultToolSpace }) {
@@ -42,15 +44,16 @@ export const recordTools: readonly Tool[] = [
       const read = context.lastRead({ space, key })
       const { version, changed } = await context.write('op', { space, key, operation, basedOn: read })
       const outcome = !changed ? 'unchanged' : read === '' ? 'created' : 'updated'
-      return { [outcome]: true, ...context.markRead({ space, key }, version) }
+      const conflicts = await openConflicts(context, { space, key })
+      return { [outcome]: true, ...context.markRead({ space, key }, version), ...conflicts }
     },
   }),
   tool({
     name: 'delete_record',
     access: 'delete',
     rereadWith: 'get_record',
-    description: 'Delete a record that you have read, unless it has changed since.',
-    input: object({ key: string, 'space?': string }),
+    description: 'Delete a record that you have read, unless it has changed.',
+    input: object({ key: string, 'dependsOn?': dependsOn, 'space?': string }),
     async run(context, { key, space = defaultToolSpace }) {
       const { version } = await context.write('delete', { space, key, basedOn: context.lastRead({ space, key }) })
       return { deleted: true, ...context.markRead({ space, key }, version) }
@@ -59,8 +62,7 @@ export const recordTools: readonly Tool[] = [
   tool({
     name: 'wait_for_changes',
     access: 'read',
-    description:
-      'Wait up to 25 seconds for entries to change. Pass the token of the last result as `since`, so that no change is missed.',
+    description: 'Wait up to 25 s for changes. To miss none, pass the last `token` as `since`.',
     input: object({
       'prefix?': prefix,
       'since?': string,
@@ -74,6 +76,21 @@ export const recordTools: readonly Tool[] = [
     },
   }),
 ]
+
+/**
+ * Returns the fields that tell the author of a write that its entry is in conflict, which no write ends. The write has
+ * succeeded, so a failure to read, as with a token that may only write, is not reported.
+ */
+async function openConflicts(context: ToolContext, entry: EntryName): Promise<object> {
+  try {
+    const { conflicts } = await context.read('get', { ...entry })
+    const warning = 'This record is in conflict until someone decides: see list_conflicts and resolve_conflict.'
+    return conflicts === undefined ? {} : { conflicts, warning }
+  } catch (error) {
+    if (error instanceof SkeinError) return {}
+    throw error
+  }
+}
 
 /** Adds the current value of each entry to its last change, as far as the values fit. */
 async function withValues(context: ToolContext, space: string, changes: readonly ToolInput[]): Promise<ToolInput[]> {
@@ -99,7 +116,11 @@ async function withValues(context: ToolContext, space: string, changes: readonly
     }
     charactersLeft -= length
     const isWhole = type !== 'log' && current.roots === undefined
-    items.push({ ...change, value: current.value, ...(isWhole && context.markRead(entry, current.version)) })
+    items.push({
+      ...change,
+      ...pickFields(['value', 'conflicts'], current),
+      ...(isWhole && context.markRead(entry, current.version)),
+    })
   }
   return items
 }

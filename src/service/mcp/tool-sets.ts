@@ -23,8 +23,9 @@ interface LoadedToolSet extends Omit<ToolSet, 'list'> {
 const coreSets: Readonly<Record<string, ToolSet>> = {
   records: {
     list: async () => (await import('./record-tools.ts')).recordTools,
-    use: 'Read a record before you change it.',
+    use: 'Read a record before you change it. If a write is right only while other entries stay as you read them, such as a policy, name them in dependsOn.',
   },
+  counter: { list: async () => (await import('./counter-tools.ts')).counterTools },
   log: { list: async () => (await import('./log-tools.ts')).logTools },
 }
 
@@ -38,14 +39,19 @@ export function availableToolSets(plugins: readonly McpSource[]): ReadonlyMap<st
   return sets
 }
 
-/** Loads the sets in a comma-separated list of names, and the extensions of all plugins. */
+/** Loads the sets in a comma-separated list, each `SET` or `SET:SPACE`, and the extensions of all plugins. */
 export async function loadMcpOffer(plugins: readonly McpSource[], names: string = 'records'): Promise<McpOffer> {
   const available = availableToolSets(plugins)
-  const load = async (name: string): Promise<LoadedToolSet> => {
+  const load = async (selection: string): Promise<LoadedToolSet> => {
+    const [, name = selection, space] = /^(.*?):(.+)$/.exec(selection) ?? []
     const set = available.get(name)
-    if (set !== undefined) return { ...set, tools: await set.list() }
-    const choices = [...available.keys()].join(', ')
-    throw new SkeinError('invalid_argument', `unknown tool set ${name}: must be one of ${choices}`)
+    if (set === undefined) {
+      const choices = [...available.keys()].join(', ')
+      throw new SkeinError('invalid_argument', `unknown tool set ${name}: must be one of ${choices}`)
+    }
+    if (space !== undefined && set.space === undefined)
+      throw new SkeinError('invalid_argument', `the tool set ${name} takes its space from SKEIN_SPACE or ?space=`)
+    return { ...set, ...(space !== undefined && { space }), tools: await set.list() }
   }
   const sets = await Promise.all([...new Set(names.split(','))].map(load))
   return { sets, extensions: await Promise.all(plugins.flatMap((plugin) => plugin.loadMcp?.() ?? [])) }

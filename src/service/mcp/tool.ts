@@ -4,7 +4,7 @@
  * mcp` serves them without loading a node.
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
-import { object, string, type SchemaFields, type Schema } from '../../base/schema.ts'
+import { listOf, object, string, type SchemaFields, type Schema } from '../../base/schema.ts'
 import type { ResponseOf, CallName } from '../operation-types.ts'
 import type { EntryName } from './read-versions.ts'
 
@@ -14,7 +14,10 @@ export type ToolInput = Readonly<Record<string, unknown>>
 export interface ToolContext {
   /** Calls a read operation. */
   read<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
-  /** Calls a write operation on behalf of the agent. Lost requests are retried, so the operation must be idempotent. */
+  /**
+   * Calls a write operation on behalf of the agent. Lost requests are retried, so the operation must be idempotent.
+   * If the agent has passed `dependsOn`, the write is also based on its reads of those entries.
+   */
   write<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
   /**
    * Declares that the result of this call tells the agent the whole state of an entry, at this version. Returns fields
@@ -44,7 +47,10 @@ export interface ToolSet {
   readonly list: () => Promise<readonly Tool[]>
   /** Usage instructions, shown only to agents that have the set. */
   readonly use?: string
-  /** The space in which the tools of this set work. Defaults to the space that all agents share. */
+  /**
+   * For a set whose data all clients keep in one well-known space: that space. The default space of a session does not
+   * apply to the set. A client selects another space as `SET:SPACE`.
+   */
   readonly space?: string
 }
 
@@ -91,6 +97,11 @@ export const defaultToolSpace = 'fleet'
 /** Maximum time for which a tool waits. Many clients give up on a call after 60 s. */
 export const maxToolWaitMs = 25_000
 export const retryKey: Schema<string> = { ...string, description: 'Reuse it when retrying the call' }
+/** The argument that names the premises of a write to one entry. `ToolContext.write` applies it. */
+export const dependsOn: Schema<readonly string[]> = {
+  ...listOf(string),
+  description: 'Other keys you read that must be unchanged',
+}
 
 /** A tool that wraps one operation. */
 export interface OperationTool extends Pick<Tool, 'name' | 'description' | 'access'> {
