@@ -77,11 +77,11 @@ async function disputed(): Promise<Site> {
   return site
 }
 
-test('[M41] a new fact is compared with a bounded number of neighbours, however old, of any subject', async () => {
+test('[M41] a new fact is compared with a bounded number of neighbours, however old, of its own subject', async () => {
   const site = await open()
   site.node.space(space, defineSpace({ disable: ['meaning'] }))
   await site.add(bob, lima)
-  await site.add('shipping', 'parcels for Bob go to Lima, where he lives')
+  for (const about of ['customers/bobby', `${bob}/sister`]) await site.add(about, lima)
   for (const about of [bob, 'shipping'])
     await site.add(about, ...Array.from({ length: 30 }, (_, at) => `Bob sent order ${at}`))
   await examined(site.node)
@@ -91,19 +91,21 @@ test('[M41] a new fact is compared with a bounded number of neighbours, however 
   await examined(site.node)
   expect(site.asked).toHaveLength(maxNeighbours)
   expect(site.asked).toContainEqual([`${bob}: ${lima}`, `${bob}: ${oslo}`])
+  expect(site.asked.flat().filter((text) => !text.startsWith(`${bob}: `))).toEqual([])
   const { memories } = await searchMemories(site.service, local, { space, query: 'Oslo' })
   const disputes = memories[0]?.disputedBy ?? []
-  expect(disputes.map(({ about }) => about).sort()).toEqual([bob, 'shipping'])
-  const dispute = disputes.find(({ about }) => about === bob)
+  expect(disputes).toHaveLength(1)
+  const [dispute] = disputes
   expect(dispute).toMatchObject({ id: entryOf(bob, keyOfText(lima)), text: lima, by: 'ada' })
   expect(site.node.conflicts.get(dispute!.conflict)).toMatchObject({ state: 'open', rule: 'meaning' })
 })
 
-test('[M41] with an embedding model, neighbours need no common word, and an embedding is no new fact', async () => {
+test('[M41] with an embedding model, neighbours are the nearest in meaning, and an embedding is no new fact', async () => {
   const embed = (texts: readonly string[]): Promise<number[][]> =>
     Promise.resolve(texts.map((text) => (/Lima|Oslo/.test(text) ? [1, 0] : [0, 1])))
   const site = await open({ embeddings: { model: 'cities', embed } })
-  await site.add('shipping', 'parcels go to Lima')
+  await site.add(bob, 'parcels go to Lima', ...Array.from({ length: maxNeighbours }, (_, at) => `lives in hope ${at}`))
+  await examined(site.node)
   await site.add(bob, oslo)
   await examined(site.node)
   expect(await allConflicts(site.node)).toHaveLength(1)
@@ -157,11 +159,11 @@ test('[M59] a new value under a key ends the conflict about the old one', async 
 test('[M59] a caller that may not read the rival sees no mark', async () => {
   const site = await open()
   await site.add(bob, lima)
-  await site.add('private', `Bob ${oslo}`)
+  await site.add(bob, oslo)
   await expect.poll(() => allConflicts(site.node), eventually).toHaveLength(1)
   const reading = (prefix: string): Caller => ({ ...local, grants: [{ space, prefix, permissions: ['read'] }] })
   expect((await site.list(reading('memory/'))).map(({ disputedBy }) => disputedBy?.length)).toEqual([1, 1])
-  const own = reading(`memory/${bob}/`)
+  const own = reading(entryOf(bob, keyOfText(lima)))
   const { memories } = await searchMemories(site.service, own, { space, query: 'lives' })
   expect([...memories, ...(await site.list(own))].map(({ disputedBy }) => disputedBy)).toEqual([undefined, undefined])
 })

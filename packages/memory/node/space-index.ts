@@ -75,12 +75,6 @@ interface VectorChange {
   readonly stored: Uint8Array | undefined
 }
 
-/**
- * The share of a memory's neighbours that are about other subjects. Each kind has places of its own, because either can
- * fill a search: a subject may have many facts, and many subjects may have the same fact. Untuned.
- */
-const otherSubjectsShare = 1 / 3
-
 const vectorPath = pathOf([vectorField])
 
 /** How long to batch writes into one request to the model. Untuned. */
@@ -202,8 +196,9 @@ export class SpaceMemory {
   }
 
   /**
-   * Returns the keys of the memories that a search for the text of this one finds first. It uses the stored embedding,
-   * so it calls no model. Returns undefined while that embedding is expected, and if `end` was called meanwhile.
+   * Returns the keys of the memories about the same subject that a search for the text of this one finds first. It uses
+   * the stored embedding, so it calls no model. Returns undefined while that embedding is expected, and if `end` was
+   * called meanwhile.
    */
   async neighbours(
     key: string,
@@ -216,16 +211,8 @@ export class SpaceMemory {
     const { text, vector } = this.#readRow(this.#host.space.entry(key))
     if (text === undefined) return []
     const subject = key.slice(0, key.indexOf('//') + 2)
-    const nearest = (count: number, isSameSubject: boolean): string[] => {
-      const mayRead = (other: string): boolean =>
-        other.startsWith(subject) === isSameSubject &&
-        other.startsWith(memoryPrefix) &&
-        other !== key &&
-        isCompared(other)
-      return this.#index.search(text, { limit: count, mayRead, ...(vector && { vector }) }).map((found) => found.key)
-    }
-    const others = Math.round(limit * otherSubjectsShare)
-    return [...nearest(limit - others, true), ...nearest(others, false)]
+    const mayRead = (other: string): boolean => other.startsWith(subject) && other !== key && isCompared(other)
+    return this.#index.search(text, { limit, mayRead, ...(vector && { vector }) }).map((found) => found.key)
   }
 
   /**

@@ -43,7 +43,7 @@ import { conflictsOf } from '../protocol.ts'
 /** Unfinished detector tasks that one node adds for the writes to one entry. Untuned. */
 export const maxGroupTasks = 4
 /** The facts with which a new fact is compared, and so the detector calls that it costs. Untuned. */
-export const maxNeighbours = 6
+export const maxNeighbours = 4
 
 /**
  * How often pending groups are examined. Writes within one interval are examined together. This constant and the limit
