@@ -51,7 +51,7 @@ export async function comparedMemories(): Promise<ComparedMemories> {
   return {
     pairs,
     notCompared: contradictions.filter((pair) => !pairs.includes(pair)),
-    undisputed: new Set(memories.map(statementOf)).difference(disputed),
+    undisputed: new Set(memories.map(statementOf).filter((statement) => !disputed.has(statement))),
   }
 }
 

@@ -92,7 +92,7 @@ export async function meaning(args: readonly string[]): Promise<number> {
 }
 
 function memorySummary({ notCompared, undisputed }: ComparedMemories, falseAlarms: readonly LabelledPair[]): string[] {
-  const marked = undisputed.intersection(new Set(falseAlarms.flatMap(({ a, b }) => [a, b])))
+  const marked = new Set(falseAlarms.flatMap(({ a, b }) => [a, b]).filter((statement) => undisputed.has(statement)))
   return [
     `contradictions that the node did not compare, which count as missed: ${notCompared.length}`,
     `memories that contradict none, but are marked at the default threshold: ${marked.size} of ${undisputed.size}`,
