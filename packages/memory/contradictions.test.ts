@@ -77,13 +77,11 @@ async function disputed(): Promise<Site> {
   return site
 }
 
-test('[M41] a new fact is compared with a bounded number of neighbours, however old, of its own subject', async () => {
+test('[M41] a new fact is compared with a bounded number of neighbours, however old', async () => {
   const site = await open()
   site.node.space(space, defineSpace({ disable: ['meaning'] }))
   await site.add(bob, lima)
-  for (const about of ['customers/bobby', `${bob}/sister`]) await site.add(about, lima)
-  for (const about of [bob, 'shipping'])
-    await site.add(about, ...Array.from({ length: 30 }, (_, at) => `Bob sent order ${at}`))
+  await site.add(bob, ...Array.from({ length: 30 }, (_, at) => `Bob sent order ${at}`))
   await examined(site.node)
   expect(site.asked).toEqual([])
   site.node.space(space, defineSpace({ version: 2, rules: [] }))
@@ -91,13 +89,20 @@ test('[M41] a new fact is compared with a bounded number of neighbours, however 
   await examined(site.node)
   expect(site.asked).toHaveLength(maxNeighbours)
   expect(site.asked).toContainEqual([`${bob}: ${lima}`, `${bob}: ${oslo}`])
-  expect(site.asked.flat().filter((text) => !text.startsWith(`${bob}: `))).toEqual([])
   const { memories } = await searchMemories(site.service, local, { space, query: 'Oslo' })
   const disputes = memories[0]?.disputedBy ?? []
   expect(disputes).toHaveLength(1)
   const [dispute] = disputes
   expect(dispute).toMatchObject({ id: entryOf(bob, keyOfText(lima)), text: lima, by: 'ada' })
   expect(site.node.conflicts.get(dispute!.conflict)).toMatchObject({ state: 'open', rule: 'meaning' })
+})
+
+test('[M41] facts about different subjects are not compared, even if one name begins with the other', async () => {
+  const site = await open()
+  for (const about of ['customers/maria', 'customers/bobby', `${bob}/sister`]) await site.add(about, lima)
+  await site.add(bob, oslo)
+  await examined(site.node)
+  expect(site.asked).toEqual([])
 })
 
 test('[M41] with an embedding model, neighbours are the nearest in meaning, and an embedding is no new fact', async () => {
