@@ -183,6 +183,25 @@ async def claude() -> None:
     await run_session_store_conformance(lambda: SkeinSessionStore(new_space()))
     counts.update({"=passed": 13, "list_session_summaries is optional": 1})
 
+    space, key = new_space(), {"project_key": "p", "session_id": "s"}
+    here, there = SkeinSessionStore(space), SkeinSessionStore(space)
+
+    async def say(store, text: str, parent: str | None) -> None:
+        await store.append(key, [{"type": "user", "uuid": text, "parentUuid": parent, "message": {"content": text}}])
+
+    # A rewind is no conflict. Two turns that overlap are one, and the picked branch is resumed.
+    for text, parent in (("hello", None), ("mistake", "hello"), ("rewound", "hello")):
+        await here.load(key)
+        await say(here, text, parent)
+    assert not list(client.conflicts.list(space=space.name))
+    await there.load(key)
+    await say(here, "cancel", "rewound")
+    await say(there, "news", "rewound")
+    [conflict] = client.conflicts.list(space=space.name)
+    [side] = [side.name for side in conflict.sides if side.values[0].value["id"] == "cancel"]
+    client.conflicts.resolve(conflict.id, revision=conflict.revision, choice={"kind": "pick", "side": side})
+    assert [entry["uuid"] for entry in await there.load(key)] == ["hello", "rewound", "cancel"]
+
 
 async def adk() -> None:
     """The tests of ADK are not in its package. These are its contracts in our own words."""
@@ -257,6 +276,17 @@ async def adk() -> None:
             return
         raise AssertionError
 
+    async def shared_state_keeps_only_its_present_pieces() -> None:
+        shared = SkeinSessionService(space := new_space())
+        session = await shared.create_session(**app)
+        for letter in "abc":
+            delta = {"user:notes": letter * 300_000}
+            await shared.append_event(session, Event(author="ada", actions=EventActions(state_delta=delta)))
+        _texts._recent.clear()
+        assert await shared.get_user_state(**app) == {"notes": "c" * 300_000}
+        pieces = [entry.value for entry in space.entries("log/shop/ada/@parts/") if isinstance(entry.value, str)]
+        assert set("".join(pieces)) == {"c", '"'}
+
     contracts = (
         an_unknown_session_is_none,
         a_session_is_read_as_it_was_created,
@@ -266,6 +296,7 @@ async def adk() -> None:
         the_last_events_are_read,
         sessions_are_listed_by_their_last_change,
         a_deleted_session_takes_no_events,
+        shared_state_keeps_only_its_present_pieces,
     )
     for contract in contracts:
         try:
