@@ -73,7 +73,7 @@ class User {
     const told = await hosts[host].turn({ space: this.space, conversation, isFirst, prompt: `question-${number}` })
     if (!told.includes(`answer-${number}-`)) throw new Error(`turn ${number} has no answer: ${told.slice(0, 1000)}`)
     if (program.keeps.includes('turns') && conversation === this.#conversation) {
-      this.answers = [...this.answers, ...answersIn(told)]
+      this.answers = [...this.answers, ...without(answersIn(told), this.answers)]
     }
     if (program.keeps.includes('facts') && action !== 'recall') this.facts = [...this.facts, intent.fact]
     if (action === 'rewrite') this.facts = without(this.facts, [intent.original])
