@@ -197,7 +197,6 @@ test('a large value that one side of a partition has discarded is whole if the o
   await item.put(bob, { ...(await item.get(bob)), read: true })
   await fleet.heal()
   await fleet.converged()
-  await item.put(bob, { ...(await item.get(bob)), read: false })
   expect(authorsOf(await ada.sidesOf((await item.conflict())!))).toEqual({ ada: 'ada', bob: 'bob' })
 })
 
