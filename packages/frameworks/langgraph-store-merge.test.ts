@@ -6,6 +6,7 @@ import { ToolNode } from '@langchain/langgraph/prebuilt'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
 import { defineSpace } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
+import { sized } from '../../test/support/random-runs.ts'
 import { connect } from '../client/index.ts'
 import { memoryOf } from '../memory/client.ts'
 import { memoryPlugin } from '../memory/plugin.ts'
@@ -184,21 +185,25 @@ test('a large field that one agent rewrites, and another leaves unchanged, is no
   expect(await longTextsOf(item.id)).toHaveLength(1)
 })
 
-test('a large value that one side of a partition has discarded is whole if the other has picked it', async () => {
-  const [item, ada, bob] = [await newItem(), storeOf(0), storeOf(1)]
-  await Promise.all([item.get(ada), item.get(bob)])
-  await item.put(ada, largeFile('ada'))
-  await item.put(bob, largeFile('bob'))
-  await fleet.converged()
-  const { id, revision } = (await item.conflict())!
-  await fleet.partition([0], [1])
-  await fleet.nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, reason: 'older' })
-  await item.resolve({ kind: 'pick', side: 'bob' })
-  await item.put(bob, { ...(await item.get(bob)), read: true })
-  await fleet.heal()
-  await fleet.converged()
-  expect(authorsOf(await ada.sidesOf((await item.conflict())!))).toEqual({ ada: 'ada', bob: 'bob' })
-})
+// It waits for a barrier to time out, so only `conformance frameworks` runs it.
+test.runIf(sized(0, 1))(
+  'a large value that one side of a partition has discarded is whole if the other has picked it',
+  async () => {
+    const [item, ada, bob] = [await newItem(), storeOf(0), storeOf(1)]
+    await Promise.all([item.get(ada), item.get(bob)])
+    await item.put(ada, largeFile('ada'))
+    await item.put(bob, largeFile('bob'))
+    await fleet.converged()
+    const { id, revision } = (await item.conflict())!
+    await fleet.partition([0], [1])
+    await fleet.nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'bob' }, reason: 'newer' })
+    await item.resolve({ kind: 'pick', side: 'ada' })
+    await item.put(bob, { ...(await item.get(bob)), read: true })
+    await fleet.heal()
+    await fleet.converged()
+    expect(authorsOf(await ada.sidesOf((await item.conflict())!))).toEqual({ ada: 'ada', bob: 'bob' })
+  },
+)
 
 test('[M65] a second put follows the first, but has not seen what others wrote before it', async () => {
   const [item, ada, bob] = [await newItem(), storeOf(0), storeOf(1)]

@@ -274,7 +274,7 @@ export const parts: readonly Part[] = [
   ]),
   ofJavaScript('@langchain/langgraph', 'checkpointer', 'packages/frameworks/langgraph-checkpointer.test.ts'),
   ofJavaScript('@langchain/langgraph', 'forks', 'packages/frameworks/thread-head.slow.test.ts'),
-  ofJavaScript('@langchain/langgraph', 'store', 'packages/frameworks/langgraph-store.test.ts'),
+  ofJavaScript('@langchain/langgraph', 'store', 'packages/frameworks/langgraph-store'),
   ofJavaScript('@openai/agents-core', 'session', 'packages/frameworks/openai.test.ts'),
   claudeSessions,
   ofJavaScript(
