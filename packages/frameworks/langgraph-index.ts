@@ -7,7 +7,7 @@ import { sha256Of } from './chunked-strings.ts'
 import type { ItemValue } from './langgraph-values.ts'
 
 /** By name, embeddings as little-endian floats of 32 bits. */
-export type Embeddings = Readonly<Record<string, Uint8Array>>
+export type ItemEmbeddings = Readonly<Record<string, Uint8Array>>
 
 /** Maximum bytes of the embeddings that are stored with an item: 32 of 1,536 dimensions. Each search computes the rest. */
 const maxStoredBytes = 200_000
@@ -31,7 +31,7 @@ export class ItemIndex {
   }
 
   /** Returns the embeddings of each item. It calls the model once, for the texts that have none of these dimensions. */
-  async embed(items: readonly Indexed[], dimensions?: number): Promise<Embeddings[]> {
+  async embed(items: readonly Indexed[], dimensions?: number): Promise<ItemEmbeddings[]> {
     const missing = new Map<string, string>()
     const found: (readonly [name: string, stored: Uint8Array | undefined])[][] = []
     for (const { value, fields = this.fields, stored } of items) {
@@ -58,7 +58,7 @@ export class ItemIndex {
   async score(
     query: string,
     items: readonly Indexed[],
-  ): Promise<{ readonly score: number | undefined; readonly embeddings: Embeddings }[]> {
+  ): Promise<{ readonly score: number | undefined; readonly embeddings: ItemEmbeddings }[]> {
     const vector = await this.#model.embedQuery(query)
     return (await this.embed(items, vector.length)).map((embeddings) => {
       const scores = Object.values(embeddings).map((bytes) => cosine(vector, bytes))
@@ -86,7 +86,7 @@ function textsAt(value: unknown, [step, ...rest]: readonly string[]): string[] {
 }
 
 /** Returns the embeddings that fit into a memory. */
-export function storable(embeddings: Embeddings): Embeddings {
+export function storable(embeddings: ItemEmbeddings): ItemEmbeddings {
   let sizeBytes = 0
   return Object.fromEntries(
     Object.entries(embeddings).filter(([, bytes]) => (sizeBytes += bytes.length + overheadBytes) <= maxStoredBytes),

@@ -25,9 +25,9 @@ import { embeddingsField, entryOf, memoryPrefix } from '@skein/memory/layout'
 import { maxNameCharacters, subjectLabels, subjectName } from '@skein/memory/names'
 import type { MemoryReader } from '@skein/memory/reads'
 import { sha256Of } from './chunked-strings.ts'
-import { ItemIndex, storable, type Embeddings } from './langgraph-index.ts'
+import { ItemIndex, storable, type ItemEmbeddings } from './langgraph-index.ts'
 import { observeQueuedOperations, readerOf } from './langgraph-readers.ts'
-import { decodeItem, digestOf, encodeItem, shapeOf, withShape, type ItemValue } from './langgraph-values.ts'
+import { decodeItem, longDigestOf, encodeItem, shapeOf, withShape, type ItemValue } from './langgraph-values.ts'
 import { ignoringFailure, LongValues, type Texts } from './long-values.ts'
 
 /** Without an index, the node ranks this many matches of a query. The other items follow them. Untuned. */
@@ -87,7 +87,7 @@ interface Put {
         readonly key: string
         readonly value: ItemValue
         readonly annotation: string
-        readonly embeddings?: Embeddings
+        readonly embeddings?: ItemEmbeddings
       }
     | undefined
 }
@@ -133,7 +133,7 @@ export class SkeinStore extends BaseStore {
     super()
     this.#space = space
     this.#memory = memoryOf(space)
-    this.#longValues = new LongValues(space, memoryPrefix, digestOf)
+    this.#longValues = new LongValues(space, memoryPrefix, longDigestOf)
     this.#index = index && new ItemIndex(index)
     this.#ttl = ttl
     this.indexConfig = index

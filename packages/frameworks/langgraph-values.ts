@@ -73,7 +73,7 @@ async function encodeFields(value: ItemValue, depth: number, pathBytes: number):
 }
 
 function encodeLeaf(value: unknown, depth: number, pathBytes: number): Stored | undefined {
-  const isAmbiguous = typeof value === 'string' && (value.endsWith(inlineSuffix) || digestOf(value) !== undefined)
+  const isAmbiguous = typeof value === 'string' && (value.endsWith(inlineSuffix) || longDigestOf(value) !== undefined)
   return isAmbiguous || sizeOf(value, depth) > limits.valueBytes ? undefined : storedLeaf(value, pathBytes, [])
 }
 
@@ -95,14 +95,14 @@ function isName(name: string): boolean {
 }
 
 /** Returns the digest of the long text to which a stored field refers. */
-export function digestOf(field: unknown): string | undefined {
+export function longDigestOf(field: unknown): string | undefined {
   return typeof field === 'string' ? longSuffix.exec(field.slice(-128))?.[1] : undefined
 }
 
 /** Inverts `encodeItem`. */
 export async function decodeItem(fields: ItemValue, read: (digest: string) => Promise<string>): Promise<ItemValue> {
   const decode = async (field: unknown): Promise<unknown> => {
-    const digest = digestOf(field)
+    const digest = longDigestOf(field)
     if (digest !== undefined) return parse(await read(digest), field)
     if (typeof field === 'string' && field.endsWith(inlineSuffix))
       return parse(field.slice(0, -inlineSuffix.length), field)
