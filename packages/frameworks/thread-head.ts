@@ -3,6 +3,7 @@
  * names the value that it follows. A write that follows another than the visible value becomes its rival, as writes on
  * two sides of a partition do. A fork is therefore one `field` conflict, and a pick selects the branch.
  */
+import { utf8 } from '@skein/core/primitives'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 
 export interface Head {
@@ -14,9 +15,9 @@ export interface Head {
   readonly run?: string
 }
 
-/** With these lengths, a head is usually below `limits.conflictValueBytes`. Untuned. */
+/** With these lengths, a head stays below `limits.conflictValueBytes`. Untuned. */
 const maxLineCharacters = 200
-const maxExcerptCharacters = 2_500
+const maxExcerptBytes = 2_500
 
 /**
  * Returns the head of each branch that is not decided yet, the visible one first. Unless the space is `local`, the node
@@ -40,16 +41,16 @@ export function setBounded<Item>(items: Map<string, Item>, key: string, item: It
 }
 
 /** Returns a line for each of the last messages, as many as fit. A message may be any value. */
-export function excerptOf(messages: readonly unknown[], maxCharacters: number = maxExcerptCharacters): string[] {
+export function excerptOf(messages: readonly unknown[], maxBytes: number = maxExcerptBytes): string[] {
   const lines: string[] = []
-  let freeCharacters = maxCharacters
+  let freeBytes = maxBytes
   for (let at = messages.length - 1; at >= 0; at--) {
     const text = textOf(messages[at])
-    const line = text.length > maxLineCharacters ? `${text.slice(0, maxLineCharacters - 1)}…` : text
+    const line = (text.length > maxLineCharacters ? `${text.slice(0, maxLineCharacters - 1)}…` : text).toWellFormed()
     // A line also takes its quotes and a comma.
-    freeCharacters -= line.length + 3
-    if (freeCharacters < 0) break
-    lines.push(line.toWellFormed())
+    freeBytes -= utf8(line).length + 3
+    if (freeBytes < 0) break
+    lines.push(line)
   }
   return lines.reverse()
 }

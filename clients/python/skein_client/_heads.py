@@ -13,8 +13,8 @@ from typing import Any
 from ._values import Value, omit_none
 
 LINE_CHARACTERS = 200
-EXCERPT_CHARACTERS = 2_500
-"""With these lengths, a head is usually below `limits.conflictValueBytes`. Untuned."""
+EXCERPT_BYTES = 2_500
+"""With these lengths, a head stays below `limits.conflictValueBytes`. Untuned."""
 
 
 def heads_in(entry: Mapping[str, Any] | None) -> list[Any]:
@@ -35,16 +35,17 @@ def drop_oldest(items: dict[Any, Any], max_size: int) -> None:
             items.pop(key, None)
 
 
-def excerpt_of(messages: Sequence[Any], max_characters: int = EXCERPT_CHARACTERS) -> list[str]:
+def excerpt_of(messages: Sequence[Any], max_bytes: int = EXCERPT_BYTES) -> list[str]:
     """Returns a line for each of the last messages, as many as fit. A message may be any value."""
     lines: list[str] = []
     for message in reversed(messages):
         text = text_of(message)
         line = f"{text[: LINE_CHARACTERS - 1]}…" if len(text) > LINE_CHARACTERS else text
+        encoded = line.encode(errors="replace")
         # A line also takes its quotes and a comma.
-        if (max_characters := max_characters - len(line) - 3) < 0:
+        if (max_bytes := max_bytes - len(encoded) - 3) < 0:
             break
-        lines.append(line.encode(errors="replace").decode())
+        lines.append(encoded.decode())
     return lines[::-1]
 
 

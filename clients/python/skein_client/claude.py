@@ -55,10 +55,10 @@ class SkeinSessionStore(SessionStore):
         self._runs: dict[str, _Runs] = {}
         """By the key of the head."""
 
-    def _log(self, key: SessionKey | SessionListSubkeysKey) -> AsyncLog:
+    def _log(self, key: SessionKey | SessionListSubkeysKey, space: AsyncSpace | None = None) -> AsyncLog:
         subpath: Any = key.get("subpath")
         names = [key["project_key"], key["session_id"], *([subpath] if subpath else [])]
-        return AsyncLog(self._space, *names, framework="claude-agent-sdk")
+        return AsyncLog(space or self._space, *names, framework="claude-agent-sdk")
 
     async def append(self, key: SessionKey, entries: list[SessionStoreEntry]) -> None:
         log = self._log(key)
@@ -97,8 +97,8 @@ class SkeinSessionStore(SessionStore):
         sessions = [names[1] async for names in logs_async(self._space, project_key) if len(names) == 2]
         keys: list[SessionKey] = [{"project_key": project_key, "session_id": id} for id in sessions]
         # Waiting for other hosts would take a round trip for each session.
-        local = SkeinSessionStore(AsyncSpace(scope_of(self._space)).as_(local=True))
-        ends = [(key["session_id"], await anext(local._log(key).read(1), None)) for key in keys]
+        local = AsyncSpace(scope_of(self._space)).as_(local=True)
+        ends = [(key["session_id"], await anext(self._log(key, local).read(1), None)) for key in keys]
         return [{"session_id": id, "mtime": end.at_ms} for id, end in ends if end]
 
     async def delete(self, key: SessionKey) -> None:
