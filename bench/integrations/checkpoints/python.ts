@@ -1,6 +1,7 @@
 /** Benchmarks LangGraph checkpoints in Python: Skein against LangGraph's own SQLite and Postgres checkpointers. */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pythonWith, run } from '../../../test/conformance/upstream/installed.ts'
 import { postgres } from '../../../test/support/postgres.ts'
@@ -46,6 +47,15 @@ export async function startNode(
       await once(node, 'exit')
     },
   }
+}
+
+export async function bytesIn(dir: string): Promise<number> {
+  const names = await readdir(dir, { recursive: true })
+  const sizes = names.map(async (name) => {
+    const found = await stat(join(dir, name))
+    return found.isFile() ? found.size : 0
+  })
+  return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0)
 }
 
 /** The milliseconds of each contender, by case. */
@@ -98,19 +108,22 @@ export const inPython: Scenario = {
 export const processorTime: Scenario = {
   name: 'processor time',
   measures:
-    'The same graph in Python. A step is a checkpoint with its results, and its time includes that of LangGraph and of the node. With a model, each node of the graph sleeps for 20 ms.',
+    'The same graph in Python. A step is a checkpoint with its results, and its time includes that of LangGraph and of the node. With a model, each node of the graph sleeps for 20 ms. Threads have nine turns, so they share less on disk than long ones.',
   async run(plan: Plan): Promise<Outcome> {
     if (process.platform !== 'linux') return { figures: [], notes: ["left out: reading the node's clock needs Linux"] }
     const python = await pythonWith(packages)
-    const times = await inFolder(async (dir) => {
+    const { times, diskRatio } = await inFolder(async (dir) => {
       const { url, pid, close } = await startNode(join(dir, 'node'))
       const program = [join(here, 'processor.py'), join(dir, 'graphs.sqlite'), url, `${pid}`, plan.quick ? '2' : '9']
       const env = { PYTHONPATH: client, PYTHONDONTWRITEBYTECODE: '1' }
+      let output: string
       try {
-        return JSON.parse(await run(python, program, { env })) as Times
+        output = await run(python, program, { env })
       } finally {
         await close()
       }
+      const nodeBytes = await bytesIn(join(dir, 'node'))
+      return { times: JSON.parse(output) as Times, diskRatio: nodeBytes / ((await bytesIn(dir)) - nodeBytes) }
     })
     const figures = Object.entries(times).flatMap(([name, all]): Figure[] => {
       const { Skein = [], SQLite = [] } = all
@@ -124,6 +137,12 @@ export const processorTime: Scenario = {
         })),
       ]
     })
-    return { figures, notes: [packages.join(', ')] }
+    const disk: Figure = {
+      name: 'on disk, Skein / SQLite',
+      unit: 'x',
+      value: spread([diskRatio]),
+      goal: { atMost: 1 },
+    }
+    return { figures: [...figures, disk], notes: [packages.join(', ')] }
   },
 }

@@ -1,5 +1,4 @@
 /** Benchmarks LangGraph.js checkpoints: time and bytes on disk, Skein against LangGraph's own SQLite checkpointer. */
-import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Annotation, END, START, StateGraph } from '@langchain/langgraph'
 import type { BaseCheckpointSaver } from '@langchain/langgraph-checkpoint'
@@ -10,7 +9,7 @@ import { installPackages, versionsIn } from '../../convergence/competitors/packa
 import { inFolder } from '../../harness/temp-dir.ts'
 import { spread } from '../../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Scenario, Suite } from '../../harness/scenario.ts'
-import { inPython, processorTime, startNode } from './python.ts'
+import { bytesIn, inPython, processorTime, startNode } from './python.ts'
 
 export interface OpenSaver {
   readonly saver: BaseCheckpointSaver
@@ -92,15 +91,6 @@ async function costOf({ open }: Contender, { steps, noteCharacters }: Run): Prom
     await close()
     return { seconds, megabytes: (await bytesIn(dir)) / 1e6 }
   })
-}
-
-async function bytesIn(dir: string): Promise<number> {
-  const names = await readdir(dir, { recursive: true })
-  const sizes = names.map(async (name) => {
-    const found = await stat(join(dir, name))
-    return found.isFile() ? found.size : 0
-  })
-  return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0)
 }
 
 const scenario = (name: string, full: Run, quick: Run): Scenario => ({
