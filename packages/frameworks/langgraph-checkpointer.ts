@@ -139,8 +139,6 @@ const maxCheckpointsInFlight = 64
  * few thousand steps ahead of the checkpoints that have been written. Untuned.
  */
 const maxTrackedCheckpoints = 10_000
-/** Length of the excerpt in a head that the next checkpoint is about to replace. Untuned. */
-const maxPassingExcerptBytes = 250
 
 interface SaverOptions {
   /** Enables pruning. Each thread retains at least this many checkpoints, and usually at most twice as many. */
@@ -390,8 +388,9 @@ export class SkeinSaver extends BaseCheckpointSaver {
   #excerpt(ref: Omit<CheckpointRow, 'base' | 'state'>, checkpoint: Checkpoint, isFollowed: boolean): string[] {
     if (!this.#showsMessages) return []
     const { channel_values: values, channel_versions: versions } = checkpoint
-    const maxBytes = isFollowed ? maxPassingExcerptBytes : undefined
-    if (Array.isArray(values['messages'])) return excerptOf(values['messages'], maxBytes)
+    // A head that is about to be replaced shows only the last message, which saves space.
+    const from = isFollowed ? -1 : 0
+    if (Array.isArray(values['messages'])) return excerptOf(values['messages'].slice(from))
     if (Object.hasOwn(versions, 'messages')) {
       const { lines = [], addedLines = [] } = this.#stepOf({ ...ref, id: ref.parent ?? '' })
       return (this.#stepOf(ref).lines = excerptOf([...lines, ...addedLines]))
@@ -399,7 +398,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const named = Object.entries(values).filter(([channel]) => !/^(__|branch:)/.test(channel))
     const items = named.flatMap(([, value]) => (Array.isArray(value) ? (value as unknown[]) : []))
     const others = named.flatMap(([channel, value]) => (Array.isArray(value) ? [] : `${channel}: ${textOf(value)}`))
-    return excerptOf([...items, ...others], maxBytes)
+    return excerptOf([...items, ...others].slice(from))
   }
 
   #stepOf({ thread, namespace, id }: CheckpointRef): Step {

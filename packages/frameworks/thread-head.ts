@@ -41,9 +41,9 @@ export function setBounded<Item>(items: Map<string, Item>, key: string, item: It
 }
 
 /** Returns a line for each of the last messages, as many as fit. A message may be any value. */
-export function excerptOf(messages: readonly unknown[], maxBytes: number = maxExcerptBytes): string[] {
+export function excerptOf(messages: readonly unknown[]): string[] {
   const lines: string[] = []
-  let freeBytes = maxBytes
+  let freeBytes = maxExcerptBytes
   for (let at = messages.length - 1; at >= 0; at--) {
     const text = textOf(messages[at])
     const line = (text.length > maxLineCharacters ? `${text.slice(0, maxLineCharacters - 1)}…` : text).toWellFormed()

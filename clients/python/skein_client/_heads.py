@@ -35,15 +35,16 @@ def drop_oldest(items: dict[Any, Any], max_size: int) -> None:
             items.pop(key, None)
 
 
-def excerpt_of(messages: Sequence[Any], max_bytes: int = EXCERPT_BYTES) -> list[str]:
+def excerpt_of(messages: Sequence[Any]) -> list[str]:
     """Returns a line for each of the last messages, as many as fit. A message may be any value."""
     lines: list[str] = []
+    free_bytes = EXCERPT_BYTES
     for message in reversed(messages):
         text = text_of(message)
         line = f"{text[: LINE_CHARACTERS - 1]}…" if len(text) > LINE_CHARACTERS else text
         encoded = line.encode(errors="replace")
         # A line also takes its quotes and a comma.
-        if (max_bytes := max_bytes - len(encoded) - 3) < 0:
+        if (free_bytes := free_bytes - len(encoded) - 3) < 0:
             break
         lines.append(encoded.decode())
     return lines[::-1]

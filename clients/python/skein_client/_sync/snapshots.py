@@ -33,8 +33,6 @@ MAX_CACHED_THREADS = 100
 """Maximum threads whose last snapshot is cached as the base of the next one. Untuned."""
 MAX_STEPS = 10_000
 """Maximum snapshots that are remembered as a `Step`. A graph can run thousands of steps ahead of its writes. Untuned."""
-PASSING_EXCERPT_BYTES = 250
-"""Length of the excerpt in a head that the next snapshot is about to replace. Untuned."""
 HOLD_S = 0.02
 """How long short results wait for the next snapshot of their thread, to share its transaction. Untuned."""
 MAX_CARRIED_RESULTS = 16
@@ -133,7 +131,8 @@ class Snapshots:
             is_followed = has_successor
         operations = [setting(ref.key, row)]
         if is_main:
-            lines = excerpt_of(messages, PASSING_EXCERPT_BYTES) if is_followed else excerpt_of(messages)
+            # A head that is about to be replaced shows only the last message, which saves space.
+            lines = excerpt_of(messages[-1:] if is_followed else messages)
             operations.append(moving(_head_key(ref.thread), {"id": ref.id, "messages": lines}, follows))
             if before and not before.row.get("isTracked"):
                 operations.append(setting(before.ref.key, {**before.row, "isTracked": True}))
