@@ -24,13 +24,15 @@ export type Texts = ReadonlyMap<string, string>
 
 export class LongValues {
   readonly #space: ClientSpace
+  readonly #prefix: string
   readonly #digestOf: (value: unknown) => string | undefined
   #sweptAtMs = -Infinity
 
-  /** `digestOf` returns the digest of the text to which the value of a field refers. */
-  constructor(space: ClientSpace, digestOf: (value: unknown) => string | undefined) {
+  /** Serves the records under `prefix`. `digestOf` returns the digest of the text to which the value of a field refers. */
+  constructor(space: ClientSpace, prefix: string, digestOf: (value: unknown) => string | undefined) {
     // A piece must outlive the value that refers to it, whatever time to live the space gives to writes.
     this.#space = space.access.settings.ttlMs === undefined ? space : space.as({ ttlMs: limits.ttlMs })
+    this.#prefix = prefix
     this.#digestOf = digestOf
   }
 
@@ -62,7 +64,7 @@ export class LongValues {
       // Only uploads add garbage, so only they sweep.
       if (uploads.length === 0 || Date.now() - this.#sweptAtMs < sweepIntervalMs) return
       this.#sweptAtMs = Date.now()
-      for await (const { key } of this.#space.entries(inventoryPrefix))
+      for await (const { key } of this.#space.entries(inventoryPrefix + this.#prefix))
         await ignoringFailure(() => this.#collect(key.slice(inventoryPrefix.length)))
     })
   }
@@ -87,7 +89,7 @@ export class LongValues {
     const digestIn = (element: string): string => element.split(' ')[0] as string
     const isInProgress = (element: string): boolean => Date.now() - Number(element.split(' ')[1]) < abandonedAfterMs
     const uploading = new Set(elements.filter(isInProgress).map(digestIn))
-    let unused = await this.#unused(key, new Set(elements.map(digestIn)).difference(uploading))
+    let unused = await this.#unused(key, new Set(elements.map(digestIn).filter((digest) => !uploading.has(digest))))
     // An absent member may have picked a value that is gone here. After the barrier, its decision has arrived.
     if (unused.size === 0 || !(await this.#space.barrier(barrierTimeoutMs))) return
     unused = await this.#unused(key, unused)
@@ -111,7 +113,8 @@ export class LongValues {
     const { siblings = [], conflicts = [] } =
       (await this.#space.access.get(key, 'record', {}, { siblings: true })) ?? {}
     if (conflicts.length > 0) return new Set()
-    return digests.difference(new Set(siblings.map(({ value }) => this.#digestOf(value))))
+    const used = new Set(siblings.map(({ value }) => this.#digestOf(value)))
+    return new Set([...digests].filter((digest) => !used.has(digest)))
   }
 }
 
