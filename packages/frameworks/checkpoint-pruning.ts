@@ -15,7 +15,7 @@ import {
   type TransactionGuard,
 } from './chunked-strings.ts'
 import type { CheckpointRow, SavedState, WritesRow } from './langgraph-checkpointer.ts'
-import { readHeads, type Head } from './thread-head.ts'
+import { readHeads, type BranchHead } from './thread-head.ts'
 
 interface StoredCheckpoint {
   readonly key: string
@@ -151,7 +151,7 @@ async function readCheckpoints(space: ClientSpace, path: string): Promise<Stored
 
 function selectRetained(
   checkpoints: readonly StoredCheckpoint[],
-  heads: readonly Head[],
+  heads: readonly BranchHead[],
   keep: number,
 ): ReadonlySet<StoredCheckpoint> {
   const retained = new Set<StoredCheckpoint>()

@@ -5,7 +5,7 @@
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 import { keyPath } from './chunked-strings.ts'
 import { Log, listLogs } from './conversation-log.ts'
-import { excerptOf, moveHead, readHeads, setBounded, type Head } from './thread-head.ts'
+import { excerptOf, moveHead, readHeads, setBounded, type BranchHead } from './thread-head.ts'
 
 interface SessionKey {
   readonly projectKey: string
@@ -23,9 +23,9 @@ interface Entry {
 /** What a store knows of the runs of a session. */
 interface Runs {
   /** The head when the session was last loaded, which the first entries of a run follow. */
-  readonly loaded: Head | undefined
+  readonly loaded: BranchHead | undefined
   /** The runs that have appended since, by the ids of their entries. */
-  readonly byEntry: Map<unknown, { head: Head | undefined }>
+  readonly byEntry: Map<unknown, { head: BranchHead | undefined }>
 }
 
 /** Number of sessions whose runs are remembered. Untuned. */

@@ -50,7 +50,7 @@ import {
 } from './chunked-strings.ts'
 import type { TransactionGuard, StoredText } from './chunked-strings.ts'
 import { headKeyOf, prune } from './checkpoint-pruning.ts'
-import { excerptOf, moveHead, readHeads, setBounded, textOf, type Head } from './thread-head.ts'
+import { excerptOf, moveHead, readHeads, setBounded, messageText, type BranchHead } from './thread-head.ts'
 import { beginTurn, type IfBusy, type Turn } from './turn.ts'
 
 export type Config = CheckpointTuple['config']
@@ -208,7 +208,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
   }
 
   /** Returns the id of the checkpoint itself, or of the ancestor from which 0.5 has continued the thread. */
-  async #lastTracked(last: CheckpointRow, head: Head): Promise<string> {
+  async #lastTracked(last: CheckpointRow, head: BranchHead): Promise<string> {
     let row: CheckpointRow | undefined = last
     while (row !== undefined && row.isTracked !== true && row.id !== head.id)
       row = row.parent === undefined ? undefined : await this.#row({ ...row, id: row.parent })
@@ -235,7 +235,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
   }
 
   /** A run may go on from this checkpoint. `head` is the one that it would replace. */
-  #noteRead(ref: CheckpointRef, head: Head | undefined, isTimeTravel: boolean = false): void {
+  #noteRead(ref: CheckpointRef, head: BranchHead | undefined, isTimeTravel: boolean = false): void {
     Object.assign(this.#stepOf(ref), { isShared: true, isTimeTravel, headId: head?.id, lines: head?.messages ?? [] })
   }
 
@@ -397,7 +397,9 @@ export class SkeinSaver extends BaseCheckpointSaver {
     }
     const named = Object.entries(values).filter(([channel]) => !/^(__|branch:)/.test(channel))
     const items = named.flatMap(([, value]) => (Array.isArray(value) ? (value as unknown[]) : []))
-    const others = named.flatMap(([channel, value]) => (Array.isArray(value) ? [] : `${channel}: ${textOf(value)}`))
+    const others = named.flatMap(([channel, value]) =>
+      Array.isArray(value) ? [] : `${channel}: ${messageText(value)}`,
+    )
     return excerptOf([...items, ...others].slice(from))
   }
 

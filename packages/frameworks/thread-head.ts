@@ -6,7 +6,7 @@
 import { utf8 } from '@skein/core/primitives'
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 
-export interface Head {
+export interface BranchHead {
   /** Identifies the last step of the branch. */
   readonly id: string
   /** The branch's last messages, shortened, for the person who decides a conflict. */
@@ -23,13 +23,13 @@ const maxExcerptBytes = 2_500
  * Returns the head of each branch that is not decided yet, the visible one first. Unless the space is `local`, the node
  * first waits for the writes that have announced the key.
  */
-export async function readHeads(space: ClientSpace, key: string): Promise<readonly Head[]> {
+export async function readHeads(space: ClientSpace, key: string): Promise<readonly BranchHead[]> {
   const entry = await space.read(key, 'register', { latest: true })
-  return entry === undefined ? [] : ([entry, ...entry.concurrent].map(({ value }) => value) as unknown as Head[])
+  return entry === undefined ? [] : ([entry, ...entry.concurrent].map(({ value }) => value) as unknown as BranchHead[])
 }
 
 /** Stages a new head, which follows the one with the id `follows`. Without that id, it follows the visible head. */
-export function moveHead(tx: ClientTransaction, key: string, head: Head, follows: string | undefined): void {
+export function moveHead(tx: ClientTransaction, key: string, head: BranchHead, follows: string | undefined): void {
   tx.run(key, 'register', 'set', { value: head, ...(follows !== undefined && { replaces: { id: follows } }) })
 }
 
@@ -45,7 +45,7 @@ export function excerptOf(messages: readonly unknown[]): string[] {
   const lines: string[] = []
   let freeBytes = maxExcerptBytes
   for (let at = messages.length - 1; at >= 0; at--) {
-    const text = textOf(messages[at])
+    const text = messageText(messages[at])
     const line = (text.length > maxLineCharacters ? `${text.slice(0, maxLineCharacters - 1)}…` : text).toWellFormed()
     // A line also takes its quotes and a comma.
     freeBytes -= utf8(line).length + 3
@@ -56,11 +56,11 @@ export function excerptOf(messages: readonly unknown[]): string[] {
 }
 
 /** Returns the start of a message as text. It reads only as much of a large value as a line can show. */
-export function textOf(message: unknown, depth: number = 0): string {
+export function messageText(message: unknown, depth: number = 0): string {
   if (typeof message === 'string') return message.slice(0, maxLineCharacters + 1)
   if (typeof message !== 'object' || message === null) return String(message)
   if (depth > 3 || ArrayBuffer.isView(message)) return '…'
-  const inner = (value: unknown): string => textOf(value, depth + 1)
+  const inner = (value: unknown): string => messageText(value, depth + 1)
   if (Array.isArray(message)) return message.slice(0, 8).map(inner).join(' ')
   const { role, type, content, text, tool_calls: calls } = message as Readonly<Record<string, unknown>>
   if (typeof text === 'string' && content === undefined) return inner(text)
