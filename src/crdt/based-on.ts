@@ -25,7 +25,7 @@ import { noteRepetitions, unstageRepetitions, type Field } from './field-notes.t
 import { typeOf } from './types/all-types.ts'
 import { covers, type ReadonlyVector } from './version-vector.ts'
 import { encodeValue } from '../base/encoding/encode-value.ts'
-import { fitsInto } from './types/cell-helpers.ts'
+import { fitsInto } from './type-helpers/cell-helpers.ts'
 
 /** Conditional writes that one entry keeps notes of, and the cells that a note names. Untuned. */
 const maxNotes = 16

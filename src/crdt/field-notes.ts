@@ -34,7 +34,7 @@ import { notesTypeId, type Cells, type MemoValue, type Written } from './crdt-ty
 import type { CellWrite } from './delta.ts'
 import { dotOf } from './dot-codec.ts'
 import { fieldNotePaths, isNoteOf, keptNotePath, notePath } from './entry-notes.ts'
-import { fieldNamesOf, valueOfPath } from './types/cell-helpers.ts'
+import { fieldNamesOf, valueOfPath } from './type-helpers/cell-helpers.ts'
 import { hiddenSiblings, namesOfField, record } from './types/record.ts'
 import { register } from './types/register.ts'
 import type { Dot } from './version-vector.ts'

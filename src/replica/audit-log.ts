@@ -17,7 +17,7 @@ import { fromForeignJson } from '../base/encoding/json.ts'
 import { Reader, Writer, tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowRange, RowReader } from '../base/row-interfaces.ts'
 import { isObject, type Value } from '../base/encoding/value.ts'
-import { sha256 } from '../crdt/types/sha256.ts'
+import { sha256 } from '../crdt/type-helpers/sha256.ts'
 import { localKey, prefixRange } from './row-keys.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
 

@@ -18,7 +18,7 @@ import {
   overlaps,
   readFieldNotes,
 } from '../../crdt/field-notes.ts'
-import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import type { Space } from '../../replica/space.ts'
 import { ConflictRecordWriter } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'

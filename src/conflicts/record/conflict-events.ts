@@ -2,7 +2,7 @@
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asFields, asList, type Value } from '../../base/encoding/value.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
-import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import type { Severity } from '../rules/rule-interface.ts'
 import { jobNameAt } from './job-names.ts'
 

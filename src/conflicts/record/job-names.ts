@@ -1,7 +1,7 @@
 /** The names under which the record of a conflict stores the statuses of its jobs. */
 import { asList, asString } from '../../base/encoding/value.ts'
 import type { Path } from '../../crdt/cell-model-and-merge.ts'
-import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 
 /**
  * Builds the names of a conflict's jobs. Each includes what must change for the job to run again: the strictest rule,

@@ -5,7 +5,7 @@ import { readAttributedValue } from './job-status.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import type { Path } from '../../crdt/cell-model-and-merge.ts'
 import { asList, asString } from '../../base/encoding/value.ts'
-import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import { recordPath, type ConflictRecord, type ConflictRecordWriter } from './conflict-record.ts'
 
 const verdictFields = {

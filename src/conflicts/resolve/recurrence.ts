@@ -1,6 +1,6 @@
 /** Finds the values that collide so often that their last write should probably win, and words the declaration. */
 import { limits } from '../../base/limits.ts'
-import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { ConflictLabel, ConflictRow } from '../detect/conflict-rows.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'

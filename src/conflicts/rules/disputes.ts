@@ -21,7 +21,7 @@ import {
   type NotedValue,
   type Repetition,
 } from '../../crdt/field-notes.ts'
-import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { isReservedField } from './delta-edits.ts'

@@ -3,7 +3,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { check, invalid, listOf, object, parseLenient, type Schema } from '../../base/schema.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
-import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 
 /** A field of any record, with dots between nested names; one whole entry; or all entries under a key prefix. */

@@ -12,7 +12,7 @@ import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { byTime, collided, type Witness } from './finding.ts'
 import { defineRule, fieldName, type ConflictRule, type RuleKind } from './rule-interface.ts'
-import { isField } from '../../crdt/types/cell-helpers.ts'
+import { isField } from '../../crdt/type-helpers/cell-helpers.ts'
 import { valueExcerpt } from './invariant-interface.ts'
 
 interface StateMachine {

@@ -3,7 +3,7 @@ import { sleep } from '../../base/async/timers.ts'
 import { isFields, isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import type { Arguments } from '../types/argument-validators.ts'
+import type { Arguments } from '../type-helpers/argument-validators.ts'
 import { rejectOptions } from './write-settings.ts'
 
 /** Fields to set. Nested objects are merged field by field, and a field that is undefined is removed. */

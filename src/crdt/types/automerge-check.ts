@@ -31,7 +31,7 @@ import {
 } from './automerge-columns.ts'
 import type { Columns, InflateBudget, NumberColumn } from './automerge-columns.ts'
 import { rejectBytes, catchRejection, type RejectedBytes } from '../../base/encoding/bounded-reader.ts'
-import { sha256 } from './sha256.ts'
+import { sha256 } from '../type-helpers/sha256.ts'
 
 /**
  * Maximum rows in a document chunk, which holds the operations of an entire history. Untuned; Automerge uses about 100

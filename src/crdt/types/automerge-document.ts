@@ -34,10 +34,10 @@ import {
   documentInvalid,
   isTooLarge,
   newerCell,
-} from './materialized-document.ts'
-import type { CellSource, LoadedCell } from './materialized-document.ts'
+} from '../type-helpers/materialized-document.ts'
+import type { CellSource, LoadedCell } from '../type-helpers/materialized-document.ts'
 import { automerge, throwIfTerminated } from './document-libraries.ts'
-import { copyOf, freeze } from './cell-helpers.ts'
+import { copyOf, freeze } from '../type-helpers/cell-helpers.ts'
 
 /**
  * The first byte of the path of a cell that holds one Automerge change. Such a path is the change's hash, encoded as a

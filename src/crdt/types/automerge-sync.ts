@@ -14,7 +14,7 @@ import type { Cells } from '../crdt-type-interface.ts'
 import { ChunkReader } from './automerge-columns.ts'
 import { MaterializedDoc } from './automerge-document.ts'
 import { automerge, throwIfTerminated } from './document-libraries.ts'
-import { documentInvalid, materializeDocument } from './materialized-document.ts'
+import { documentInvalid, materializeDocument } from '../type-helpers/materialized-document.ts'
 
 export interface SyncMessage {
   /** In version 2, an element of `changes` may be a whole document. */

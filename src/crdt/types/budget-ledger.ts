@@ -18,7 +18,7 @@ import { isFields, isNonNegativeInteger, asList, type Value } from '../../base/e
 import { pathOf, type Path, type Siblings } from '../cell-model-and-merge.ts'
 import { originToBytes, nodeOf, originBytes, type OriginId } from '../version-vector.ts'
 import type { Cells } from '../crdt-type-interface.ts'
-import { valueOf, valueOfPath } from './cell-helpers.ts'
+import { valueOf, valueOfPath } from '../type-helpers/cell-helpers.ts'
 
 export const max = Number.MAX_SAFE_INTEGER
 

@@ -25,7 +25,7 @@ import {
   transferPath,
   type BudgetLedger,
 } from './budget-ledger.ts'
-import { valueOf } from './cell-helpers.ts'
+import { valueOf } from '../type-helpers/cell-helpers.ts'
 
 /** Maximum number of writers that the record of a reclaim names. */
 const maxRecordedWriters = 20

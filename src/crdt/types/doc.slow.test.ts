@@ -8,7 +8,7 @@ import { fromHex } from '../../base/encoding/bytes.ts'
 import { editing } from '../../../test/support/crdt/types/automerge-edits.test-model.ts'
 import { MaterializedDoc } from './automerge-document.ts'
 import { automergeDoc, doc } from './doc.ts'
-import { binOf } from './materialized-document.ts'
+import { binOf } from '../type-helpers/materialized-document.ts'
 import { Replica as DocumentReplica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 

@@ -4,8 +4,8 @@
  */
 import { rootPath } from '../cell-model-and-merge.ts'
 import type { CrdtType } from '../crdt-type-interface.ts'
-import { choiceArgument } from './argument-validators.ts'
-import { add, findNegative, drop, exists, forbid } from './element-existence.ts'
+import { choiceArgument } from '../type-helpers/argument-validators.ts'
+import { add, findNegative, drop, exists, forbid } from '../type-helpers/element-existence.ts'
 
 export const flag: CrdtType<boolean> = {
   id: 5,

@@ -20,10 +20,10 @@ import {
   type TypeOperation,
 } from '../crdt-type-interface.ts'
 import { timeToMs } from '../hybrid-clock.ts'
-import { invalidArgument } from './argument-validators.ts'
-import { valueOfPath } from './cell-helpers.ts'
+import { invalidArgument } from '../type-helpers/argument-validators.ts'
+import { valueOfPath } from '../type-helpers/cell-helpers.ts'
 import { yjs } from './document-libraries.ts'
-import { binOf, documentInvalid, maxCompactedCellBytes } from './materialized-document.ts'
+import { binOf, documentInvalid, maxCompactedCellBytes } from '../type-helpers/materialized-document.ts'
 import { Feed, UpdateSource } from './yjs-apply-updates.ts'
 import { checkUpdate } from './yjs-check.ts'
 import { Patcher } from './yjs-patch.ts'

@@ -9,8 +9,8 @@ import type { Value } from '../../base/encoding/value.ts'
 import { rootPath } from '../cell-model-and-merge.ts'
 import { holdsOnly } from '../change-set.ts'
 import type { CrdtType } from '../crdt-type-interface.ts'
-import { valueArgument } from './argument-validators.ts'
-import { readableSiblings } from './cell-helpers.ts'
+import { valueArgument } from '../type-helpers/argument-validators.ts'
+import { readableSiblings } from '../type-helpers/cell-helpers.ts'
 
 export const register: CrdtType<Value | undefined> = {
   id: 1,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { pathOf } from '../cell-model-and-merge.ts'
-import { isNegative } from './element-existence.ts'
+import { isNegative } from '../type-helpers/element-existence.ts'
 import { set } from './set.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 

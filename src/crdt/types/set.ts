@@ -7,9 +7,9 @@
 import { binaryString } from '../../base/encoding/bytes.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { CrdtType } from '../crdt-type-interface.ts'
-import { choiceArgument, valueArguments } from './argument-validators.ts'
-import { add, findNegative, drop, exists, forbid } from './element-existence.ts'
-import { valueOfPath } from './cell-helpers.ts'
+import { choiceArgument, valueArguments } from '../type-helpers/argument-validators.ts'
+import { add, findNegative, drop, exists, forbid } from '../type-helpers/element-existence.ts'
+import { valueOfPath } from '../type-helpers/cell-helpers.ts'
 
 export const set: CrdtType<readonly Value[]> = {
   id: 4,

@@ -22,8 +22,8 @@ import { systemPrefix, systemTypes } from '../../base/reserved-keys.ts'
 import { noSiblings, pathOf, sameDot, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import type { Cells, CrdtType, MemoValue, OpenSidecar } from '../crdt-type-interface.ts'
 import { timeToMs } from '../hybrid-clock.ts'
-import { valueOfPath } from './cell-helpers.ts'
-import { binOf, maxCompactedCellBytes } from './materialized-document.ts'
+import { valueOfPath } from '../type-helpers/cell-helpers.ts'
+import { binOf, maxCompactedCellBytes } from '../type-helpers/materialized-document.ts'
 import { TextCollisions } from './text-collisions.ts'
 import {
   parseCounts,

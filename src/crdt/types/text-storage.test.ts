@@ -4,7 +4,7 @@ import * as Y from 'yjs'
 import { Replica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
 import { prng } from '../../base/prng.ts'
 import type { Delta } from '../delta.ts'
-import { materializeDocument } from './materialized-document.ts'
+import { materializeDocument } from '../type-helpers/materialized-document.ts'
 import { authorsOf, MaterializedText, stateAsUpdate, text, ydoc } from './text.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 

@@ -2,7 +2,7 @@
 import type { Cells } from '../crdt-type-interface.ts'
 import type { Delta } from '../delta.ts'
 import { yjs } from './document-libraries.ts'
-import { materializeDocument } from './materialized-document.ts'
+import { materializeDocument } from '../type-helpers/materialized-document.ts'
 import { isCompactedPath, MaterializedText, text } from './text.ts'
 import { cellsIn, isLoose, sourcesOf } from './yjs-cells.ts'
 import type { Update } from './yjs-check.ts'

@@ -7,7 +7,7 @@ import { encodeDelta, type Delta } from '../delta.ts'
 import type { Cells } from '../crdt-type-interface.ts'
 import { Replica as DocumentReplica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
 import { rootName, stateAsUpdate, MaterializedText, text, ydoc } from './text.ts'
-import { binOf } from './materialized-document.ts'
+import { binOf } from '../type-helpers/materialized-document.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 

@@ -34,7 +34,7 @@ import {
   listArgument,
   textArgument,
   type Arguments,
-} from './argument-validators.ts'
+} from '../type-helpers/argument-validators.ts'
 import {
   bytesArgument,
   documentInvalid,
@@ -44,7 +44,7 @@ import {
   maxDocumentSnapshotBytes,
   withDocument,
   type LoadedCell,
-} from './materialized-document.ts'
+} from '../type-helpers/materialized-document.ts'
 import { intersect, mapRanges, type Range } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
 import { deleteVersion, planRestore, saveVersion, versionsKey, versionsType } from './named-versions.ts'

@@ -21,7 +21,7 @@ import { firstIndex } from '../../base/collections/binary-search.ts'
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { rangeOf, subtract, union, type Range } from './clock-ranges.ts'
-import { checkMemory } from './materialized-document.ts'
+import { checkMemory } from '../type-helpers/materialized-document.ts'
 import { yjs } from './document-libraries.ts'
 import {
   structKind,

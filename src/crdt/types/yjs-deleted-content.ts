@@ -7,7 +7,7 @@
 import type * as Y from 'yjs'
 import { rangesByClient, type Ranges } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
-import { documentInvalid } from './materialized-document.ts'
+import { documentInvalid } from '../type-helpers/materialized-document.ts'
 import { checkUpdate, type UnitId } from './yjs-check.ts'
 import { encodeStructs } from './yjs-encode.ts'
 import { UnitRanges, type UnitRange } from './yjs-id-ranges.ts'

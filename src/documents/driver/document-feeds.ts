@@ -7,7 +7,7 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
-import { documentInvalid } from '../../crdt/types/materialized-document.ts'
+import { documentInvalid } from '../../crdt/type-helpers/materialized-document.ts'
 import * as sync from '../../crdt/types/text-sync.ts'
 import { stateAsUpdate, text } from '../../crdt/types/text.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'

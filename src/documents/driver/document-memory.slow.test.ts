@@ -16,7 +16,7 @@ import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { checkChunks } from '../../crdt/types/automerge-check.ts'
 import { doc } from '../../crdt/types/doc.ts'
 import { automerge } from '../../crdt/types/document-libraries.ts'
-import { sha256 } from '../../crdt/types/sha256.ts'
+import { sha256 } from '../../crdt/type-helpers/sha256.ts'
 import { openNode } from '../../open/open.ts'
 import type { SkeinNode } from '../../node/node.ts'
 

@@ -114,7 +114,7 @@ export const layers: readonly Layer[] = [
         under: 'src/crdt/types/',
         reason: 'inflating a compressed document chunk is synchronous and gives the same bytes everywhere',
       },
-      { name: 'node:crypto', under: 'src/crdt/types/', reason: 'SHA-256, which identifies Automerge changes' },
+      { name: 'node:crypto', under: 'src/crdt/type-helpers/', reason: 'SHA-256, which identifies Automerge changes' },
       { name: 'markdown-it', under: 'src/crdt/types/', reason: 'parses the Markdown that agents write into a text' },
       { name: 'yjs', under: 'src/crdt/types/', reason: 'the text type is a Yjs document' },
       {

@@ -8,7 +8,7 @@ import { pathOf, rootPath, sameDot, type Path, type TypeId } from '../../../src/
 import type { Entry } from '../../../src/crdt/change-set.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { typeNamed } from '../../../src/crdt/types/all-types.ts'
-import { valueOfPath } from '../../../src/crdt/types/cell-helpers.ts'
+import { valueOfPath } from '../../../src/crdt/type-helpers/cell-helpers.ts'
 import { record } from '../../../src/crdt/types/record.ts'
 import { register } from '../../../src/crdt/types/register.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'

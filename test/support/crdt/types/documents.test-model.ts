@@ -13,7 +13,7 @@ import {
   materializeDocument,
   type MaterializedDocument,
   type CellSource,
-} from '../../../../src/crdt/types/materialized-document.ts'
+} from '../../../../src/crdt/type-helpers/materialized-document.ts'
 
 const key = 'entry'
 const start = 1_700_000_000_000
