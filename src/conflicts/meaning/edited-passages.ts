@@ -10,7 +10,7 @@ import { listOf, object, string, type Serializable, type ValueOf } from '../../b
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { binOf } from '../../crdt/type-helpers/materialized-document.ts'
-import { yjs } from '../../crdt/types/document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { materializeText, text } from '../../crdt/types/text.ts'
 import { elementAround } from '../../crdt/types/yjs-blocks.ts'
 import {
@@ -25,7 +25,7 @@ import {
 } from '../../crdt/types/yjs-deleted-content.ts'
 import { UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
 import type { EditRanges } from '../../crdt/types/yjs-revert.ts'
-import type { SharedType } from '../../crdt/types/yjs-text-roots.ts'
+import type { SharedType } from '../../rich-text/yjs-text-roots.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
 import { editOfDelta, type LoggedEdit, type TextEdit } from './load-text-edits.ts'
 import { byTime } from '../rules/finding.ts'

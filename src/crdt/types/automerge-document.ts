@@ -36,7 +36,7 @@ import {
   newerCell,
 } from '../type-helpers/materialized-document.ts'
 import type { CellSource, LoadedCell } from '../type-helpers/materialized-document.ts'
-import { automerge, throwIfTerminated } from './document-libraries.ts'
+import { automerge, throwIfTerminated } from './automerge-library.ts'
 import { copyOf, freeze } from '../type-helpers/cell-helpers.ts'
 
 /**

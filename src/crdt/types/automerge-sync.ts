@@ -13,7 +13,7 @@ import { limits } from '../../base/limits.ts'
 import type { Cells } from '../crdt-type-interface.ts'
 import { ChunkReader } from './automerge-columns.ts'
 import { MaterializedDoc } from './automerge-document.ts'
-import { automerge, throwIfTerminated } from './document-libraries.ts'
+import { automerge, throwIfTerminated } from './automerge-library.ts'
 import { documentInvalid, materializeDocument } from '../type-helpers/materialized-document.ts'
 
 export interface SyncMessage {

@@ -3,7 +3,7 @@ import { compareUtf8, equalBytes } from '../../base/encoding/bytes.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { documentMemory } from './automerge-check.ts'
-import { automerge } from './document-libraries.ts'
+import { automerge } from './automerge-library.ts'
 
 export type PlainFields = Record<string, unknown>
 

@@ -15,7 +15,7 @@ import { maxObjectDepth } from './automerge-check.ts'
 import { isContainer, memoryFor, plainValue, put, sameJson, type PlainFields } from './automerge-values.ts'
 import { MaterializedDoc } from './automerge-document.ts'
 import { bytesArgument, materializeDocument, isTooLarge, withDocument } from '../type-helpers/materialized-document.ts'
-import { automerge, automergeTermination, throwIfTerminated } from './document-libraries.ts'
+import { automerge, automergeTermination, throwIfTerminated } from './automerge-library.ts'
 
 /**
  * Calls `run`. If `run` throws because Automerge's WebAssembly module has terminated, throws `dependency_failed` instead

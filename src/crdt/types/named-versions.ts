@@ -22,12 +22,12 @@ import {
 import { timeToMs } from '../hybrid-clock.ts'
 import { invalidArgument } from '../type-helpers/argument-validators.ts'
 import { valueOfPath } from '../type-helpers/cell-helpers.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { binOf, documentInvalid, maxCompactedCellBytes } from '../type-helpers/materialized-document.ts'
 import { Feed, UpdateSource } from './yjs-apply-updates.ts'
 import { checkUpdate } from './yjs-check.ts'
-import { Patcher } from './yjs-patch.ts'
-import { hashOf, readTree } from './yjs-tree.ts'
+import { Patcher } from '../../rich-text/yjs-patch.ts'
+import { hashOf, readTree } from '../../rich-text/yjs-tree.ts'
 
 export const versionsType: CrdtType<undefined> = {
   id: systemTypes.versions,

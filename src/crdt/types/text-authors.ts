@@ -2,13 +2,13 @@
 import type * as Y from 'yjs'
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import type { AuthoredText, Cells } from '../crdt-type-interface.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { materializeText } from './text.ts'
 import { EditJournal } from './text-journal.ts'
 import { restorationsOf } from './text-records.ts'
 import { listItems, idsOf, typeIn } from './yjs-deleted-content.ts'
 import { Copies } from './yjs-revert.ts'
-import type { SharedType } from './yjs-text-roots.ts'
+import type { SharedType } from '../../rich-text/yjs-text-roots.ts'
 
 /**
  * Returns the text of every root in document order, split wherever the author or the paragraph changes. Text that an

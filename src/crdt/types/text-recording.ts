@@ -9,7 +9,7 @@ import type * as Y from 'yjs'
 import { none } from '../../base/collections/short-lists.ts'
 import { editorReason, type Change, type OpenSidecar } from '../crdt-type-interface.ts'
 import { timeToMs } from '../hybrid-clock.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { shareBlock } from './text-collisions.ts'
 import { EditJournal, noteUnrecorded, savedContentOf, writeRecord } from './text-journal.ts'
 import {

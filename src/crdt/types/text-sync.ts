@@ -1,7 +1,7 @@
 /** What a synchronisation protocol needs to know about a text: its state vector, and which updates it contains. */
 import type { Cells } from '../crdt-type-interface.ts'
 import type { Delta } from '../delta.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { materializeDocument } from '../type-helpers/materialized-document.ts'
 import { isCompactedPath, MaterializedText, text } from './text.ts'
 import { cellsIn, isLoose, sourcesOf } from './yjs-cells.ts'

@@ -22,6 +22,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
+import { splitsPair } from '../../base/text/surrogates.ts'
 import { noSiblings, pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
 import type { OriginId } from '../version-vector.ts'
 import { ExceedsDelta, type Cells, type Change, type CrdtType, type TypeOperation } from '../crdt-type-interface.ts'
@@ -46,14 +47,14 @@ import {
   type LoadedCell,
 } from '../type-helpers/materialized-document.ts'
 import { intersect, mapRanges, type Range } from './clock-ranges.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { deleteVersion, planRestore, saveVersion, versionsKey, versionsType } from './named-versions.ts'
-import { planMarkdownReplacement } from './text-formats.ts'
+import { planMarkdownReplacement } from '../../rich-text/text-formats.ts'
 import { journalKey, journalType } from './text-journal.ts'
 import { recordEdit, recordUpdate, type IncomingUpdate } from './text-recording.ts'
 import { planUndo, type TextCellWrite } from './text-undo.ts'
-import { planReplacement } from './yjs-replace.ts'
-import { readRoots } from './yjs-text-roots.ts'
+import { planReplacement } from '../../rich-text/yjs-replace.ts'
+import { readRoots } from '../../rich-text/yjs-text-roots.ts'
 import { checkUpdate, exceedsDocument, structKind, type Section, type Update } from './yjs-check.ts'
 import {
   coversUpdates,
@@ -66,7 +67,7 @@ import {
 } from './yjs-apply-updates.ts'
 import { Authorship, claimsOf } from './yjs-authors.ts'
 import { isLoose, joinFragments, parseCell, sourcesOf, tableCells, updateCells, type TextCell } from './yjs-cells.ts'
-import { contentRanges, deletedRanges, encodePart, encodeStructs, splitsPair } from './yjs-encode.ts'
+import { contentRanges, deletedRanges, encodePart, encodeStructs } from './yjs-encode.ts'
 
 /**
  * The name of the root `Y.Text` that holds the entry's value, and that `insert` and `delete` edit. Yjs clients get it

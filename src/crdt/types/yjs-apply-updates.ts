@@ -22,7 +22,7 @@ import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { rangeOf, subtract, union, type Range } from './clock-ranges.ts'
 import { checkMemory } from '../type-helpers/materialized-document.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import {
   structKind,
   valueMemory,

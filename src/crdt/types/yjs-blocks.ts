@@ -6,10 +6,10 @@
 import type * as Y from 'yjs'
 import { utf8 } from '../../base/encoding/bytes.ts'
 import { checksum32 } from '../../base/encoding/murmur-hash.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { structAt, structsIn, typeIn } from './yjs-deleted-content.ts'
 import type { UnitRanges } from './yjs-id-ranges.ts'
-import type { SharedType } from './yjs-text-roots.ts'
+import type { SharedType } from '../../rich-text/yjs-text-roots.ts'
 
 /** Where an edit took place. Each list is sorted, and omits the elements that the edit itself created. */
 export interface EditedBlocks {

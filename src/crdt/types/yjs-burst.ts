@@ -1,6 +1,6 @@
 /** A burst: consecutive keys of one editor, which are stored as one update. A *key* is any small Yjs update. */
 import type * as Y from 'yjs'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { estimateMemory } from './yjs-apply-updates.ts'
 import type { Update } from './yjs-check.ts'
 import { structsIn, typeIn } from './yjs-deleted-content.ts'

@@ -6,12 +6,12 @@
  */
 import type * as Y from 'yjs'
 import { rangesByClient, type Ranges } from './clock-ranges.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { documentInvalid } from '../type-helpers/materialized-document.ts'
 import { checkUpdate, type UnitId } from './yjs-check.ts'
 import { encodeStructs } from './yjs-encode.ts'
 import { UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
-import type { SharedType } from './yjs-text-roots.ts'
+import type { SharedType } from '../../rich-text/yjs-text-roots.ts'
 
 export type YjsDocument = Y.Doc
 export type YjsStruct = Y.Item | Y.GC

@@ -3,7 +3,7 @@ import type * as Y from 'yjs'
 import { concatBytes } from '../../base/encoding/bytes.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import { rangesByClient, type Range, type Ranges } from './clock-ranges.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { structKind, type Struct, type Update } from './yjs-check.ts'
 
 type YStruct = Y.Item | Y.GC
@@ -95,8 +95,3 @@ export function oneStruct({ client, clock, start, end: stop }: Struct, bytes: Ui
 }
 
 const noDeletions = uints([0])
-
-/** Reports whether this position is inside a surrogate pair. */
-export function splitsPair(text: string, at: number): boolean {
-  return (text.charCodeAt(at) & 0xfc00) === 0xdc00 && (text.charCodeAt(at - 1) & 0xfc00) === 0xd800
-}

@@ -10,7 +10,7 @@ import type * as Y from 'yjs'
 import { firstIndex } from '../../base/collections/binary-search.ts'
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import type { UnitId } from './yjs-check.ts'
 import {
   childrenOf,
@@ -23,7 +23,7 @@ import {
   valuesOfKey,
 } from './yjs-deleted-content.ts'
 import { UnitRanges, type UnitRange } from './yjs-id-ranges.ts'
-import type { SharedType } from './yjs-text-roots.ts'
+import type { SharedType } from '../../rich-text/yjs-text-roots.ts'
 
 /** A deleted range that a revert inserted again, and the id at which the copy begins. */
 export interface Restoration {

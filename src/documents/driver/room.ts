@@ -13,7 +13,7 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { yjs } from '../../crdt/types/document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { containsUpdate } from '../../crdt/types/text-sync.ts'
 import { materializeText, parseUpdate, stateAsUpdate } from '../../crdt/types/text.ts'
 import { Feed, findMissing, UpdateSource } from '../../crdt/types/yjs-apply-updates.ts'

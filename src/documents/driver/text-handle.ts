@@ -8,7 +8,7 @@ import {
   type YjsDoc,
 } from '../../crdt/handles/text-binding.ts'
 import { checkKey, rejectOptions } from '../../crdt/handles/write-settings.ts'
-import { yjs } from '../../crdt/types/document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { PlainTextHandle } from '../../node/api/embedded-handles.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'

@@ -97,6 +97,8 @@ export const layers: readonly Layer[] = [
     packages: [
       { name: 'msgpackr/pack', under: 'src/base/encoding/', reason: 'encodes values' },
       { name: 'msgpackr', under: 'src/base/encoding/', reason: 'types' },
+      { name: 'node:module', under: 'src/base/lazy-module.ts', reason: 'loads a module when it is first needed' },
+      { name: 'node:url', under: 'src/base/lazy-module.ts', reason: 'converts the URL of a module to a path' },
     ],
     purpose: 'Encodings, hashes, schemas, seeded random numbers, assertions, limits and the error registry.',
   },
@@ -105,6 +107,16 @@ export const layers: readonly Layer[] = [
     purpose: 'Rejects a version of Node that is too old.',
   },
   { path: 'src/base/async/', purpose: 'Timers, clocks and event readers for asynchronous code.' },
+  {
+    path: 'src/rich-text/',
+    pure: true,
+    packages: [
+      { name: 'markdown-it', reason: 'parses the Markdown that agents write into a text' },
+      { name: 'yjs', reason: 'the documents that it reads and edits' },
+    ],
+    purpose:
+      'The content of Yjs documents as agents see it: plain text and Markdown, the schemas of editors, and edits by quotation.',
+  },
   {
     path: 'src/crdt/',
     pure: true,
@@ -115,15 +127,13 @@ export const layers: readonly Layer[] = [
         reason: 'inflating a compressed document chunk is synchronous and gives the same bytes everywhere',
       },
       { name: 'node:crypto', under: 'src/crdt/type-helpers/', reason: 'SHA-256, which identifies Automerge changes' },
-      { name: 'markdown-it', under: 'src/crdt/types/', reason: 'parses the Markdown that agents write into a text' },
       { name: 'yjs', under: 'src/crdt/types/', reason: 'the text type is a Yjs document' },
       {
         name: 'node:module',
         under: 'src/crdt/types/',
-        reason: 'document libraries are loaded when they are first needed',
+        reason: 'Automerge is loaded when it is first needed',
       },
-      { name: 'node:url', under: 'src/crdt/types/', reason: 'converts the URL of a document library to a path' },
-      { name: 'lib0/*', under: 'src/crdt/types/', reason: 'the byte codec that Yjs updates are written with' },
+      { name: 'node:url', under: 'src/crdt/types/', reason: 'converts the URL of Automerge to a path' },
       { name: '@automerge/automerge', under: 'src/crdt/types/', reason: 'the doc type is an Automerge document' },
       { name: '@automerge/automerge/*', under: 'src/crdt/types/', reason: 'entry points of the same package' },
     ],

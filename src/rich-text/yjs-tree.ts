@@ -1,8 +1,8 @@
 /** The live content of a Yjs type as an immutable tree without ids, which can be compared, built and written back. */
 import type * as Y from 'yjs'
-import { binaryString, hexOfWord, utf8 } from '../../base/encoding/bytes.ts'
-import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
-import { yjs } from './document-libraries.ts'
+import { binaryString, hexOfWord, utf8 } from '../base/encoding/bytes.ts'
+import { hash128, lanes } from '../base/encoding/murmur-hash.ts'
+import { yjs } from './libraries.ts'
 import { liveItems, type SharedType } from './yjs-text-roots.ts'
 
 export type Content = Y.Item['content']

@@ -1,39 +1,15 @@
 /**
- * Loads Yjs, Automerge and markdown-it on first use. The first two cost 70 ms of CPU at startup and 25 MB of memory,
- * and most fleets have no documents. Loading is synchronous, like reading and writing an entry.
- *
- * The module loaded is the one that `import` would resolve, not the CommonJS build. Applications that embed a node pass
- * documents to it, and a library loaded twice has two incompatible sets of classes.
+ * Loads Automerge on first use, because most fleets have no documents. See `lazyModule`, from which this differs by its
+ * fallback.
  */
 import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 import { SkeinError } from '../../base/errors.ts'
 import type * as Automerge from '@automerge/automerge'
-import type * as Markdown from 'markdown-it'
-import type * as Yjs from 'yjs'
 
 const load = createRequire(import.meta.url)
 
-let loadedYjs: typeof Yjs | undefined
 let loadedAutomerge: typeof Automerge | undefined
-
-export function yjs(): typeof Yjs {
-  return (loadedYjs ??= load(fileURLToPath(import.meta.resolve('yjs'))) as typeof Yjs)
-}
-
-let loadedMarkdownParser: Markdown.MarkdownIt | undefined
-
-/** CommonMark with tables and strikethrough, without the rules that would hide input: link definitions and HTML blocks. */
-export function markdownParser(): Markdown.MarkdownIt {
-  if (loadedMarkdownParser !== undefined) return loadedMarkdownParser
-  const { default: create } = load(fileURLToPath(import.meta.resolve('markdown-it'))) as typeof Markdown
-  const parser = create({ html: true, maxNesting: 24 }).disable(['reference', 'html_block'])
-  const isSafe = parser.validateLink.bind(parser)
-  // URLs stay as they were written. Browsers ignore control characters in them, which could disguise `javascript:`.
-  parser.normalizeLink = (url) => url
-  parser.validateLink = (url) => isSafe(url) && !/\p{Cc}/u.test(url)
-  return (loadedMarkdownParser = parser)
-}
 
 let terminationError: SkeinError | undefined
 

@@ -3,8 +3,8 @@
  * the blocks that it touches are parsed again. See docs/internals/decisions/versions-and-markdown.md.
  */
 import type * as Y from 'yjs'
-import { limits } from '../../base/limits.ts'
-import { yjs } from './document-libraries.ts'
+import { limits } from '../base/limits.ts'
+import { yjs } from './libraries.ts'
 import { declaredRoot, EditorSchema } from './editor-schemas.ts'
 import { blockKey, blockOf, markdownError, type Block } from './markdown-blocks.ts'
 import { parseMarkdown } from './markdown-parse.ts'

@@ -1,7 +1,7 @@
 /** Reads an editor's elements as blocks. What Markdown lacks becomes a placeholder, which names it by its hash. */
-import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
-import { markdownParser, yjs } from './document-libraries.ts'
+import { SkeinError } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
+import { markdownParser, yjs } from './libraries.ts'
 import type { EditorSchema } from './editor-schemas.ts'
 import { addText, blockOf, markKinds, placeholderScheme, runsOf } from './markdown-blocks.ts'
 import type { Block, BlockKind, Image, Inline, Mark } from './markdown-blocks.ts'

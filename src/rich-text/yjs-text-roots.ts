@@ -10,8 +10,8 @@
  * Nothing here changes the document. In particular, no root is given a type.
  */
 import type * as Y from 'yjs'
-import type { Value } from '../../base/encoding/value.ts'
-import { yjs } from './document-libraries.ts'
+import type { Value } from '../base/encoding/value.ts'
+import { yjs } from './libraries.ts'
 
 /** Any shared type, including a root whose type is unknown. */
 export type SharedType = NonNullable<Y.AbstractType<unknown>['parent']>

@@ -1,7 +1,7 @@
 /** Converts the tokens of markdown-it to blocks. Where the parser would drop content, this throws instead. */
 import type { Token } from 'markdown-it'
-import { SkeinError } from '../../base/errors.ts'
-import { markdownParser } from './document-libraries.ts'
+import { SkeinError } from '../base/errors.ts'
+import { markdownParser } from './libraries.ts'
 import {
   addText,
   blockOf,

@@ -3,7 +3,7 @@
  * deletes every element that violates it. So Markdown may create only what the editor is known to have.
  */
 import { markdownError } from './markdown-blocks.ts'
-import { yjs } from './document-libraries.ts'
+import { yjs } from './libraries.ts'
 import { subtreesOf, type Tree } from './yjs-tree.ts'
 
 interface Editor {

@@ -1,5 +1,5 @@
 /** Finds the elements that two sequences have in common, in bounded time. */
-import { firstIndex } from '../../base/collections/binary-search.ts'
+import { firstIndex } from '../base/collections/binary-search.ts'
 
 /** The index of an element in the old sequence, and that of its counterpart in the new one. */
 export type Pair = readonly [before: number, after: number]

@@ -10,12 +10,12 @@
  * are therefore split and joined only inside containers whose rules are well known, and other edits are rejected.
  */
 import type * as Y from 'yjs'
-import { firstIndex } from '../../base/collections/binary-search.ts'
-import { SkeinError } from '../../base/errors.ts'
-import { PassageSearch } from '../../base/text/passage-search.ts'
-import { yjs } from './document-libraries.ts'
+import { firstIndex } from '../base/collections/binary-search.ts'
+import { SkeinError } from '../base/errors.ts'
+import { PassageSearch } from '../base/text/passage-search.ts'
+import { splitsPair } from '../base/text/surrogates.ts'
+import { yjs } from './libraries.ts'
 import { diffWords, type Hunk } from './word-diff.ts'
-import { splitsPair } from './yjs-encode.ts'
 import { sharedKindOf, listFlows, liveItems, withMark } from './yjs-text-roots.ts'
 import type { Flow, Marks, TextPosition, SharedType, Span } from './yjs-text-roots.ts'
 

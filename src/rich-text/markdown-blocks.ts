@@ -1,5 +1,5 @@
 /** The content that Markdown expresses, between its syntax and the schema of an editor. The names are Tiptap's. */
-import { SkeinError } from '../../base/errors.ts'
+import { SkeinError } from '../base/errors.ts'
 import type { Tree } from './yjs-tree.ts'
 
 export type BlockKind =

@@ -3,10 +3,10 @@ import StarterKit from '@tiptap/starter-kit'
 import { yXmlFragmentToProseMirrorRootNode } from '@tiptap/y-tiptap'
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
-import { Replica } from '../../../test/support/crdt/types/documents.test-model.ts'
-import { seeds } from '../../../test/support/random-runs.ts'
-import { prng } from '../../base/prng.ts'
-import { stateAsUpdate, text } from './text.ts'
+import { Replica } from '../../test/support/crdt/types/documents.test-model.ts'
+import { seeds } from '../../test/support/random-runs.ts'
+import { prng } from '../base/prng.ts'
+import { stateAsUpdate, text } from '../crdt/types/text.ts'
 
 type Child = Y.XmlElement | string
 

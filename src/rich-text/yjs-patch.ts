@@ -6,8 +6,8 @@
  * because the methods of Yjs search for each position from the start, and need to know the class of a root.
  */
 import type * as Y from 'yjs'
-import { SkeinError } from '../../base/errors.ts'
-import { yjs } from './document-libraries.ts'
+import { SkeinError } from '../base/errors.ts'
+import { yjs } from './libraries.ts'
 import { Aligner, sampleLength, type Pair } from './sequence-alignment.ts'
 import type { SharedType } from './yjs-text-roots.ts'
 import { characters, pieceText, xmlTextName, type Content, type Piece, type Tree } from './yjs-tree.ts'

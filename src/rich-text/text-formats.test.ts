@@ -7,12 +7,12 @@ import StarterKit from '@tiptap/starter-kit'
 import { prosemirrorJSONToYDoc, yXmlFragmentToProseMirrorRootNode } from '@tiptap/y-tiptap'
 import { expect, test } from 'vitest'
 import * as Y from 'yjs'
-import { Replica } from '../../../test/support/crdt/types/documents.test-model.ts'
-import { seeds } from '../../../test/support/random-runs.ts'
-import { SkeinError } from '../../base/errors.ts'
-import { prng } from '../../base/prng.ts'
+import { Replica } from '../../test/support/crdt/types/documents.test-model.ts'
+import { seeds } from '../../test/support/random-runs.ts'
+import { SkeinError } from '../base/errors.ts'
+import { prng } from '../base/prng.ts'
 import { readInFormat } from './text-formats.ts'
-import { stateAsUpdate, text } from './text.ts'
+import { stateAsUpdate, text } from '../crdt/types/text.ts'
 
 const tiptap = getSchema([
   StarterKit,
