@@ -733,6 +733,10 @@ export function authorsOf(cells: Cells): Authorship {
   return materializeText(cells).authors
 }
 
+export function stateVectorOf(cells: Cells): Uint8Array {
+  return yjs().encodeStateVector(materializeText(cells).doc)
+}
+
 /** Encodes a V1 update for a Yjs client: everything missing from its state vector, or else the whole document. */
 export function stateAsUpdate(cells: Cells, stateVector?: Uint8Array): Uint8Array {
   const { doc } = materializeText(cells)

@@ -8,8 +8,8 @@
 import { SkeinError } from '../../base/errors.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { documentInvalid } from '../../crdt/type-helpers/materialized-document.ts'
-import * as sync from '../../crdt/types/text-sync.ts'
-import { stateAsUpdate, text } from '../../crdt/types/text.ts'
+import * as sync from '../text-sync.ts'
+import { stateAsUpdate, stateVectorOf, text } from '../../crdt/types/text.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
@@ -156,7 +156,7 @@ class TextFeed {
     const { cells } = this
     this.#hadUnreadCells = sync.hasUnreadCells(cells)
     this.#hadContent = !cells.empty
-    this.#baseline = { vector: sync.stateVectorOf(cells), version: this.#version }
+    this.#baseline = { vector: stateVectorOf(cells), version: this.#version }
     this.#unpin = space.entries.pin(key)
   }
 
@@ -263,7 +263,7 @@ class TextFeed {
     const before = this.#baseline
     const version = this.#version
     if (version === before.version) return []
-    this.#baseline = { vector: sync.stateVectorOf(cells), version }
+    this.#baseline = { vector: stateVectorOf(cells), version }
     if (!sync.coversVector(this.#baseline.vector, before.vector)) {
       throw new SkeinError('replica_behind', `${this.#key} no longer has all the edits that it had: sync it again`)
     }

@@ -12,10 +12,9 @@ import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { yjs } from '../../rich-text/libraries.ts'
 import { listVersions, loadVersion, versionsKey, versionsType } from '../../crdt/types/named-versions.ts'
 import { readInFormat } from '../../rich-text/text-formats.ts'
-import { materializeText, stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
+import { materializeText, stateAsUpdate, stateVectorOf, text, ydoc } from '../../crdt/types/text.ts'
 import { authoredTextOf } from '../../crdt/types/text-authors.ts'
 import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
-import { stateVectorOf } from '../../crdt/types/text-sync.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type {
   Access,

@@ -74,13 +74,20 @@ const featurePackages: Readonly<Record<string, readonly AllowedPackage[]>> = {
   tasks: [{ name: 'postgres', reason: 'the client for PostgreSQL, loaded when it is the arbiter' }],
 }
 
+const purePackages: Readonly<Record<string, readonly AllowedPackage[]>> = {
+  documents: [
+    { name: 'yjs', reason: 'types' },
+    { name: '@automerge/automerge', reason: 'types' },
+  ],
+}
+
 /** The layers of a feature. It is pure, except for its driver, its operations, and the files that name them. */
 function featureLayers(name: string): Layer[] {
   const folder = `src/${name}/`
   const packages = featurePackages[name] ?? []
   const [, purpose = ''] = readFileSync(pathOf(`${folder}README.md`), 'utf8').split('\n\n')
   const all: Layer[] = [
-    { path: folder, pure: true, purpose },
+    { path: folder, pure: true, packages: purePackages[name] ?? [], purpose },
     { path: `${folder}driver/`, packages, purpose: 'Connects the pure part to a node.' },
     { path: `${folder}operations/`, packages, purpose: 'Its operations and MCP tools.' },
     { path: `${folder}plugin.ts`, purpose: 'What the feature adds to a node.' },

@@ -4,7 +4,7 @@
  */
 import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
-import { parseSyncMessage } from '../../../../crdt/types/automerge-sync.ts'
+import { parseSyncMessage } from '../../../automerge-sync.ts'
 import { automerge } from '../../../../crdt/types/automerge-library.ts'
 import type { ClientSocket, SyncSession } from '../client-socket.ts'
 import { acknowledgementOf, checkMessageSize } from '../document-access.ts'

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import * as Y from 'yjs'
-import { seeds } from '../../../test/support/random-runs.ts'
-import { prng } from '../../base/prng.ts'
-import { parseUpdate } from './text.ts'
+import { seeds } from '../../test/support/random-runs.ts'
+import { prng } from '../base/prng.ts'
+import { parseUpdate } from '../crdt/types/text.ts'
 import { Burst } from './yjs-burst.ts'
 
 test.each(seeds(5, 300))('a merged burst has the effect of its keys (seed %i)', (seed) => {

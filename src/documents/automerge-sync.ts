@@ -6,15 +6,15 @@
  * and its Bloom filter.
  */
 import type * as A from '@automerge/automerge'
-import { catchRejection, rejectBytes } from '../../base/encoding/bounded-reader.ts'
-import { concatBytes, fromHex } from '../../base/encoding/bytes.ts'
-import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
-import type { Cells } from '../crdt-type-interface.ts'
-import { ChunkReader } from './automerge-columns.ts'
-import { MaterializedDoc } from './automerge-document.ts'
-import { automerge, throwIfTerminated } from './automerge-library.ts'
-import { documentInvalid, materializeDocument } from '../type-helpers/materialized-document.ts'
+import { catchRejection, rejectBytes } from '../base/encoding/bounded-reader.ts'
+import { concatBytes, fromHex } from '../base/encoding/bytes.ts'
+import { SkeinError } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
+import type { Cells } from '../crdt/crdt-type-interface.ts'
+import { ChunkReader } from '../crdt/types/automerge-columns.ts'
+import { MaterializedDoc } from '../crdt/types/automerge-document.ts'
+import { automerge, throwIfTerminated } from '../crdt/types/automerge-library.ts'
+import { documentInvalid, materializeDocument } from '../crdt/type-helpers/materialized-document.ts'
 
 export interface SyncMessage {
   /** In version 2, an element of `changes` may be a whole document. */

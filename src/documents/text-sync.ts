@@ -1,12 +1,12 @@
-/** What a synchronisation protocol needs to know about a text: its state vector, and which updates it contains. */
-import type { Cells } from '../crdt-type-interface.ts'
-import type { Delta } from '../delta.ts'
-import { yjs } from '../../rich-text/libraries.ts'
-import { materializeDocument } from '../type-helpers/materialized-document.ts'
-import { isCompactedPath, MaterializedText, text } from './text.ts'
-import { cellsIn, isLoose, sourcesOf } from './yjs-cells.ts'
-import type { Update } from './yjs-check.ts'
-import { deletedRanges } from './yjs-encode.ts'
+/** What a synchronisation protocol needs to know about a text: what a delta did to it, and which updates it contains. */
+import type { Cells } from '../crdt/crdt-type-interface.ts'
+import type { Delta } from '../crdt/delta.ts'
+import { yjs } from '../rich-text/libraries.ts'
+import { materializeDocument } from '../crdt/type-helpers/materialized-document.ts'
+import { isCompactedPath, MaterializedText, text } from '../crdt/types/text.ts'
+import { cellsIn, isLoose, sourcesOf } from '../crdt/types/yjs-cells.ts'
+import type { Update } from '../crdt/types/yjs-check.ts'
+import { deletedRanges } from '../crdt/types/yjs-encode.ts'
 
 /** The effect of one delta on one text. */
 interface TextChange {
@@ -29,10 +29,6 @@ export function textChangeOf({ writes, clears }: Delta, key: string): TextChange
     // A compaction clears the entry too.
     isDeletion: isCleared && edits.length === cells.length,
   }
-}
-
-export function stateVectorOf(cells: Cells): Uint8Array {
-  return yjs().encodeStateVector(materializeDocument(cells, MaterializedText).doc)
 }
 
 /** Reports whether some cell is not fully in the document, because it is faulty or waits for a predecessor. */
