@@ -129,7 +129,7 @@ const config: OxlintConfig = defineConfig({
     ...layers.filter((layer) => layer.pure).map(purityOverride),
     {
       // Automerge documents can contain dates, which this file detects with `instanceof Date`.
-      files: ['src/crdt/types/automerge-values.ts'],
+      files: ['src/crdt/types/doc/automerge-values.ts'],
       rules: {
         'no-restricted-globals': ['error', { globals: impureGlobals.filter(({ name }) => name !== 'Date') }],
         'no-restricted-properties': ['error', mathRandom, { object: 'Date', property: 'now', message: useNowMs }],

@@ -115,7 +115,7 @@ export type {
 export type { ClaimState } from './crdt/types/claim.ts'
 export type { Value } from './base/encoding/value.ts'
 export type { ReclaimOptions, ReclaimReport } from './budgets/driver/stranded-rights.ts'
-export type { BudgetState, BudgetValue } from './crdt/types/budget.ts'
+export type { BudgetState, BudgetValue } from './crdt/types/budget/budget.ts'
 export type { Dot, OriginId } from './crdt/version-vector.ts'
 export type { Written } from './crdt/crdt-type-interface.ts'
 

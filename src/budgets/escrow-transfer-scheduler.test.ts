@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { TestCluster, write } from '../../test/support/machine/machine.test-kit.ts'
 import { SkeinError } from '../base/errors.ts'
-import { budget, type BudgetState } from '../crdt/types/budget.ts'
+import { budget, type BudgetState } from '../crdt/types/budget/budget.ts'
 import type { Machine } from '../node/machine/machine.ts'
 import { BudgetRights } from './escrow-transfer-scheduler.ts'
 

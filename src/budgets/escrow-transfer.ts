@@ -5,14 +5,14 @@
 import { SkeinError } from '../base/errors.ts'
 import { nodeOf, type OriginId } from '../crdt/version-vector.ts'
 import type { Arguments } from '../crdt/type-helpers/argument-validators.ts'
-import { budget, isBudgetExceeded } from '../crdt/types/budget.ts'
+import { budget, isBudgetExceeded } from '../crdt/types/budget/budget.ts'
 import {
   decodeLedger,
   ownReservations,
   reservationEnd,
   sumsOf,
   type BudgetLedger,
-} from '../crdt/types/budget-ledger.ts'
+} from '../crdt/types/budget/budget-ledger.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import type { Replica } from '../replica/replica.ts'

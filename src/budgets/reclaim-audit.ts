@@ -1,7 +1,7 @@
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { dotName } from '../crdt/dot-codec.ts'
-import { budget } from '../crdt/types/budget.ts'
-import { reclaimPath } from '../crdt/types/budget-ledger.ts'
+import { budget } from '../crdt/types/budget/budget.ts'
+import { reclaimPath } from '../crdt/types/budget/budget-ledger.ts'
 import type { Protocol } from '../node/machine/protocol.ts'
 import { boundedDetails, type Audit } from '../replica/audit-log.ts'
 

@@ -2,8 +2,8 @@
 import * as A from '@automerge/automerge'
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
-import { automergeDoc, doc } from '../crdt/types/doc.ts'
-import { text, ydoc } from '../crdt/types/text.ts'
+import { automergeDoc, doc } from '../crdt/types/doc/doc.ts'
+import { text, ydoc } from '../crdt/types/text/text.ts'
 import { begin, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 /** The document used in the scenarios. */

@@ -12,7 +12,7 @@ import {
 } from '../../test/support/conflicts/editors.test-kit.ts'
 import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
-import { text } from '../crdt/types/text.ts'
+import { text } from '../crdt/types/text/text.ts'
 
 test('[M63] an answer of 50,000 tokens is undone, although a person typed more than the journal keeps', () => {
   const history = new History(1)

@@ -12,7 +12,7 @@ import {
   YjsClient,
 } from '../../test/support/conflicts/editors.test-kit.ts'
 import { limits } from '../base/limits.ts'
-import { text } from '../crdt/types/text.ts'
+import { text } from '../crdt/types/text/text.ts'
 import type { Conflict } from './resolve/evidence.ts'
 
 const contract = 'Terms\nPay within 7 days.\nSigned'

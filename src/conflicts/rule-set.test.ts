@@ -6,7 +6,7 @@ import { decodeValue } from '../base/encoding/msgpack.ts'
 import { limits } from '../base/limits.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
-import { text } from '../crdt/types/text.ts'
+import { text } from '../crdt/types/text/text.ts'
 import type { RuleImpact } from './detect/rule-preview.ts'
 import {
   declareRules,

@@ -11,9 +11,9 @@ import { concatBytes, fromHex } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
 import type { Cells } from '../crdt/crdt-type-interface.ts'
-import { ChunkReader } from '../crdt/types/automerge-columns.ts'
-import { MaterializedDoc } from '../crdt/types/automerge-document.ts'
-import { automerge, throwIfTerminated } from '../crdt/types/automerge-library.ts'
+import { ChunkReader } from '../crdt/types/doc/automerge-columns.ts'
+import { MaterializedDoc } from '../crdt/types/doc/automerge-document.ts'
+import { automerge, throwIfTerminated } from '../crdt/types/doc/automerge-library.ts'
 import { documentInvalid, materializeDocument } from '../crdt/type-helpers/materialized-document.ts'
 
 export interface SyncMessage {

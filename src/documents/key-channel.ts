@@ -1,6 +1,6 @@
 /** The channel on which a node relays its editors' keys to the other nodes, before it stores them. */
 import { limits } from '../base/limits.ts'
-import type { UnitId } from '../crdt/types/yjs-check.ts'
+import type { UnitId } from '../crdt/types/text/yjs-check.ts'
 import type { Channel } from '../wire/channels.ts'
 import { bin, bool, recordPart, spaceId, textPart, uint } from '../wire/frame-fields.ts'
 import type { SpaceId } from '../wire/frame-types.ts'

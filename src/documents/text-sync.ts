@@ -3,10 +3,10 @@ import type { Cells } from '../crdt/crdt-type-interface.ts'
 import type { Delta } from '../crdt/delta.ts'
 import { yjs } from '../rich-text/libraries.ts'
 import { materializeDocument } from '../crdt/type-helpers/materialized-document.ts'
-import { isCompactedPath, MaterializedText, text } from '../crdt/types/text.ts'
-import { cellsIn, isLoose, sourcesOf } from '../crdt/types/yjs-cells.ts'
-import type { Update } from '../crdt/types/yjs-check.ts'
-import { deletedRanges } from '../crdt/types/yjs-encode.ts'
+import { isCompactedPath, MaterializedText, text } from '../crdt/types/text/text.ts'
+import { cellsIn, isLoose, sourcesOf } from '../crdt/types/text/yjs-cells.ts'
+import type { Update } from '../crdt/types/text/yjs-check.ts'
+import { deletedRanges } from '../crdt/types/text/yjs-encode.ts'
 
 /** The effect of one delta on one text. */
 interface TextChange {

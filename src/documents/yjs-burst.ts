@@ -1,11 +1,11 @@
 /** A burst: consecutive keys of one editor, which are stored as one update. A *key* is any small Yjs update. */
 import type * as Y from 'yjs'
 import { yjs } from '../rich-text/libraries.ts'
-import { estimateMemory } from '../crdt/types/yjs-apply-updates.ts'
-import type { Update } from '../crdt/types/yjs-check.ts'
-import { structsIn, typeIn } from '../crdt/types/yjs-deleted-content.ts'
-import { contentRanges, deletedRanges, encodeStructs } from '../crdt/types/yjs-encode.ts'
-import { editedRanges } from '../crdt/types/yjs-id-ranges.ts'
+import { estimateMemory } from '../crdt/types/text/yjs-apply-updates.ts'
+import type { Update } from '../crdt/types/text/yjs-check.ts'
+import { structsIn, typeIn } from '../crdt/types/text/yjs-deleted-content.ts'
+import { contentRanges, deletedRanges, encodeStructs } from '../crdt/types/text/yjs-encode.ts'
+import { editedRanges } from '../crdt/types/text/yjs-id-ranges.ts'
 
 /** The bounds of one burst. Untuned: far more than a person types, and far less than one write may add to a document. */
 const maxKeys = 256

@@ -59,4 +59,4 @@ export {
   rejectCallback,
   rejectOptions,
 } from '../crdt/handles/write-settings.ts'
-export { changeOnce, type ChangeFunction } from '../crdt/types/automerge-change.ts'
+export { changeOnce, type ChangeFunction } from '../crdt/types/doc/automerge-change.ts'

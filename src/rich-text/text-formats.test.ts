@@ -12,7 +12,7 @@ import { seeds } from '../../test/support/random-runs.ts'
 import { SkeinError } from '../base/errors.ts'
 import { prng } from '../base/prng.ts'
 import { readInFormat } from './text-formats.ts'
-import { stateAsUpdate, text } from '../crdt/types/text.ts'
+import { stateAsUpdate, text } from '../crdt/types/text/text.ts'
 
 const tiptap = getSchema([
   StarterKit,

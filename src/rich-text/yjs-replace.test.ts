@@ -6,7 +6,7 @@ import * as Y from 'yjs'
 import { Replica } from '../../test/support/crdt/types/documents.test-model.ts'
 import { seeds } from '../../test/support/random-runs.ts'
 import { prng } from '../base/prng.ts'
-import { stateAsUpdate, text } from '../crdt/types/text.ts'
+import { stateAsUpdate, text } from '../crdt/types/text/text.ts'
 
 type Child = Y.XmlElement | string
 

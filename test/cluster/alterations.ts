@@ -173,7 +173,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'budget',
     edits: [
       {
-        file: 'src/crdt/types/budget.ts',
+        file: 'src/crdt/types/budget/budget.ts',
         from: 'edit.requireConfirmedRights(amount)\n      edit.account = { ...edit.account, spent:',
         to: 'edit.account = { ...edit.account, spent:',
       },

@@ -1,6 +1,6 @@
 /** Attaches budgets to a node. */
-import { budget } from '../../crdt/types/budget.ts'
-import { rightsOf } from '../../crdt/types/budget-ledger.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
+import { rightsOf } from '../../crdt/types/budget/budget-ledger.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import type { Space } from '../../replica/space.ts'

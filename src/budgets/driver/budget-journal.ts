@@ -1,8 +1,8 @@
 /** Records in the node's journal how much each budget has left, or since when it has been exhausted. */
 import { SkeinError } from '../../base/errors.ts'
 import { isReservedKey } from '../../base/reserved-keys.ts'
-import { budget } from '../../crdt/types/budget.ts'
-import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
+import { decodeRefill } from '../../crdt/types/budget/budget-ledger.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { FairScheduler } from '../../node/driver/fair-scheduler.ts'
 import type { Journal, JournalName } from '../../node/fleet/journal.ts'

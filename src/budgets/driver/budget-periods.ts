@@ -6,8 +6,14 @@
  */
 import type { Value } from '../../base/encoding/value.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
-import { budget, withSpendable, type BudgetState, type BudgetValue, type HolderState } from '../../crdt/types/budget.ts'
-import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
+import {
+  budget,
+  withSpendable,
+  type BudgetState,
+  type BudgetValue,
+  type HolderState,
+} from '../../crdt/types/budget/budget.ts'
+import { decodeRefill } from '../../crdt/types/budget/budget-ledger.ts'
 import type { ExtendedOperation, ExtendedRead, TypeExtension } from '../../node/hooks.ts'
 import type { Space } from '../../replica/space.ts'
 import { checkSchedule, lastTimes, nextTime, timeName } from '../../node/driver/cron.ts'

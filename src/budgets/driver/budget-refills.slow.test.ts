@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
-import { budget } from '../../crdt/types/budget.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
 import type { Space } from '../../replica/space.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'

@@ -4,8 +4,8 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import { nodeOf, type OriginId } from '../../crdt/version-vector.ts'
-import { budget } from '../../crdt/types/budget.ts'
-import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
+import { decodeRefill } from '../../crdt/types/budget/budget-ledger.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { periodsOf } from './budget-periods.ts'

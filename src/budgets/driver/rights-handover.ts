@@ -1,6 +1,6 @@
 /** Hands this node's escrow rights to its peers: when it closes, leaves its fleet, or drops a space. */
 import type { Durability } from '../../base/row-interfaces.ts'
-import { budget } from '../../crdt/types/budget.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
 import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import type { Fleet } from '../../node/fleet/replication-progress.ts'
 import type { DropHandover, LeaveHandover, NodeHooks } from '../../node/hooks.ts'

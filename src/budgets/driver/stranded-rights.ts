@@ -4,15 +4,15 @@ import { SkeinError } from '../../base/errors.ts'
 import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import { checkKey, type WriteSettings } from '../../crdt/handles/write-settings.ts'
-import { budget, type HolderState } from '../../crdt/types/budget.ts'
-import { decodeLedger, poolOrigin, receivedBy, type BudgetLedger } from '../../crdt/types/budget-ledger.ts'
+import { budget, type HolderState } from '../../crdt/types/budget/budget.ts'
+import { decodeLedger, poolOrigin, receivedBy, type BudgetLedger } from '../../crdt/types/budget/budget-ledger.ts'
 import {
   abandonReclaim,
   claimReclaim,
   reclaimOperation,
   reclaimOverdraft,
   type Reclaimed,
-} from '../../crdt/types/budget-reclaim.ts'
+} from '../../crdt/types/budget/budget-reclaim.ts'
 import { nodeOf, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { originOfWriterName } from '../../crdt/writer-names.ts'
 import { isActive } from '../../gossip/member-table.ts'

@@ -11,8 +11,8 @@ import type { Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { binOf } from '../../crdt/type-helpers/materialized-document.ts'
 import { yjs } from '../../rich-text/libraries.ts'
-import { materializeText, text } from '../../crdt/types/text.ts'
-import { elementAround } from '../../crdt/types/yjs-blocks.ts'
+import { materializeText, text } from '../../crdt/types/text/text.ts'
+import { elementAround } from '../../crdt/types/text/yjs-blocks.ts'
 import {
   idsOf,
   listItems,
@@ -22,9 +22,9 @@ import {
   valuesOfKey,
   withDeletedContent,
   type YjsDocument,
-} from '../../crdt/types/yjs-deleted-content.ts'
-import { UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
-import type { EditRanges } from '../../crdt/types/yjs-revert.ts'
+} from '../../crdt/types/text/yjs-deleted-content.ts'
+import { UnitRanges, type UnitRange } from '../../crdt/types/text/yjs-id-ranges.ts'
+import type { EditRanges } from '../../crdt/types/text/yjs-revert.ts'
 import type { SharedType } from '../../rich-text/yjs-text-roots.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
 import { editOfDelta, type LoggedEdit, type TextEdit } from './load-text-edits.ts'

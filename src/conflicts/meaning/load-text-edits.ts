@@ -1,9 +1,9 @@
 /** Reads what an edit did to a text, from its delta or from its record in the edit journal. */
 import type { Delta } from '../../crdt/delta.ts'
-import type { EditRecord } from '../../crdt/types/text-records.ts'
-import type { Update } from '../../crdt/types/yjs-check.ts'
-import { UnitRanges, editedRanges } from '../../crdt/types/yjs-id-ranges.ts'
-import type { EditRanges } from '../../crdt/types/yjs-revert.ts'
+import type { EditRecord } from '../../crdt/types/text/text-records.ts'
+import type { Update } from '../../crdt/types/text/yjs-check.ts'
+import { UnitRanges, editedRanges } from '../../crdt/types/text/yjs-id-ranges.ts'
+import type { EditRanges } from '../../crdt/types/text/yjs-revert.ts'
 import type { Timed } from '../rules/finding.ts'
 import { textUpdatesOf } from '../rules/text.ts'
 

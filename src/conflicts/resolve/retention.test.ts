@@ -12,7 +12,7 @@ import { limits } from '../../base/limits.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { listNotes } from '../../crdt/entry-notes.ts'
 import { record } from '../../crdt/types/record.ts'
-import { text } from '../../crdt/types/text.ts'
+import { text } from '../../crdt/types/text/text.ts'
 import { rulesKey } from '../system-keys.ts'
 
 const weekMs = limits.conflictRetentionMs

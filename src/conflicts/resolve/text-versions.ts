@@ -6,19 +6,19 @@ import { PassageSearch } from '../../base/text/passage-search.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
-import { applyUpdate, materializeText, text } from '../../crdt/types/text.ts'
-import { areConcurrent, isDecision, type TextCollisions } from '../../crdt/types/text-collisions.ts'
+import { applyUpdate, materializeText, text } from '../../crdt/types/text/text.ts'
+import { areConcurrent, isDecision, type TextCollisions } from '../../crdt/types/text/text-collisions.ts'
 import {
   EditJournal,
   journalKey,
   journalType,
   savedContentOf,
   settleCollisions,
-} from '../../crdt/types/text-journal.ts'
-import { restorationsOf, splitRecord, type EditRecord } from '../../crdt/types/text-records.ts'
-import { charactersIn, decodeStructs, deletedIds, structsWithin } from '../../crdt/types/yjs-deleted-content.ts'
-import { subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
-import { contentLost, revertEdits, type Restoration } from '../../crdt/types/yjs-revert.ts'
+} from '../../crdt/types/text/text-journal.ts'
+import { restorationsOf, splitRecord, type EditRecord } from '../../crdt/types/text/text-records.ts'
+import { charactersIn, decodeStructs, deletedIds, structsWithin } from '../../crdt/types/text/yjs-deleted-content.ts'
+import { subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/text/yjs-id-ranges.ts'
+import { contentLost, revertEdits, type Restoration } from '../../crdt/types/text/yjs-revert.ts'
 import {
   describeEdits,
   EditedPassage,

@@ -11,11 +11,11 @@ import {
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
-import { doc } from '../../crdt/types/doc.ts'
+import { doc } from '../../crdt/types/doc/doc.ts'
 import { log } from '../../crdt/types/log.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { text } from '../../crdt/types/text.ts'
+import { text } from '../../crdt/types/text/text.ts'
 
 const run =
   (type: CrdtType, name: string, args: object): Work =>

@@ -12,9 +12,9 @@
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { operationsOf, type ChangeChunk } from '../../crdt/types/automerge-check.ts'
-import { contentOf, structKind, type Struct, type Update } from '../../crdt/types/yjs-check.ts'
-import { editedRanges, unitName } from '../../crdt/types/yjs-id-ranges.ts'
+import { operationsOf, type ChangeChunk } from '../../crdt/types/doc/automerge-check.ts'
+import { contentOf, structKind, type Struct, type Update } from '../../crdt/types/text/yjs-check.ts'
+import { editedRanges, unitName } from '../../crdt/types/text/yjs-id-ranges.ts'
 
 /**
  * Locations in a document, changed by one edit, that conflict detection compares with other edits. Locations where a

@@ -1,6 +1,6 @@
 /**
  * The `text` rule: two writers changed one block of a text without seeing each other. The merged sentence may make no
- * sense, or may have vanished with its paragraph. The text's edit journal shows this; see `crdt/types/text-collisions.ts`.
+ * sense, or may have vanished with its paragraph. The text's edit journal shows this; see `text-collisions.ts`.
  * Writes to the keys of Yjs maps are left to the `document` rule.
  */
 import { none } from '../../base/collections/short-lists.ts'
@@ -9,13 +9,19 @@ import { limits } from '../../base/limits.ts'
 import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import { text } from '../../crdt/types/text.ts'
-import type { TextCollisions } from '../../crdt/types/text-collisions.ts'
-import { EditJournal, savedContent } from '../../crdt/types/text-journal.ts'
-import type { EditRecord } from '../../crdt/types/text-records.ts'
-import type { Update } from '../../crdt/types/yjs-check.ts'
-import { charactersIn, decodeStructs, structsWithin } from '../../crdt/types/yjs-deleted-content.ts'
-import { countUnits, editedRanges, subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
+import { text } from '../../crdt/types/text/text.ts'
+import type { TextCollisions } from '../../crdt/types/text/text-collisions.ts'
+import { EditJournal, savedContent } from '../../crdt/types/text/text-journal.ts'
+import type { EditRecord } from '../../crdt/types/text/text-records.ts'
+import type { Update } from '../../crdt/types/text/yjs-check.ts'
+import { charactersIn, decodeStructs, structsWithin } from '../../crdt/types/text/yjs-deleted-content.ts'
+import {
+  countUnits,
+  editedRanges,
+  subtractRanges,
+  UnitRanges,
+  type UnitRange,
+} from '../../crdt/types/text/yjs-id-ranges.ts'
 import { Edits } from './delta-edits.ts'
 import { isEdit, parseYjsUpdates } from './document.ts'
 import { byTime, witnessOf, type Timed, type Witness } from './finding.ts'

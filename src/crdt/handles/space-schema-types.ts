@@ -1,6 +1,6 @@
 /** The schemas of a space, and the static types that follow from them. `schema-validation.ts` is the run-time half. */
 import type { Value } from '../../base/encoding/value.ts'
-import type { BudgetState } from '../types/budget.ts'
+import type { BudgetState } from '../types/budget/budget.ts'
 import type { ClaimState } from '../types/claim.ts'
 
 /**

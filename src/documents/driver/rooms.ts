@@ -1,7 +1,7 @@
 /** The rooms of a node, and the relay of keys between them and the rooms of other nodes. */
 import { limits } from '../../base/limits.ts'
 import { editorReason } from '../../crdt/crdt-type-interface.ts'
-import { checkUpdate } from '../../crdt/types/yjs-check.ts'
+import { checkUpdate } from '../../crdt/types/text/yjs-check.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Driver } from '../../node/driver/driver.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'

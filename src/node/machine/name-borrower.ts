@@ -11,8 +11,8 @@
  */
 import { nameTaken, originOfWriterName } from '../../crdt/writer-names.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
-import { budget } from '../../crdt/types/budget.ts'
-import { decodeLedger, pooledBy, poolOrigin, receivedBy, rightsOf } from '../../crdt/types/budget-ledger.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
+import { decodeLedger, pooledBy, poolOrigin, receivedBy, rightsOf } from '../../crdt/types/budget/budget-ledger.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
 import { SkeinError } from '../../base/errors.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'

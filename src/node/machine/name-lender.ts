@@ -10,7 +10,7 @@
  */
 import { isExpired, LeaseTable, nameSilenceMs, originOfWriterName, type Lease } from '../../crdt/writer-names.ts'
 import { nodeOf, type OriginId } from '../../crdt/version-vector.ts'
-import { budget } from '../../crdt/types/budget.ts'
+import { budget } from '../../crdt/types/budget/budget.ts'
 import {
   decodeLedger,
   pooledBy,
@@ -19,8 +19,8 @@ import {
   rightsOf,
   sumsOf,
   type BudgetLedger,
-} from '../../crdt/types/budget-ledger.ts'
-import { isReclaimPending } from '../../crdt/types/budget-reclaim.ts'
+} from '../../crdt/types/budget/budget-ledger.ts'
+import { isReclaimPending } from '../../crdt/types/budget/budget-reclaim.ts'
 import type { AppliedDelta, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NameFrame, NameRights, NodeId, SpaceId } from '../../wire/frame-types.ts'

@@ -7,7 +7,7 @@
  * partition the fleet may therefore overpay for a while, but it never underpays for long.
  */
 import type { TaskEntry } from '../task-transitions.ts'
-import { isBudgetExceeded } from '../../crdt/types/budget.ts'
+import { isBudgetExceeded } from '../../crdt/types/budget/budget.ts'
 import type { EntryHandles } from './input-output.ts'
 import { phaseOf, resourceIdOf, createdResources } from '../task-state.ts'
 import { hasMatchingReservation, parseTask, type Attempt, type Task } from '../task-record.ts'

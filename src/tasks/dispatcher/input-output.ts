@@ -8,7 +8,7 @@
  */
 import type { Fields } from '../../base/encoding/value.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'
-import type { BudgetState } from '../../crdt/types/budget.ts'
+import type { BudgetState } from '../../crdt/types/budget/budget.ts'
 import type { TaskLocks } from '../exclusive/locks.ts'
 import type { ArbiterRequest } from '../exclusive/arbiter-identity.ts'
 import type { TaskEntry } from '../task-transitions.ts'

@@ -12,7 +12,7 @@ import type { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { graceMs } from '../../base/rendezvous.ts'
 import { nodeOf, type OriginId } from '../../crdt/version-vector.ts'
-import { reservationEnd } from '../../crdt/types/budget-ledger.ts'
+import { reservationEnd } from '../../crdt/types/budget/budget-ledger.ts'
 import type { SchedulingState } from '../task-view.ts'
 import type { DispatcherHost, EntryHandles } from './input-output.ts'
 

@@ -190,7 +190,7 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     'src/crdt/entry-version.ts',
     'src/crdt/handles',
     // Runs the function of `doc.change`, and imports only src/base.
-    'src/crdt/types/automerge-change.ts',
+    'src/crdt/types/doc/automerge-change.ts',
     'src/entry-points',
     // These find the socket of the user's own node, and import only src/base.
     'src/node/package-version.ts',

@@ -338,21 +338,21 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: text that vanishes while people type together is not detected',
-    file: 'src/crdt/types/text-collisions.ts',
+    file: 'src/crdt/types/text/text-collisions.ts',
     find: 'if (this.vanished(a, b).length > 0 || this.vanished(b, a).length > 0) return true',
     replace: '',
     tests: ['src/conflicts/conflicts-editors.test'],
   },
   {
     name: 'conflicts: an edit that two nodes store conflicts with itself',
-    file: 'src/crdt/types/text-collisions.ts',
+    file: 'src/crdt/types/text/text-collisions.ts',
     find: 'return !this.#hadReceived(a, b) && !this.#hadReceived(b, a)',
     replace: 'return true',
     tests: ['src/conflicts/conflicts-editors.test'],
   },
   {
     name: 'conflicts: a person who was offline counts as typing together',
-    file: 'src/crdt/types/text-collisions.ts',
+    file: 'src/crdt/types/text/text-collisions.ts',
     find: ' && !a.isSync && !b.isSync',
     replace: '',
     tests: ['src/conflicts/conflicts-editors.test'],
@@ -380,9 +380,9 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: an undo ignores edits that have no record',
-    file: 'src/crdt/types/text-undo.ts',
+    file: 'src/crdt/types/text/text-undo.ts',
     find: 'if (untilMs === 0 || untilMs < sinceMs) return',
     replace: 'return',
-    tests: ['src/crdt/types/text-undo'],
+    tests: ['src/crdt/types/text/text-undo'],
   },
 ]

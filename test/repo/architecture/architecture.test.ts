@@ -66,7 +66,7 @@ describe('injected faults', () => {
     ['src/base/encoding/bytes.ts', `export const size = 1\n`],
     ['src/crdt/version-vector.ts', `import { size } from '../base/encoding/bytes.ts'\nexport const dot = size\n`],
     [
-      'src/crdt/types/text.ts',
+      'src/crdt/types/text/text.ts',
       `import { inflateSync } from 'node:zlib'\nimport * as Y from 'yjs'\nexport { inflateSync, Y }\n`,
     ],
     ['src/replica/space.ts', `import { dot } from '../crdt/version-vector.ts'\nexport const space = dot\n`],

@@ -145,7 +145,7 @@ export const layers: readonly Layer[] = [
       { name: '@automerge/automerge/*', under: 'src/crdt/types/', reason: 'entry points of the same package' },
     ],
     purpose:
-      'The CRDTs: dots, version vectors, the hybrid logical clock, cells and deltas, with one file for each type.',
+      'The CRDTs: dots, version vectors, the hybrid logical clock, cells and deltas, with a file or a folder for each type.',
   },
   {
     path: 'src/crdt/handles/',

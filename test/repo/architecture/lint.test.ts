@@ -84,7 +84,7 @@ const files: Readonly<Record<string, string>> = {
     ),
   ]),
   'src/crdt/hybrid-clock.test.ts': 'Date.now()',
-  'src/crdt/types/automerge-values.ts': 'value instanceof Date\nDate.now()',
+  'src/crdt/types/doc/automerge-values.ts': 'value instanceof Date\nDate.now()',
   'src/node/cycle-a.ts': `import { b } from './cycle-b.ts'\nexport const a = b`,
   'src/node/cycle-b.ts': `import { a } from './cycle-a.ts'\nexport const b = a`,
   'src/node/types-a.ts': `import type { b } from './types-b.ts'\nexport const a: typeof b = 1`,
@@ -138,7 +138,7 @@ test('tests in a pure layer may be impure', () => {
 })
 
 test('automerge-values.ts may refer to Date, but not call Date.now', () => {
-  expect(violatedRules('src/crdt/types/automerge-values.ts')).toEqual(['no-restricted-properties'])
+  expect(violatedRules('src/crdt/types/doc/automerge-values.ts')).toEqual(['no-restricted-properties'])
 })
 
 test('an import cycle is reported unless it passes through a type-only import', () => {

@@ -7,7 +7,7 @@
  */
 import { pathValue } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { CellWrite } from '../../../src/crdt/delta.ts'
-import { budget } from '../../../src/crdt/types/budget.ts'
+import { budget } from '../../../src/crdt/types/budget/budget.ts'
 import { claim } from '../../../src/crdt/types/claim.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts'

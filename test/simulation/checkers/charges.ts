@@ -1,5 +1,5 @@
 /** Compares the charges of tasks with the resources that exist, and with the budget. */
-import { budget } from '../../../src/crdt/types/budget.ts'
+import { budget } from '../../../src/crdt/types/budget/budget.ts'
 import { phaseOf, receiptsOf } from '../../../src/tasks/task-state.ts'
 import { spend, type Resource } from '../provider.ts'
 import { isUndoUnknown, taskOf } from '../entries.ts'

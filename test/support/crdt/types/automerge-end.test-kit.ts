@@ -1,7 +1,7 @@
 /** Terminates Automerge's WebAssembly module for the rest of this process, as running out of memory does. */
 import { setFlagsFromString } from 'node:v8'
 import type * as A from '@automerge/automerge'
-import { automerge } from '../../../../src/crdt/types/automerge-library.ts'
+import { automerge } from '../../../../src/crdt/types/doc/automerge-library.ts'
 
 /** 64 KiB each: more than the module begins with, so that it has to ask for more. */
 const maxPages = 64

@@ -5,7 +5,7 @@
 import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
 import { parseSyncMessage } from '../../../automerge-sync.ts'
-import { automerge } from '../../../../crdt/types/automerge-library.ts'
+import { automerge } from '../../../../crdt/types/doc/automerge-library.ts'
 import type { ClientSocket, SyncSession } from '../client-socket.ts'
 import { acknowledgementOf, checkMessageSize } from '../document-access.ts'
 import type { CreateEndpoint, SyncHost } from '../endpoint-interface.ts'

@@ -5,7 +5,7 @@ import { serveTwo } from '../../../../../test/support/service/two-servers.test-k
 import { connectBare, connectEditor, message, until } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
-import { maxTypeDepth } from '../../../../crdt/types/yjs-apply-updates.ts'
+import { maxTypeDepth } from '../../../../crdt/types/text/yjs-apply-updates.ts'
 import { defineSpace } from '../../../../index.ts'
 import { Room } from '../../../driver/room.ts'
 

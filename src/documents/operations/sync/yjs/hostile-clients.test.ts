@@ -10,7 +10,7 @@ import {
   type BareSocket,
 } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { limits } from '../../../../base/limits.ts'
-import { maxTypeDepth } from '../../../../crdt/types/yjs-apply-updates.ts'
+import { maxTypeDepth } from '../../../../crdt/types/text/yjs-apply-updates.ts'
 import { openNode } from '../../../../open/open.ts'
 import type { HttpOptions } from '../../../../service/http/create-http-api.ts'
 import { maxSyncUnauthenticatedBytes } from '../client-socket.ts'

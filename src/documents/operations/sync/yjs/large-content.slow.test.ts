@@ -7,7 +7,7 @@ import { serveNode } from '../../../../../test/support/service/http/server.test-
 import { serveTwo } from '../../../../../test/support/service/two-servers.test-kit.ts'
 import { connectEditor, protocols, until } from '../../../../../test/support/service/yjs-clients.test-kit.ts'
 import { limits } from '../../../../base/limits.ts'
-import { text } from '../../../../crdt/types/text.ts'
+import { text } from '../../../../crdt/types/text/text.ts'
 import { openNode } from '../../../../open/open.ts'
 
 const imageSize = (doc: Y.Doc): number | undefined => doc.getMap<string>('images').get('logo')?.length
