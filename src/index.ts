@@ -79,7 +79,7 @@ export type {
 } from './conflicts/driver/endpoint-options.ts'
 export type { ChatModelOptions } from './conflicts/driver/chat-model.ts'
 export type { DetectorSide } from './conflicts/meaning/candidate-pairs.ts'
-export type { Passage, PassageSide } from './conflicts/meaning/edited-passages.ts'
+export type { Passage, PassageSide } from './conflicts/meaning/passage.ts'
 export type { ConflictVerdict } from './conflicts/record/verdicts.ts'
 export type { ConflictEvent } from './conflicts/record/conflict-events.ts'
 export type { RuleImpact } from './conflicts/detect/rule-preview.ts'
@@ -127,7 +127,7 @@ export type { EntryChanged, Watch, WatchEvent, WatchGap } from './node/watch/wat
 
 // Editors
 export type { BindOptions, TextBinding } from './crdt/handles/text-binding.ts'
-export type { TextListener, TextSubscription, TextWriteOptions } from './documents/driver/document-feeds.ts'
+export type { TextListener, TextSubscription, TextWriteOptions } from './documents/driver/text-feed.ts'
 export { createSyncHandler } from './documents/operations/sync/create-sync-handler.ts'
 export type { SyncHandler, SyncHandlerOptions, SyncIdentity } from './documents/operations/sync/sync-handler.ts'
 export type { SyncObserver } from './documents/operations/sync/sync-sockets.ts'

@@ -18,6 +18,8 @@ import { bundledName, includedPackages, root } from './manifests.mjs'
 export async function bundleScripts(/** @type {string[]} */ entries, /** @type {string} */ dir) {
   /** @type {Set<string>} */
   const packages = new Set()
+  /** @type {Set<string>} */
+  const lazyModules = new Set()
   const bundler = await rolldown({
     cwd: root,
     input: Object.fromEntries(entries.map((source) => [bundledName(source), join(root, source)])),
@@ -28,7 +30,7 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
     preserveEntrySignatures: 'allow-extension',
     // Node 22 has no `using` declarations.
     transform: { target: 'es2024' },
-    plugins: [resolvedAtRunTime(entries, packages)],
+    plugins: [resolvedAtRunTime(entries, packages, lazyModules)],
     external(specifier, importer = '') {
       const name = packageOf(specifier)
       if (name === undefined || name.startsWith('@skein/') || includedPackages.includes(name)) return false
@@ -46,7 +48,7 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
   try {
     const chunks = (await bundler.generate()).output.filter((file) => file.type === 'chunk')
     const hasNode = entries.includes('./src/index.ts')
-    const tiers = hasNode ? tiersByModule(chunks) : new Map()
+    const tiers = hasNode ? tiersByModule(chunks, [...lazyModules]) : new Map()
     await bundler.write({
       dir,
       plugins: [withoutFacades],
@@ -72,10 +74,15 @@ export function packageOf(/** @type {string} */ specifier) {
 
 /**
  * Handles `import.meta.resolve('…')`. If it names one of our source files, such as the script of a child process, that
- * file becomes an entry point of the bundle. If it names a package, the package is added to `packages`.
+ * file becomes an entry point of the bundle, and is added to `lazyModules` if `lazyModule` loads it. If it names a
+ * package, the package is added to `packages`.
  * @returns {import('rolldown').Plugin}
  */
-function resolvedAtRunTime(/** @type {string[]} */ entries, /** @type {Set<string>} */ packages) {
+function resolvedAtRunTime(
+  /** @type {string[]} */ entries,
+  /** @type {Set<string>} */ packages,
+  /** @type {Set<string>} */ lazyModules,
+) {
   const declared = new Set(entries.map((entry) => join(root, entry)))
   return {
     name: 'resolved-at-run-time',
@@ -93,7 +100,9 @@ function resolvedAtRunTime(/** @type {string[]} */ entries, /** @type {Set<strin
             continue
           }
           const source = (await this.resolve(specifier, id))?.id ?? this.error(`cannot resolve ${specifier}`)
-          const fileName = `${bundledName(relative(root, source).replaceAll(sep, '/'))}.js`
+          const path = relative(root, source).replaceAll(sep, '/')
+          const fileName = `${bundledName(path)}.js`
+          if (code.includes('lazyModule(')) lazyModules.add(path)
           if (!declared.has(source)) this.emitFile({ type: 'chunk', id: source, fileName, preserveSignature: 'strict' })
           result = result.replace(call, `import.meta.resolve('./${fileName}')`)
         }

@@ -73,19 +73,30 @@ const daemonEntries = [
  * Returns the name of the shared file for each module of the node and of the daemon.
  * @param {Chunk[]} chunks The bundler's default chunks, which show what each entry point loads
  *   after tree-shaking.
+ * @param {string[]} lazyModules The files that are loaded synchronously on first use.
  */
-export function tiersByModule(chunks) {
+export function tiersByModule(chunks, lazyModules) {
   const loadedBy = (/** @type {string[]} */ entries) =>
     withImports(
       entries.map((entry) => chunkOf(join(root, entry), chunks)),
       chunks,
     )
-  const node = loadedBy(tiers['core-node'])
+  // Node 22 cannot load a file synchronously while an `import()` of it is under way. So whatever the lazy modules share
+  // with other code is loaded with the node.
+  const lazy = loadedBy(lazyModules)
+  const shared = lazy.intersection(
+    withImports(
+      chunks.filter((chunk) => !lazy.has(chunk)),
+      chunks,
+    ),
+  )
+  const node = loadedBy(tiers['core-node']).union(shared)
   /** @type {Map<Chunk, string>} */
   const names = new Map()
   for (const [name, entries] of Object.entries(tiers)) {
     for (const chunk of loadedBy(entries).intersection(node)) if (!names.has(chunk)) names.set(chunk, name)
   }
+  for (const chunk of shared) if (!names.has(chunk)) names.set(chunk, 'core-node')
   // Short commands and clients must not load more than they use, and an embedded node has no use for the daemon's files.
   const separate = loadedBy([...tiers['core-common'], ...tiers['core-client'], ...embeddedEntries])
   for (const chunk of loadedBy(daemonEntries).difference(node).difference(separate)) {

@@ -7,7 +7,8 @@ import { fileURLToPath } from 'node:url'
  *
  * `resolve` must call `import.meta.resolve` with a literal. For a package, that names the module that `import` would
  * load, not its CommonJS build: a library that is loaded twice has two incompatible sets of classes. For one of our own
- * files, it also makes the build give the file a bundle of its own.
+ * files, it also makes the build give the file a bundle of its own. Such files may import each other. What any other
+ * file imports from them is loaded with every node instead (scripts/build/chunks.mjs).
  */
 export function lazyModule<Module>(resolve: () => string): () => Module {
   let loaded: Module | undefined

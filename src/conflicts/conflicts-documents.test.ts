@@ -2,8 +2,10 @@
 import * as A from '@automerge/automerge'
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
-import { automergeDoc, doc } from '../crdt/types/doc/doc.ts'
-import { text, ydoc } from '../crdt/types/text/text.ts'
+import { automergeDoc } from '../crdt/types/doc/doc-module.ts'
+import { doc } from '../crdt/types/doc/doc.ts'
+import { text } from '../crdt/types/text/text.ts'
+import { ydoc } from '../crdt/types/text/materialized-text.ts'
 import { begin, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 /** The document used in the scenarios. */

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import * as Y from 'yjs'
 import { seeds } from '../../test/support/random-runs.ts'
 import { prng } from '../base/prng.ts'
-import { parseUpdate } from '../crdt/types/text/text.ts'
+import { parseUpdate } from '../crdt/types/text/materialized-text.ts'
 import { Burst } from './yjs-burst.ts'
 
 test.each(seeds(5, 300))('a merged burst has the effect of its keys (seed %i)', (seed) => {

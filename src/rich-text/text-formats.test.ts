@@ -12,7 +12,8 @@ import { seeds } from '../../test/support/random-runs.ts'
 import { SkeinError } from '../base/errors.ts'
 import { prng } from '../base/prng.ts'
 import { readInFormat } from './text-formats.ts'
-import { stateAsUpdate, text } from '../crdt/types/text/text.ts'
+import { stateAsUpdate } from '../crdt/types/text/materialized-text.ts'
+import { text } from '../crdt/types/text/text.ts'
 
 const tiptap = getSchema([
   StarterKit,

@@ -6,7 +6,8 @@ import * as Y from 'yjs'
 import { Replica } from '../../test/support/crdt/types/documents.test-model.ts'
 import { seeds } from '../../test/support/random-runs.ts'
 import { prng } from '../base/prng.ts'
-import { stateAsUpdate, text } from '../crdt/types/text/text.ts'
+import { stateAsUpdate } from '../crdt/types/text/materialized-text.ts'
+import { text } from '../crdt/types/text/text.ts'
 
 type Child = Y.XmlElement | string
 

@@ -11,7 +11,8 @@ import type { CellWrite, Delta } from '../../crdt/delta.ts'
 import { isNoteOf } from '../../crdt/entry-notes.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { isUncontested, record } from '../../crdt/types/record.ts'
-import { journalType, textKeyOf } from '../../crdt/types/text/text-journal.ts'
+import { journalType } from '../../crdt/types/text/text-sidecars.ts'
+import { textModule } from '../../crdt/types/text/text.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId } from '../record/subject.ts'
@@ -45,7 +46,7 @@ export function markDelta(rows: ConflictRows, space: Space, { writes, clears }: 
 }
 
 function markText(rows: ConflictRows, journal: Cells): void {
-  const key = textKeyOf(journal)
+  const key = textModule().textKeyOf(journal)
   if (isUserKey(key)) rows.mark(['entry', key])
 }
 

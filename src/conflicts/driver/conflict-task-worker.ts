@@ -35,7 +35,7 @@ import {
   type ResolverResponse,
 } from './endpoints.ts'
 import type { RecordedDecision } from '../record/conflict-record.ts'
-import { passagesOfConflict } from '../resolve/text-versions.ts'
+import { passagesOfConflict } from '../resolve/text-conflicts.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import type { ProposalInput } from '../record/triage.ts'
 import { jobNames } from '../record/job-names.ts'

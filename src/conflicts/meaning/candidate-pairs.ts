@@ -3,6 +3,7 @@
  * alone, so nodes with equal entries select the same pairs under the same ids, whether they synchronized through the
  * log or through a snapshot.
  */
+import { lazyModule } from '../../base/lazy-module.ts'
 import { jsonOf } from '../../base/encoding/json.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
@@ -19,10 +20,12 @@ import { Edits, type Put } from '../rules/delta-edits.ts'
 import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
-import { passagesOf } from './edited-passages.ts'
+import type * as EditedPassages from './edited-passages.ts'
 import { liveWrites } from './load-written-values.ts'
 import type { Timed, Witness } from '../rules/finding.ts'
 import { reportedId } from './raise-conflict.ts'
+
+const editedPassages: () => typeof EditedPassages = lazyModule(() => import.meta.resolve('./edited-passages.ts'))
 
 /** One of the two statements that a contradiction detector compares. */
 export interface DetectorSide {
@@ -80,12 +83,14 @@ export function pairsWithin(space: string, rule: ConflictRule, entry: Entry): Ca
   // A contradiction within a text needs two different writers. With only one, the document need not be loaded.
   const hasSeveralWriters = new Set(edits.map(({ origin, agent }) => `${origin} ${agent}`)).size > 1
   const timeOf = ({ dots }: DetectorSide): number => edits.find((edit) => sameDot(edit, dots.at(-1) as Dot))?.time ?? 0
-  const passagePairs = (hasSeveralWriters ? passagesOf(entry, edits) : []).flatMap(({ key, merged, sides }) => {
-    const statements = sides.map(({ agent, dots, text }) => ({ key, agent, dots, text }))
-    return differingPairs(statements.sort((a, b) => timeOf(a) - timeOf(b))).map(([older, newer]) => {
-      return { ...pair(older, newer, timeOf(newer)), merged }
-    })
-  })
+  const passagePairs = (hasSeveralWriters ? editedPassages().passagesOf(entry, edits) : []).flatMap(
+    ({ key, merged, sides }) => {
+      const statements = sides.map(({ agent, dots, text }) => ({ key, agent, dots, text }))
+      return differingPairs(statements.sort((a, b) => timeOf(a) - timeOf(b))).map(([older, newer]) => {
+        return { ...pair(older, newer, timeOf(newer)), merged }
+      })
+    },
+  )
   const newestPassagePairs = passagePairs.sort((a, b) => a.time - b.time).slice(-window * window)
   return [...valuePairs, ...newestPassagePairs].reverse().sort((a, b) => b.time - a.time)
 }

@@ -6,12 +6,12 @@
  * the log and the entry's cells. If none of them has it, an ellipsis replaces the deleted text.
  */
 import { firstIndex } from '../../base/collections/binary-search.ts'
-import { listOf, object, string, type Serializable, type ValueOf } from '../../base/schema.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { binOf } from '../../crdt/type-helpers/materialized-document.ts'
 import { yjs } from '../../rich-text/libraries.ts'
-import { materializeText, text } from '../../crdt/types/text/text.ts'
+import { materializeText } from '../../crdt/types/text/materialized-text.ts'
+import { text } from '../../crdt/types/text/text.ts'
 import { elementAround } from '../../crdt/types/text/yjs-blocks.ts'
 import {
   idsOf,
@@ -29,27 +29,10 @@ import type { SharedType } from '../../rich-text/yjs-text-roots.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
 import { editOfDelta, type LoggedEdit, type TextEdit } from './load-text-edits.ts'
 import { byTime } from '../rules/finding.ts'
-import { dot } from '../../crdt/entry-version.ts'
+import type { Passage, PassageSide } from './passage.ts'
 
 /** Characters of the changed part of a passage, in a request to a resolver or detector. Untuned. */
 export const maxPassageLength = 65_536
-
-const passageSide = object({
-  agent: string,
-  dots: { ...listOf(dot), description: "This writer's conflicting edits, oldest first." },
-  text: { ...string, description: "The passage with this writer's edits, but without those of the other writers." },
-  inserted: string,
-  deleted: string,
-})
-/** What one writer did to a passage. */
-export interface PassageSide extends Serializable<ValueOf<typeof passageSide>> {}
-
-export const passage = object({
-  key: string,
-  merged: { ...string, description: 'The passage as it reads now.' },
-  sides: listOf(passageSide),
-})
-export interface Passage extends Serializable<ValueOf<typeof passage>> {}
 
 /** Consecutive ids that share the same history: no edit inserted or deleted only some of them. */
 interface Run {

@@ -16,7 +16,7 @@ import type { Committed, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, type Subject } from '../record/subject.ts'
 import { witnessOf, type Reason, type Witness } from '../rules/finding.ts'
-import { textWitness } from '../rules/text.ts'
+import { textWitnesses } from '../rules/text.ts'
 import { dotName, plainDot } from '../../crdt/dot-codec.ts'
 import { ConflictRecord, ConflictRecordWriter, findingPath } from '../record/conflict-record.ts'
 import { addVerdict, takesVerdict, type VerdictInput } from '../record/verdicts.ts'
@@ -114,7 +114,7 @@ function changesOf(delta: Delta, key: string): readonly Witness[] {
   const writes = delta.writes.filter(
     (write) => write.key === key && write.type !== notesTypeId && !isReservedField(write),
   )
-  if (writes.some(({ type }) => type === text.id)) return [textWitness(key, delta)]
+  if (writes.some(({ type }) => type === text.id)) return [textWitnesses().textWitness(key, delta)]
   const deletions = writes.length > 0 ? none : delta.clears.filter((clear) => clear.key === key)
   return [
     ...writes.map((write) => witnessOf(write, { ...delta, value: write.value })),

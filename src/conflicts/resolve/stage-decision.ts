@@ -34,7 +34,7 @@ import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
 import { correctionOf } from './corrections.ts'
 import { canPick, fieldPicks, stagePick } from './pick.ts'
-import { keepVersion, settleText } from './text-versions.ts'
+import { keepVersion, settleText } from './text-conflicts.ts'
 
 type NamedView = SpaceView & { readonly name: string }
 

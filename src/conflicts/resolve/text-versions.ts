@@ -1,20 +1,16 @@
 /** Shows the versions of the passages in a conflict about a text, and keeps one of them. */
 import { none } from '../../base/collections/short-lists.ts'
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
-import { SkeinError } from '../../base/errors.ts'
 import { PassageSearch } from '../../base/text/passage-search.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../crdt/change-set.ts'
 import { plainDot } from '../../crdt/dot-codec.ts'
-import { applyUpdate, materializeText, text } from '../../crdt/types/text/text.ts'
+import { applyUpdate } from '../../crdt/types/text/text-operations.ts'
+import { materializeText } from '../../crdt/types/text/materialized-text.ts'
+import { text } from '../../crdt/types/text/text.ts'
 import { areConcurrent, isDecision, type TextCollisions } from '../../crdt/types/text/text-collisions.ts'
-import {
-  EditJournal,
-  journalKey,
-  journalType,
-  savedContentOf,
-  settleCollisions,
-} from '../../crdt/types/text/text-journal.ts'
+import { EditJournal, savedContentOf } from '../../crdt/types/text/text-journal.ts'
+import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { restorationsOf, splitRecord, type EditRecord } from '../../crdt/types/text/text-records.ts'
 import { charactersIn, decodeStructs, deletedIds, structsWithin } from '../../crdt/types/text/yjs-deleted-content.ts'
 import { subtractRanges, UnitRanges, type UnitRange } from '../../crdt/types/text/yjs-id-ranges.ts'
@@ -27,34 +23,30 @@ import {
   maxPassageLength,
   unionOf,
   type EditedBlock,
-  type Passage,
 } from '../meaning/edited-passages.ts'
 import { editOfDelta, editOfRecord, type RecordedEdit } from '../meaning/load-text-edits.ts'
 import { writeAt } from '../meaning/load-written-values.ts'
-import { choiceDigest, type Choice } from '../record/choice.ts'
+import type { Passage } from '../meaning/passage.ts'
 import type { DerivedConflict, Side } from '../record/derived-conflict.ts'
 import { byTime } from '../rules/finding.ts'
 import type { SpaceView } from '../rules/space-view.ts'
-import { textOverlap } from '../rules/text.ts'
 
 /** Text of this length that a writer deleted in one block and inserted in another counts as moved. Untuned. */
 const minMovedLength = 12
 
-/** Returns the passages that the sides of a conflict edited, omitting texts that this node cannot load. */
-export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict): Passage[] {
-  return conflict.keys.flatMap((key) => {
-    try {
-      if (key === disputedKey(conflict)) return new TextDispute(space, conflict, key).describe()
-      const edits = conflict.witnesses
-        .filter((witness) => witness.key === key && witness.type === text.id)
-        .flatMap((witness) => writeAt(space, witness, [key]) ?? none)
-        .flatMap((delta) => editOfDelta(key, delta) ?? none)
-      return edits.length === 0 ? none : describeEdits(space.entry(key), edits, deletedContent(space, key))
-    } catch (error) {
-      if (error instanceof SkeinError && (error.code === 'too_large' || error.code === 'invalid_argument')) return []
-      throw error
-    }
-  })
+/** Returns the passages that the sides of a conflict edited in one text. `isDisputed`: the `text` rule found it there. */
+export function passagesInText(
+  space: SpaceView,
+  conflict: DerivedConflict,
+  key: string,
+  isDisputed: boolean,
+): Passage[] {
+  if (isDisputed) return new TextDispute(space, conflict, key).describe()
+  const edits = conflict.witnesses
+    .filter((witness) => witness.key === key && witness.type === text.id)
+    .flatMap((witness) => writeAt(space, witness, [key]) ?? none)
+    .flatMap((delta) => editOfDelta(key, delta) ?? none)
+  return edits.length === 0 ? [] : describeEdits(space.entry(key), edits, deletedContent(space, key))
 }
 
 /**
@@ -62,9 +54,13 @@ export function passagesOfConflict(space: SpaceView, conflict: DerivedConflict):
  * writers did there while they were apart, so later edits stay. Throws `invalid_operation` if that version can no longer
  * be reconstructed.
  */
-export function keepVersion(change: ChangeSet, space: SpaceView, conflict: DerivedConflict, picked: Side): void {
-  const key = disputedKey(conflict)
-  if (key === undefined) return
+export function keepVersionInText(
+  change: ChangeSet,
+  space: SpaceView,
+  conflict: DerivedConflict,
+  key: string,
+  picked: Side,
+): void {
   const dispute = new TextDispute(space, conflict, key)
   const winner = dispute.edits.findLast((edit) => hasDot(picked.values, edit))
   if (winner === undefined) return
@@ -88,17 +84,6 @@ export function keepVersion(change: ChangeSet, space: SpaceView, conflict: Deriv
     { parameters: [], run: (cells, own) => applyUpdate(cells, own, { bytes: update, revert }) },
     {},
   )
-}
-
-/** Stages the end of the collisions in a text. Every kind of decision ends them. */
-export function settleText(change: ChangeSet, conflict: DerivedConflict, choice: Choice): void {
-  const key = disputedKey(conflict)
-  const journal = key === undefined ? undefined : change.sidecar(key, text)
-  if (journal !== undefined) settleCollisions(journal, choiceDigest(choice))
-}
-
-function disputedKey(conflict: DerivedConflict): string | undefined {
-  return conflict.reasonsOf(textOverlap)[0]?.witnesses[0]?.key
 }
 
 function deletedContent(space: SpaceView, key: string): Uint8Array[] {

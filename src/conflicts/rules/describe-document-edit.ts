@@ -12,9 +12,14 @@
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { operationsOf, type ChangeChunk } from '../../crdt/types/doc/automerge-check.ts'
+import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { binOf } from '../../crdt/type-helpers/materialized-document.ts'
+import { checkChunks, operationsOf, type ChangeChunk } from '../../crdt/types/doc/automerge-check.ts'
+import { text } from '../../crdt/types/text/text.ts'
+import { updatesIn } from '../../crdt/types/text/yjs-cells.ts'
 import { contentOf, structKind, type Struct, type Update } from '../../crdt/types/text/yjs-check.ts'
 import { editedRanges, unitName } from '../../crdt/types/text/yjs-id-ranges.ts'
+import type { Put } from './delta-edits.ts'
 
 /**
  * Locations in a document, changed by one edit, that conflict detection compares with other edits. Locations where a
@@ -35,6 +40,24 @@ export interface LocationChange {
    */
   readonly name?: string | undefined
   readonly supersedes?: readonly string[]
+}
+
+/** Describes the edit in the puts of one delta to one text or doc. */
+export function changedLocations(type: TypeId, puts: readonly Put[]): readonly LocationChange[] {
+  return type === text.id ? yjsEdit(parseYjsUpdates(puts)) : automergeEdit(parseAutomergeChanges(puts))
+}
+
+/** Parses the Yjs updates in these puts, skipping invalid ones. */
+export function parseYjsUpdates(puts: readonly Put[]): Update[] {
+  return updatesIn(puts.map(({ value }) => value))
+}
+
+function parseAutomergeChanges(puts: readonly Put[]): Parameters<typeof automergeEdit>[0] {
+  const chunks = puts.flatMap(({ value }) => {
+    const parsed = checkChunks(binOf(value) ?? new Uint8Array(0))
+    return 'rejection' in parsed ? [] : parsed
+  })
+  return chunks.flatMap((chunk) => (chunk.kind === 'change' ? chunk : []))
 }
 
 /**

@@ -3,23 +3,22 @@
  * the other was writing into. The library would silently show one of the values. All other concurrent edits merge and
  * are not conflicts. Passages of text are left to the `text` rule.
  */
+import { lazyModule } from '../../base/lazy-module.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
-import { checkChunks } from '../../crdt/types/doc/automerge-check.ts'
 import { doc } from '../../crdt/types/doc/doc.ts'
-import { binOf } from '../../crdt/type-helpers/materialized-document.ts'
 import { valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import { text } from '../../crdt/types/text/text.ts'
-import { updatesIn } from '../../crdt/types/text/yjs-cells.ts'
-import type { Update } from '../../crdt/types/text/yjs-check.ts'
 import { editorReason } from '../../crdt/crdt-type-interface.ts'
 import type { Put } from './delta-edits.ts'
-import { automergeEdit, yjsEdit, type LocationChange } from './describe-document-edit.ts'
+import type * as DocumentEdits from './describe-document-edit.ts'
 import { bucketOf, defineRule, type ConcurrentEdit, type Touch } from './rule-interface.ts'
 import { isSameValue } from './disputes.ts'
+
+const documentEdits: () => typeof DocumentEdits = lazyModule(() => import.meta.resolve('./describe-document-edit.ts'))
 
 export const documentOverlap = defineRule({
   name: 'document',
@@ -63,7 +62,7 @@ export function isEdit({ type, path }: Pick<Put, 'type' | 'path'>): boolean {
 
 function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
   const [{ key, type }] = puts
-  const changes = type === text.id ? yjsEdit(parseYjsUpdates(puts)) : automergeEdit(parseAutomergeChanges(puts))
+  const changes = documentEdits().changedLocations(type, puts)
   return changes.map(({ location, value, ...change }) => {
     const isRemoval = change.kind === 'remove'
     return {
@@ -79,19 +78,6 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
   })
 }
 
-/** Parses the Yjs updates in these puts, skipping invalid ones. */
-export function parseYjsUpdates(puts: readonly Put[]): Update[] {
-  return updatesIn(puts.map(({ value }) => value))
-}
-
-function parseAutomergeChanges(puts: readonly Put[]): Parameters<typeof automergeEdit>[0] {
-  const chunks = puts.flatMap(({ value }) => {
-    const parsed = checkChunks(binOf(value) ?? new Uint8Array(0))
-    return 'rejection' in parsed ? [] : parsed
-  })
-  return chunks.flatMap((chunk) => (chunk.kind === 'change' ? chunk : []))
-}
-
 /**
  * Encodes a value, falling back to its JSON text. A document may hold values that no other type accepts, such as a lone
  * surrogate or an infinite number.
@@ -104,7 +90,7 @@ function encodeLenient(value: Value): Uint8Array {
   }
 }
 
-type Change = Omit<LocationChange, 'location' | 'value'>
+type Change = Omit<DocumentEdits.LocationChange, 'location' | 'value'>
 
 function changeOf({ touch: { note } }: ConcurrentEdit): Change {
   return note as Change

@@ -10,8 +10,8 @@ import { summarizeEntry } from '../../crdt/entry-summary.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { hasNestedFields, isUncontested, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { text } from '../../crdt/types/text/text.ts'
-import { EditJournal, journalKey, journalType } from '../../crdt/types/text/text-journal.ts'
+import { text, textModule } from '../../crdt/types/text/text.ts'
+import { journalKey, journalType } from '../../crdt/types/text/text-sidecars.ts'
 import { covers, type OriginId } from '../../crdt/version-vector.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
@@ -68,7 +68,7 @@ export class EntryState {
 /** Returns the cells of an edit journal if some of its edits collide. */
 export function ifDisputed(journal: Entry): Cells | undefined {
   const cells = journal.cells(journalType.id)
-  return !cells.empty && EditJournal.of(cells).collisions.disputed.size > 0 ? cells : undefined
+  return !cells.empty && textModule().EditJournal.of(cells).collisions.disputed.size > 0 ? cells : undefined
 }
 
 /**

@@ -6,6 +6,7 @@
 import { isFields } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { limits } from '../../base/limits.ts'
 
 export type Arguments = Readonly<Record<string, unknown>>
 
@@ -108,4 +109,18 @@ export function valueArguments(args: Arguments, name: string): readonly Uint8Arr
     if (item === undefined) throw invalidArgument(`${name}[${at}]`, 'a value', item)
     return encodeValue(item)
   })
+}
+
+/** Reads an argument given as bytes or base64. Returns a copy, because the caller may reuse its buffer. */
+export function bytesArgument(args: Arguments, name: string, limit: number = limits.deltaBytes): Uint8Array {
+  const input = Object.hasOwn(args, name) ? args[name] : undefined
+  const size = input instanceof Uint8Array ? input.length : typeof input === 'string' ? (input.length / 4) * 3 : 0
+  if (size > limit) throw new SkeinError('too_large', `${name} must have at most ${limit} bytes`, { limit })
+  if (input instanceof Uint8Array) return new Uint8Array(input)
+  try {
+    if (typeof input === 'string') return Uint8Array.from(atob(input), (unit) => unit.charCodeAt(0))
+  } catch {
+    // The string is not valid base64. Fall through to the error below.
+  }
+  throw invalidArgument(name, 'bytes or a base64 string', input)
 }

@@ -20,7 +20,6 @@ import { Reader } from '../../base/encoding/msgpack.ts'
 import { hasDot, noSiblings, sameDot, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { compareDots, type Dot, type OriginId } from '../version-vector.ts'
 import type { Cells, Change, MemoValue } from '../crdt-type-interface.ts'
-import { invalidArgument, type Arguments } from './argument-validators.ts'
 import { copyForMemo } from './cell-helpers.ts'
 
 /**
@@ -601,20 +600,6 @@ export function withDocument<C extends MaterializedDocument<CellSource>>(
 
 function sizeOf(cells: readonly LoadedCell<CellSource>[]): number {
   return cells.reduce((sum, { value }) => sum + value.length + cellOverhead, 0)
-}
-
-/** Reads an argument given as bytes or base64. Returns a copy, because the caller may reuse its buffer. */
-export function bytesArgument(args: Arguments, name: string, limit: number = limits.deltaBytes): Uint8Array {
-  const input = Object.hasOwn(args, name) ? args[name] : undefined
-  const size = input instanceof Uint8Array ? input.length : typeof input === 'string' ? (input.length / 4) * 3 : 0
-  if (size > limit) throw new SkeinError('too_large', `${name} must have at most ${limit} bytes`, { limit })
-  if (input instanceof Uint8Array) return new Uint8Array(input)
-  try {
-    if (typeof input === 'string') return Uint8Array.from(atob(input), (unit) => unit.charCodeAt(0))
-  } catch {
-    // The string is not valid base64. Fall through to the error below.
-  }
-  throw invalidArgument(name, 'bytes or a base64 string', input)
 }
 
 /** A view of the bytes in a cell's value. Undefined if the value is anything else. */

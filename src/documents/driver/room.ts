@@ -15,13 +15,13 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { yjs } from '../../rich-text/libraries.ts'
 import { containsUpdate } from '../text-sync.ts'
-import { materializeText, parseUpdate, stateAsUpdate } from '../../crdt/types/text/text.ts'
+import { materializeText, parseUpdate, stateAsUpdate } from '../../crdt/types/text/materialized-text.ts'
 import { Feed, findMissing, UpdateSource } from '../../crdt/types/text/yjs-apply-updates.ts'
 import type { UnitId, Update } from '../../crdt/types/text/yjs-check.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
 import { Burst, hasDiscarded, removesBlock } from '../yjs-burst.ts'
 import type { Typist } from '../key-channel.ts'
-import type { TextListener, TextSubscription } from './document-feeds.ts'
+import type { TextListener, TextSubscription } from './text-feed.ts'
 
 /** A larger update, such as a paste, is written at once. It must fit in a message on a channel. */
 const maxKeyBytes = 16_384

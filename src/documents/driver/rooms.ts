@@ -1,7 +1,8 @@
 /** The rooms of a node, and the relay of keys between them and the rooms of other nodes. */
+import { lazyModule } from '../../base/lazy-module.ts'
 import { limits } from '../../base/limits.ts'
 import { editorReason } from '../../crdt/crdt-type-interface.ts'
-import { checkUpdate } from '../../crdt/types/text/yjs-check.ts'
+import { textModule } from '../../crdt/types/text/text.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Driver } from '../../node/driver/driver.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
@@ -11,7 +12,9 @@ import type { Peer } from '../../node/machine/links.ts'
 import type { Space } from '../../replica/space.ts'
 import { encodeMessage } from '../../wire/channels.ts'
 import { keyChannel, type RelayedKey } from '../key-channel.ts'
-import { Room } from './room.ts'
+import type * as RoomModule from './room.ts'
+
+const roomModule: () => typeof RoomModule = lazyModule(() => import.meta.resolve('./room.ts'))
 
 interface RoomsHost extends Pick<NodeCore, 'machine' | 'checkWritable'> {
   readonly driver: Pick<Driver, 'feed'>
@@ -26,7 +29,7 @@ const positionalOperations: ReadonlySet<string> = new Set(['insert', 'delete', '
 export class Rooms implements NodeHooks {
   readonly #node: RoomsHost
   /** By space id and entry key. */
-  readonly #rooms = new Map<string, Room>()
+  readonly #rooms = new Map<string, RoomModule.Room>()
   readonly #budget: { freeBytes: number } = { freeBytes: limits.draftBytes }
   #editors = 0
 
@@ -44,7 +47,8 @@ export class Rooms implements NodeHooks {
   }
 
   /** Returns the room of a text. The caller must join it, because it closes when its last member leaves. */
-  open(handle: SpaceHandle, entry: string): Room {
+  open(handle: SpaceHandle, entry: string): RoomModule.Room {
+    const { Room } = roomModule()
     const { space } = handle.access
     const name = space.id + entry
     const room =
@@ -95,7 +99,7 @@ export class Rooms implements NodeHooks {
     const room = this.#rooms.get(space + entry)
     if (room === undefined) return
     // Copy the bytes, because they are a view of the packet. The room may write, so it runs after the machine's step.
-    const key = checkUpdate(new Uint8Array(update))
+    const key = textModule().checkUpdate(new Uint8Array(update))
     if (!('rejection' in key)) queueMicrotask(() => room.receive(node, typist, key, after))
   }
 }

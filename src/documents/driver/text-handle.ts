@@ -14,8 +14,9 @@ import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { DocumentFeeds, type TextListener, type TextSubscription } from './document-feeds.ts'
+import { DocumentFeeds } from './document-feeds.ts'
 import { Rooms } from './rooms.ts'
+import type { TextListener, TextSubscription } from './text-feed.ts'
 
 declare module '../../node/node.ts' {
   interface NodeMembers {

@@ -5,16 +5,14 @@ import type { Value } from '../../base/encoding/value.ts'
 import type { TypeId } from '../../crdt/cell-model-and-merge.ts'
 import type { AuthoredText, Cells, CrdtType, NamedVersion } from '../../crdt/crdt-type-interface.ts'
 import type { ChangeFunction, DocRoot } from '../../crdt/types/doc/automerge-change.ts'
-import { automergeDoc, doc } from '../../crdt/types/doc/doc.ts'
+import { doc, docModule } from '../../crdt/types/doc/doc.ts'
 import { log } from '../../crdt/types/log.ts'
 import { withoutRejected } from '../../crdt/field-notes.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { yjs } from '../../rich-text/libraries.ts'
-import { listVersions, loadVersion, versionsKey, versionsType } from '../../crdt/types/text/named-versions.ts'
-import { readInFormat } from '../../rich-text/text-formats.ts'
-import { materializeText, stateAsUpdate, stateVectorOf, text, ydoc } from '../../crdt/types/text/text.ts'
-import { authoredTextOf } from '../../crdt/types/text/text-authors.ts'
-import { journalKey, journalType } from '../../crdt/types/text/text-journal.ts'
+import type { ydoc } from '../../crdt/types/text/materialized-text.ts'
+import { text, textModule } from '../../crdt/types/text/text.ts'
+import { journalKey, journalType, versionsKey, versionsType } from '../../crdt/types/text/text-sidecars.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type {
   Access,
@@ -56,17 +54,17 @@ export class PlainTextHandle extends shared.AnyText<Embedded> {
 
   /** Encodes the document as a Yjs update: all of it, or only what is missing from `stateVector`. */
   asUpdate(stateVector?: Uint8Array): Uint8Array {
-    return stateAsUpdate(this.access.cells(this.key, text), stateVector)
+    return textModule().stateAsUpdate(this.access.cells(this.key, text), stateVector)
   }
 
   /** The Yjs state vector of the document, from which a client computes what this node lacks. */
   stateVector(): Uint8Array {
-    return stateVectorOf(this.access.cells(this.key, text))
+    return textModule().stateVectorOf(this.access.cells(this.key, text))
   }
 
   /** A read-only copy of the document. An edit to it throws, because it would be lost: use `bind` instead. */
   asDoc(): ReturnType<typeof ydoc> {
-    const copy = ydoc(this.access.cells(this.key, text))
+    const copy = textModule().ydoc(this.access.cells(this.key, text))
     // The first access to an array or XML root runs an empty transaction, which is not an edit.
     let isOpeningRoot = false
     const get = copy.get.bind(copy)
@@ -110,7 +108,7 @@ export class DocHandle<T = Value> extends shared.AnyDoc<Embedded, T> {
 
   /** Returns a frozen Automerge document with the current content. It does not follow later changes. */
   asDoc(): Readonly<DocRoot<T>> {
-    return automergeDoc(this.access.cells(this.key, doc)) as Readonly<DocRoot<T>>
+    return docModule().automergeDoc(this.access.cells(this.key, doc)) as Readonly<DocRoot<T>>
   }
 
   /** Keeps the document in memory, under the budget `documentCacheBytes`, until the pin is released. */
@@ -198,7 +196,7 @@ export abstract class EntryAccess implements Access<Embedded> {
 
   authors(key: string, ...options: readonly unknown[]): readonly AuthoredText[] {
     rejectReadOptions('authors', options)
-    return authoredTextOf(this.cells(key, text), this.cells(journalKey(key), journalType))
+    return textModule().authoredTextOf(this.cells(key, text), this.cells(journalKey(key), journalType))
   }
 
   readText(key: string, query: TextReadOptions, ...options: readonly unknown[]): string | Uint8Array {
@@ -208,13 +206,14 @@ export abstract class EntryAccess implements Access<Embedded> {
     checkType(key, this.entry(key).types(), text)
     const cells = versionName === undefined ? this.cells(key, text) : this.cells(versionsKey(key), versionsType)
     if (versionName === undefined && cells.empty) throw new SkeinError('not_found', `there is no text ${key}`, { key })
-    const content = versionName === undefined ? materializeText(cells).doc : loadVersion(cells, versionName)
-    return format === 'yjs' ? yjs().encodeStateAsUpdate(content) : readInFormat(content, format, fragment)
+    const content =
+      versionName === undefined ? textModule().materializeText(cells).doc : textModule().loadVersion(cells, versionName)
+    return format === 'yjs' ? yjs().encodeStateAsUpdate(content) : textModule().readInFormat(content, format, fragment)
   }
 
   versions(key: string, ...options: readonly unknown[]): readonly NamedVersion[] {
     rejectReadOptions('versions', options)
-    return listVersions(this.cells(versionsKey(key), versionsType))
+    return textModule().listVersions(this.cells(versionsKey(key), versionsType))
   }
 
   /** Ids of open conflicts that involve the entry. An empty object if there are none. */

@@ -147,7 +147,7 @@ describe('injected faults', () => {
     [
       'a run-time import that the layer does not list',
       'src/gossip/swim.ts',
-      `import '../crdt/types/text.ts'`,
+      `import '../crdt/types/text/text.ts'`,
       'src/gossip/swim.ts:1 [layers]',
     ],
     [

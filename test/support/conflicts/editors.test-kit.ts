@@ -2,7 +2,8 @@
 import { expect } from 'vitest'
 import * as Y from 'yjs'
 import { editorReason, type TypeOperation } from '../../../src/crdt/crdt-type-interface.ts'
-import { stateAsUpdate, text } from '../../../src/crdt/types/text/text.ts'
+import { stateAsUpdate } from '../../../src/crdt/types/text/materialized-text.ts'
+import { text } from '../../../src/crdt/types/text/text.ts'
 import type { History, Site } from './conflicts.test-kit.ts'
 
 export const key = 'd'

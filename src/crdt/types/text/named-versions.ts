@@ -5,16 +5,13 @@
  */
 import type * as Y from 'yjs'
 import { concatBytes, utf8 } from '../../../base/encoding/bytes.ts'
-import { digestOf } from '../../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../../base/errors.ts'
 import { limits } from '../../../base/limits.ts'
-import { versionsPrefix, systemTypes } from '../../../base/reserved-keys.ts'
 import { pathOf, type Path, type Sibling } from '../../cell-model-and-merge.ts'
 import {
   ExceedsDelta,
   type Cells,
   type Change,
-  type CrdtType,
   type NamedVersion,
   type OpenSidecar,
   type TypeOperation,
@@ -24,22 +21,11 @@ import { invalidArgument } from '../../type-helpers/argument-validators.ts'
 import { valueOfPath } from '../../type-helpers/cell-helpers.ts'
 import { yjs } from '../../../rich-text/libraries.ts'
 import { binOf, documentInvalid, maxCompactedCellBytes } from '../../type-helpers/materialized-document.ts'
+import { versionsType } from './text-sidecars.ts'
 import { Feed, UpdateSource } from './yjs-apply-updates.ts'
 import { checkUpdate } from './yjs-check.ts'
 import { Patcher } from '../../../rich-text/yjs-patch.ts'
 import { hashOf, readTree } from '../../../rich-text/yjs-tree.ts'
-
-export const versionsType: CrdtType<undefined> = {
-  id: systemTypes.versions,
-  name: 'named versions',
-  merge: 'the union of all versions',
-  operations: {},
-  read: () => ({ value: undefined, concurrent: [] }),
-}
-
-export function versionsKey(key: string): string {
-  return versionsPrefix + digestOf(key)
-}
 
 const maxNameBytes = 200
 const maxPartsPerDelta = 4

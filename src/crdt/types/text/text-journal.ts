@@ -15,12 +15,10 @@ import { none } from '../../../base/collections/short-lists.ts'
 import { concatBytes } from '../../../base/encoding/bytes.ts'
 import { encodeValue } from '../../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../../base/encoding/msgpack.ts'
-import { digestOf } from '../../../base/encoding/value-digest.ts'
 import { asList, type Value } from '../../../base/encoding/value.ts'
 import { limits } from '../../../base/limits.ts'
-import { systemPrefix, systemTypes } from '../../../base/reserved-keys.ts'
 import { noSiblings, pathOf, sameDot, type Path, type Sibling, type Siblings } from '../../cell-model-and-merge.ts'
-import type { Cells, CrdtType, MemoValue, OpenSidecar } from '../../crdt-type-interface.ts'
+import type { Cells, MemoValue, OpenSidecar } from '../../crdt-type-interface.ts'
 import { timeToMs } from '../../hybrid-clock.ts'
 import { valueOfPath } from '../../type-helpers/cell-helpers.ts'
 import { binOf, maxCompactedCellBytes } from '../../type-helpers/materialized-document.ts'
@@ -34,20 +32,6 @@ import {
   type ShortVector,
 } from './text-records.ts'
 import type { UnitRanges } from './yjs-id-ranges.ts'
-
-export const journalType: CrdtType<undefined> = {
-  id: systemTypes.edits,
-  name: 'edit journal',
-  merge: 'the union of all records',
-  operations: {},
-  read: () => ({ value: undefined, concurrent: [] }),
-}
-
-const journalPrefix = `${systemPrefix}edits/`
-
-export function journalKey(key: string): string {
-  return journalPrefix + digestOf(key)
-}
 
 const keyPath = pathOf('key')
 const settledPath = pathOf('settled')

@@ -5,7 +5,8 @@ import { Replica, unread } from '../../../../test/support/crdt/types/documents.t
 import { prng } from '../../../base/prng.ts'
 import type { Delta } from '../../delta.ts'
 import { materializeDocument } from '../../type-helpers/materialized-document.ts'
-import { authorsOf, MaterializedText, stateAsUpdate, text, ydoc } from './text.ts'
+import { authorsOf, MaterializedText, stateAsUpdate, ydoc } from './materialized-text.ts'
+import { text } from './text.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 
 class Node extends Replica<string> {

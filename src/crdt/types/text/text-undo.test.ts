@@ -17,7 +17,8 @@ import { cellKey } from '../../change-set.ts'
 import { timeToMs } from '../../hybrid-clock.ts'
 import { text } from './text.ts'
 import { authoredTextOf } from './text-authors.ts'
-import { EditJournal, journalKey, journalType } from './text-journal.ts'
+import { EditJournal } from './text-journal.ts'
+import { journalKey, journalType } from './text-sidecars.ts'
 
 function start(): [History, Site, Site] {
   const history = new History(2)

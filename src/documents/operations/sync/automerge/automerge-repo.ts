@@ -4,13 +4,12 @@
  */
 import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
-import { parseSyncMessage } from '../../../automerge-sync.ts'
 import { automerge } from '../../../../crdt/types/doc/automerge-library.ts'
 import type { ClientSocket, SyncSession } from '../client-socket.ts'
 import { acknowledgementOf, checkMessageSize } from '../document-access.ts'
 import type { CreateEndpoint, SyncHost } from '../endpoint-interface.ts'
 import { decodeFields, encodeFields, type Encodable, type CborMap } from './cbor.ts'
-import { DocumentSync, type RepoClient } from './document-sync.ts'
+import { automergeSync, DocumentSync, type RepoClient } from './document-sync.ts'
 import { EphemeralRooms } from './ephemeral-rooms.ts'
 import type { SocketAccess } from '../../../../service/websocket-endpoints.ts'
 
@@ -47,7 +46,7 @@ class RepoSession implements SyncSession {
     if (type === 'ephemeral') return this.#receiveEphemeral(fields)
     // Other types, such as the gossip of remote heads, need no answer.
     if (type !== 'sync' && type !== 'request') return undefined
-    const message = parseSyncMessage(dataOf(fields))
+    const message = automergeSync().parseSyncMessage(dataOf(fields))
     return this.#open(idOf(fields, 'documentId')).receive(message)
   }
 

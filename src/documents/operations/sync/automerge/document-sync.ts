@@ -5,11 +5,12 @@
  * problem with one document never closes the socket, and waiting for one never delays the others.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { lazyModule } from '../../../../base/lazy-module.ts'
 import { rejectReservedKey } from '../../../../base/reserved-keys.ts'
 import { concatBytes } from '../../../../base/encoding/bytes.ts'
 import { errorTable, SkeinError } from '../../../../base/errors.ts'
 import { checkKey } from '../../../../crdt/handles/write-settings.ts'
-import { AutomergePeer, type SyncMessage } from '../../../automerge-sync.ts'
+import type * as AutomergeSync from '../../../automerge-sync.ts'
 import { doc } from '../../../../crdt/types/doc/doc.ts'
 import type { SpaceHandle } from '../../../../node/api/space-handle.ts'
 import type { Space } from '../../../../replica/space.ts'
@@ -20,6 +21,10 @@ import type { SyncHost } from '../endpoint-interface.ts'
 import type { Encodable } from './cbor.ts'
 import type { EphemeralMessage, EphemeralRooms, EphemeralMembership } from './ephemeral-rooms.ts'
 import type { SocketAccess } from '../../../../service/websocket-endpoints.ts'
+
+export const automergeSync: () => typeof AutomergeSync = lazyModule(() =>
+  import.meta.resolve('../../../automerge-sync.ts'),
+)
 
 /** What the documents of one socket share. */
 export interface RepoClient {
@@ -45,7 +50,7 @@ export class DocumentSync {
   readonly #caller: Caller
   readonly #ended = new AbortController()
   readonly #signal: AbortSignal
-  #peer: AutomergePeer | undefined = new AutomergePeer()
+  #peer: AutomergeSync.AutomergePeer | undefined = new (automergeSync().AutomergePeer)()
   #mayWrite: boolean
   /** Whether a change was rejected. The client's earlier changes must still be saved before they are acknowledged. */
   #wasRejected = false
@@ -72,7 +77,7 @@ export class DocumentSync {
     this.#signal = AbortSignal.any([this.#ended.signal, client.socket.signal])
   }
 
-  async receive(message: SyncMessage): Promise<void> {
+  async receive(message: AutomergeSync.SyncMessage): Promise<void> {
     if (this.#peer === undefined) return this.#sendUnavailable()
     this.#reserveSlots(message)
     this.#clientHasDocument = message.heads.length > 0
@@ -106,7 +111,7 @@ export class DocumentSync {
     this.#membership = undefined
   }
 
-  #reserveSlots({ heads, need, have }: SyncMessage): void {
+  #reserveSlots({ heads, need, have }: AutomergeSync.SyncMessage): void {
     const { host, socket } = this.#client
     const hashes = heads.length + need.length + (have?.lastSync.length ?? 0)
     const slots = 1 + Math.floor((200 * hashes + (have?.bloom.length ?? 0)) / stateBytesPerSlot)
@@ -219,7 +224,7 @@ export class DocumentSync {
   }
 
   #generate(space: SpaceHandle): Uint8Array | undefined {
-    const peer = this.#peer as AutomergePeer
+    const peer = this.#peer as AutomergeSync.AutomergePeer
     this.#checkNotDeleted(space)
     const cells = space.entry(this.#key).cells(doc.id)
     if (cells.empty && !this.#clientHasDocument) {

@@ -1,19 +1,17 @@
 /** A node and a client in a process that cannot load Automerge. */
 import { once } from 'node:events'
+import { registerHooks } from 'node:module'
 import { connect } from '@skein/client'
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { serveNode } from '../../../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../../../open/open.ts'
 
-vi.mock('@automerge/automerge', () => Promise.reject(new Error('not installed')))
-vi.mock('node:module', async (importOriginal) => {
-  const original = await importOriginal<{ createRequire(from: string): (path: string) => unknown }>()
-  const createRequire = (from: string) => (path: string) => {
-    if (path.includes('@automerge')) throw new Error('not installed')
-    return original.createRequire(from)(path)
-  }
-  return { ...original, createRequire }
+registerHooks({
+  resolve(specifier, context, next) {
+    if (specifier.startsWith('@automerge/')) throw new Error('not installed')
+    return next(specifier, context)
+  },
 })
 
 test('reads, writes and sockets fail with misconfigured', async () => {

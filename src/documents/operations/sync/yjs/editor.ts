@@ -2,6 +2,7 @@
  * One client in one document: the Yjs sync protocol, acknowledgements, and read-only access. The two Yjs endpoints differ
  * only in their `Framing`.
  */
+import { lazyModule } from '../../../../base/lazy-module.ts'
 import { SkeinError } from '../../../../base/errors.ts'
 import { limits } from '../../../../base/limits.ts'
 import { editorReason, type Cells } from '../../../../crdt/crdt-type-interface.ts'
@@ -9,8 +10,8 @@ import type { Update } from '../../../../crdt/types/text/yjs-check.ts'
 import type { TextHandle } from '../../../driver/text-handle.ts'
 import type { Receipt } from '../../../../node/api/receipt.ts'
 import type { SpaceHandle } from '../../../../node/api/space-handle.ts'
-import { completePartOf, containsUpdate } from '../../../text-sync.ts'
-import { parseUpdate, text } from '../../../../crdt/types/text/text.ts'
+import type * as TextSync from '../../../text-sync.ts'
+import { text, textModule } from '../../../../crdt/types/text/text.ts'
 import type { Room, RoomMember } from '../../../driver/room.ts'
 import type { Space } from '../../../../replica/space.ts'
 import { redactError } from '../../../../service/auth/authorize.ts'
@@ -20,6 +21,8 @@ import type { SyncHost } from '../endpoint-interface.ts'
 import { joinAwareness, type RoomMembership } from './awareness.ts'
 import { awarenessMessage, syncStep1, syncStep2, updateMessage, type YjsMessage } from './messages.ts'
 import type { SocketAccess } from '../../../../service/websocket-endpoints.ts'
+
+const textSync: () => typeof TextSync = lazyModule(() => import.meta.resolve('../../../text-sync.ts'))
 
 /**
  * Approximate bytes of acknowledgements that wait for a disk or a peer, for one client in one document. An
@@ -151,10 +154,10 @@ export class Editor {
       case 'step1':
         return this.#answerStep1(message)
       case 'step2':
-        return this.#receiveStep2(parseUpdate(message.update))
+        return this.#receiveStep2(textModule().parseUpdate(message.update))
       case 'update':
         // A key is kept until it is stored, so copy it: a view would keep the socket's buffer in memory.
-        return this.#receiveUpdate(parseUpdate(new Uint8Array(message.update)))
+        return this.#receiveUpdate(textModule().parseUpdate(new Uint8Array(message.update)))
       case 'awareness':
         // The client answers step 1 before it sees any awareness state, so until then it has none to echo.
         return this.#awareness.receive(message.entries, !this.#isSynced)
@@ -222,14 +225,14 @@ export class Editor {
     const clientVector = this.#isSynced ? undefined : this.#clientState?.vector
     this.#isSynced = true
     if (!this.mayWrite) {
-      if (!containsUpdate(this.#cells, update)) return this.#dropEdit()
+      if (!textSync().containsUpdate(this.#cells, update)) return this.#dropEdit()
       // The reader has no edits, so nothing of its own is unsaved.
       return this.#framing.send(this.#framing.acknowledgement(emptyUpdate))
     }
     const room = this.#writableRoom()
     room.storeAll()
     // A step 2 includes updates that wait for a predecessor in the client. They are not in its document, and are omitted.
-    const receipt = this.#write(room, completePartOf(this.#cells, update), clientVector)
+    const receipt = this.#write(room, textSync().completePartOf(this.#cells, update), clientVector)
     this.#accept(update, true)
     this.#written(receipt)
   }
