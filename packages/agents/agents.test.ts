@@ -1,6 +1,6 @@
 import type { Fields } from '../../src/base/encoding/value.ts'
 import { describe, expect, test } from 'vitest'
-import { emptyRecordedState, type Difference, type RecordedState } from '../../src/tasks/drift/drift-types.ts'
+import type { Difference } from '../../src/tasks/drift/drift-types.ts'
 import { check } from '../../src/base/schema.ts'
 import { parseAgent, agentSchema, checkWithPlan, parseHolds, parsePlan, planSchema, withPlan } from './manifest.ts'
 import type { AgentRecord, AgentPlan } from './manifest.ts'
@@ -10,6 +10,7 @@ import { beginObserveOnly, observeOnlyUntil } from './observe-only.ts'
 import { chooseHost, childResourcesOf, type AgentContext } from './child-resources.ts'
 import { beginRollout, planFor, parseRollout, advanceRollout } from './plan-rollout.ts'
 import { causeOf, formatDiagnosis, type AgentEvidence } from './diagnosis.ts'
+import { emptyRecordedState, type RecordedState } from '../worker/reconciler/resource-types.ts'
 
 const bea: AgentRecord = {
   agent: 'bea',

@@ -17,7 +17,7 @@ import { controllerMarker } from './agent-permissions.ts'
 import { parseConditions } from './conditions.ts'
 import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import { beginRollout } from './plan-rollout.ts'
-import { isEqual, recordedStatePrefix, rejectSecrets } from '@skein/core/tasks'
+import { recordedStatePrefix, rejectSecrets } from '@skein/core/tasks'
 import type { SpaceHandle } from '@skein/core'
 import {
   agentOf,
@@ -38,6 +38,7 @@ import {
 } from './agent-records.ts'
 import type { applied, applyArguments } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
+import { isEqual } from '@skein/worker/drift'
 
 export type ApplyResponse = ValueOf<typeof applied>
 export type ManifestChange = ApplyResponse['changes'][number]

@@ -4,9 +4,10 @@
  * they change.
  */
 import { asFields, valueText } from '@skein/core/base'
-import { emptyRecordedState, type Difference, type DriftClass, type RecordedState } from '@skein/core/tasks'
+import type { Difference, DriftClass } from '@skein/core/tasks'
 import { isAwaitingDecision } from '@skein/worker/internal'
 import { integer, object, oneOf, parseLenient, string, type Schema, type ValueOf } from '@skein/core/schema'
+import { emptyRecordedState, type RecordedState } from '@skein/worker/drift'
 import {
   builtInChannels,
   spanMs,

@@ -5,8 +5,8 @@
  * that applies a stale manifest therefore does not undo other writers' changes.
  */
 import { asFields, asList, isObject, type Fields, type Value } from '@skein/core/base'
-import { isEqual } from '@skein/core/tasks'
 import { anyFields, boolean, integer, jsonValue, object, parseLenient, string, type ValueOf } from '@skein/core/schema'
+import { isEqual } from '@skein/worker/drift'
 
 export const fieldChange = object({
   field: { ...string, description: 'The path of the field, such as `runtime.memory`.' },

@@ -1,11 +1,11 @@
 /** Listing agents and their activity over HTTP. */
 import { expect, test } from 'vitest'
-import { encodeRecordedState } from '../../src/tasks/drift/resource-state-codec.ts'
 import type { Difference } from '../../src/tasks/drift/drift-types.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
+import { encodeRecordedState } from '../worker/reconciler/resource-records.ts'
 
 const stuck: Difference = {
   class: 'stuck',

@@ -1,8 +1,8 @@
 import type { Fields } from '../../src/base/encoding/value.ts'
 import { describe, expect, test } from 'vitest'
-import type { ObservedResource } from '../../src/tasks/drift/drift-types.ts'
 import type { ListOptions, RepairAttempt, ResourceAdapter } from '../worker/reconciler/adapter-interface.ts'
 import { adapterSuite, type AdapterUnderTest } from './adapter-suite.ts'
+import type { ObservedResource } from '../worker/reconciler/resource-types.ts'
 
 /** Satisfies the contract. Each fault below violates one part of it. */
 class Memory implements ResourceAdapter {

@@ -7,8 +7,8 @@ import type { Fields } from '@skein/core/base'
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import type { ObservedResource } from '@skein/core/tasks'
 import type { RepairAttempt, ResourceAdapter } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 
 export interface AdapterUnderTest extends Partial<AsyncDisposable> {
   readonly adapter: ResourceAdapter

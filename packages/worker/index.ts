@@ -20,15 +20,7 @@ export type {
 export type { Attempt } from './attempt.ts'
 export type { Plan, Reconciler, ReconcilerOptions } from './reconciler/reconciler.ts'
 export type { ListOptions, RepairAttempt, ResourceAdapter } from './reconciler/adapter-interface.ts'
-export type {
-  Activity,
-  BeginOptions,
-  Difference,
-  Drift,
-  DriftClass,
-  ObservedResource,
-  TaskState,
-} from '@skein/core/tasks'
+export type { BeginOptions, Difference, Drift, DriftClass, TaskState } from '@skein/core/tasks'
 export type {
   AttemptView,
   NextOptions,
@@ -40,3 +32,4 @@ export type {
   AttemptWriteOptions,
   TaskView,
 } from '@skein/core'
+export type { Activity, ObservedResource } from './reconciler/resource-types.ts'

@@ -1,41 +1,24 @@
-/** The entry point `@skein/core/tasks`: the model of tasks and drift, and its presentation. It runs in browsers. */
+/** The entry point `@skein/core/tasks`: the model of tasks and its presentation. It runs in browsers. */
 export { rendezvousRank } from '../base/rendezvous.ts'
 export type { Undo } from './decisions.ts'
 export {
-  desiredSource,
   difference,
   driftClasses,
-  emptyRecordedState,
-  isDestructive,
-  isEqual,
-  isSameDifference,
-  type Activity,
   type Difference,
   type Drift,
   type DriftClass,
-  type DriftRules,
-  type Observation,
-  type ObservedResource,
-  type RecordedState,
   type RepairAction,
   type Triage,
 } from './drift/drift-types.ts'
 export { repairApprovalPrompt } from './drift/repair-approval.ts'
-export { decodeRepair, encodeRepair, type RepairInput, type RepairResult } from './drift/repair-task.ts'
+export { decodeRepair, type Repair } from './drift/repair-task.ts'
 export { desiredStatePrefix, recordedStatePrefix } from './drift/resource-keys.ts'
 export {
+  cellContent,
   decodeDesiredState,
-  decodeRecordedState,
+  decodeDifference,
   decodeSweep,
-  detectedCell,
-  encodeDesiredState,
-  encodeRecordedState,
-  encodeSweep,
-  hasUnobservedChange,
-  observationFailure,
-  reconcilerTaskPrefix,
-  summarizeDrift,
-  type ObservationSummary,
+  type DriftCounts,
   type Sweep,
 } from './drift/resource-state-codec.ts'
 export { adviceOf, optionsAfterObservation, type CurrentObservation } from './escalation-choices.ts'

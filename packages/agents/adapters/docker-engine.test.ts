@@ -3,11 +3,11 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { adapterSuite } from '../../testing/adapter-suite.ts'
 import type { RepairAttempt, ResourceAdapter } from '../../worker/reconciler/adapter-interface.ts'
 import { docker, dockerLeftovers } from './docker.ts'
 import { engineRequest, dockerEngine, type RealService } from '../../../test/support/adapters/real-services.test-kit.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 const attempt: RepairAttempt = { idempotencyKey: 'k', fence: 1, signal: new AbortController().signal }
 const fields = { image: 'empty:1', model: 'small' }

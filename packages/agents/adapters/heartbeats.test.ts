@@ -1,11 +1,11 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { withHeartbeats, processes } from './index.ts'
 import { createWorker, type ResourceAdapter } from '../../worker/index.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 /** An adapter for agents that reports no progress of its own. */
 class Host implements ResourceAdapter {

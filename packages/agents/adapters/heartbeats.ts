@@ -3,10 +3,10 @@
  * agent's presence and tasks. See docs/agents/adapters.md#agents-that-hang.
  */
 import { checkOptions } from '@skein/core/primitives'
-import type { ObservedResource } from '@skein/core/tasks'
 import { allTasks } from '@skein/client/internal'
 import type { TaskQueue } from '@skein/core'
 import type { ResourceAdapter } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 
 export interface HeartbeatOptions {
   /** The space in which the agents announce themselves with `presence.keep`, and take their tasks. */

@@ -1,10 +1,10 @@
 /** Tests the logic that all channel adapters share, through the Telegram adapter. */
 import { describe, expect, test } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { adapterSuite } from '../../testing/adapter-suite.ts'
 import { fakeTelegram } from '../fakes/telegram.ts'
 import type { ResourceAdapter } from '../../worker/reconciler/adapter-interface.ts'
 import { telegram } from './telegram.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 const attempt = { idempotencyKey: 'a', fence: 1, signal: new AbortController().signal }
 const webhook = 'https://agents.example/ada'

@@ -4,9 +4,9 @@
  */
 import type { Fields } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
-import type { ObservedResource } from '@skein/core/tasks'
 import { RejectedError } from '@skein/worker/effect'
 import type { ResourceAdapter } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 import { observeEach } from './observe-each.ts'
 
 /** The credentials that identify an agent to a channel's provider. */

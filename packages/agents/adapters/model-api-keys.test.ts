@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { fakeModels } from '../fakes/model-api.ts'
 import { adapterSuite } from '../../testing/adapter-suite.ts'
 import { keyPool, keys } from './index.ts'
 import { createWorker } from '../../worker/index.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 const model = 'model-1'
 const all = { main: 'sk-1', spare: 'sk-2', old: 'sk-3' }

@@ -2,9 +2,9 @@
  * A helper for adapters whose provider has no listing, such as those for API keys and bots. The application names the
  * resources, and each is observed individually.
  */
-import type { ObservedResource } from '@skein/core/tasks'
 import { PartialListError, errorText } from '@skein/worker/effect'
 import type { ListOptions } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 
 /** Maximum concurrent requests to a provider. Untuned: far below the limits of all known providers. */
 const maxConcurrency = 8

@@ -3,7 +3,6 @@ import { mkdir, mkdtemp, readdir, rm, stat, utimes, writeFile } from 'node:fs/pr
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterAll, describe, expect, test, vi } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker } from '../../worker/index.ts'
 import { adapterSuite, type AdapterUnderTest } from '../../testing/adapter-suite.ts'
@@ -12,6 +11,7 @@ import { commandOutput } from './run-command.ts'
 import { idle, fakeProcessManager } from '../../../test/support/adapters/process-manager.test-kit.ts'
 import { processes, type ProcessOptions } from './processes.ts'
 import { pm2 as realPm2, userSystemd } from '../../../test/support/adapters/real-services.test-kit.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 const folder = await mkdtemp(join(tmpdir(), 'skein-processes-'))
 /** Every process of these tests has it in its command line. */

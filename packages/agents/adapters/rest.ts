@@ -4,8 +4,8 @@
  */
 import { asFields, valueText, type Fields } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
-import type { ObservedResource } from '@skein/core/tasks'
 import type { ListOptions, ResourceAdapter } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 import { callJson, type HttpRequest } from './provider-http.ts'
 
 export interface RestOptions {

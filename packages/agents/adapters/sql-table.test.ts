@@ -1,9 +1,9 @@
 import { DatabaseSync, type SQLInputValue } from 'node:sqlite'
 import { describe, expect, test } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { adapterSuite } from '../../testing/adapter-suite.ts'
 import type { ResourceAdapter } from '../../worker/reconciler/adapter-interface.ts'
 import { table, type TableOptions } from './sql-table.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 function openAdapter(options: Partial<TableOptions> = {}): { database: DatabaseSync; adapter: ResourceAdapter } {
   const database = new DatabaseSync(':memory:')

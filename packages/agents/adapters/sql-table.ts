@@ -4,9 +4,9 @@
  */
 import { SkeinError, type Value } from '@skein/core/base'
 import { checkOptions, unlessAborted } from '@skein/core/primitives'
-import type { ObservedResource } from '@skein/core/tasks'
 import { RejectedError } from '@skein/worker/effect'
 import type { ResourceAdapter } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 
 type Row = Readonly<Record<string, unknown>>
 

@@ -1,8 +1,8 @@
 /** Resource adapters for Stripe subscriptions and checkout sessions. See docs/agents/adapters.md. */
 import type { Fields, Value } from '@skein/core/base'
 import { checkOptions } from '@skein/core/primitives'
-import type { ObservedResource } from '@skein/core/tasks'
 import type { ResourceAdapter } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 import { callJson, type HttpRequest } from './provider-http.ts'
 
 export interface StripeOptions {

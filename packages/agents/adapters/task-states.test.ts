@@ -1,9 +1,9 @@
 import type { Fields } from '../../../src/base/encoding/value.ts'
 import { expect, test } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker } from '../../worker/worker.ts'
 import { taskStates } from './task-states.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 test('a ticket follows its task from escalation to completion (D-40)', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })

@@ -3,10 +3,10 @@
  * docs/agents/adapters.md.
  */
 import { checkOptions } from '@skein/core/primitives'
-import type { ObservedResource } from '@skein/core/tasks'
 import { allTasks } from '@skein/client/internal'
 import type { TaskQueue, TaskView } from '@skein/core'
 import type { ResourceAdapter } from '@skein/worker'
+import type { ObservedResource } from '@skein/worker/drift'
 
 export interface TaskStatesOptions {
   /** The tasks of a space. */

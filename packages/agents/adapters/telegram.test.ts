@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { fakeTelegram, type FakeBot } from '../fakes/telegram.ts'
 import type { ResourceAdapter } from '../../worker/reconciler/adapter-interface.ts'
 import { telegram } from './telegram.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 const [support, sales] = ['11:AAA', '22:BBB']
 const attempt = { idempotencyKey: 'a', fence: 1, signal: new AbortController().signal }

@@ -1,10 +1,11 @@
 /** Serves the logs of the agents that run on this host. */
 import type { ClientTransaction } from '@skein/client'
 import { digestOf } from '@skein/core/codecs'
-import { decodeRecordedState, recordedStatePrefix } from '@skein/core/tasks'
+import { recordedStatePrefix } from '@skein/core/tasks'
 import { sleep, systemTaskPrefix } from '@skein/core/primitives'
 import { errorText } from '@skein/worker/effect'
 import type { ResourceAdapter, TaskWorker } from '@skein/worker'
+import { decodeRecordedState } from '@skein/worker/drift'
 import type { WatchedEntries } from './watched-entry-cache.ts'
 
 export interface LogSource {

@@ -5,16 +5,9 @@ import * as states from '../conditions.ts'
 import type { Conditions, ChildObservation } from '../conditions.ts'
 import type { ChildResource } from '../child-resources.ts'
 import { planFor, parseRollout } from '../plan-rollout.ts'
-import {
-  decodeDesiredState,
-  decodeRecordedState,
-  decodeSweep,
-  desiredStatePrefix,
-  encodeDesiredState,
-  isEqual,
-  recordedStatePrefix,
-} from '@skein/core/tasks'
+import { decodeDesiredState, decodeSweep, desiredStatePrefix, recordedStatePrefix } from '@skein/core/tasks'
 import type { Fields } from '@skein/core/base'
+import { decodeRecordedState, encodeDesiredState, isEqual } from '@skein/worker/drift'
 import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts'
 
 export const agentPrefix: string = `${desiredStatePrefix}agent/`

@@ -9,10 +9,8 @@ import { asFields, SkeinError, type Fields } from '@skein/core/base'
 import type { ClientSpace } from '@skein/client'
 import {
   decodeDesiredState,
-  decodeRecordedState,
   decodeSweep,
   desiredStatePrefix,
-  observationFailure,
   recordedStatePrefix,
   type DriftClass,
 } from '@skein/core/tasks'
@@ -25,6 +23,7 @@ import { rest } from '../adapters/rest.ts'
 import { telegram } from '../adapters/telegram.ts'
 import { withHeartbeats } from '../adapters/heartbeats.ts'
 import type { ReconcilerOptions, ResourceAdapter } from '@skein/worker'
+import { decodeRecordedState, observationFailure } from '@skein/worker/drift'
 import { findSandbox } from '../adapters/sandbox.ts'
 import { openTofu } from '../adapters/opentofu.ts'
 import { Stripe, subscriptionPath, type StripeOptions, type Subscription } from '../adapters/stripe.ts'

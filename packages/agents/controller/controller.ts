@@ -32,23 +32,25 @@ import { parseRollout, advanceRollout } from '../plan-rollout.ts'
 import { asFields, durationText, SkeinError, type Fields, type Value } from '@skein/core/base'
 import { reservedPrefix, sleep, systemTaskPrefix } from '@skein/core/primitives'
 import {
-  decodeRecordedState,
   decodeRepair,
   desiredStatePrefix,
-  emptyRecordedState,
-  encodeSweep,
-  hasUnobservedChange,
-  isEqual,
   recordedStatePrefix,
   repairApprovalPrompt,
   type Difference,
-  type ObservationSummary,
 } from '@skein/core/tasks'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
 import { createWorker, type ReconcilerOptions, type ResourceAdapter, type TaskWorker } from '@skein/worker'
 import type { SendEmail } from '../adapters/email.ts'
 import { errorText } from '@skein/worker/effect'
 import type { RepairDecision } from '@skein/worker/internal'
+import {
+  decodeRecordedState,
+  emptyRecordedState,
+  encodeSweep,
+  hasUnobservedChange,
+  isEqual,
+  type ObservationSummary,
+} from '@skein/worker/drift'
 import { IdleDetector } from './idle-detector.ts'
 import {
   agentPrefix,

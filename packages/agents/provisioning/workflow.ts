@@ -10,8 +10,9 @@ import { subscriptionPath, type Charge, type Stripe, type StripeEvent, type Subs
 import { asFields, valueText, type Fields } from '@skein/core/base'
 import { idOfTask, keyOfTask, systemTaskPrefix } from '@skein/core/primitives'
 import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
-import { desiredStatePrefix, isEqual } from '@skein/core/tasks'
+import { desiredStatePrefix } from '@skein/core/tasks'
 import { errorText, RejectedError } from '@skein/worker/effect'
+import { isEqual } from '@skein/worker/drift'
 import { parseAgent, parsePlan, spanMs, type AgentManifest, type AgentPlan } from '../manifest.ts'
 import { manifestFieldsOf } from '../three-way-merge.ts'
 import {

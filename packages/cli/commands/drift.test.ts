@@ -1,6 +1,5 @@
 /** Tests the drift commands against a node and a worker that runs a reconciler. */
 import { expect, onTestFinished, test, vi } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { createWorker, type ResourceAdapter } from '../../worker/index.ts'
 import { Client } from '../http-client.ts'
@@ -9,6 +8,7 @@ import { commands } from './all-commands.ts'
 import { causeLines, type DriftSummary } from './format-drift-report.ts'
 import { matchCommand, parse } from '../parse-arguments.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import type { ObservedResource } from '../../worker/reconciler/resource-types.ts'
 
 function commandRunner(node: string) {
   return async (...words: readonly string[]): Promise<CommandResult> => {

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { compare } from './compare.ts'
-import { emptyRecordedState, type Activity, type Difference } from '../../../src/tasks/drift/drift-types.ts'
+import type { Difference } from '../../../src/tasks/drift/drift-types.ts'
+import { emptyRecordedState, type Activity } from './resource-types.ts'
 
 const rules = { authority: () => 'want', graceMs: 60_000, visibleAfterMs: () => 60_000, stuckMs: 600_000, minAgeMs: 0 }
 const nowMs = 10_000_000

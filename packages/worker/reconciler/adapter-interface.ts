@@ -3,8 +3,8 @@
  * adapters.
  */
 import type { Fields } from '@skein/core/base'
-import type { ObservedResource } from '@skein/core/tasks'
 import type { Attempt } from '../attempt.ts'
+import type { ObservedResource } from './resource-types.ts'
 
 /** An adapter for anything external that has resources of one kind: a provider, a table, the processes of a host. */
 export interface ResourceAdapter {

@@ -8,20 +8,19 @@
  * reason is unchanged, and the reason is hashed into the id of the escalation.
  */
 import type { Fields, Value } from '@skein/core/base'
+import type { Difference, Triage } from '@skein/core/tasks'
+import { followPrefix, keepDecisions } from './decisions.ts'
+import { referenceOf, type Reference } from './field-authority.ts'
 import {
   desiredSource,
   isDestructive,
   isEqual,
   isSameDifference,
-  type Difference,
   type DriftRules,
   type Observation,
   type ObservedResource,
   type RecordedState,
-  type Triage,
-} from '@skein/core/tasks'
-import { followPrefix, keepDecisions } from './decisions.ts'
-import { referenceOf, type Reference } from './field-authority.ts'
+} from './resource-types.ts'
 
 export function compare(
   desired: Fields | undefined,

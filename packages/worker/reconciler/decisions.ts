@@ -2,7 +2,8 @@
  * The decisions that an operator can make about a difference between a resource's desired and observed state, and the
  * effect of each decision.
  */
-import { desiredSource, type Difference, type RepairAction } from '@skein/core/tasks'
+import type { Difference, RepairAction } from '@skein/core/tasks'
+import { desiredSource } from './resource-types.ts'
 
 export interface DriftDecision {
   readonly decision: string

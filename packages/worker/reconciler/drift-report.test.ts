@@ -1,13 +1,12 @@
 /** Tests drift reports over HTTP. */
 import type { Fields } from '../../../src/base/encoding/value.ts'
 import { expect, test } from 'vitest'
-import { encodeRecordedState } from '../../../src/tasks/drift/resource-state-codec.ts'
-import { encodeRepair } from '../../../src/tasks/drift/repair-task.ts'
 import type { Difference } from '../../../src/tasks/drift/drift-types.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { encodeRecordedState, encodeRepair } from './resource-records.ts'
 
 const difference: Difference = {
   class: 'different',

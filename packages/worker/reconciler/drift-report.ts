@@ -19,22 +19,19 @@ import { pauseOf } from '@skein/core/tasks/node'
 import { timeToMs } from '@skein/core/codecs'
 import {
   decodeDesiredState,
-  decodeRecordedState,
   decodeRepair,
   decodeSweep,
   desiredStatePrefix,
-  emptyRecordedState,
   entryOfTask,
-  hasUnobservedChange,
-  reconcilerTaskPrefix,
   recordedStatePrefix,
   type Difference,
-  type RecordedState,
 } from '@skein/core/tasks'
 import { resourceStatus } from './conditions.ts'
 import type { SpaceHandle, TaskView } from '@skein/core'
 import type { driftResponse, kindReport, openTask, resourceReport } from './responses.ts'
 import type { ValueOf } from '@skein/core/schema'
+import { decodeRecordedState, hasUnobservedChange, reconcilerTaskPrefix } from './resource-records.ts'
+import { emptyRecordedState, type RecordedState } from './resource-types.ts'
 
 interface DriftQuery extends Paging {
   readonly kind?: string

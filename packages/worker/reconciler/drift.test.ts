@@ -1,15 +1,8 @@
 import { expect, test } from 'vitest'
 import { prng } from '../../../src/base/prng.ts'
 import { compare } from './compare.ts'
-import type { Difference, RecordedState } from '../../../src/tasks/drift/drift-types.ts'
-import {
-  decodeDetected,
-  encodeRecordedState,
-  encodeSweep,
-  decodeRecordedState,
-  summarizeDrift,
-  decodeSweep,
-} from '../../../src/tasks/drift/resource-state-codec.ts'
+import type { Difference } from '../../../src/tasks/drift/drift-types.ts'
+import { decodeDetected, decodeSweep } from '../../../src/tasks/drift/resource-state-codec.ts'
 import {
   earlierRepair,
   shouldEscalate,
@@ -18,6 +11,8 @@ import {
   countRepeatedRepairs,
 } from './repair-policy.ts'
 import { resourceStatus } from './conditions.ts'
+import type { RecordedState } from './resource-types.ts'
+import { encodeRecordedState, encodeSweep, decodeRecordedState, summarizeDrift } from './resource-records.ts'
 
 const difference: Difference = {
   class: 'different',

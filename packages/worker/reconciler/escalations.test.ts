@@ -2,11 +2,12 @@
 import { expect, test } from 'vitest'
 import { digestOf } from '../../../src/base/encoding/value-digest.ts'
 import type { Fields } from '../../../src/base/encoding/value.ts'
-import type { Difference, ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
-import { decodeRecordedState } from '../../../src/tasks/drift/resource-state-codec.ts'
+import type { Difference } from '../../../src/tasks/drift/drift-types.ts'
 import { entryVersion } from '../../../src/node/api/untyped-entry-read.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker, type ReconcilerOptions, type ResourceAdapter } from '../index.ts'
+import type { ObservedResource } from './resource-types.ts'
+import { decodeRecordedState } from './resource-records.ts'
 
 const soon = { timeout: 60_000 }
 

@@ -6,10 +6,11 @@ import { digestOf } from '@skein/core/codecs'
 import { asFields, sentence, type Value } from '@skein/core/base'
 import { decisionOptions } from './decisions.ts'
 import { shouldEscalate, type RepairPolicy } from './repair-policy.ts'
-import type { Difference, Drift, DriftClass, RecordedState } from '@skein/core/tasks'
+import type { Difference, Drift, DriftClass } from '@skein/core/tasks'
 import type { TaskQueue } from '@skein/core'
 import type { Plan } from './reconciler.ts'
 import type { Callable, TaskRegistry, TaskWriter } from '../task-definition.ts'
+import type { RecordedState } from './resource-types.ts'
 
 /** The input of an escalation task. Many similar differences can share one escalation. */
 interface EscalationSubject {

@@ -5,7 +5,7 @@
  * last agreed on.
  */
 import type { Fields, Value } from '@skein/core/base'
-import { desiredSource, isEqual, type DriftRules, type Observation, type RecordedState } from '@skein/core/tasks'
+import { desiredSource, isEqual, type DriftRules, type Observation, type RecordedState } from './resource-types.ts'
 
 /** The value of a field at one provider, or in the desired-state record. */
 interface Side {

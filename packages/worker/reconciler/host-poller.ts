@@ -1,8 +1,8 @@
 /** Polls the resources of a host to detect changes promptly, because a process that exits sends no notification. */
 import { sleep } from '@skein/core/primitives'
-import type { ObservedResource } from '@skein/core/tasks'
 import { errorText } from '../effect.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
+import type { ObservedResource } from './resource-types.ts'
 
 /** Minimum interval between polls. Untuned: short enough to notice an exited process promptly. */
 const pollMs = 3_000

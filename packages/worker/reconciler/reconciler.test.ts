@@ -1,11 +1,11 @@
 import type { Fields } from '../../../src/base/encoding/value.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
-import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
 import { defineSpace } from '../../../src/open/define-space.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
 import { openNode } from '../../../src/open/open.ts'
 import { createWorker, type ReconcilerOptions, type ResourceAdapter } from '../index.ts'
+import type { ObservedResource } from './resource-types.ts'
 
 /** An in-memory adapter. */
 class MemoryAdapter implements ResourceAdapter {

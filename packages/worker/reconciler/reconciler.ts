@@ -30,30 +30,11 @@ import {
 import {
   decodeRepair,
   decodeSweep,
-  desiredSource,
-  detectedCell,
   driftClasses,
-  emptyRecordedState,
-  encodeDesiredState,
-  encodeRecordedState,
-  encodeRepair,
-  encodeSweep,
-  isEqual,
-  isSameDifference,
-  observationFailure,
-  reconcilerTaskPrefix,
   recordedStatePrefix,
-  summarizeDrift,
   type Difference,
   type Drift,
   type DriftClass,
-  type DriftRules,
-  type Observation,
-  type ObservationSummary,
-  type ObservedResource,
-  type RecordedState,
-  type RepairInput,
-  type RepairResult,
   type Sweep,
 } from '@skein/core/tasks'
 import { compare, lagMs, evidenceSources } from './compare.ts'
@@ -64,6 +45,29 @@ import { DriftEscalations, differenceGoneReason, withDecision, type RepairDecisi
 import { HostWatch } from './host-poller.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { Callable, Rate, TaskRegistry, TaskWriter } from '../task-definition.ts'
+import {
+  desiredSource,
+  emptyRecordedState,
+  isEqual,
+  isSameDifference,
+  type DriftRules,
+  type Observation,
+  type ObservedResource,
+  type RecordedState,
+} from './resource-types.ts'
+import {
+  detectedCell,
+  encodeDesiredState,
+  encodeRecordedState,
+  encodeRepair,
+  encodeSweep,
+  observationFailure,
+  reconcilerTaskPrefix,
+  summarizeDrift,
+  type ObservationSummary,
+  type RepairInput,
+  type RepairResult,
+} from './resource-records.ts'
 
 export interface ReconcilerOptions {
   readonly adapters: Readonly<Record<string, ResourceAdapter>>

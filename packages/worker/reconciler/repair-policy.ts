@@ -2,8 +2,9 @@
  * The repair policy: decides which differences are repaired automatically, escalated to an operator, or only reported.
  */
 import { asFields, limits, type Fields } from '@skein/core/base'
-import { decodeRepair, isEqual, type Difference, type DriftClass, type RepairAction } from '@skein/core/tasks'
+import { decodeRepair, type Difference, type DriftClass, type RepairAction } from '@skein/core/tasks'
 import { decisionRequiresAction } from './decisions.ts'
+import { isEqual } from './resource-types.ts'
 
 /** Determines whether a difference is repaired, escalated or only reported. */
 export interface RepairPolicy {

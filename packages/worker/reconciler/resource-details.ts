@@ -4,13 +4,14 @@
  */
 import { SkeinError } from '@skein/core/base'
 import { idOfTask, keyOfTask } from '@skein/core/primitives'
-import { desiredStatePrefix, emptyRecordedState, recordedStatePrefix, type Difference } from '@skein/core/tasks'
+import { desiredStatePrefix, recordedStatePrefix, type Difference } from '@skein/core/tasks'
 import type { TaskView } from '@skein/core'
 import { existingTasksOf } from '@skein/core/tasks/node'
 import { hasPermission, requirePermission, type Caller, type Service } from '@skein/core/plugin'
 import { DriftReport, agentKindsPrefix, possibleIds } from './drift-report.ts'
 import type { cause, resourceDetails } from './responses.ts'
 import type { ValueOf } from '@skein/core/schema'
+import { emptyRecordedState } from './resource-types.ts'
 
 type Cause = ValueOf<typeof cause>
 

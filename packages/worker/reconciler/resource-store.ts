@@ -5,19 +5,12 @@
 import { limits, SkeinError, valueText, type Fields } from '@skein/core/base'
 import { utf8Length } from '@skein/core/primitives'
 import { encodeValue } from '@skein/core/codecs'
-import {
-  decodeDesiredState,
-  decodeRecordedState,
-  desiredSource,
-  desiredStatePrefix,
-  emptyRecordedState,
-  recordedStatePrefix,
-  type ObservedResource,
-  type RecordedState,
-} from '@skein/core/tasks'
+import { decodeDesiredState, desiredStatePrefix, recordedStatePrefix } from '@skein/core/tasks'
 import { errorText, listingFailures } from '../effect.ts'
 import type { ResourceAdapter } from './adapter-interface.ts'
 import type { TaskWriter } from '../task-definition.ts'
+import { decodeRecordedState } from './resource-records.ts'
+import { desiredSource, emptyRecordedState, type ObservedResource, type RecordedState } from './resource-types.ts'
 
 /** The entries of a space, as a worker reads and writes them. */
 export interface WorkerEntries<Tx> {

@@ -1,11 +1,11 @@
 /** Tests the drift metrics of two nodes, one of which serves a reconciler. */
 import { expect, test } from 'vitest'
-import type { ObservedResource } from '../drift/drift-types.ts'
 import { openLog } from '../../../packages/cli/telemetry/log.ts'
 import { openMetrics, type Metrics } from '../../../packages/cli/telemetry/metrics.ts'
 import { openNode } from '../../open/open.ts'
 import { createWorker, type ResourceAdapter } from '../../../packages/worker/index.ts'
 import { registerNodeGauges, createObserver } from '../../../packages/cli/telemetry/log-and-metrics-observer.ts'
+import type { ObservedResource } from '../../../packages/worker/reconciler/resource-types.ts'
 
 const quiet = openLog({
   levels: { all: 'error', components: {} },

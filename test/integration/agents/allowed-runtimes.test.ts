@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { encodeDesiredState } from '../../../src/tasks/index.ts'
 import { processes } from '../../../packages/agents/adapters/index.ts'
 import { openFleet, soon } from '../../support/controller.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
+import { encodeDesiredState } from '../../../packages/worker/reconciler/resource-records.ts'
 
 test('a member cannot start a program that the host does not allow, through a manifest or through desired state', async () => {
   await using folder = await temporaryDir()

@@ -9,13 +9,13 @@ import { fakeStripe } from '../../../packages/agents/fakes/index.ts'
 import { connect } from '../../../packages/client/index.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { getHealthReport } from '../../../packages/health/health-report.ts'
-import { encodeSweep } from '../../../src/tasks/index.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
 import { Sessions } from '../../../src/service/dedup/sessions.ts'
 import { Service } from '../../../src/service/service.ts'
 import { agentsDaemon, skein, skeinAgents } from '../../support/cli/cli.test-kit.ts'
 import { openFleet, soon } from '../../support/controller.test-kit.ts'
 import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
+import { encodeSweep } from '../../../packages/worker/reconciler/resource-records.ts'
 
 const yes = { is: 'yes', reason: 'ready', says: 'it is ready', since: 1 }
 const ready = { Paid: yes, Running: yes, ModelReady: yes, Reachable: yes, Working: yes, Ready: yes }
