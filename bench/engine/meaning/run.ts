@@ -6,7 +6,7 @@ import { defaultThreshold } from '../../../src/conflicts/rules/meaning.ts'
 import { ChatModel } from '../../../src/conflicts/driver/chat-model.ts'
 import { checkResponse } from '../../../src/conflicts/driver/detector-tasks.ts'
 import type { DetectorBody } from '../../../src/conflicts/driver/endpoints.ts'
-import { callEndpoint } from '../../../src/node/egress/call-endpoint.ts'
+import { callEndpoint } from '../../../src/egress/call-endpoint.ts'
 import { accuracyAt, pairExample, parsePairs, type Estimate, type LabelledPair, type Scores } from './accuracy.ts'
 import { contradictions, harmless } from './labelled-pairs.ts'
 

@@ -10,7 +10,7 @@ import {
 } from '../../../test/support/node/conflicts/meaning.test-kit.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { NonRetryableError } from '../../node/egress/call-endpoint.ts'
+import { NonRetryableError } from '../../egress/call-endpoint.ts'
 import { ChatModel } from './chat-model.ts'
 import { endpointsOf } from './endpoint-options.ts'
 import { BudgetExhausted, TokenBudget, type BudgetHost } from './token-budget.ts'

@@ -11,7 +11,7 @@ import { limits } from '../../base/limits.ts'
 import { check, number, object, string, integer, type Schema } from '../../base/schema.ts'
 import { asFields, tryParseJson, asList, type Value } from '../../base/encoding/value.ts'
 import type { Choice } from '../record/choice.ts'
-import { callEndpoint, NonRetryableError, type Endpoint } from '../../node/egress/call-endpoint.ts'
+import { callEndpoint, NonRetryableError, type Endpoint } from '../../egress/call-endpoint.ts'
 import type { TokenBudget } from './token-budget.ts'
 import type { DetectorResponse, DetectorBody, ResolverResponse, ResolverBody } from './endpoints.ts'
 

@@ -4,8 +4,8 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { isPrivateUrl } from '../../node/egress/ssrf-guard.ts'
-import { defaultCallLimits, type CallLimits } from '../../node/egress/retrying-caller.ts'
+import { isPrivateUrl } from '../../egress/ssrf-guard.ts'
+import { defaultCallLimits, type CallLimits } from '../../egress/retrying-caller.ts'
 import type {
   ActionBody,
   ChatEndpoint,
@@ -18,7 +18,7 @@ import type {
   NotificationTarget,
 } from './endpoints.ts'
 import type { ChatModelOptions } from './chat-model.ts'
-import type { Endpoint } from '../../node/egress/call-endpoint.ts'
+import type { Endpoint } from '../../egress/call-endpoint.ts'
 
 export interface WebhookOptions {
   readonly url: string

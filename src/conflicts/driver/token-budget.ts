@@ -11,7 +11,7 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList } from '../../base/encoding/value.ts'
 import { localKey } from '../../replica/row-keys.ts'
-import { NonRetryableError } from '../../node/egress/call-endpoint.ts'
+import { NonRetryableError } from '../../egress/call-endpoint.ts'
 
 const dayMs = 86_400_000
 

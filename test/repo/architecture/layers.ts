@@ -194,6 +194,10 @@ export const layers: readonly Layer[] = [
     purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and mutual TLS.',
   },
   {
+    path: 'src/egress/',
+    purpose: 'Calls from a node to webhooks and commands, with retries and protection against SSRF.',
+  },
+  {
     path: 'src/node/machine/',
     pure: true,
     purpose:

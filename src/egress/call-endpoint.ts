@@ -5,10 +5,10 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createHmac } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
-import { limits } from '../../base/limits.ts'
-import { fromForeignJson, jsonOf } from '../../base/encoding/json.ts'
-import { tryParseJson } from '../../base/encoding/value.ts'
-import { unlessAborted } from '../../base/async/timers.ts'
+import { limits } from '../base/limits.ts'
+import { fromForeignJson, jsonOf } from '../base/encoding/json.ts'
+import { tryParseJson } from '../base/encoding/value.ts'
+import { unlessAborted } from '../base/async/timers.ts'
 import { isPrivateUrl, notAllowed, publicLookup } from './ssrf-guard.ts'
 
 export type Endpoint =
