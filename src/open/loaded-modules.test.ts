@@ -1,8 +1,15 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { openNode } from './open.ts'
 
 const src = new URL('..', import.meta.url).href
+
+async function run(program: string): Promise<unknown> {
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '--eval', program])
+  return JSON.parse(stdout)
+}
 
 /** Runs `use` on a node in a new process, and returns the files of `src` that the process loaded. */
 async function filesLoadedBy(use: string): Promise<string[]> {
@@ -16,14 +23,16 @@ async function filesLoadedBy(use: string): Promise<string[]> {
     ${use}
     await node.close()
     console.log(JSON.stringify(urls))`
-  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '--eval', program])
-  return (JSON.parse(stdout) as string[]).filter((url) => url.startsWith(src)).map((url) => url.slice(src.length))
+  return ((await run(program)) as string[]).filter((url) => url.startsWith(src)).map((url) => url.slice(src.length))
 }
 
 const loadedOnDemand = {
   'the service layer': /^service\//,
   'the task runtime': /^tasks\/(?:driver\/task-runtime|dispatcher\/task-dispatcher)/,
   'the files of a data directory': /^node\/storage\/data-dir-files|^store\/level/,
+  'the implementation of texts': /^crdt\/types\/text\/(?!text\.ts|text-sidecars)|^rich-text\/(?!libraries)/,
+  'the implementation of docs': /^crdt\/types\/doc\/(?!doc\.ts|automerge-library)|materialized-document/,
+  'the rooms and feeds of editors': /^documents\/driver\/(?:room|text-feed)\.ts/,
   'name resolution': /^transport\/dns/,
 }
 
@@ -34,4 +43,38 @@ test('a node that only holds records in memory loads nothing that it does not us
     const loaded = files.filter((file) => pattern.test(file))
     expect(loaded, part).toEqual([])
   }
+})
+
+test('a process that first meets documents through its peers, or in a restored directory, serves them at once', async () => {
+  await using temporary = await temporaryDir()
+  await using ada = await openNode({ memory: true, agent: 'ada', listen: 'ws://127.0.0.1:0' })
+  await using bob = await openNode({ memory: true, agent: 'bob', listen: 'ws://127.0.0.1:0' })
+  await ada.space('s').text('note').insert(0, 'yes')
+  await bob.space('s').text('note').insert(0, 'no')
+  await ada.space('s').doc('plan').set(['title'], 'Launch')
+  const seeds = JSON.stringify([ada, bob].flatMap((node) => node.status().addresses))
+  const file = JSON.stringify(temporary.path('backup'))
+  const dir = JSON.stringify(temporary.path('restored'))
+
+  const joined = await run(`
+    const { backup, openNode } = await import('${src}index.ts')
+    const node = await openNode({ dir: ${JSON.stringify(temporary.path('joined'))}, join: ${seeds} })
+    const space = node.space('s')
+    while ((await Array.fromAsync(node.conflicts.list())).length === 0) await new Promise((done) => setTimeout(done, 20))
+    await node.synced()
+    console.log(JSON.stringify([space.text('note').get().value.length, space.doc('plan').get().value]))
+    await backup(node, ${file})
+    await node.close()`)
+  expect(joined).toEqual([5, { title: 'Launch' }])
+
+  const restored = await run(`
+    const { openNode, restore } = await import('${src}index.ts')
+    await restore(${file}, ${dir})
+    const node = await openNode({ dir: ${dir} })
+    const space = node.space('s')
+    const [{ id, revision }] = await Array.fromAsync(node.conflicts.list())
+    await node.conflicts.resolve(id, { revision, choice: { kind: 'pick', side: 'ada' }, reason: 'agreed' })
+    console.log(JSON.stringify([space.text('note').get().value, space.doc('plan').get().value]))
+    await node.close()`)
+  expect(restored).toEqual(['yes', { title: 'Launch' }])
 })
