@@ -27,14 +27,14 @@ import { isShownDispute } from '../record/conflict-record.ts'
 import { checkRescueChoice } from '../record/deleted-space-writes.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
-import { fieldNamesOf } from '../../crdt/types/cell-helpers.ts'
+import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { doubleClaim } from '../rules/double-claim.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { stale } from '../rules/stale-premise.ts'
 import { question } from '../rules/task-escalation.ts'
 import { correctionOf } from './corrections.ts'
 import { canPick, fieldPicks, stagePick } from './pick.ts'
-import { keepVersion, settleText } from './text-versions.ts'
+import { keepVersion, settleText } from './text-conflicts.ts'
 
 type NamedView = SpaceView & { readonly name: string }
 

@@ -8,14 +8,15 @@ import {
   type YjsDoc,
 } from '../../crdt/handles/text-binding.ts'
 import { checkKey, rejectOptions } from '../../crdt/handles/write-settings.ts'
-import { yjs } from '../../crdt/types/document-libraries.ts'
+import { yjs } from '../../rich-text/libraries.ts'
 import { PlainTextHandle } from '../../node/api/embedded-handles.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { DocumentFeeds, type TextListener, type TextSubscription } from './document-feeds.ts'
+import { DocumentFeeds } from './document-feeds.ts'
 import { Rooms } from './rooms.ts'
+import type { TextListener, TextSubscription } from './text-feed.ts'
 
 declare module '../../node/node.ts' {
   interface NodeMembers {

@@ -74,13 +74,20 @@ const featurePackages: Readonly<Record<string, readonly AllowedPackage[]>> = {
   tasks: [{ name: 'postgres', reason: 'the client for PostgreSQL, loaded when it is the arbiter' }],
 }
 
+const purePackages: Readonly<Record<string, readonly AllowedPackage[]>> = {
+  documents: [
+    { name: 'yjs', reason: 'types' },
+    { name: '@automerge/automerge', reason: 'types' },
+  ],
+}
+
 /** The layers of a feature. It is pure, except for its driver, its operations, and the files that name them. */
 function featureLayers(name: string): Layer[] {
   const folder = `src/${name}/`
   const packages = featurePackages[name] ?? []
   const [, purpose = ''] = readFileSync(pathOf(`${folder}README.md`), 'utf8').split('\n\n')
   const all: Layer[] = [
-    { path: folder, pure: true, purpose },
+    { path: folder, pure: true, packages: purePackages[name] ?? [], purpose },
     { path: `${folder}driver/`, packages, purpose: 'Connects the pure part to a node.' },
     { path: `${folder}operations/`, packages, purpose: 'Its operations and MCP tools.' },
     { path: `${folder}plugin.ts`, purpose: 'What the feature adds to a node.' },
@@ -97,6 +104,8 @@ export const layers: readonly Layer[] = [
     packages: [
       { name: 'msgpackr/pack', under: 'src/base/encoding/', reason: 'encodes values' },
       { name: 'msgpackr', under: 'src/base/encoding/', reason: 'types' },
+      { name: 'node:module', under: 'src/base/lazy-module.ts', reason: 'loads a module when it is first needed' },
+      { name: 'node:url', under: 'src/base/lazy-module.ts', reason: 'converts the URL of a module to a path' },
     ],
     purpose: 'Encodings, hashes, schemas, seeded random numbers, assertions, limits and the error registry.',
   },
@@ -106,6 +115,16 @@ export const layers: readonly Layer[] = [
   },
   { path: 'src/base/async/', purpose: 'Timers, clocks and event readers for asynchronous code.' },
   {
+    path: 'src/rich-text/',
+    pure: true,
+    packages: [
+      { name: 'markdown-it', reason: 'parses the Markdown that agents write into a text' },
+      { name: 'yjs', reason: 'the documents that it reads and edits' },
+    ],
+    purpose:
+      'The content of Yjs documents as agents see it: plain text and Markdown, the schemas of editors, and edits by quotation.',
+  },
+  {
     path: 'src/crdt/',
     pure: true,
     packages: [
@@ -114,21 +133,19 @@ export const layers: readonly Layer[] = [
         under: 'src/crdt/types/',
         reason: 'inflating a compressed document chunk is synchronous and gives the same bytes everywhere',
       },
-      { name: 'node:crypto', under: 'src/crdt/types/', reason: 'SHA-256, which identifies Automerge changes' },
-      { name: 'markdown-it', under: 'src/crdt/types/', reason: 'parses the Markdown that agents write into a text' },
+      { name: 'node:crypto', under: 'src/crdt/type-helpers/', reason: 'SHA-256, which identifies Automerge changes' },
       { name: 'yjs', under: 'src/crdt/types/', reason: 'the text type is a Yjs document' },
       {
         name: 'node:module',
         under: 'src/crdt/types/',
-        reason: 'document libraries are loaded when they are first needed',
+        reason: 'Automerge is loaded when it is first needed',
       },
-      { name: 'node:url', under: 'src/crdt/types/', reason: 'converts the URL of a document library to a path' },
-      { name: 'lib0/*', under: 'src/crdt/types/', reason: 'the byte codec that Yjs updates are written with' },
+      { name: 'node:url', under: 'src/crdt/types/', reason: 'converts the URL of Automerge to a path' },
       { name: '@automerge/automerge', under: 'src/crdt/types/', reason: 'the doc type is an Automerge document' },
       { name: '@automerge/automerge/*', under: 'src/crdt/types/', reason: 'entry points of the same package' },
     ],
     purpose:
-      'The CRDTs: dots, version vectors, the hybrid logical clock, cells and deltas, with one file for each type.',
+      'The CRDTs: dots, version vectors, the hybrid logical clock, cells and deltas, with a file or a folder for each type.',
   },
   {
     path: 'src/crdt/handles/',
@@ -175,6 +192,10 @@ export const layers: readonly Layer[] = [
     path: 'src/transport/',
     packages: [ws],
     purpose: 'Connections between nodes: the transport interface, its WebSocket adapter, and mutual TLS.',
+  },
+  {
+    path: 'src/egress/',
+    purpose: 'Calls from a node to webhooks and commands, with retries and protection against SSRF.',
   },
   {
     path: 'src/node/machine/',
@@ -248,7 +269,15 @@ export const layers: readonly Layer[] = [
     path: 'packages/client/local/',
     purpose: 'Finds the node of a data directory, or starts it as a background process.',
   },
-  ...['decisions', 'field-authority', 'compare', 'conditions', 'repair-policy'].map((name): Layer => ({
+  ...[
+    'resource-types',
+    'resource-records',
+    'decisions',
+    'field-authority',
+    'compare',
+    'conditions',
+    'repair-policy',
+  ].map((name): Layer => ({
     path: `packages/worker/reconciler/${name}.ts`,
     pure: true,
     purpose: 'The drift policy: compares desired and observed state, and decides which repairs are permitted.',
