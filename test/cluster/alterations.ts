@@ -357,7 +357,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     check: 'plain calls',
     only: 'linearizability',
     edits: [
-      { file: 'src/service/entries/request-turn.ts', from: 'if (basedOn === undefined &&', to: 'if (false &&' },
+      { file: 'src/service/entries/request-turn.ts', from: 'if (!isConditional &&', to: 'if (false &&' },
       { file: 'src/coordination/conditional-call.ts', from: 'based.has(operation.key) ||', to: 'true ||' },
     ],
   },
