@@ -552,7 +552,7 @@ test('an error about an entry names it, in the message and in the details', asyn
       tx.record('o-9').set(fields)
     }),
   ).toThrow(
-    /^a transaction of 1000\d+ bytes in space "orders" exceeds the limit of 983040; its largest entry is "o-9"$/,
+    /^a transaction of 1000\d+ bytes in space "orders" exceeds the limit of 983040; its largest entry is "o-9": split it into several writes$/,
   )
 })
 
