@@ -32,8 +32,12 @@ export interface MergeWrite {
 /** Stages the write, and returns the version on which the writer's next write is based. */
 export function stageMergeWrite(change: ChangeSet, entry: Entry, write: MergeWrite, ttlMs?: number): string {
   const { read, own, isSeen } = parseVersion(write.version)
-  if (write.after === undefined) stageDeletion(change, entry, isSeen)
-  else stageFields(change, entry, write, write.after, isSeen, ttlMs)
+  const before = cellsOfFields(write.before ?? {})
+  // A write that renews a time to live repeats the values, and has not changed what the read showed.
+  const seenIn: SeenIn = (path, siblings) =>
+    siblings.filter((each) => isSeen(each) || (each.expires !== 0 && isSame(before.get(path), each.value)))
+  if (write.after === undefined) stageDeletion(change, entry, seenIn)
+  else stageFields(change, entry, write, { before, fields: write.after }, seenIn, ttlMs)
   // The writer's own dots are listed one by one. In the read's version vector they would also cover what other agents
   // have written on the same node in between.
   const live = [...change.cells(entry, record).all()].flatMap(([, siblings]) => siblings)
@@ -42,6 +46,8 @@ export function stageMergeWrite(change: ChangeSet, entry: Entry, write: MergeWri
 }
 
 type IsSeen = (dot: Dot) => boolean
+/** Selects the values of a cell that the writer knows. */
+type SeenIn = (path: Path, siblings: Siblings) => Siblings
 
 function parseVersion(version: string): { readonly read: string; readonly own: Dot[]; readonly isSeen: IsSeen } {
   const [read = '', ...writes] = version.split('+')
@@ -55,9 +61,10 @@ function parseVersion(version: string): { readonly read: string; readonly own: D
  * If the record has a value that the writer has not seen, only the note of its existence is removed. That is the same
  * conflict as after a partition, but the record stays whole until the decision.
  */
-function stageDeletion(change: ChangeSet, entry: Entry, isSeen: IsSeen): void {
+function stageDeletion(change: ChangeSet, entry: Entry, seenIn: SeenIn): void {
   const isUpdated = [...change.cells(entry, record).all()].some(
-    ([path, siblings]) => !isReservedKey(namesOfField(path)[0] ?? '') && !siblings.every(isSeen),
+    ([path, siblings]) =>
+      !isReservedKey(namesOfField(path)[0] ?? '') && seenIn(path, siblings).length < siblings.length,
   )
   if (isUpdated) writeNote(change, entry, rootPath, undefined)
   else change.delete(entry, typeOf)
@@ -67,11 +74,10 @@ function stageFields(
   change: ChangeSet,
   entry: Entry,
   write: MergeWrite,
-  fields: Fields,
-  isSeen: IsSeen,
+  { before, fields }: { readonly before: ReadonlyMap<Path, Uint8Array>; readonly fields: Fields },
+  seenIn: SeenIn,
   ttlMs: number | undefined,
 ): void {
-  const before = cellsOfFields(write.before ?? {})
   const after = cellsOfFields(fields)
   const changed = [...after].filter(([path, value]) => !isSame(before.get(path), value))
   const names = Object.keys(write.before ?? {})
@@ -85,7 +91,7 @@ function stageFields(
     return !after.has(path) && (before.has(path) || (hasObject(write.before) && !hasObject(fields)))
   }
   const supersededIn = (path: Path, siblings: Siblings): Siblings => {
-    const seen = siblings.filter(isSeen)
+    const seen = seenIn(path, siblings)
     // If the value that the read showed is gone, any other of that age is a rival that the read hid.
     return seen.some(({ value }) => isSame(before.get(path), value)) ? seen : seen.filter(isMarker)
   }
@@ -93,7 +99,7 @@ function stageFields(
     // A deleted record is written whole, so that the decision to keep it does not leave a fragment.
     const puts = new Map(isDeleted ? after : changed)
     for (const [path, siblings] of Array.from(cells.all())) {
-      const seen = siblings.filter(isSeen)
+      const seen = seenIn(path, siblings)
       const value = after.get(path)
       if (isRemoved(path)) edit.remove(path, supersededIn(path, siblings))
       // An unchanged field takes the new time to live, or the record would expire piecemeal.
