@@ -182,13 +182,15 @@ export class ClientMemory {
   ): Promise<ResponseOf<'changeMemories'>['result']> {
     checkJson(changes)
     for (const memory of changes.memories ?? []) checkFieldSizes(`memory about ${memory.about}`, memory)
-    const based = [...valuesAfter(changes)].flatMap(([id, value]) => {
+    const values = valuesAfter(changes)
+    const based = [...values].flatMap(([id, value]) => {
       const basis = this.#reads.find(readerOf(id), id)
       return basis === undefined ? [] : [{ id, basis, json: value && JSON.stringify(jsonOf(value)) }]
     })
     const reads = Object.fromEntries(based.map(({ id, basis }) => [id, requestOf(basis)]))
     const result = await this.#send({ ...changes, ...(based.length > 0 && { reads }) }, options)
     const versions = new Map([...result.removed, ...result.memories].map(({ id, version }) => [id, version]))
+    for (const id of values.keys()) this.#reads.wrote(readerOf(id), id)
     for (const { id, basis, json } of based)
       this.#reads.remember(readerOf(id), id, { version: versions.get(id) ?? basis.version, json }, basis)
     return result

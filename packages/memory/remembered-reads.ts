@@ -1,6 +1,6 @@
 /**
  * What each reader last knew of each memory, so that its next write can be merged with what others have written since.
- * `clients/python/skein_client/remembered_reads.py` is the same in Python.
+ * `clients/python/skein_client/_remembered_reads.py` is the same in Python.
  */
 
 /** The oldest reads are forgotten beyond this size. A write then overwrites. Untuned. */
@@ -73,6 +73,11 @@ export class RememberedReads {
       }
       this.#set(keyOf('task', task, id), read, [read])
     }
+  }
+
+  /** Notes any write. One by another reader ends the sole reader's read, as one by the sole reader would replace it. */
+  wrote(reader: MemoryReader, id: string): void {
+    if (reader !== soleReader) for (const task of soleReader) this.#delete(keyOf('task', task.id, id))
   }
 
   #get<Known extends RememberedRead | Step>(kind: 'task' | 'thread', owner: string, id: string): Known | undefined {

@@ -86,6 +86,12 @@ class RememberedReads:
                     self._set(("thread", task.thread, id), known, {known.first, known.last, known.oldest})
                 self._set(("task", task.id, id), read, {read})
 
+    def wrote(self, reader: Reader, id: str) -> None:
+        """Notes any write. One by another reader ends the sole reader's read, as one of its own would replace it."""
+        if reader is not SOLE_READER:
+            with self._lock:
+                self._size -= self._entries.pop(("task", SOLE_READER[0].id, id), (None, 0))[1]
+
     def _get(self, kind: str, owner: Hashable, id: str) -> Any:
         return self._entries.get((kind, owner, id), (None, 0))[0]
 

@@ -6,11 +6,8 @@ what others have written since.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Hashable, Iterable
-from threading import current_thread
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
-from weakref import ref
 
 from langchain_core.runnables.config import var_child_runnable_config
 from langgraph.store.base import BaseStore, IndexConfig, Op, Result, TTLConfig, ensure_embeddings
@@ -84,15 +81,8 @@ def _current_reader() -> Reader:
         if (step := configurable.get("checkpoint_map", {}).get(graph)) is not None:
             tasks.insert(0, Task((step, part), (root, graph), step))
     if not tasks:
-        return (Task(_current_flow()), *SOLE_READER)
+        # A thread or an asyncio task is no reader of its own, because it may serve unrelated requests in turn.
+        return SOLE_READER
     # One task may run several tool calls at once, each as its own run.
     run_id = getattr(config.get("callbacks"), "parent_run_id", None)
     return tasks if run_id is None else (Task(run_id), *tasks)
-
-
-def _current_flow() -> Hashable:
-    """Identifies the current asyncio task or thread, without keeping it alive."""
-    try:
-        return ref(asyncio.current_task() or current_thread())
-    except RuntimeError:
-        return ref(current_thread())

@@ -247,7 +247,7 @@ export const parts: readonly Part[] = [
       'about SQL': 'MIGRATIONS|_escape_glob|_match_pattern|sql_injection_vuln|indexable|sqlite_master',
     },
   }),
-  ofPython({ extra: 'langgraph', part: 'merges', min: 10 }),
+  ofPython({ extra: 'langgraph', part: 'merges', min: 11 }),
   ofPython({ extra: 'langgraph', part: 'stores', min: 16 }),
   ofPython({
     extra: 'openai',

@@ -101,7 +101,6 @@ RUNS = {
     "graph threads": lambda item: in_threads(
         lambda field: item.two_nodes().invoke({"field": field}, {"configurable": {"thread_id": field}})
     ),
-    "threads outside a graph": lambda item: in_threads(item.update),
 }
 
 for name, run in RUNS.items():
@@ -124,5 +123,24 @@ async def both_forms(item: Item) -> None:
 
 asyncio.run(both_forms(item := Item()))
 item.check("a put after an aget", {"a": 1, "b": 1, "c": 0})
+
+
+def put_in_thread(item: Item) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(item.store.put, ("orders",), "9", {"d": 1}).result()
+
+
+def put_in_graph(item: Item) -> None:
+    builder = StateGraph(State).add_node("put", lambda _: item.store.put(("orders",), "9", {"d": 1}))
+    builder.add_edge(START, "put").compile().invoke({})
+
+
+# As in a server's pool: the thread that puts last has read the item for an earlier request.
+for put_elsewhere in (put_in_thread, put_in_graph):
+    item = Item()
+    item.store.get(("orders",), "9")
+    put_elsewhere(item)
+    item.store.put(("orders",), "9", {"a": 0})
+    item.check(put_elsewhere.__name__, {"a": 0})
 
 tell()

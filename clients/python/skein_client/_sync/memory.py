@@ -128,6 +128,8 @@ class Memory:
                 check_size(f"memory about {memory.get('about')}", leaf)
         result = check_durable(self._access.send(call))["result"]
         versions = {each["id"]: each.get("version") for each in (*result["removed"], *result["memories"])}
+        for id in values:
+            self._reads.wrote(reader, id)
         for id, basis in bases.items():
             self._reads.remember(reader, id, Read(versions.get(id) or basis.version, written[id]), basis)
         return result
