@@ -27,6 +27,14 @@ export const annotationField: string = `${reservedPrefix}annotation`
 /** The embeddings that clients compute with their own models, by name. Writing one does not make a client the author. */
 export const embeddingsField: string = `${reservedPrefix}embeddings`
 
+/**
+ * Precedes a record's key in that of its inventory: the set of its long texts' digests, and of the uploads in progress.
+ * `packages/frameworks/long-values.ts` writes these entries.
+ */
+export const inventoryPrefix = 'long/'
+/** Precedes a record's key in those of its long texts' pieces, and of the list of each text's pieces. */
+export const piecesPrefix = 'long-parts/'
+
 /** The record that names the space's embedding model. */
 export const modelEntry: string = `${reservedPrefix}memory/model`
 
@@ -57,6 +65,11 @@ export function prefixOf(about: string): string {
   return `${memoryPrefix}${subjectLabels(about)
     .map((label) => `${encodeLabel(label)}/`)
     .join('')}`
+}
+
+/** Reports whether a key has the form that `entryOf` returns. No such key continues another with a slash. */
+export function isMemoryId(key: string): boolean {
+  return key.startsWith(memoryPrefix) && /^(?:[^/]+\/)+\/[^/]+$/.test(key)
 }
 
 /** Returns the entry key of a memory, which is also its id. */

@@ -1,11 +1,13 @@
 /** The entry point `@skein/core/plugin`: what a plugin needs to define operations, tools and hooks. */
 export type { SessionReport, SyncEvent } from '../anti-entropy/outputs-and-limits.ts'
 export { pathOf, type Sibling } from '../crdt/cell-model-and-merge.ts'
-export type { TypeName } from '../crdt/types/all-types.ts'
+export { typeOf, type TypeName } from '../crdt/types/all-types.ts'
 export type { Arguments } from '../crdt/types/argument-validators.ts'
 export { decodeRefill, poolOrigin } from '../crdt/types/budget-ledger.ts'
 export { budget } from '../crdt/types/budget.ts'
 export { record } from '../crdt/types/record.ts'
+export { register } from '../crdt/types/register.ts'
+export { set } from '../crdt/types/set.ts'
 export { text } from '../crdt/types/text.ts'
 export type { Dot } from '../crdt/version-vector.ts'
 export { mergeRecord, withTtl } from '../node/api/transaction.ts'
@@ -17,7 +19,7 @@ export { defaultCallLimits, EndpointCaller } from '../node/egress/retrying-calle
 export { parseAgentLocation, type JournalIncident, type JournalName } from '../node/fleet/journal.ts'
 export type { FleetHealth } from '../node/fleet/replication-progress.ts'
 export type { ReplicationStatus } from '../node/fleet/replication-status-schema.ts'
-export type { NodeHooks } from '../node/hooks.ts'
+export type { NodeHooks, StagedWrite } from '../node/hooks.ts'
 export type { MachineEvent } from '../node/machine/input-output.ts'
 // The features declare the types of their operations.
 export type { features } from '../open/features.ts'

@@ -169,6 +169,8 @@ export interface NodeHooks {
   conflictsOn?(space: Space, key: string): readonly string[]
   /** Returns the keys of the component's own entries that must be purged with this one, or throws to reject the purge. */
   purgedWith?(space: Space, key: string): Promise<readonly string[]>
+  /** Returns the prefixes under which other entries hold parts of this entry's values. They are purged with it. */
+  purgedUnder?(key: string): readonly string[]
   /** The log no longer has the values of a purge. The component must discard its own copies of them. */
   purged?(space: Space, purge: Purge): void
   event?(event: MachineEvent): void

@@ -19,12 +19,13 @@ export function purgeKey(key: string): string {
 }
 
 /**
- * A request to all nodes to erase the values that were written to the entries `keys` by any delta within the version
- * vector `upTo`.
+ * A request to all nodes to erase the values that were written to the entries `keys`, and to those under `prefixes`,
+ * by any delta within the version vector `upTo`.
  */
 export interface Purge {
   readonly dot: Dot
   readonly keys: readonly string[]
+  readonly prefixes: readonly string[]
   readonly upTo: Vector
 }
 
@@ -47,10 +48,12 @@ export const purgeType: CrdtType<PurgeReading> = {
   operations: {
     begin: {
       parameters: ['keys', 'upTo'],
+      options: ['prefixes'],
       run(cells, change, args) {
         const seen = args['upTo'] as ReadonlyVector
         const upTo = [...seen].flatMap(([origin, seq]): Value[] => [originToBytes(origin), seq])
-        change.put(rootPath, [args['keys'] as Value, upTo.slice(0, maxItemsPerCell)])
+        const prefixes = asList(args['prefixes'] as Value | undefined)
+        change.put(rootPath, [args['keys'] as Value, upTo.slice(0, maxItemsPerCell), ...prefixes])
         let part = 1
         for (; part * maxItemsPerCell < upTo.length; part++) {
           change.put(pathOf([part]), upTo.slice(part * maxItemsPerCell, (part + 1) * maxItemsPerCell))
@@ -102,13 +105,12 @@ function readPurges(cells: Cells): PurgeReading {
   return { purges, done }
 }
 
-function decodePurge(
-  value: Value | undefined,
-): { readonly keys: readonly string[]; readonly upTo: Vector } | undefined {
-  const [keys, flat] = asList(value)
+function decodePurge(value: Value | undefined): Omit<Purge, 'dot'> | undefined {
+  const [keys, flat, ...prefixes] = asList(value)
   if (!Array.isArray(keys) || !Array.isArray(flat) || !keys.every((key) => typeof key === 'string')) return undefined
   return {
     keys: keys as readonly string[],
+    prefixes: prefixes.filter((prefix): prefix is string => typeof prefix === 'string' && prefix !== ''),
     upTo: new Map(decodeDots(flat as readonly Value[]).map((dot) => [dot.origin, dot.seq])),
   }
 }

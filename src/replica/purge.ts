@@ -26,6 +26,13 @@ const deltaWeight = 512
 
 type Operation = NonNullable<(typeof purgeType.operations)[string]>
 
+/** The entries that hold parts of an entry's value. Those of its earlier values are left only in logs. */
+interface EntryParts {
+  readonly prefixes: readonly string[]
+  /** The entries that exist under the prefixes. */
+  readonly keys: readonly string[]
+}
+
 /** Deletes the entries and records the purge of everything written to them so far, in one delta. */
 export function beginPurge(
   replica: Replica,
@@ -33,12 +40,13 @@ export function beginPurge(
   key: string,
   others: readonly string[],
   options: WriteOptions,
+  parts: EntryParts = { prefixes: [], keys: [] },
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {
     // A text may have been deleted earlier, while the log still has its journal and its versions.
     const keys = isSystemKey(key) ? [key, ...others] : [key, journalKey(key), versionsKey(key), ...others]
-    for (const entryKey of keys) change.delete(space.entry(entryKey), typeOf)
-    const args = { keys, upTo: space.vector }
+    for (const entryKey of [...keys, ...parts.keys]) change.delete(space.entry(entryKey), typeOf)
+    const args = { keys, prefixes: parts.prefixes, upTo: space.vector }
     change.run(space.entry(purgeKey(key)), purgeType, purgeType.operations['begin'] as Operation, args)
     return undefined
   })
@@ -63,8 +71,9 @@ export function recordPurgesDone(
  * Erases the purged values from the delta log. The generator pauses after each step so that other work can run, and
  * yields the number of deltas that the step rewrote.
  */
-export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number, void, void> {
-  const purged = new Set(keys)
+export function* purgeLog(space: Space, { keys, prefixes, upTo }: Purge): Generator<number, void, void> {
+  const named = new Set(keys)
+  const isPurged = (key: string): boolean => named.has(key) || prefixes.some((prefix) => key.startsWith(prefix))
   for (const log of space.logs.values()) {
     const { origin } = log
     let changed = 0
@@ -72,8 +81,8 @@ export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number
     for (let seq = log.floor; seq <= Math.min(log.storedSeq, upTo.get(origin) ?? 0); seq++) {
       const row = log.entryOrRemainder(seq)
       const delta = row && decodeDelta(origin, seq, row.body)
-      if (delta !== undefined && delta.writes.some(({ key }) => purged.has(key))) {
-        log.purge(seq, remainder(delta, purged))
+      if (delta !== undefined && delta.writes.some(({ key }) => isPurged(key))) {
+        log.purge(seq, remainder(delta, isPurged))
         space.touch()
         changed++
       }
@@ -93,14 +102,14 @@ export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number
  * the time, chain hash, causal context, agent, and the writes to other entries. To record which entries were purged,
  * the copy contains a clear for each of them. These clears are only markers and are never applied.
  */
-function remainder(delta: Delta, purged: ReadonlySet<string>): Uint8Array {
-  const touched = new Set(delta.writes.filter(({ key }) => purged.has(key)).map(({ key }) => key))
+function remainder(delta: Delta, isPurged: (key: string) => boolean): Uint8Array {
+  const touched = new Set(delta.writes.filter(({ key }) => isPurged(key)).map(({ key }) => key))
   const clears = delta.clears.filter(({ key }) => !touched.has(key))
   const redacted = {
     ...delta,
     reason: undefined,
     clears: [...clears, ...Array.from(touched, (key) => ({ key, type: 0, keep: [] }))],
-    writes: delta.writes.filter(({ key }) => !purged.has(key)),
+    writes: delta.writes.filter(({ key }) => !isPurged(key)),
   }
   return encodeDelta(redacted).slice()
 }

@@ -2,11 +2,12 @@
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '@skein/core/base'
 import { rendezvousRank } from '@skein/core/tasks'
-import { isMemoryKey } from '../storage-layout.ts'
+import { inventoryPrefix, isMemoryId, isMemoryKey, piecesPrefix } from '../storage-layout.ts'
 import { IndexQuota } from '../memory-index.ts'
-import type { AppliedDelta, NodeHooks, Space } from '@skein/core/plugin'
+import type { AppliedDelta, NodeHooks, Space, StagedWrite } from '@skein/core/plugin'
 import type { SkeinNode } from '@skein/core'
 import { Embeddings, type EmbeddingsOptions } from './embeddings.ts'
+import { deleteTexts } from './long-texts.ts'
 import { SpaceMemory, type MemorySearchResult, type MemorySearchOptions } from './space-index.ts'
 
 /**
@@ -78,6 +79,18 @@ export class Memories implements NodeHooks {
    */
   ifIndexed(space: Space | undefined): SpaceMemory | undefined {
     return space && this.#spaces.get(space)
+  }
+
+  staged(write: StagedWrite): void {
+    deleteTexts(this.#node, write)
+  }
+
+  purgedWith(_: Space, key: string): Promise<readonly string[]> {
+    return Promise.resolve(isMemoryId(key) ? [inventoryPrefix + key] : [])
+  }
+
+  purgedUnder(key: string): readonly string[] {
+    return isMemoryId(key) ? [`${piecesPrefix}${key}/`] : []
   }
 
   applied({ space, delta, own }: AppliedDelta): void {

@@ -96,7 +96,11 @@ export class Purges implements NodeHooks {
     node.checkWritable()
     const others: string[] = []
     for (const hooks of node.hooks) others.push(...((await hooks.purgedWith?.(space, key)) ?? []))
-    beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
+    const prefixes = node.hooks.flatMap((hooks) => hooks.purgedUnder?.(key) ?? [])
+    const keys: string[] = []
+    for (const prefix of prefixes)
+      for await (const part of node.scans.entries(space, prefix, '', (entry) => entry.key)) keys.push(part)
+    beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason }, { prefixes, keys })
     node.requestCommit('os')
     const record = purgeKey(key)
     const name = recordName(space, record)

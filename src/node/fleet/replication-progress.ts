@@ -885,14 +885,9 @@ export class Fleet {
     isAwaited: (node: NodeId) => boolean = () => true,
   ): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
-    const { replicaSets, membership } = this.#node.machine
-    const live = replicaSets.of(space).map(({ node }) => node)
-    const replicas = new Set([...this.#expectedReplicas(space), ...replicaSets.possibleHosts(space), ...live])
-    const members = [...replicas].filter(isAwaited)
-    const present = this.#reachableReplicas(space).filter(
-      ({ node }) => members.includes(node) && membership.member(node)?.state === 'alive',
-    )
-    const absent = members.filter((member) => !present.some(({ node }) => node === member))
+    const { replicaSets } = this.#node.machine
+    const members = this.#barrierMembers(space).filter(isAwaited)
+    const absent = this.absentMembers(space).filter(isAwaited)
     if (absent.length > 0 || members.length === 0) return absent
     const dots = dotsOf(space)
     // A member whose spaces were unknown may turn out not to replicate this one.
@@ -908,6 +903,19 @@ export class Fleet {
       return unconfirmed()
     const leftMs = Math.max(0, endMs - this.#node.now())
     return (await this.#exchange([space], holders, 'all', leftMs, signal)).nodes
+  }
+
+  /** Returns the members that may replicate the space, and are not both reachable and alive. */
+  absentMembers(space: Space): readonly NodeId[] {
+    const { membership } = this.#node.machine
+    const present = this.#reachableReplicas(space).filter(({ node }) => membership.member(node)?.state === 'alive')
+    return this.#barrierMembers(space).filter((member) => !present.some(({ node }) => node === member))
+  }
+
+  #barrierMembers(space: Space): NodeId[] {
+    const { replicaSets } = this.#node.machine
+    const live = replicaSets.of(space).map(({ node }) => node)
+    return [...new Set([...this.#expectedReplicas(space), ...replicaSets.possibleHosts(space), ...live])]
   }
 
   #membersMissing(space: Space, dots: readonly Dot[]): NodeId[] {

@@ -309,8 +309,8 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'purge: writes to other entries are deleted too, and purged paths remain',
     file: 'src/replica/purge.ts',
-    find: 'writes: delta.writes.filter(({ key }) => !purged.has(key)),',
-    replace: 'writes: delta.writes.map((write) => (purged.has(write.key) ? write : { ...write, value: undefined })),',
+    find: 'writes: delta.writes.filter(({ key }) => !isPurged(key)),',
+    replace: 'writes: delta.writes.map((write) => (isPurged(write.key) ? write : { ...write, value: undefined })),',
     tests: purge,
   },
   {
