@@ -7,7 +7,8 @@ import { afterAll, expect, onTestFinished, test, vi } from 'vitest'
 import { SkeinError } from '../../src/base/errors.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { connect } from '../client/index.ts'
-import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { SkeinStore } from './langgraph-store.ts'
 import { firstSeed, sized } from '../../test/support/random-runs.ts'
 import { ClientMemory, memoryOf } from '../memory/client.ts'
@@ -254,9 +255,9 @@ test('values of any size are stored, show their beginning to other readers, and 
   await store.delete(['files'], 'f')
   expect(await longKeys()).toEqual([])
 
-  // The next upload of any store collects what another client has removed.
+  // The next upload of any store collects what another client has replaced.
   await store.put(['files'], 'g', { content })
-  await memoryOf(space).remove('memory/files//g')
+  await memoryOf(space).set('files', 'g', { content: 'short' })
   await new SkeinStore(space).put(['files'], 'h', { content })
   await store.put(['files'], 'h', { content: 'short' })
   expect(await longKeys()).toEqual([])
@@ -281,4 +282,53 @@ test('a collection spares an upload in progress, and a reader follows a value th
     await bob.put(['files'], 'f', second!)
   })
   expect((await ada.get(['files'], 'f'))?.value['content'] === second!.content).toBe(true)
+})
+
+const largeValue = (letter: string) => ({ content: letter.repeat(270_000) })
+
+test('any client that deletes a large item deletes its pieces', async () => {
+  const space = client.space('deletions')
+  const store = new SkeinStore(space)
+  for (const key of ['f', 'g']) await store.put(['files'], key, largeValue('a'))
+  await memoryOf(space).remove('memory/files//f')
+  expect((await store.get(['files'], 'g'))?.value['content'] === largeValue('a').content).toBe(true)
+  await space.delete('memory/files//g').durable
+  expect((await Array.fromAsync(space.entries())).map(({ key }) => key)).toEqual([])
+})
+
+test('[PU1] a purge of a large item erases the pieces of all its values, and of no other item', async () => {
+  const store = new SkeinStore(client.space('purges'))
+  const space = it.node.space('purges')
+  const pieces = new Set<string>()
+  for (const letter of ['a', 'b']) {
+    await store.put(['files'], 'f', largeValue(letter))
+    for await (const { key } of space.entries('long')) pieces.add(key)
+  }
+  await store.put(['files'], 'f2', largeValue('b'))
+  for (const key of ['memory/files', 'memory/files//f']) await space.purge(key)
+  expect([...pieces].filter((key) => space.entry(key).types().length > 0)).toEqual([])
+  const history = (await Promise.all([...pieces].map((key) => space.history(key)))).flat()
+  expect(/a{100}|b{100}/.test(JSON.stringify(history))).toBe(false)
+  expect((await store.get(['files'], 'f2'))?.value['content'] === largeValue('b').content).toBe(true)
+})
+
+test('a token for a prefix is told what a large item needs, and one that may only read can search', async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  await using guarded = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+  guarded.node.space('s')
+  await using clients = new AsyncDisposableStack()
+  async function storeOf(permissions: ('read' | 'write')[], prefixes: readonly string[], options = {}) {
+    const grants = prefixes.map((prefix) => ({ space: 's', prefix: `${prefix}memory/ada/`, permissions }))
+    const { token } = tokens.create({ agent: 'ada', grants })
+    return new SkeinStore(clients.use(await connect({ node: guarded.server.url, token })).space('s'), options)
+  }
+  const all = ['', 'long/', 'long-parts/']
+  const narrow = await storeOf(['read', 'write'], [''])
+  const advice = 'also needs long/PREFIX and long-parts/PREFIX'
+  await expect(narrow.put(['ada'], 'f', largeValue('a'))).rejects.toThrow(advice)
+  await (await storeOf(['read', 'write'], all)).put(['ada'], 'f', largeValue('a'))
+  await expect(narrow.get(['ada'], 'f')).rejects.toThrow(advice)
+  const reader = await storeOf(['read'], all, { index: { dims: 16, embeddings: new Characters() } })
+  expect((await reader.search(['ada'], { query: 'a' })).map(({ score }) => score?.toFixed(2))).toEqual(['1.00'])
 })

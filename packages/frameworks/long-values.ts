@@ -5,19 +5,15 @@
  */
 import { limits, SkeinError } from '@skein/core/base'
 import type { ClientSpace } from '@skein/client'
+import { inventoryPrefix, piecesPrefix } from '@skein/memory/layout'
 import { deleteKeys, LongTexts, readText } from './chunked-strings.ts'
-
-/** Precedes a record's key in that of its inventory: the set of its texts' digests, and of the uploads in progress. */
-const inventoryPrefix = 'long/'
-/** Precedes a record's key in those of its texts' pieces, and of the list of each text's pieces. */
-const piecesPrefix = 'long-parts/'
 
 /** An upload that began this long ago has lost its writer. */
 const abandonedAfterMs = 86_400_000
 /** How often one object looks for the garbage of other records, such as those that have expired. Untuned. */
 const sweepIntervalMs = 600_000
-/** How long a collection waits for the members that appear alive. Untuned. */
-const barrierTimeoutMs = 2_000
+/** How long a collection or a refresh waits for the members that appear alive. Untuned. */
+export const barrierTimeoutMs = 2_000
 
 /** Texts by their digests. */
 export type Texts = ReadonlyMap<string, string>
@@ -38,7 +34,8 @@ export class LongValues {
 
   /** Fails with `not_found` if the text was deleted, because the value that referred to it has been replaced. */
   async read(key: string, digest: string): Promise<string> {
-    const { value: pieces } = await this.#space.register<readonly string[]>(listKey(key, digest)).get()
+    const list = this.#space.register<readonly string[]>(listKey(key, digest))
+    const { value: pieces } = await list.get().catch(explainForbidden)
     if (pieces === undefined) throw new SkeinError('not_found', `a long value of ${key} was deleted`)
     return readText(this.#space, `${listKey(key, digest)}/`, pieces)
   }
@@ -50,7 +47,8 @@ export class LongValues {
   async write(records: ReadonlyMap<string, Texts>, commit: () => Promise<void>): Promise<void> {
     const uploads: (readonly [key: string, digest: string, upload: string])[] = []
     for (const [key, texts] of records)
-      for (const [digest, text] of texts) uploads.push([key, digest, await this.#upload(key, digest, text)])
+      for (const [digest, text] of texts)
+        uploads.push([key, digest, await this.#upload(key, digest, text).catch(explainForbidden)])
     await commit()
     // The records are written, so a failure must not reach the caller. A later collection makes up for it.
     await ignoringFailure(async () => {
@@ -120,6 +118,12 @@ export class LongValues {
 
 function listKey(key: string, digest: string): string {
   return `${piecesPrefix}${key}/${digest}`
+}
+
+function explainForbidden(error: unknown): never {
+  if (!(error instanceof SkeinError && error.code === 'forbidden')) throw error
+  const advice = `a large value is stored in pieces, so a token for PREFIX also needs ${inventoryPrefix}PREFIX and ${piecesPrefix}PREFIX`
+  throw new SkeinError('forbidden', `${error.message}: ${advice}`, error.details)
 }
 
 /** Runs work whose failure loses nothing, such as the update of a cache by a caller that may only read. */

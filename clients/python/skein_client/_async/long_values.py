@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, suppress
 from math import inf
 from uuid import uuid4
 
-from .._errors import SkeinError, error_of
+from .._errors import ForbiddenError, SkeinError, error_of
 from .._scope import Scope
 from .._texts import DELETIONS_PER_TRANSACTION
 from .._values import Value
@@ -26,7 +26,7 @@ ABANDONED_AFTER_MS = 86_400_000
 SWEEP_INTERVAL_S = 600
 """How often one object looks for the garbage of other records, such as those that have expired. Untuned."""
 BARRIER_MS = 2_000
-"""How long a collection waits for the members that appear alive. Untuned."""
+"""How long a collection or a refresh waits for the members that appear alive. Untuned."""
 
 
 class AsyncLongValues:
@@ -48,7 +48,10 @@ class AsyncLongValues:
 
     async def read(self, key: str, digest: str) -> str:
         """Raises `NotFoundError` if the text was deleted, because the value that referred to it has been replaced."""
-        pieces = await self._access.get(self._parts_of(key) + digest, "register")
+        try:
+            pieces = await self._access.get(self._parts_of(key) + digest, "register")
+        except ForbiddenError as error:
+            raise self._explained(error, key) from None
         if pieces is None:
             raise error_of("not_found", f"a long value of {key} was deleted")
         return await read_text(self._access, f"{self._parts_of(key)}{digest}/", pieces["value"])
@@ -85,9 +88,17 @@ class AsyncLongValues:
         list_key = self._parts_of(key) + digest
         texts = AsyncTexts(self._access, f"{list_key}/", is_anew=True)
         pieces = texts.add(text, 0)
-        await transact(self._access, [_change(key, "add", upload), deletion(list_key), setting(list_key, pieces)])
+        try:
+            await transact(self._access, [_change(key, "add", upload), deletion(list_key), setting(list_key, pieces)])
+        except ForbiddenError as error:
+            raise self._explained(error, key) from None
         await texts.write([])
         return upload
+
+    def _explained(self, error: ForbiddenError, key: str) -> SkeinError:
+        needed = f"{INVENTORY_PREFIX}{key} and {self._parts_of(key)}"
+        advice = f"a large value is stored in pieces, so the token also needs prefixes that cover {needed}"
+        return error_of("forbidden", f"{error.message}: {advice}", error.details)
 
     async def _collect(self, key: str) -> None:
         inventory = await self._access.get(INVENTORY_PREFIX + key, "set")

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from math import inf
 from uuid import uuid4
 
-from .._errors import SkeinError, error_of
+from .._errors import ForbiddenError, SkeinError, error_of
 from .._scope import Scope
 from .._texts import DELETIONS_PER_TRANSACTION
 from .._values import Value
@@ -27,7 +27,7 @@ ABANDONED_AFTER_MS = 86_400_000
 SWEEP_INTERVAL_S = 600
 """How often one object looks for the garbage of other records, such as those that have expired. Untuned."""
 BARRIER_MS = 2_000
-"""How long a collection waits for the members that appear alive. Untuned."""
+"""How long a collection or a refresh waits for the members that appear alive. Untuned."""
 
 
 class LongValues:
@@ -49,7 +49,10 @@ class LongValues:
 
     def read(self, key: str, digest: str) -> str:
         """Raises `NotFoundError` if the text was deleted, because the value that referred to it has been replaced."""
-        pieces = self._access.get(self._parts_of(key) + digest, "register")
+        try:
+            pieces = self._access.get(self._parts_of(key) + digest, "register")
+        except ForbiddenError as error:
+            raise self._explained(error, key) from None
         if pieces is None:
             raise error_of("not_found", f"a long value of {key} was deleted")
         return read_text(self._access, f"{self._parts_of(key)}{digest}/", pieces["value"])
@@ -86,9 +89,17 @@ class LongValues:
         list_key = self._parts_of(key) + digest
         texts = Texts(self._access, f"{list_key}/", is_anew=True)
         pieces = texts.add(text, 0)
-        transact(self._access, [_change(key, "add", upload), deletion(list_key), setting(list_key, pieces)])
+        try:
+            transact(self._access, [_change(key, "add", upload), deletion(list_key), setting(list_key, pieces)])
+        except ForbiddenError as error:
+            raise self._explained(error, key) from None
         texts.write([])
         return upload
+
+    def _explained(self, error: ForbiddenError, key: str) -> SkeinError:
+        needed = f"{INVENTORY_PREFIX}{key} and {self._parts_of(key)}"
+        advice = f"a large value is stored in pieces, so the token also needs prefixes that cover {needed}"
+        return error_of("forbidden", f"{error.message}: {advice}", error.details)
 
     def _collect(self, key: str) -> None:
         inventory = self._access.get(INVENTORY_PREFIX + key, "set")
