@@ -1,13 +1,15 @@
 /** Agents that get an item of the store, think, and put it back. */
 import { tool } from '@langchain/core/tools'
 import { AIMessage } from '@langchain/core/messages'
+import { FakeEmbeddings } from '@langchain/core/utils/testing'
 import { Annotation, MessagesAnnotation, START, Send, StateGraph, getStore, type BaseStore } from '@langchain/langgraph'
 import { ToolNode } from '@langchain/langgraph/prebuilt'
-import { afterAll, afterEach, describe, expect, test } from 'vitest'
+import { afterAll, afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { defineSpace } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
 import { sized } from '../../test/support/random-runs.ts'
 import { connect } from '../client/index.ts'
+import { ClientSpace } from '../client/space.ts'
 import { memoryOf } from '../memory/client.ts'
 import { memoryPlugin } from '../memory/plugin.ts'
 import { cluster } from '../testing/cluster/index.ts'
@@ -65,8 +67,17 @@ async function newItem(value: Value | null = order) {
     const { id: conflictId, revision } = (await conflict())!
     await node.conflicts.resolve(conflictId, { revision, choice, reason: 'looked at it' })
   }
+  /** Puts the item until one long text is left. A put collects nothing if its barrier times out. */
+  const collect = async (): Promise<void> => {
+    const store = storeOf(0)
+    const putAgain = async () => {
+      await put(store, await get(store))
+      return longTextsOf(id)
+    }
+    await expect.poll(putAgain, { timeout: 120_000 }).toHaveLength(1)
+  }
   if (value !== null) await put(storeOf(0), value)
-  return { key, id, get, put, conflict, concurrentValues, resolve }
+  return { key, id, get, put, conflict, concurrentValues, resolve, collect }
 }
 
 describe.each([
@@ -125,9 +136,8 @@ describe.each([
     const sides = await store.sidesOf((await item.conflict())!)
     expect(authorsOf(sides)).toEqual({ ada: 'ada', bob: 'bob' })
     await item.resolve({ kind: 'pick', side: 'ada' })
-    await item.put(store, { ...(await item.get(store)), read: false })
+    await item.collect()
     expect([authorOf(await item.get()), await item.conflict()]).toEqual(['ada', undefined])
-    expect(await longTextsOf(item.id)).toHaveLength(1)
   })
 
   test('have a conflict if both count to the same number', async () => {
@@ -180,9 +190,9 @@ test('a large field that one agent rewrites, and another leaves unchanged, is no
   const [, value] = await Promise.all([item.get(ada), item.get(bob)])
   await item.put(ada, largeFile('ada'))
   await item.put(bob, { ...value, read: true })
+  await item.collect()
   const merged = await item.get()
   expect([authorOf(merged), merged['read'], await item.conflict()]).toEqual(['ada', true, undefined])
-  expect(await longTextsOf(item.id)).toHaveLength(1)
 })
 
 // It waits for a barrier to time out, so only `conformance frameworks` runs it.
@@ -293,6 +303,76 @@ test('a put with a time to live stores an item again that has expired since its 
   expect([await item.get(), await item.conflict()]).toEqual([order, undefined])
 })
 
+describe('with a time to live', () => {
+  const ttlMinutes = 100
+  const expiringStore = (client: number): SkeinStore =>
+    new SkeinStore(clients[client]!.space('memory'), { ttl: { defaultTtl: ttlMinutes, refreshOnRead: true } })
+
+  /** Returns an item that has this share of its time to live left, and a store that has read it. */
+  async function agedItem(share: number) {
+    const item = await newItem(null)
+    await item.put(expiringStore(0), order)
+    const space = clients[0]!.space('memory')
+    const { value } = await space.record(item.id).get()
+    await space
+      .as({ ttlMs: share * ttlMinutes * 60_000 })
+      .record(item.id)
+      .set(value!)
+    await fleet.converged()
+    const store = storeOf(0)
+    await item.get(store)
+    const expiry = (): number => node.space('memory').siblings(item.id, 'record')[0]!.expires
+    return { ...item, store, expiry }
+  }
+
+  const updates = [{ ...order, status: 'paid' }, null]
+
+  test.each(updates)('[M65] a refresh between a read and its write is no rival: %j', async (next) => {
+    const item = await agedItem(0.1)
+    const before = item.expiry()
+    await item.get(expiringStore(1))
+    expect(item.expiry()).toBeGreaterThan(before)
+    await item.put(item.store, next)
+    expect([await item.get(), await item.conflict()]).toEqual([next ?? undefined, undefined])
+  })
+
+  test('changes to different fields are no conflict', async () => {
+    const [item, ada, bob] = [await agedItem(2), expiringStore(0), expiringStore(1)]
+    await Promise.all([item.get(ada), item.get(bob)])
+    await item.put(ada, { ...order, status: 'paid' })
+    await item.put(bob, { ...order, notes: ['bob'] })
+    expect([await item.get(), await item.conflict()]).toEqual([{ ...order, status: 'paid', notes: ['bob'] }, undefined])
+  })
+
+  test.each(updates)('a read across a partition undoes no write: %j', async (next) => {
+    const item = await agedItem(0.9)
+    await fleet.partition([0], [1])
+    // Do not wait for the barrier to time out.
+    const barrier = vi.spyOn(ClientSpace.prototype, 'barrier').mockResolvedValue(false)
+    onTestFinished(() => barrier.mockRestore())
+    await item.put(item.store, next)
+    await item.get(expiringStore(2))
+    await fleet.heal()
+    await fleet.converged()
+    expect([await item.get(), await item.conflict()]).toEqual([next ?? undefined, undefined])
+  })
+})
+
+test.each([{ status: 'paid' }, null])('the embeddings of a search undo no concurrent write: %j', async (next) => {
+  const item = await newItem()
+  await fleet.converged()
+  await fleet.partition([0], [1])
+  await item.put(storeOf(0), next)
+  const embeddings = new FakeEmbeddings()
+  await new SkeinStore(clients[2]!.space('memory'), { index: { dims: 4, embeddings } }).search(['orders'], {
+    query: 'open',
+    filter: { status: 'open' },
+  })
+  await fleet.heal()
+  await fleet.converged()
+  expect([await item.get(), await item.conflict()]).toEqual([next ?? undefined, undefined])
+})
+
 describe('one store object, with one agent name', () => {
   const State = Annotation.Root({ field: Annotation<string>(), read: Annotation<Value>() })
   type Item = Awaited<ReturnType<typeof newItem>>
@@ -360,6 +440,18 @@ describe('one store object, with one agent name', () => {
     const item = await newItem({ a: 0, b: 0, c: 0 })
     await run(interleave(item), storeOf(0))
     expect([await item.get(), await item.conflict()]).toEqual([{ a: 1, b: 1, c: 1 }, undefined])
+  })
+
+  test.each([order, null])('overwrites outside a graph what its own graph has put since a read: %j', async (next) => {
+    const [item, store] = [await newItem(), storeOf(0)]
+    await item.get(store)
+    await new StateGraph(State)
+      .addNode('put', async () => (await item.put(getStore()!, { status: 'paid' }), {}))
+      .addEdge(START, 'put')
+      .compile({ store })
+      .invoke({})
+    await item.put(store, next)
+    expect([await item.get(), await item.conflict()]).toEqual([next ?? undefined, undefined])
   })
 
   test('finds the conflict of parallel nodes that put, in one batch, what an earlier node has read', async () => {

@@ -21,14 +21,14 @@ import type {
 import { isObject, limits, SkeinError, type Fields } from '@skein/core/base'
 import type { ClientSpace } from '@skein/client'
 import { memoryOf, type ClientMemory, type MemoryView } from '@skein/memory/client'
-import { embeddingsField, entryOf, memoryPrefix } from '@skein/memory/layout'
+import { annotationField, embeddingsField, entryOf, memoryPrefix } from '@skein/memory/layout'
 import { maxNameCharacters, subjectLabels, subjectName } from '@skein/memory/names'
 import type { MemoryReader } from '@skein/memory/reads'
 import { sha256Of } from './chunked-strings.ts'
 import { ItemIndex, storable, type ItemEmbeddings } from './langgraph-index.ts'
 import { observeQueuedOperations, readerOf } from './langgraph-readers.ts'
 import { decodeItem, longDigestOf, encodeItem, shapeOf, withShape, type ItemValue } from './langgraph-values.ts'
-import { ignoringFailure, LongValues, type Texts } from './long-values.ts'
+import { barrierTimeoutMs, ignoringFailure, LongValues, type Texts } from './long-values.ts'
 
 /** Without an index, the node ranks this many matches of a query. The other items follow them. Untuned. */
 const maxRankedByNode = 100
@@ -38,6 +38,8 @@ const maxQueryCharacters = 4_000
 const maxShapeCharacters = 20_000
 /** An item is stored for this multiple of its time to live, so that most reads need not write to refresh it. */
 const ttlSlack = 1.1
+/** With less than this share of its time to live left, an item is refreshed even if that may raise a conflict. */
+const urgentShare = 0.5
 
 type Match = (value: unknown, operand: unknown) => boolean
 
@@ -166,6 +168,7 @@ export class SkeinStore extends BaseStore {
         this.#read(operation, (id, memory) => reads.push({ reader: readers[at] as MemoryReader, id, memory })),
       ),
     )
+    await this.#refresh(reads.flatMap(({ memory }) => memory ?? []))
     await this.#write([...puts.values()])
     // A write cannot be based on a read of its own batch, and is newer than that read.
     for (const { reader, id, memory } of reads)
@@ -206,7 +209,7 @@ export class SkeinStore extends BaseStore {
     const place = { about: subjectName(namespace), key: await storedKey(key) }
     const memory = await this.#find(place)
     const found = memory && (await this.#load({ memory }))
-    onRead(entryOf(place.about, place.key), found && (await this.#refresh(found.memory)))
+    onRead(entryOf(place.about, place.key), found?.memory)
     return found === undefined ? null : itemOf(found)
   }
 
@@ -232,18 +235,27 @@ export class SkeinStore extends BaseStore {
     return decodeItem(fields, (digest) => this.#longValues.read(id, digest))
   }
 
-  /** Restarts an item's time to live, unless it has changed since its read. Returns it with its new version. */
-  async #refresh(memory: MemoryView): Promise<MemoryView> {
-    const { id, expires = Infinity } = memory
-    const { ttl } = annotationOf(memory)
-    if (this.#ttl.refreshOnRead !== true || ttl === undefined || expires - Date.now() >= ttl * 60_000) return memory
-    let { version = '' } = memory
+  /**
+   * Restarts the time to live of items that have been read. That rewrites their values, which could undo a write that
+   * this node has not seen, or take a side in a conflict. In those cases it waits until an item is close to expiry.
+   */
+  async #refresh(memories: readonly MemoryView[]): Promise<void> {
+    const due = this.#ttl.refreshOnRead === true ? memories.filter((memory) => shareLeft(memory) < 1) : []
+    if (due.length === 0) return
     await ignoringFailure(async () => {
-      const { value = {} } = await this.#space.record(id).get()
-      const unchanged = this.#space.as({ basedOn: version, ttlMs: ttlMsOf(ttl) })
-      version = await unchanged.record(id).set(value).version
+      const isCurrent = await this.#space.barrier(barrierTimeoutMs)
+      for (const memory of due) await ignoringFailure(() => this.#rewrite(memory, isCurrent))
     })
-    return { ...memory, version }
+  }
+
+  async #rewrite(memory: MemoryView, isCurrent: boolean): Promise<void> {
+    const { value, version, conflicts = [] } = await this.#space.record(memory.id).get()
+    const isSafe = isCurrent && conflicts.length === 0
+    // A put since the read may have given the item another time to live.
+    if (value === undefined || value[annotationField] !== memory.annotation) return
+    if (!isSafe && shareLeft(memory) >= urgentShare) return
+    const unchanged = this.#space.as({ basedOn: version, ttlMs: ttlMsOf(annotationOf(memory).ttl as number) })
+    await unchanged.record(memory.id).set(value).durable
   }
 
   /** A query orders the items, and excludes none. Items that it does not rank come last, the newest first. */
@@ -269,7 +281,7 @@ export class SkeinStore extends BaseStore {
     for (const match of ranked.slice(offset, offset + limit)) {
       const found = await this.#load(match)
       if (found === undefined) continue
-      onRead(found.memory.id, await this.#refresh(found.memory))
+      onRead(found.memory.id, found.memory)
       page.push({ ...itemOf(found), ...(found.score !== undefined && { score: found.score }) })
     }
     return page
@@ -422,6 +434,13 @@ async function storedKey(key: string): Promise<string> {
 
 function ttlMsOf(minutes: number): number {
   return Math.max(1, Math.min(limits.ttlMs, Math.round(minutes * 60_000 * ttlSlack)))
+}
+
+/** Returns the share of an item's time to live that is left. */
+function shareLeft(memory: MemoryView): number {
+  const { expires = Infinity } = memory
+  const { ttl = 0 } = annotationOf(memory)
+  return ttl > 0 ? (expires - Date.now()) / (ttl * 60_000) : Infinity
 }
 
 /** Any client can write an annotation, so this omits what it does not understand. */

@@ -40,7 +40,7 @@ from .._texts import digest_of, is_well_formed, json_of
 from .._values import Value, is_list, is_mapping, omit_none
 from .access import Access
 from .langgraph_index import ItemIndex, Indexed, storable
-from .long_values import LongValues
+from .long_values import BARRIER_MS, LongValues
 from .memory import Memory
 
 MAX_RANKED_BY_NODE = 100
@@ -53,6 +53,9 @@ MAX_KEY_LENGTH = 800
 """Of a memory, in UTF-16 code units."""
 TTL_SLACK = 1.1
 """An item is stored for this multiple of its time to live, so that most reads need not write to refresh it."""
+URGENT_SHARE = 0.5
+"""With less than this share of its time to live left, an item is refreshed even if that may raise a conflict."""
+ANNOTATION_FIELD = ".skein/annotation"
 EMBEDDINGS_FIELD = ".skein/embeddings"
 
 _comparisons: Mapping[str, Callable[[Any, Any], bool]] = {
@@ -145,7 +148,9 @@ class Items(Memory):
         if found is None:
             reads[id_of(about, key)] = None
             return None
-        reads[found.memory.id] = self._refresh(found.memory) if op.refresh_ttl else found.memory
+        reads[found.memory.id] = found.memory
+        if op.refresh_ttl:
+            self._refresh([found.memory])
         return Item(**_item_fields(found))
 
     def _load(self, found: _Found) -> _Found | None:
@@ -165,21 +170,31 @@ class Items(Memory):
     def _decode(self, id: str, stored: Mapping[str, Value]) -> dict[str, Value]:
         return decode_item(stored, {name: self._long_values.read(id, name) for name in long_digests(stored)})
 
-    def _refresh(self, memory: types.Memory) -> types.Memory:
-        """Restarts an item's time to live, unless it has changed since its read. Returns it with its new version."""
-        ttl = _annotation_of(memory).ttl
-        if ttl is None or (memory.expires or inf) - time.time() * 1000 >= ttl * 60_000:
-            return memory
-        with suppress(SkeinError):
-            if record := self._access.get(memory.id, "record"):
-                version = self._set_if_unchanged(memory, record["value"], ttlMs=_ttl_ms_of(ttl))
-                return types.Memory({**memory.to_dict(), "version": version})
-        return memory
+    def _refresh(self, memories: Iterable[types.Memory]) -> None:
+        """
+        Restarts the time to live of items that have been read. That rewrites their values, which could undo a write
+        that this node has not seen, or take a side in a conflict. In those cases it waits until an item is close to
+        expiry.
+        """
+        if due := [memory for memory in memories if _share_left(memory) < 1]:
+            with suppress(SkeinError):
+                is_current = not (self._access.request("barrier", timeoutMs=BARRIER_MS))["missing"]
+                for memory in due:
+                    with suppress(SkeinError):
+                        self._rewrite(memory, is_current)
 
-    def _set_if_unchanged(self, memory: types.Memory, fields: Mapping[str, Value], **settings: Any) -> str:
-        operation = {"type": "record", "op": "set", "fields": fields}
-        arguments = omit_none(key=memory.id, operation=operation, basedOn=memory.version, **settings)
-        return str((self._access.send(self._access.scope.write_call("op", **arguments)))["version"])
+    def _rewrite(self, memory: types.Memory, is_current: bool) -> None:
+        record = self._access.get(memory.id, "record")
+        # A put since the read may have given the item another time to live.
+        if record is None or record["value"].get(ANNOTATION_FIELD) != memory.annotation:
+            return
+        if (is_current and not record.get("conflicts")) or _share_left(memory) < URGENT_SHARE:
+            ttl_ms = _ttl_ms_of(_annotation_of(memory).ttl or 0)
+            self._set(memory.id, record["value"], basedOn=record["version"], ttlMs=ttl_ms)
+
+    def _set(self, id: str, fields: Mapping[str, Value], **settings: Any) -> None:
+        arguments = omit_none(key=id, operation={"type": "record", "op": "set", "fields": fields}, **settings)
+        self._access.send(self._access.scope.write_call("op", **arguments))
 
     def _search(self, op: SearchOp, reads: dict[str, types.Memory | None]) -> builtins.list[SearchItem]:
         """A query orders the items, and excludes none. Items that it does not rank come last, the newest first."""
@@ -194,12 +209,11 @@ class Items(Memory):
                 break
         if index and op.query and matches:
             matches = self._rank(index, op.query, matches)
-        page: list[SearchItem] = []
-        for match in matches[op.offset : op.offset + op.limit]:
-            if (found := self._load(match)) is not None:
-                reads[found.memory.id] = self._refresh(found.memory) if op.refresh_ttl else found.memory
-                page.append(SearchItem(**_item_fields(found), score=found.score))
-        return page
+        page = [found for match in matches[op.offset : op.offset + op.limit] if (found := self._load(match))]
+        reads.update((found.memory.id, found.memory) for found in page)
+        if op.refresh_ttl:
+            self._refresh(found.memory for found in page)
+        return [SearchItem(**_item_fields(found), score=found.score) for found in page]
 
     def _candidates(self, about: str | None, query: str | None) -> Iterator[types.Memory]:
         """Yields every memory about a subject. Without an index, those that the node finds for the query come first."""
@@ -226,8 +240,8 @@ class Items(Memory):
             if added:
                 ttl_ms = item.memory.expires and max(1, item.memory.expires - time.time_ns() // 1_000_000)
                 with suppress(SkeinError):
-                    fields = {EMBEDDINGS_FIELD: added}
-                    self._set_if_unchanged(item.memory, fields, ttlMs=ttl_ms, local=True, durability="memory")
+                    unchanged = {"basedOn": item.memory.version, "local": True, "durability": "memory"}
+                    self._set(item.memory.id, {EMBEDDINGS_FIELD: added}, ttlMs=ttl_ms, **unchanged)
         return sorted(ranked, key=lambda item: inf if item.score is None else -item.score)
 
     def _namespaces(self, op: ListNamespacesOp) -> builtins.list[tuple[str, ...]]:
@@ -296,6 +310,12 @@ def _stored_key(key: object) -> str:
 
 def _ttl_ms_of(minutes: float) -> int:
     return max(1, round(min(TTL_MS, minutes * 60_000 * TTL_SLACK)))
+
+
+def _share_left(memory: types.Memory) -> float:
+    """Returns the share of an item's time to live that is left."""
+    ttl = _annotation_of(memory).ttl
+    return inf if ttl is None else ((memory.expires or inf) - time.time() * 1000) / (ttl * 60_000)
 
 
 def _annotation_of(memory: types.Memory) -> _Annotation:
