@@ -25,7 +25,7 @@ import { ConflictRecordWriter } from '../record/conflict-record.ts'
 import type { DerivedConflict } from '../record/derived-conflict.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
 import { deletion } from '../rules/deletion.ts'
-import { digestOfHidden, isObjectMarker } from '../rules/disputes.ts'
+import { digestOfHidden, isObjectMarker, isSameValue } from '../rules/disputes.ts'
 import { byTime, collided, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { meaning } from '../rules/meaning.ts'
 
@@ -78,10 +78,15 @@ export function spareDisputes(
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
 }
 
-/** A write of a register that `replaces` a hidden value, or none, is one more rival, and has itself spared the others. */
+/**
+ * A write of a register that `replaces` a hidden value, or none, is one more rival, and has itself spared the others.
+ * One that equals the visible value, or expires, would leave no rival, so it counts as an ordinary write.
+ */
 function leavesVisibleValue({ type, shown }: Dispute, writes: readonly CellWrite[]): boolean {
-  const leaves = ({ value, supersedes }: CellWrite): boolean =>
-    value !== undefined && shown.some((visible) => !hasDot(supersedes, visible))
+  const leaves = ({ value, supersedes, expires }: CellWrite): boolean =>
+    value !== undefined &&
+    expires === 0 &&
+    shown.some((visible) => !hasDot(supersedes, visible) && !isSameValue(visible.value, value))
   return type === register.id && writes.some(leaves)
 }
 
