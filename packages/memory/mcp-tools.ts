@@ -9,7 +9,7 @@ import type { MemoryAddition } from './mcp-graph-format.ts'
 import { entryOf, keyOfText } from './storage-layout.ts'
 import { maxNameCharacters, memoryText, typeKey, type Memory } from './memory-type-and-subjects.ts'
 import { check, integer, listOf, object, string, type ValueOf } from '@skein/core/schema'
-import { tool, type ResponseOf, type Tool, type ToolContext, type ToolInput } from '@skein/core/plugin'
+import { tool, unlessNotFound, type ResponseOf, type Tool, type ToolContext, type ToolInput } from '@skein/core/plugin'
 
 const space = 'memory'
 /** Maximum length of a response's JSON. Untuned: about 6,000 tokens. */
@@ -161,6 +161,12 @@ class Graph {
     this.#characters += JSON.stringify(part).length + 1
     return this.#characters <= maxResponseCharacters
   }
+}
+
+/** Reports whether a space has memories that the caller can read. */
+export async function hasMemoriesIn(name: string, read: ToolContext['read']): Promise<boolean> {
+  const page = await unlessNotFound(read('memories', { space: name, limit: 1 }), 'forbidden', 'not_held')
+  return page !== undefined && (page.memories.length > 0 || page.cursor !== undefined)
 }
 
 async function* listRows(context: ToolContext, query: ToolInput): AsyncGenerator<Row, void, void> {

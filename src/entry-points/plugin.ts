@@ -69,7 +69,7 @@ export {
   type Symptom,
   type Symptoms,
 } from '../service/health.ts'
-export { pickFields, tool, type Tool, type ToolContext, type ToolInput } from '../service/mcp/tool.ts'
+export { pickFields, tool, unlessNotFound, type Tool, type ToolContext, type ToolInput } from '../service/mcp/tool.ts'
 export type {
   AnyCall,
   ArgumentsOf,

@@ -169,3 +169,17 @@ test('the memory is that of all other clients, whatever the space of the session
   expect(await search('memory:team:a')).toMatchObject({ entities: [{ observations: [containing('Lima')] }] })
   await expect(agent(it, 'records:other')).rejects.toThrow('SKEIN_SPACE')
 })
+
+test('a session whose space keeps memories apart never moves to the shared memory unnoticed', async () => {
+  const it = await serve()
+  const entities = [{ name: 'bob', entityType: 'person', observations: ['lives in Rome'] }]
+  const [alone, mixed] = [await agent(it, 'memory'), await agent(it, 'records,memory')]
+  await alone('create_entities', { entities })
+  expect(await mixed('create_entities', { entities })).toMatchObject({
+    error: 'invalid_argument',
+    message: containing('memory:s'),
+  })
+  const search = async (tools: string) => (await agent(it, tools))('search_nodes', { query: 'lives' })
+  expect(await search('records,memory:s')).toMatchObject({ entities: [{ name: 'bob' }] })
+  expect(await search('records,memory:memory')).toMatchObject({ entities: [] })
+})

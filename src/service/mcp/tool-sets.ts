@@ -17,7 +17,10 @@ export interface McpOffer {
 }
 
 interface LoadedToolSet extends Omit<ToolSet, 'list'> {
+  readonly name: string
   readonly tools: readonly Tool[]
+  /** The space that the client has selected as `SET:SPACE`. */
+  readonly selectedSpace: string | undefined
 }
 
 const coreSets: Readonly<Record<string, ToolSet>> = {
@@ -51,8 +54,35 @@ export async function loadMcpOffer(plugins: readonly McpSource[], names: string 
     }
     if (space !== undefined && set.space === undefined)
       throw new SkeinError('invalid_argument', `the tool set ${name} takes its space from SKEIN_SPACE or ?space=`)
-    return { ...set, ...(space !== undefined && { space }), tools: await set.list() }
+    return { ...set, name, selectedSpace: space, tools: await set.list() }
   }
   const sets = await Promise.all([...new Set(names.split(','))].map(load))
   return { sets, extensions: await Promise.all(plugins.flatMap((plugin) => plugin.loadMcp?.() ?? [])) }
+}
+
+/**
+ * Returns the tools of each set, with their default space. A set with its own space keeps it, unless `sessionSpace` can
+ * only be meant for that set. If that space holds data of the set, the tools fail rather than guess, because the user
+ * may have meant to keep that data apart.
+ */
+export function placeTools(
+  sets: McpOffer['sets'],
+  sessionSpace: string | undefined,
+): readonly { readonly tools: readonly Tool[]; readonly space: string | undefined }[] {
+  const hasOtherUse = sets.some((set) => set.space === undefined)
+  return sets.map(({ name, tools, space, selectedSpace, hasDataIn }) => {
+    if (selectedSpace !== undefined) return { tools, space: selectedSpace }
+    if (space === undefined || sessionSpace === undefined || sessionSpace === space || !hasOtherUse)
+      return { tools, space: sessionSpace }
+    const guard = (tool: Tool): Tool => ({
+      ...tool,
+      async run(context, input) {
+        if ((await hasDataIn?.(sessionSpace, context.read.bind(context))) !== true) return tool.run(context, input)
+        const choices = `${name}:${sessionSpace} to use it, or ${name}:${space} for the one that all clients share`
+        const message = `the space ${sessionSpace} has its own ${name}: an operator must name the tool set as ${choices}`
+        throw new SkeinError('invalid_argument', message)
+      },
+    })
+    return { tools: tools.map(guard), space: undefined }
+  })
 }

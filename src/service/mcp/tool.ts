@@ -48,10 +48,12 @@ export interface ToolSet {
   /** Usage instructions, shown only to agents that have the set. */
   readonly use?: string
   /**
-   * For a set whose data all clients keep in one well-known space: that space. The default space of a session does not
-   * apply to the set. A client selects another space as `SET:SPACE`.
+   * For a set whose data all clients keep in one well-known space: that space. A client selects another one as
+   * `SET:SPACE`. The default space of a session applies to the set only if the session has no other use for it.
    */
   readonly space?: string
+  /** For a set with a `space`: reports whether another space holds data of the set. */
+  readonly hasDataIn?: (space: string, read: ToolContext['read']) => Promise<boolean>
 }
 
 interface ToolDefinition<Arguments> extends Pick<Tool, 'name' | 'description' | 'access' | 'rereadWith'> {
