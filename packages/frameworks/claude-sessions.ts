@@ -20,22 +20,30 @@ interface Entry {
   [field: string]: unknown
 }
 
+/** A head that a store has read or written. `at` counts the store's calls: when a read began, or a write ended. */
+interface SeenHead {
+  head: Head | undefined
+  at: number
+}
+
 /** What a store knows of the runs of a session. */
 interface Runs {
   /** The head when the session was last loaded, which the first entries of a run follow. */
-  readonly loaded: Head | undefined
-  /** The runs that have appended since, by the ids of their entries. */
-  readonly byEntry: Map<unknown, { head: Head | undefined }>
+  loaded: SeenHead
+  /** The last head of each run, by the ids of its entries. */
+  readonly byEntry: Map<string, SeenHead>
 }
 
-/** Number of sessions whose runs are remembered. Untuned. */
+/** Number of sessions whose runs are remembered, and of entries for each. Untuned. */
 const maxSessions = 1_000
+const maxEntries = 1_000
 
 /** A session store for the Claude Agent SDK. Pass it as `sessionStore` in the options of `query`. */
 export class SkeinSessionStore {
   readonly #space: ClientSpace
   /** By the key of the head. */
   readonly #runs = new Map<string, Runs>()
+  #calls = 0
 
   constructor(space: ClientSpace) {
     this.#space = space
@@ -46,21 +54,29 @@ export class SkeinSessionStore {
     const [first, id] = [linked[0], linked.at(-1)?.uuid]
     if (first === undefined || id === undefined) return void (await this.#log(key).append(entries))
     const headKey = await headKeyOf(key)
-    const runs: Runs = this.#runs.get(headKey) ?? { loaded: undefined, byEntry: new Map() }
-    setBounded(this.#runs, headKey, runs, maxSessions)
-    const run = runs.byEntry.get(first.uuid) ?? runs.byEntry.get(parentOf(first)) ?? { head: runs.loaded }
+    const { loaded, byEntry } = this.#runsOf(headKey)
+    const known = byEntry.get(String(first.uuid)) ?? byEntry.get(String(parentOf(first)))
+    // A load begins a run, perhaps from an earlier entry. But it may also be a reader's, while a run goes on.
+    const run = known !== undefined && (known.at > loaded.at || isReply(first)) ? known : { ...loaded }
     const added = linked.flatMap(({ message }) => message ?? [])
     const head = { id, messages: excerptOf([...(run.head?.messages ?? []), ...added]) }
     const also = (tx: ClientTransaction): void => moveHead(tx, headKey, head, run.head?.id)
     await this.#log(key).change({ items: entries, also, announce: [headKey] })
     run.head = head
-    for (const { uuid } of linked) runs.byEntry.set(uuid, run)
+    run.at = ++this.#calls
+    for (const { uuid } of linked) setBounded(byEntry, String(uuid), run, maxEntries)
+  }
+
+  #runsOf(headKey: string): Runs {
+    const runs: Runs = this.#runs.get(headKey) ?? { loaded: { head: undefined, at: 0 }, byEntry: new Map() }
+    setBounded(this.#runs, headKey, runs, maxSessions)
+    return runs
   }
 
   async load(key: SessionKey): Promise<Entry[] | null> {
-    const headKey = await headKeyOf(key)
+    const [at, headKey] = [++this.#calls, await headKeyOf(key)]
     const [head] = key.subpath === undefined ? await readHeads(this.#space, headKey) : []
-    if (key.subpath === undefined) setBounded(this.#runs, headKey, { loaded: head, byEntry: new Map() }, maxSessions)
+    if (key.subpath === undefined) this.#runsOf(headKey).loaded = { head, at }
     // The SDK resends entries that were not acknowledged. Deduplicate those that have a `uuid`.
     const unique = new Map<string | number, Entry>()
     for (const [index, entry] of (await this.#log(key).last()).entries()) {
@@ -111,10 +127,16 @@ function parentOf(entry: Entry | undefined): unknown {
   return entry?.['parentUuid'] ?? entry?.['logicalParentUuid']
 }
 
-function isPrompt({ type, message, isMeta }: Entry): boolean {
-  const { content } = (message ?? {}) as { readonly content?: string | readonly { readonly type?: string }[] }
-  const isToolResult = typeof content === 'object' && content.some((block) => block.type === 'tool_result')
-  return type === 'user' && isMeta !== true && !isToolResult
+/** Reports whether an entry is the model's or a tool's, which no run begins with. */
+function isReply({ type, message }: Entry): boolean {
+  const { content } = (message ?? {}) as { readonly content?: unknown }
+  const isToolResult =
+    Array.isArray(content) && content.some((block: { readonly type?: string }) => block.type === 'tool_result')
+  return type === 'assistant' || isToolResult
+}
+
+function isPrompt(entry: Entry): boolean {
+  return entry.type === 'user' && entry['isMeta'] !== true && !isReply(entry)
 }
 
 /** The SDK resumes the newest branch. If that is not the head's, this omits the turns of all other branches. */

@@ -5,7 +5,8 @@ is a tree, of which the SDK resumes one branch. So a session has a head, as a La
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from ._async.access import AsyncAccess
@@ -30,21 +31,27 @@ if TYPE_CHECKING:
 
 MAX_SESSIONS = 1_000
 """Maximum sessions whose runs are remembered. Untuned."""
+MAX_ENTRIES = 1_000
+"""Maximum entries of a session whose runs are remembered. Untuned."""
 
 
 @dataclass
-class _Run:
-    head: Any
+class _SeenHead:
+    """A head that a store has read or written."""
+
+    head: Any = None
+    at: int = 0
+    """Counts the store's calls: when the read began, or the write ended."""
 
 
 @dataclass
 class _Runs:
     """What a store knows of the runs of a session."""
 
-    loaded: Any = None
+    loaded: _SeenHead = field(default_factory=_SeenHead)
     """The head when the session was last loaded, which the first entries of a run follow."""
-    by_entry: dict[object, _Run] = field(default_factory=dict[object, _Run])
-    """The runs that have appended since, by the ids of their entries."""
+    by_entry: dict[object, _SeenHead] = field(default_factory=dict[object, _SeenHead])
+    """The last head of each run, by the ids of its entries."""
 
 
 class SkeinSessionStore(SessionStore):
@@ -54,6 +61,7 @@ class SkeinSessionStore(SessionStore):
         self._space = space
         self._runs: dict[str, _Runs] = {}
         """By the key of the head."""
+        self._calls = count(1)
 
     def _log(self, key: SessionKey | SessionListSubkeysKey, space: AsyncSpace | None = None) -> AsyncLog:
         subpath: Any = key.get("subpath")
@@ -67,26 +75,29 @@ class SkeinSessionStore(SessionStore):
             await log.append(entries)
             return
         head_key = f"{log.path}head"
-        runs = self._remember(head_key, self._runs.get(head_key) or _Runs())
-        run = runs.by_entry.get(linked[0]["uuid"]) or runs.by_entry.get(_parent_of(linked[0])) or _Run(runs.loaded)
+        runs = self._runs_of(head_key)
+        known = runs.by_entry.get(linked[0]["uuid"]) or runs.by_entry.get(_parent_of(linked[0]))
+        # A load begins a run, perhaps from an earlier entry. But it may also be a reader's, while a run goes on.
+        run = known if known and (known.at > runs.loaded.at or _is_reply(linked[0])) else replace(runs.loaded)
         earlier: list[str] = run.head["messages"] if run.head else []
         added = [entry["message"] for entry in linked if "message" in entry]
         head = {"id": linked[-1]["uuid"], "messages": excerpt_of([*earlier, *added])}
         await log.append(entries, also=[moving(head_key, head, run.head["id"] if run.head else None)])
-        run.head = head
+        run.head, run.at = head, next(self._calls)
         runs.by_entry.update((entry["uuid"], run) for entry in linked)
+        drop_oldest(runs.by_entry, MAX_ENTRIES)
 
-    def _remember(self, head_key: str, runs: _Runs) -> _Runs:
-        self._runs.pop(head_key, None)
-        self._runs[head_key] = runs
+    def _runs_of(self, head_key: str) -> _Runs:
+        runs = self._runs[head_key] = self._runs.pop(head_key, None) or _Runs()
         drop_oldest(self._runs, MAX_SESSIONS)
         return runs
 
     async def load(self, key: SessionKey) -> list[SessionStoreEntry] | None:
-        log, head = self._log(key), None
+        log, head, at = self._log(key), None, next(self._calls)
         if not key.get("subpath"):
             stored = await AsyncAccess(scope_of(self._space)).get(f"{log.path}head", "register", latest=True)
-            head = self._remember(f"{log.path}head", _Runs(next(iter(heads_in(stored)), None))).loaded
+            head = next(iter(heads_in(stored)), None)
+            self._runs_of(f"{log.path}head").loaded = _SeenHead(head, at)
         # The SDK resends entries if it gets no response, so those with a `uuid` are deduplicated.
         unique: dict[object, SessionStoreEntry] = {}
         for index, entry in enumerate(await log.last()):
@@ -118,10 +129,15 @@ def _parent_of(entry: Any) -> Any:
     return entry["parentUuid"] or entry.get("logicalParentUuid")
 
 
-def _is_prompt(entry: Any) -> bool:
+def _is_reply(entry: Any) -> bool:
+    """Reports whether an entry is the model's or a tool's, which no run begins with."""
     content: Any = entry.get("message", {}).get("content", "")
     is_tool_result = not isinstance(content, str) and any(block.get("type") == "tool_result" for block in content)
-    return entry["type"] == "user" and not entry.get("isMeta") and not is_tool_result
+    return entry["type"] == "assistant" or is_tool_result
+
+
+def _is_prompt(entry: Any) -> bool:
+    return entry["type"] == "user" and not entry.get("isMeta") and not _is_reply(entry)
 
 
 def _without_newer_branches(entries: list[Any], head_id: str | None) -> list[Any]:

@@ -193,14 +193,19 @@ async def claude() -> None:
     for text, parent in (("hello", None), ("mistake", "hello"), ("rewound", "hello")):
         await here.load(key)
         await say(here, text, parent)
+    # Nor is a read during a run.
+    await asyncio.gather(say(here, "aside", "rewound"), here.load(key))
+    await say(here, "further", "aside")
+    await here.load(key)
+    await say(here, "back", "rewound")
     assert not list(client.conflicts.list(space=space.name))
     await there.load(key)
-    await say(here, "cancel", "rewound")
-    await say(there, "news", "rewound")
+    await say(here, "cancel", "back")
+    await say(there, "news", "back")
     [conflict] = client.conflicts.list(space=space.name)
     [side] = [side.name for side in conflict.sides if side.values[0].value["id"] == "cancel"]
     client.conflicts.resolve(conflict.id, revision=conflict.revision, choice={"kind": "pick", "side": side})
-    assert [entry["uuid"] for entry in await there.load(key)] == ["hello", "rewound", "cancel"]
+    assert [entry["uuid"] for entry in await there.load(key)] == ["hello", "rewound", "back", "cancel"]
 
 
 async def adk() -> None:
