@@ -353,9 +353,12 @@ export class SkeinSaver extends BaseCheckpointSaver {
       metadata: await this.#serialize(metadata),
       values,
     }
-    const isRoot = namespace === ''
+    // A thread that is copied newest first has no parent yet. It goes on from its newest checkpoint, as one of 0.5 does.
+    const isCopy =
+      parent !== undefined && before === undefined && Object.keys(this.#stepOf({ ...ref, id: parent })).length === 0
+    const isTracked = namespace === '' && !isCopy
     const stateText = await texts.add(JSON.stringify(state))
-    const row: CheckpointRow = { ...ref, base, state: stateText, ...(isRoot && { isTracked: true }) }
+    const row: CheckpointRow = { ...ref, base, state: stateText, ...(isTracked && { isTracked }) }
     const [key, headKey] = [await keyOf(ref), await headKeyOf(thread)]
     const mark = `${parts}~${encodeURIComponent(base)}`
     let isMarked = before !== undefined
@@ -371,7 +374,7 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const send = (isFollowed: boolean): Promise<void> => {
       const write = (tx: ClientTransaction): void => {
         tx.register<CheckpointRow>(key).set(row)
-        if (!isRoot) return
+        if (!isTracked) return
         if (before !== undefined && before.row.isTracked !== true)
           tx.register<CheckpointRow>(before.key).set({ ...before.row, isTracked: true })
         const { isTimeTravel, headId = parent ?? '' } = this.#stepOf({ ...ref, id: parent ?? '' })

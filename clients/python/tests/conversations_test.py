@@ -12,6 +12,7 @@ from uuid import uuid4
 from loop_proxy import proxy_on_this_loop
 
 from skein_client import SkeinError, StaleFenceError, connect, connect_async
+from skein_client._async.texts import AsyncTexts
 from skein_client._sync import texts
 from skein_client._sync.access import Access
 from skein_client._texts import path_of
@@ -195,7 +196,7 @@ class States(unittest.TestCase):
                 snapshots.add_results(ref, "task", "", [(0, "x", ("json", value))]),
                 snapshots.put(ref._replace(id=id), "1", {}, {}, ()),
             )
-            snapshots.step(ref).has_child = False
+            snapshots.step(ref).has_child, snapshots.step(ref).has_successor = False, None
 
         with patch("skein_client._async.snapshots.HOLD_S", 3600):
             asyncio.run(step("a", "2"))
@@ -204,6 +205,34 @@ class States(unittest.TestCase):
         result, snapshot = (self.space.read(key) for key in ("writes/t%2F1//1/task/0", ref._replace(id="2").key))
         self.assertEqual(result.version.split("~")[0], snapshot.version.split("~")[0])
         self.assertIsNotNone(self.values("3"))
+
+    def test_only_the_first_result_of_a_step_waits_and_an_interrupt_makes_it_durable(self) -> None:
+        ref, snapshots = CheckpointRef("t/1", "", "1"), AsyncSnapshots(self.space)
+        requests: list[tuple[str, bool, bool]] = []
+
+        async def record(_texts, operations, *, is_followed, settings, **_rest) -> None:
+            requests.append((operations[0]["value"]["task"], is_followed, "announce" in settings))
+
+        async def step() -> None:
+            first = asyncio.create_task(snapshots.add_results(ref, "first", "", [(0, "x", ("json", "1"))]))
+            await asyncio.sleep(0)
+            await asyncio.wait_for(snapshots.add_results(ref, "second", "", [(0, "x", ("json", "2"))]), 60)
+            await snapshots.add_results(ref, "asks", "", [(-3, "stop", ("json", "3"))], is_interrupt=True)
+            for held in snapshots._held.values():
+                held.released.set()
+            await first
+
+        with patch("skein_client._async.snapshots.HOLD_S", 3600), patch.object(AsyncTexts, "write", record):
+            asyncio.run(step())
+        self.assertEqual(requests, [("second", True, False), ("asks", False, True), ("first", False, True)])
+
+    def test_a_thread_that_is_copied_newest_first_goes_on_from_its_end(self) -> None:
+        for id, parent in (("3", "2"), ("2", "1"), ("1", None)):
+            self.put(id, parent)
+        self.assertEqual(self.snapshots.get("t/1").ref.id, "3")
+        self.put("4", "3")
+        self.assertEqual(self.snapshots.get("t/1").ref.id, "4")
+        self.assertEqual(list(client.conflicts.list(space=self.space.name)), [])
 
     def test_a_thread_goes_on_from_a_slow_clock_and_from_snapshots_that_0_5_wrote(self) -> None:
         for id, is_old in (("3", True), ("4", False), ("5", True), ("6", True), ("1", False), ("2", False)):

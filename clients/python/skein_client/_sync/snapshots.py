@@ -93,7 +93,9 @@ class Snapshots:
             before = None if entry is None else self._read(entry["value"])
         origin = self.step(ref._replace(id=parent or ""))
         follows = None if is_deliberate_fork or origin.is_time_travel else origin.head_id or parent or ""
-        content = state, values, changed, is_followed, messages, follows
+        # A thread that is copied newest first has no parent yet. It goes on from its newest snapshot, as in 0.5.
+        is_tracked = ref.namespace == "" and (parent is None or before is not None or origin != Step())
+        content = state, values, changed, is_followed, messages, follows, is_tracked
         for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
                 return self._put(ref, parent, before if parent else None, content)
@@ -105,7 +107,7 @@ class Snapshots:
     def _put(
         self, ref: CheckpointRef, parent: str | None, before: Snapshot | None, content: tuple[Any, ...]
     ) -> None:
-        state, values, changed, is_followed, messages, follows = content
+        state, values, changed, is_followed, messages, follows, is_tracked = content
         base = before and before.row.get("base")
         earlier: Mapping[str, tuple[str, StoredText]] = before.values if before and base else {}
         known = digests_in(*(text for _, text in earlier.values()))
@@ -118,9 +120,8 @@ class Snapshots:
                 kind, text = serialize()
                 stored[name] = (kind, texts.add(text, REPEATED_CHARACTERS))
         stored_state = texts.add(json_of({**state, "values": list(stored.items())}))
-        is_main = ref.namespace == ""
         row = omit_none(**ref._asdict(), parent=parent, base=base or ref.id, state=stored_state)
-        row.update({"isTracked": True} if is_main else {})
+        row.update({"isTracked": True} if is_tracked else {})
         # The marker entry exists until the thread is deleted. Another host may also have pruned the parent.
         mark = f"{_parts(ref)}~{row['base']}"
         required = [mark, before.ref.key] if before and base else []
@@ -130,7 +131,7 @@ class Snapshots:
         if (has_successor := self.step(ref).has_successor) is not None:
             is_followed = has_successor
         operations = [setting(ref.key, row)]
-        if is_main:
+        if is_tracked:
             # A head that is about to be replaced shows only the last message, which saves space.
             lines = excerpt_of(messages[-1:] if is_followed else messages)
             operations.append(moving(_head_key(ref.thread), {"id": ref.id, "messages": lines}, follows))
@@ -291,6 +292,7 @@ class Snapshots:
         """
         step = self.step(ref)
         is_ordinary = all(index >= 0 for index, *_ in results)
+        is_first = step.has_successor is None
         is_followed = step.has_successor = is_ordinary and step.has_successor is not False
         step.added_lines = excerpt_of([*step.added_lines, *messages])
         # Runs that share a snapshot write entries of their own, so that only the head shows their fork.
@@ -300,10 +302,11 @@ class Snapshots:
         if is_interrupt and run and ref.namespace == "" and not step.is_time_travel:
             head = {"id": ref.id, "messages": excerpt_of([*step.lines, *step.added_lines]), "run": run}
             moves, step.head_id = [moving(_head_key(ref.thread), head, step.head_id or ref.id)], ref.id
-        write = partial(self._write_results, ref, task, path, results, run, moves, is_followed)
+        write = partial(self._write_results, ref, task, path, results, run, moves)
         is_short = 0 < sum(len(value[1]) for *_, value in results) < REPEATED_CHARACTERS
-        if self.holds_results and is_short and is_followed and run is None:
-            # A request costs more than the entry that it writes, and the next snapshot usually follows at once.
+        if self.holds_results and is_first and is_short and is_followed and run is None:
+            # A request costs more than the entry that it writes, and the next snapshot usually follows at once. Further
+            # results do not wait, because each would occupy one of the few threads that a wide step runs on.
             key = f"writes/{path_of(*ref, task)}0"
             operation = setting(key, _row_of(task, path, results, lambda text: text))
             held = _HeldResults(ref.thread, operation, write, Stop())
@@ -325,7 +328,6 @@ class Snapshots:
         results: Sequence[tuple[int, str, Serialized]],
         run: str | None,
         moves: Sequence[Operation],
-        is_followed: bool,
     ) -> None:
         special = [[result] for result in results if result[0] < 0]
         prefix, head_key = f"writes/{path_of(*ref, task)}", _head_key(ref.thread)
@@ -346,6 +348,8 @@ class Snapshots:
                 operations += [*map(deletion, replaced), setting(key, row)]
                 if first >= 0:
                     based_on[key] = ""
+            # While these results waited, another task may have ended the run.
+            is_followed = self.step(ref).has_successor is True
             # No other host writes these entries, so the condition needs no turn.
             settings: Mapping[str, Value] = {"local": True} if is_followed else {"announce": [head_key]}
             with suppress(VersionMismatchError):
