@@ -9,7 +9,13 @@ import {
   StateSchema,
   interrupt,
 } from '@langchain/langgraph'
-import { MemorySaver, emptyCheckpoint, uuid6, type BaseCheckpointSaver } from '@langchain/langgraph-checkpoint'
+import {
+  MemorySaver,
+  emptyCheckpoint,
+  uuid6,
+  type BaseCheckpointSaver,
+  type CheckpointMetadata,
+} from '@langchain/langgraph-checkpoint'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Conflict } from '../../src/index.ts'
 import { createHttp } from '../../src/service/http/create-http-api.ts'
@@ -21,7 +27,7 @@ import { SkeinChat } from './ai.ts'
 import { SkeinSessionStore } from './claude-sessions.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
 import { SkeinSession } from './openai-session.ts'
-import { moveHead } from './thread-head.ts'
+import { moveHead, type Head } from './thread-head.ts'
 
 /** All clients have one agent name, as the copies of a program do. */
 async function hosts(count: number) {
@@ -115,11 +121,11 @@ test('[M90] a partition forks a thread into one conflict, which outlasts further
   await b.say('news')
   await heal()
   expect(await sides()).toEqual(expect.arrayContaining([showing('cancel', 'refund'), showing('keep', 'news')]))
-  for (const chat of [a, b, a]) await chat.say('more')
-  await heal()
+  // After a partition, a node goes on alone until the other has answered a ping, so each turn waits for the replicas.
+  for (const chat of [a, b, a]) await chat.say('more').then(heal)
   expect(await sides()).toEqual(expect.arrayContaining([showing('cancel', 'refund'), showing('news', 'more')]))
   await pick('refund')
-  await b.say('thanks')
+  await b.say('thanks').then(heal)
   expect(await a.say('bye')).toEqual(['hello?', 'cancel', 'refund', 'thanks', 'bye'])
   expect(await conflicts()).toEqual([])
 })
@@ -173,6 +179,42 @@ test('[M90] runs that go on while their conflict is open each keep one side', as
   expect(await sides()).toEqual(['a3', 'b2', 'c1'].map((id) => JSON.stringify([{ id, messages: [] }])))
   await pick('b2')
   expect(await here.register('head').get()).toMatchObject({ value: { id: 'b2' }, concurrent: [] })
+})
+
+test.each([
+  ['the visible value', {}, 'b'],
+  ['a value that expires', { ttlMs: 1 }, 'c'],
+])('a write that replaces a hidden value by %s ends no conflict', async (_name, settings, id) => {
+  const { here, sides } = await hosts(1)
+  const move = (space: ClientSpace, id: string, follows: string) =>
+    space.transact((tx) => moveHead(tx, 'head', { id, messages: [] }, follows))
+  await move(here, 'a', '')
+  await move(here, 'b', '')
+  await sides()
+  await move(here.as(settings), id, 'a')
+  await expect.poll(async () => (await here.register<Head>('head').get()).value?.id).toBe('b')
+  expect(await sides()).toContainEqual(showing('"a"'))
+})
+
+test('[M90] a thread that is copied from another saver, newest first, goes on from its end', async () => {
+  const { here, conflicts } = await hosts(1)
+  const [source, saver] = [new MemorySaver(), new SkeinSaver(here)]
+  for (const text of ['one', 'two']) await chatOn(source).say(text)
+  for await (const { parentConfig = thread, checkpoint, metadata } of source.list(thread))
+    await saver.put(parentConfig, checkpoint, metadata as CheckpointMetadata, checkpoint.channel_versions)
+  expect(await chatOn(saver).say('three')).toEqual(['one', 'two', 'three'])
+  expect(await conflicts()).toEqual([])
+})
+
+test('[M90] a thread that is deleted during its conflict starts afresh', async () => {
+  const { here, conflicts, sides } = await hosts(1)
+  const saver = new SkeinSaver(here)
+  await chatOn(saver).say('hello')
+  await here.transact((tx) => moveHead(tx, 'threads/t', { id: 'rival', messages: [] }, ''))
+  await sides()
+  await saver.deleteThread('t')
+  expect(await chatOn(saver).say('again')).toEqual(['again'])
+  expect(await conflicts()).toEqual([])
 })
 
 test('[M90] time travel and subgraphs behave as on the stock saver, and raise no conflict', async () => {
@@ -286,8 +328,26 @@ test('[M90] a Claude session that forks is one conflict, a pick selects its bran
   await say(a, 'more')
   expect(await sides()).toEqual(expect.arrayContaining([showing('cancel', 'refund'), showing('news', 'more')]))
   await pick('refund')
-  expect([await say(b, 'thanks'), await say(a, 'bye')]).toEqual(['refund', 'thanks'])
+  expect(await say(b, 'thanks').finally(heal)).toBe('refund')
+  expect(await say(a, 'bye')).toBe('thanks')
   expect(await conflicts()).toEqual([])
+})
+
+test('[M90] reading a Claude session while it runs neither raises a conflict nor hides one', async () => {
+  const { here, conflicts, sides } = await hosts(1)
+  const store = new SkeinSessionStore(here)
+  const key = { projectKey: 'p', sessionId: 's' }
+  const append = (type: string, uuid: string, parentUuid: string | null): Promise<void> =>
+    store.append(key, [{ type, uuid, parentUuid, message: { role: type, content: uuid } }])
+  await append('user', 'hello', null)
+  await Promise.all([append('assistant', 'hi', 'hello'), store.load(key)])
+  await append('user', 'slow', 'hi')
+  expect(await conflicts()).toEqual([])
+  await store.load(key)
+  await append('user', 'fast', 'slow')
+  await store.load(key)
+  await append('assistant', 'late', 'slow')
+  expect(await sides()).toEqual([showing('fast'), showing('late')])
 })
 
 type Hosts = Awaited<ReturnType<typeof hosts>>
@@ -327,19 +387,20 @@ test('[OW9] a session sees the turns before it, and has those of both sides afte
 test.runIf(hasPython && isFullSize)(
   '[OW9] in Python, a log merges both sides, and snapshots fork into one conflict',
   async () => {
-    const fleet = await hosts(2)
+    // Nodes that have just been partitioned may still go on alone, so each part has its own.
+    const [fleet, forking] = [await hosts(2), await hosts(2)]
     using run = python()
     await run(`
 from skein_client.log import Log
 from skein_client.snapshots import CheckpointRef, Snapshots
-spaces = [connect(url, agent="bot").space("chat") for url in ${JSON.stringify(fleet.urls)}]
+spaces = [connect(url, agent="bot").space("chat") for url in ${JSON.stringify([...fleet.urls, ...forking.urls])}]
 def append(host, text):
     log = Log(spaces[host], "log")
     seen = log.last()
     log.append([text])
     return seen
 def put(host, text):
-    snapshots = Snapshots(spaces[host])
+    snapshots = Snapshots(spaces[2 + host])
     last = snapshots.get("t")
     seen = last.state["said"] if last else []
     ref, said = CheckpointRef("t", "", str(time.time_ns())), [*seen, text]
@@ -347,9 +408,9 @@ def put(host, text):
     snapshots.prune("t", 1)
     return seen`)
     expect(await playThroughPartition(fleet, (host, text) => run(`append(${host}, "${text}")`))).toEqual(merged)
-    await playThroughPartition(fleet, (host, text) => run(`put(${host}, "${text}")`))
-    expect(await fleet.sides()).toEqual(expect.arrayContaining([showing('"here"'), showing('there', 'healed')]))
-    await fleet.pick('"here"')
+    await playThroughPartition(forking, (host, text) => run(`put(${host}, "${text}")`))
+    expect(await forking.sides()).toEqual(expect.arrayContaining([showing('"here"'), showing('there', 'healed')]))
+    await forking.pick('"here"')
     expect(await run('put(1, "end")')).toEqual(['a', 'b', 'c', 'here'])
   },
 )
