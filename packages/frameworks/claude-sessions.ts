@@ -5,7 +5,7 @@
 import type { ClientSpace, ClientTransaction } from '@skein/client'
 import { keyPath } from './chunked-strings.ts'
 import { Log, listLogs } from './conversation-log.ts'
-import { excerptOf, moveHead, readHeads, setBounded, type Head } from './thread-head.ts'
+import { excerptOf, moveHead, readHeads, setBounded, type BranchHead } from './thread-head.ts'
 
 interface SessionKey {
   readonly projectKey: string
@@ -22,7 +22,7 @@ interface Entry {
 
 /** A head that a store has read or written. `at` counts the store's calls: when a read began, or a write ended. */
 interface SeenHead {
-  head: Head | undefined
+  head: BranchHead | undefined
   at: number
 }
 

@@ -27,7 +27,7 @@ import { SkeinChat } from './ai.ts'
 import { SkeinSessionStore } from './claude-sessions.ts'
 import { SkeinSaver } from './langgraph-checkpointer.ts'
 import { SkeinSession } from './openai-session.ts'
-import { moveHead, type Head } from './thread-head.ts'
+import { moveHead, type BranchHead } from './thread-head.ts'
 
 /** All clients have one agent name, as the copies of a program do. */
 async function hosts(count: number) {
@@ -192,7 +192,7 @@ test.each([
   await move(here, 'b', '')
   await sides()
   await move(here.as(settings), id, 'a')
-  await expect.poll(async () => (await here.register<Head>('head').get()).value?.id).toBe('b')
+  await expect.poll(async () => (await here.register<BranchHead>('head').get()).value?.id).toBe('b')
   expect(await sides()).toContainEqual(showing('"a"'))
 })
 
@@ -328,7 +328,8 @@ test('[M90] a Claude session that forks is one conflict, a pick selects its bran
   await say(a, 'more')
   expect(await sides()).toEqual(expect.arrayContaining([showing('cancel', 'refund'), showing('news', 'more')]))
   await pick('refund')
-  expect(await say(b, 'thanks').finally(heal)).toBe('refund')
+  expect(await say(b, 'thanks')).toBe('refund')
+  await heal()
   expect(await say(a, 'bye')).toBe('thanks')
   expect(await conflicts()).toEqual([])
 })
