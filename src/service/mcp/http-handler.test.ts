@@ -18,7 +18,7 @@ test('the oldest session is evicted for a new one, and its client is still serve
       request: new Request('http://localhost/mcp', { method, headers }),
       body,
       caller: 'local',
-      sets: [{ tools: workTools }],
+      sets: [{ name: 'work', selectedSpace: undefined, tools: workTools }],
       extensions: [taskMcp],
       call: async () => ({}),
       readsOf: () => undefined,
