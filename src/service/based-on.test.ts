@@ -58,6 +58,11 @@ test('[M35] a caller learns no value or version of an entry that it may not read
     for (const { code } of await problems('own', named)) expect(code).toBe('forbidden')
   const elsewhere = await it.request('POST', '/v1/spaces/other/transact', { headers, body: { operations: [] } })
   expect(elsewhere.status).toBe(403)
+  const announcing = async (key: string): Promise<number> => {
+    const body = { operations: [{ key: 'own', ...operation }], announce: [key] }
+    return (await it.request('POST', '/v1/spaces/s/transact', { headers, body })).status
+  }
+  expect([await announcing('inbox'), await announcing('hidden')]).toEqual([200, 403])
 })
 
 test('a rejection carries the value as a read returns it, and does not log it', async () => {

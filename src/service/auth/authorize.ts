@@ -216,11 +216,13 @@ export function requireWritePermission(
 
 /**
  * Throws unless the caller has the required permission on whatever the arguments name: operations, a key, a prefix, a
- * space, or the node. Whatever `need` is, the caller must be permitted to read the premises in `basedOn`.
+ * space, or the node. Whatever `need` is, the caller must be permitted to read the premises in `basedOn`, and to
+ * write the keys in `announce`, on which it makes other callers wait.
  */
 export function authorize(caller: Caller, need: RequiredPermission, args: Readonly<Record<string, unknown>>): void {
   if (caller.grants === undefined) return
-  const { space, key, prefix, operation, operations, basedOn } = args as {
+  const { space, key, prefix, operation, operations, basedOn, announce } = args as {
+    readonly announce?: readonly string[]
     readonly basedOn?: BasedOn
     readonly space?: string
     readonly key?: string
@@ -232,6 +234,7 @@ export function authorize(caller: Caller, need: RequiredPermission, args: Readon
     for (const premise of premiseKeys(basedOn, operations ?? (key === undefined ? [] : [{ key }])))
       requirePermission(caller, 'read', space, premise)
   }
+  if (space !== undefined) for (const announced of announce ?? []) requirePermission(caller, 'write', space, announced)
   if (need === 'checked-inside') return
   if (space === undefined) {
     const isAllowed =
