@@ -167,10 +167,11 @@ export interface NodeHooks {
   evicted?(error: SkeinError): void
   /** Returns the ids that a read of the entry lists as `conflicts`. At most one component implements this. */
   conflictsOn?(space: Space, key: string): readonly string[]
-  /** Returns the keys of the component's own entries that must be purged with this one, or throws to reject the purge. */
-  purgedWith?(space: Space, key: string): Promise<readonly string[]>
-  /** Returns the prefixes under which other entries hold parts of this entry's values. They are purged with it. */
-  purgedUnder?(key: string): readonly string[]
+  /**
+   * Returns the component's own entries that must be purged with this one, by their keys or by prefixes, or throws to
+   * reject the purge.
+   */
+  purgedWith?(space: Space, key: string): Promise<{ keys: readonly string[]; prefixes?: readonly string[] }>
   /** The log no longer has the values of a purge. The component must discard its own copies of them. */
   purged?(space: Space, purge: Purge): void
   event?(event: MachineEvent): void

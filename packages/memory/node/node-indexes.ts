@@ -85,12 +85,9 @@ export class Memories implements NodeHooks {
     deleteTexts(this.#node, write)
   }
 
-  purgedWith(_: Space, key: string): Promise<readonly string[]> {
-    return Promise.resolve(isMemoryId(key) ? [inventoryPrefix + key] : [])
-  }
-
-  purgedUnder(key: string): readonly string[] {
-    return isMemoryId(key) ? [`${piecesPrefix}${key}/`] : []
+  purgedWith(_: Space, key: string): Promise<{ keys: readonly string[]; prefixes?: readonly string[] }> {
+    if (!isMemoryId(key)) return Promise.resolve({ keys: [] })
+    return Promise.resolve({ keys: [inventoryPrefix + key], prefixes: [`${piecesPrefix}${key}/`] })
   }
 
   applied({ space, delta, own }: AppliedDelta): void {

@@ -145,7 +145,7 @@ function conflictHooks(node: SkeinNode, manager: Conflicts, { notifier, worker }
     mayReject: (space, key) => manager.of(space).mayReject(key),
     merged: () => api.merged(),
     conflictsOn: (space, key) => manager.of(space).index.idsOn(key),
-    purgedWith: (space, key) => recordsAbout(node.scans, space, key),
+    purgedWith: async (space, key) => ({ keys: await recordsAbout(node.scans, space, key) }),
     purged: (space, purge) => manager.of(space).purged(purge),
     event(event) {
       if (event.kind === 'conflict-work') work(event.event)

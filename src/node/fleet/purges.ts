@@ -95,8 +95,12 @@ export class Purges implements NodeHooks {
     const node = this.#node
     node.checkWritable()
     const others: string[] = []
-    for (const hooks of node.hooks) others.push(...((await hooks.purgedWith?.(space, key)) ?? []))
-    const prefixes = node.hooks.flatMap((hooks) => hooks.purgedUnder?.(key) ?? [])
+    const prefixes: string[] = []
+    for (const hooks of node.hooks) {
+      const own = await hooks.purgedWith?.(space, key)
+      others.push(...(own?.keys ?? []))
+      prefixes.push(...(own?.prefixes ?? []))
+    }
     const keys: string[] = []
     for (const prefix of prefixes)
       for await (const part of node.scans.entries(space, prefix, '', (entry) => entry.key)) keys.push(part)
