@@ -211,7 +211,7 @@ class Snapshots:
 
     def _note_read(self, ref: CheckpointRef, head: Mapping[str, Any] | None, is_time_travel: bool = False) -> None:
         """A run may go on from this snapshot. `head` is the one that it would replace."""
-        step = self._steps[ref] = self._steps.pop(ref, None) or Step()
+        step = self._steps[ref] = self._steps.pop(ref, Step())
         step.is_shared, step.is_time_travel = True, is_time_travel
         step.head_id, step.lines = (head["id"], head["messages"]) if head else (None, ())
         drop_oldest(self._steps, MAX_STEPS)
