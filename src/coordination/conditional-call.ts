@@ -10,6 +10,7 @@ import { isConditionalOperation } from '../crdt/types/all-types.ts'
 import type { Transaction } from '../node/api/transaction.ts'
 import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
+import { LateWrites } from './late-writes.ts'
 import { maxKeyBytes, type TurnKeys } from './messages.ts'
 import { maxCallMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
@@ -31,6 +32,8 @@ export class ConditionalCall {
   /** The keys for which the call has last waited, or has the turn. */
   #keys: TurnKeys | undefined
   #giveUpAtMs: number | undefined
+  /** What a read still waits for after its turn. */
+  #lateWrites: LateWrites | undefined
 
   constructor(protocol: TurnProtocol, space: Space, write: PlannedWrite) {
     this.#protocol = protocol
@@ -43,6 +46,7 @@ export class ConditionalCall {
    * must call `wait` again after `wake`, or after the returned number of milliseconds. `nowMs` is any monotonic time.
    */
   wait(handle: LocalHandle, nowMs: number, wake: () => void): number | undefined {
+    if (this.#lateWrites !== undefined) return this.#lateWrites.wait(this.#space.vector, nowMs)
     const tickets = this.#protocol.ticketsOf(this.#space)
     const { keys, isComplete } = keysOf(handle, this.#write)
     const earlierKeys = this.#keys
@@ -60,7 +64,12 @@ export class ConditionalCall {
     const isConfirmed = tickets.enter(keys, wake)
     const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
     this.isConfirmed = isConfirmed === true && isComplete
-    return isConfirmed !== undefined || leftMs <= 0 ? undefined : leftMs
+    if (isConfirmed === undefined) return leftMs <= 0 ? undefined : leftMs
+    if (isConfirmed || this.#write.awaited === undefined) return undefined
+    // A read can wait longer than a write, because it delays no other call once it has given its turn back.
+    this.#lateWrites = new LateWrites(tickets.missingOf(keys), nowMs)
+    this.end(false)
+    return this.#lateWrites.wait(this.#space.vector, nowMs)
   }
 
   /** Asks for the turn without waiting for it. */

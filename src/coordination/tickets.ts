@@ -34,7 +34,14 @@ type TicketState =
   | { readonly kind: 'unsent' }
   | { readonly kind: 'asked' }
   | { readonly kind: 'granted'; readonly sinceMs: number; readonly grant: MessageOf<'grant'> }
-  | { readonly kind: 'open'; readonly sinceMs: number; readonly isConfirmed: boolean; isUsed: boolean }
+  | {
+      readonly kind: 'open'
+      readonly sinceMs: number
+      readonly isConfirmed: boolean
+      /** The writes that the grant named, and that had not arrived when the turn began. */
+      readonly missing: readonly Dot[]
+      isUsed: boolean
+    }
 
 interface Ticket {
   readonly name: string
@@ -111,6 +118,12 @@ export class Tickets {
     ticket.sleepers.push(wake)
     this.#due.add(ticket)
     return undefined
+  }
+
+  /** Returns the earlier writes without which the present turn has begun. */
+  missingOf(keys: TurnKeys): readonly Dot[] {
+    const state = this.#byName.get(nameOf(keys))?.state
+    return state?.kind === 'open' ? state.missing : []
   }
 
   /** A call is likely to follow soon. */
@@ -290,8 +303,10 @@ export class Tickets {
   }
 
   #open(ticket: Ticket, isConfirmed: boolean, nowMs: number): void {
+    const named = ticket.state.kind === 'granted' ? ticket.state.grant.dots : []
+    const missing = named.filter((dot) => !covers(this.#space.vector, dot))
     ticket.waitingSinceMs = undefined
-    ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, isUsed: false }
+    ticket.state = { kind: 'open', sinceMs: nowMs, isConfirmed, missing, isUsed: false }
     this.#granted.delete(ticket)
     if (ticket.sleepers.length > 0) ticket.keepUntilMs = nowMs + maxHoldMs
     for (const wake of ticket.sleepers.splice(0)) wake()

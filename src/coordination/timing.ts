@@ -16,5 +16,7 @@ export const maxHoldMs = 250
 export const maxWaitMs = 2_000
 /** Ends the wait of a call on a node that is too busy to use its turns. */
 export const maxCallMs = 30_000
+/** Ends the wait of a read for writes that keep arriving. With `maxWaitMs`, it is below the default timeout of clients. */
+export const maxCatchUpMs = 7_000
 /** How often the timeouts are checked while any is pending. */
 export const tickMs = 10
