@@ -88,7 +88,7 @@ class SkeinSessionStore(SessionStore):
         drop_oldest(runs.by_entry, MAX_ENTRIES)
 
     def _runs_of(self, head_key: str) -> _Runs:
-        runs = self._runs[head_key] = self._runs.pop(head_key, None) or _Runs()
+        runs = self._runs[head_key] = self._runs.pop(head_key, _Runs())
         drop_oldest(self._runs, MAX_SESSIONS)
         return runs
 
