@@ -41,6 +41,9 @@ const tiers = {
   ],
 }
 
+/** Every command and every client loads this table, although the node does not. It joins the first tier. */
+const operationTable = 'packages/client/generated-operations.ts'
+
 /** What an embedded node with a directory and a listener imports on demand. */
 const embeddedEntries = ['src/store/level.ts', 'src/transport/ws.ts', 'src/transport/dns.ts']
 
@@ -97,6 +100,7 @@ export function tiersByModule(chunks, lazyModules) {
     for (const chunk of loadedBy(entries).intersection(node)) if (!names.has(chunk)) names.set(chunk, name)
   }
   for (const chunk of shared) if (!names.has(chunk)) names.set(chunk, 'core-node')
+  names.set(chunkOf(join(root, operationTable), chunks), 'core-common')
   // Short commands and clients must not load more than they use, and an embedded node has no use for the daemon's files.
   const separate = loadedBy([...tiers['core-common'], ...tiers['core-client'], ...embeddedEntries])
   for (const chunk of loadedBy(daemonEntries).difference(node).difference(separate)) {
