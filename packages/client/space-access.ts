@@ -23,7 +23,7 @@ import type {
   WriteSettings,
 } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
-import { checkJson } from './check-json.ts'
+import { checkJson, checkSizes } from './check-json.ts'
 import { PendingWrite, WriteGroup } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { call, pages } from './typed-requests.ts'
@@ -36,6 +36,8 @@ export interface ClientWriteSettings extends WriteSettings {
    * applied.
    */
   readonly signal?: AbortSignal
+  /** @internal For transactions only: keys whose later reads with `latest` wait for the write, on any node. */
+  readonly announce?: readonly string[]
 }
 
 /**
@@ -126,7 +128,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     options: ReadOptions = {},
     extra: { readonly siblings?: true } = {},
   ): Promise<EntryResponse | undefined> {
-    const { signal, ...rest } = checkOptions(options, ['signal', 'after', 'timeoutMs', 'newest'])
+    const { signal, ...rest } = checkOptions(options, ['signal', 'after', 'timeoutMs', 'newest', 'latest'])
     const query = { key, type, ...extra, ...rest }
     try {
       return await this.request('get', query, signal)
@@ -210,6 +212,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
       if (row.length <= maxRowCharacters)
         return session.batch(this.#head, row, (id, write) => new WriteGroup(session, this.space, this.#head, id, write))
     }
+    checkSizes(key, type, op, args)
     return this.#write({ do: 'op', operation: { ...args, type, op } }, key)
   }
 

@@ -2,7 +2,7 @@
 import { fromJson, jsonOf, SkeinError } from '@skein/core/base'
 import { checkOptions, splitIntoRequests } from '@skein/core/primitives'
 import type { CallsOf } from '@skein/core/plugin'
-import { checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
+import { checkFieldSizes, checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
 import type { ClientSpace, SkeinClient } from '@skein/client'
 import type { memoryOperations } from './operations.ts'
 import { RememberedReads, soleReader, type RememberedRead, type MemoryReader } from './remembered-reads.ts'
@@ -139,7 +139,7 @@ export class ClientMemory {
    * values set under that key.
    */
   async *list(options: ListOptions = {}): AsyncGenerator<MemoryView, void, void> {
-    const { about, key } = options
+    const { about, key } = checkOptions(options, ['about', 'isExact', 'key', 'signal'])
     let absent = about === undefined || key === undefined ? undefined : entryOf(about, key)
     for await (const memory of this.peekList(options)) {
       if (memory.id === absent) absent = undefined
@@ -150,8 +150,10 @@ export class ClientMemory {
   }
 
   /** @internal Like `list`, but remembers nothing. */
-  async *peekList(options: ListOptions = {}): AsyncGenerator<MemoryView, void, void> {
-    const { signal, ...rest } = checkOptions(options, ['about', 'isExact', 'key', 'signal'])
+  async *peekList(
+    options: ListOptions & { readonly limit?: number; readonly withEmbeddings?: true } = {},
+  ): AsyncGenerator<MemoryView, void, void> {
+    const { signal, ...rest } = options
     for await (const { memories } of this.#access.pages('memories', rest, signal)) yield* memories
   }
 
@@ -179,13 +181,16 @@ export class ClientMemory {
     readerOf: (id: string) => MemoryReader = () => soleReader,
   ): Promise<ResponseOf<'changeMemories'>['result']> {
     checkJson(changes)
-    const based = [...valuesAfter(changes)].flatMap(([id, value]) => {
+    for (const memory of changes.memories ?? []) checkFieldSizes(`memory about ${memory.about}`, memory)
+    const values = valuesAfter(changes)
+    const based = [...values].flatMap(([id, value]) => {
       const basis = this.#reads.find(readerOf(id), id)
       return basis === undefined ? [] : [{ id, basis, json: value && JSON.stringify(jsonOf(value)) }]
     })
     const reads = Object.fromEntries(based.map(({ id, basis }) => [id, requestOf(basis)]))
     const result = await this.#send({ ...changes, ...(based.length > 0 && { reads }) }, options)
     const versions = new Map([...result.removed, ...result.memories].map(({ id, version }) => [id, version]))
+    for (const id of values.keys()) this.#reads.wrote(readerOf(id), id)
     for (const { id, basis, json } of based)
       this.#reads.remember(readerOf(id), id, { version: versions.get(id) ?? basis.version, json }, basis)
     return result

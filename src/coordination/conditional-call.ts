@@ -10,6 +10,7 @@ import { isConditionalOperation } from '../crdt/types/all-types.ts'
 import type { Transaction } from '../node/api/transaction.ts'
 import type { PlannedWrite, PlannedOperation } from '../node/hooks.ts'
 import type { Space } from '../replica/space.ts'
+import { LateWrites } from './late-writes.ts'
 import { maxKeyBytes, type TurnKeys } from './messages.ts'
 import { maxCallMs, silenceMs } from './timing.ts'
 import type { TurnProtocol } from './turn-protocol.ts'
@@ -31,6 +32,8 @@ export class ConditionalCall {
   /** The keys for which the call has last waited, or has the turn. */
   #keys: TurnKeys | undefined
   #giveUpAtMs: number | undefined
+  /** What a read still waits for after its turn. */
+  #lateWrites: LateWrites | undefined
 
   constructor(protocol: TurnProtocol, space: Space, write: PlannedWrite) {
     this.#protocol = protocol
@@ -43,6 +46,7 @@ export class ConditionalCall {
    * must call `wait` again after `wake`, or after the returned number of milliseconds. `nowMs` is any monotonic time.
    */
   wait(handle: LocalHandle, nowMs: number, wake: () => void): number | undefined {
+    if (this.#lateWrites !== undefined) return this.#lateWrites.wait(this.#space.vector, nowMs)
     const tickets = this.#protocol.ticketsOf(this.#space)
     const { keys, isComplete } = keysOf(handle, this.#write)
     const earlierKeys = this.#keys
@@ -60,7 +64,12 @@ export class ConditionalCall {
     const isConfirmed = tickets.enter(keys, wake)
     const leftMs = (this.#giveUpAtMs ??= nowMs + maxCallMs) - nowMs
     this.isConfirmed = isConfirmed === true && isComplete
-    return isConfirmed !== undefined || leftMs <= 0 ? undefined : leftMs
+    if (isConfirmed === undefined) return leftMs <= 0 ? undefined : leftMs
+    if (isConfirmed || this.#write.awaited === undefined) return undefined
+    // A read can wait longer than a write, because it delays no other call once it has given its turn back.
+    this.#lateWrites = new LateWrites(tickets.missingOf(keys), nowMs)
+    this.end(false)
+    return this.#lateWrites.wait(this.#space.vector, nowMs)
   }
 
   /** Asks for the turn without waiting for it. */
@@ -85,7 +94,7 @@ export class ConditionalCall {
 /** Returns the keys on which another node's write could race with this one, as far as they fit into a request. */
 function keysOf(
   handle: LocalHandle,
-  { operations, versions = {} }: PlannedWrite,
+  { operations, versions = {}, announced = [], awaited = [] }: PlannedWrite,
 ): { readonly keys: TurnKeys; readonly isComplete: boolean } {
   const based = new Set(Object.keys(versions).filter((key) => versions[key] !== anyVersion))
   const byKey = Map.groupBy(operations, ({ key }) => key)
@@ -94,8 +103,8 @@ function keysOf(
     isConditionalOperation(operation.type, operation.op) &&
     (byKey.get(operation.key)?.length !== 1 || canRace(handle, operation))
   const racing = operations.filter((operation) => based.has(operation.key) || isRacing(operation))
-  const written = new Set(racing.map(({ key }) => key))
-  const read = operations.length === 0 ? [] : [...based].filter((key) => !written.has(key))
+  const written = new Set([...racing.map(({ key }) => key), ...announced])
+  const read = operations.length === 0 ? [...awaited] : [...based].filter((key) => !written.has(key))
   let freeBytes = maxKeyBytes
   // A key has a header of up to 3 bytes.
   const fits = (key: string): boolean => isKey(key) && (freeBytes -= 3 + utf8Length(key)) >= 0

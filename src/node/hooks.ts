@@ -10,7 +10,7 @@ import type { AppliedDelta } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import type { MachineEvent } from './machine/input-output.ts'
 import type { Commit } from './driver/group-commit.ts'
-import type { Arguments } from '../crdt/types/argument-validators.ts'
+import type { Arguments } from '../crdt/type-helpers/argument-validators.ts'
 import type { Purge } from '../replica/purge-record.ts'
 
 export interface StagedWrite {
@@ -76,11 +76,15 @@ export interface OnceWrite {
 /** An operation with its arguments as further fields. Without a type, it deletes the entry. */
 export type PlannedOperation = Arguments & { readonly key: string; readonly type?: string; readonly op: string }
 
-/** A write that has `basedOn`, or a conditional operation. It has not been validated yet. */
+/** A write that has `basedOn`, `announce` or a conditional operation, or a read with `latest`. It has not been validated yet. */
 export interface PlannedWrite {
   readonly operations: readonly PlannedOperation[]
   readonly versions: EntryVersions | undefined
   readonly agent: string
+  /** Keys on which the call takes a turn as if it wrote them on a condition. */
+  readonly announced?: readonly string[]
+  /** Keys on which the call takes a turn as if they were its premises. */
+  readonly awaited?: readonly string[]
 }
 
 /** The time in which a conditional write may run without racing one on another node. */
@@ -163,8 +167,11 @@ export interface NodeHooks {
   evicted?(error: SkeinError): void
   /** Returns the ids that a read of the entry lists as `conflicts`. At most one component implements this. */
   conflictsOn?(space: Space, key: string): readonly string[]
-  /** Returns the keys of the component's own entries that must be purged with this one, or throws to reject the purge. */
-  purgedWith?(space: Space, key: string): Promise<readonly string[]>
+  /**
+   * Returns the component's own entries that must be purged with this one, by their keys or by prefixes, or throws to
+   * reject the purge.
+   */
+  purgedWith?(space: Space, key: string): Promise<{ keys: readonly string[]; prefixes?: readonly string[] }>
   /** The log no longer has the values of a purge. The component must discard its own copies of them. */
   purged?(space: Space, purge: Purge): void
   event?(event: MachineEvent): void

@@ -1,6 +1,7 @@
 /** Benchmarks LangGraph checkpoints in Python: Skein against LangGraph's own SQLite and Postgres checkpointers. */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
+import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pythonWith, run } from '../../../test/conformance/upstream/installed.ts'
 import { postgres } from '../../../test/support/postgres.ts'
@@ -33,16 +34,28 @@ const packages = [
 ]
 
 /** A node in a process of its own, as on a host with agents. */
-export async function startNode(dir: string): Promise<{ readonly url: string; readonly close: () => Promise<void> }> {
+export async function startNode(
+  dir: string,
+): Promise<{ readonly url: string; readonly pid: number | undefined; readonly close: () => Promise<void> }> {
   const node = fork(join(here, 'node-process.ts'), [dir])
   const [url] = (await once(node, 'message')) as [string]
   return {
     url,
+    pid: node.pid,
     async close() {
       node.send('close')
       await once(node, 'exit')
     },
   }
+}
+
+export async function bytesIn(dir: string): Promise<number> {
+  const names = await readdir(dir, { recursive: true })
+  const sizes = names.map(async (name) => {
+    const found = await stat(join(dir, name))
+    return found.isFile() ? found.size : 0
+  })
+  return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0)
 }
 
 /** The milliseconds of each contender, by case. */
@@ -89,5 +102,47 @@ export const inPython: Scenario = {
       ]
     })
     return { figures, notes: [packages.join(', ')] }
+  },
+}
+
+export const processorTime: Scenario = {
+  name: 'processor time',
+  measures:
+    'The same graph in Python. A step is a checkpoint with its results, and its time includes that of LangGraph and of the node. With a model, each node of the graph sleeps for 20 ms. Threads have nine turns, so they share less on disk than long ones.',
+  async run(plan: Plan): Promise<Outcome> {
+    if (process.platform !== 'linux') return { figures: [], notes: ["left out: reading the node's clock needs Linux"] }
+    const python = await pythonWith(packages)
+    const { times, diskRatio } = await inFolder(async (dir) => {
+      const { url, pid, close } = await startNode(join(dir, 'node'))
+      const program = [join(here, 'processor.py'), join(dir, 'graphs.sqlite'), url, `${pid}`, plan.quick ? '2' : '9']
+      const env = { PYTHONPATH: client, PYTHONDONTWRITEBYTECODE: '1' }
+      let output: string
+      try {
+        output = await run(python, program, { env })
+      } finally {
+        await close()
+      }
+      const nodeBytes = await bytesIn(join(dir, 'node'))
+      return { times: JSON.parse(output) as Times, diskRatio: nodeBytes / ((await bytesIn(dir)) - nodeBytes) }
+    })
+    const figures = Object.entries(times).flatMap(([name, all]): Figure[] => {
+      const { Skein = [], SQLite = [] } = all
+      const ratios = Skein.map((ms, at) => ms / (SQLite[at] ?? NaN))
+      return [
+        { name: `${name}, Skein / SQLite`, unit: 'x', value: spread(ratios), goal: { atMost: 1 } },
+        ...Object.entries(all).map(([part, ms]): Figure => ({
+          name: `${name}, ${part}`,
+          unit: 'ms',
+          value: spread(ms),
+        })),
+      ]
+    })
+    const disk: Figure = {
+      name: 'on disk, Skein / SQLite',
+      unit: 'x',
+      value: spread([diskRatio]),
+      goal: { atMost: 1 },
+    }
+    return { figures: [...figures, disk], notes: [packages.join(', ')] }
   },
 }

@@ -1,5 +1,4 @@
 /** Benchmarks LangGraph.js checkpoints: time and bytes on disk, Skein against LangGraph's own SQLite checkpointer. */
-import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Annotation, END, START, StateGraph } from '@langchain/langgraph'
 import type { BaseCheckpointSaver } from '@langchain/langgraph-checkpoint'
@@ -10,7 +9,7 @@ import { installPackages, versionsIn } from '../../convergence/competitors/packa
 import { inFolder } from '../../harness/temp-dir.ts'
 import { spread } from '../../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Scenario, Suite } from '../../harness/scenario.ts'
-import { inPython, startNode } from './python.ts'
+import { bytesIn, inPython, processorTime, startNode } from './python.ts'
 
 export interface OpenSaver {
   readonly saver: BaseCheckpointSaver
@@ -94,15 +93,6 @@ async function costOf({ open }: Contender, { steps, noteCharacters }: Run): Prom
   })
 }
 
-async function bytesIn(dir: string): Promise<number> {
-  const names = await readdir(dir, { recursive: true })
-  const sizes = names.map(async (name) => {
-    const found = await stat(join(dir, name))
-    return found.isFile() ? found.size : 0
-  })
-  return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0)
-}
-
 const scenario = (name: string, full: Run, quick: Run): Scenario => ({
   name,
   measures: `A graph without a model. Each step adds ${full.noteCharacters} random letters to the state, and is a checkpoint.`,
@@ -154,6 +144,7 @@ export const checkpoints: Suite = {
   description: 'checkpoints of LangGraph in both languages, beside its own checkpointers for SQLite and Postgres',
   scenarios: [
     inPython,
+    processorTime,
     scenario('short notes', { steps: 500, noteCharacters: 64 }, { steps: 100, noteCharacters: 64 }),
     scenario('long notes', { steps: 200, noteCharacters: 1_500 }, { steps: 50, noteCharacters: 1_500 }),
   ],

@@ -710,6 +710,8 @@ class QueryRow(View):
     """The version of the record, for `If-Match` or `basedOn`."""
     invalid: str | None
     """Set if the record violates its schema, and says how."""
+    conflicts: list[str] | None
+    """The ids of open conflicts that involve the record."""
     is_large: bool | None
     """`value` is empty because it is too large. Use `select`, or select less."""
 
@@ -1611,6 +1613,10 @@ class Memory(View):
     reason: str | None
     replaces: str | None
     """The memory that this one corrected."""
+    annotation: str | None
+    """Any text that a library keeps beside the value. It is never in conflict."""
+    embeddings: dict[str, Any] | None
+    """By name, embeddings that a client has computed. They are erased with the value, and never in conflict."""
     is_unconfirmed: bool | None
     """It mentions a subject for which its writer is not an [authorized author](../guide/memory.md#authors-of-facts)."""
     disputed_by: list[MemoryDisputedBy] | None
@@ -1654,6 +1660,10 @@ class NewMemory(TypedDict):
     """The expiry time in milliseconds since the epoch. Overrides `ttlMs`."""
     isDefault: NotRequired[bool]
     """Write the value only if there is none under its key."""
+    annotation: NotRequired[str]
+    """Any text that a library keeps beside the value. It is never in conflict."""
+    embeddings: NotRequired[dict[str, Any]]
+    """By name, embeddings that a client has computed. They are erased with the value, and never in conflict."""
 
 
 class StoredMemory(View):

@@ -12,6 +12,7 @@ from uuid import uuid4
 from loop_proxy import proxy_on_this_loop
 
 from skein_client import SkeinError, StaleFenceError, connect, connect_async
+from skein_client._async.texts import AsyncTexts
 from skein_client._sync import texts
 from skein_client._sync.access import Access
 from skein_client._texts import path_of
@@ -187,6 +188,64 @@ class States(unittest.TestCase):
         found = [(result.task, result.number, result.value[1][:1]) for result in self.snapshots.results(ref)]
         self.assertEqual(found, [("other", 0, "d"), ("task", -3, "b"), ("task", 0, "a"), ("task", 1, "c")])
 
+    def test_the_next_snapshot_carries_results_and_the_first_ones_still_count(self) -> None:
+        ref, snapshots = CheckpointRef("t/1", "", "1"), AsyncSnapshots(self.space)
+
+        async def step(value: str, id: str) -> None:
+            await asyncio.gather(
+                snapshots.add_results(ref, "task", "", [(0, "x", ("json", value))]),
+                snapshots.put(ref._replace(id=id), "1", {}, {}, ()),
+            )
+            snapshots.step(ref).has_child, snapshots.step(ref).has_successor = False, None
+
+        with patch("skein_client._async.snapshots.HOLD_S", 3600):
+            asyncio.run(step("a", "2"))
+            asyncio.run(step("b", "3"))
+        self.assertEqual([result.value[1] for result in self.snapshots.results(ref)], ["a"])
+        result, snapshot = (self.space.read(key) for key in ("writes/t%2F1//1/task/0", ref._replace(id="2").key))
+        self.assertEqual(result.version.split("~")[0], snapshot.version.split("~")[0])
+        self.assertIsNotNone(self.values("3"))
+
+    def test_only_the_first_result_of_a_step_waits_and_an_interrupt_makes_it_durable(self) -> None:
+        ref, snapshots = CheckpointRef("t/1", "", "1"), AsyncSnapshots(self.space)
+        requests: list[tuple[str, bool, bool]] = []
+
+        async def record(_texts, operations, *, is_followed, settings, **_rest) -> None:
+            requests.append((operations[0]["value"]["task"], is_followed, "announce" in settings))
+
+        async def step() -> None:
+            first = asyncio.create_task(snapshots.add_results(ref, "first", "", [(0, "x", ("json", "1"))]))
+            await asyncio.sleep(0)
+            await asyncio.wait_for(snapshots.add_results(ref, "second", "", [(0, "x", ("json", "2"))]), 60)
+            await snapshots.add_results(ref, "asks", "", [(-3, "stop", ("json", "3"))], is_interrupt=True)
+            for held in snapshots._held.values():
+                held.released.set()
+            await first
+
+        with patch("skein_client._async.snapshots.HOLD_S", 3600), patch.object(AsyncTexts, "write", record):
+            asyncio.run(step())
+        self.assertEqual(requests, [("second", True, False), ("asks", False, True), ("first", False, True)])
+
+    def test_a_thread_that_is_copied_newest_first_goes_on_from_its_end(self) -> None:
+        for id, parent in (("3", "2"), ("2", "1"), ("1", None)):
+            self.put(id, parent)
+        self.assertEqual(self.snapshots.get("t/1").ref.id, "3")
+        self.put("4", "3")
+        self.assertEqual(self.snapshots.get("t/1").ref.id, "4")
+        self.assertEqual(list(client.conflicts.list(space=self.space.name)), [])
+
+    def test_a_thread_goes_on_from_a_slow_clock_and_from_snapshots_that_0_5_wrote(self) -> None:
+        for id, is_old in (("3", True), ("4", False), ("5", True), ("6", True), ("1", False), ("2", False)):
+            parent = self.snapshots.get("t/1")
+            if is_old:
+                names = {"thread": "t/1", "namespace": "", "id": id, **({"parent": parent.ref.id} if parent else {})}
+                self.space.register(CheckpointRef("t/1", "", id).key).set({**names, "state": '{"values":[]}'})
+            else:
+                self.put(id, parent.ref.id)
+                self.snapshots.prune("t/1", 1)
+            self.assertEqual(self.snapshots.get("t/1").ref.id, id)
+        self.assertEqual(self.space.read("threads/t%2F1").concurrent or [], [])
+
     def test_old_snapshots_are_pruned_with_what_only_they_needed(self) -> None:
         shared = "s" * 10_000
         for at in range(1, 7):
@@ -216,6 +275,7 @@ class States(unittest.TestCase):
                 self.snapshots.get("t/1")
             self.assertEqual(raised.exception.code, "checkpoint_incomplete")
             self.assertEqual(raised.exception.details["parent"], "1")
+            self.snapshots.get("t/1", "", "1")
             self.put("3", "1", text="b")
             self.snapshots.prune("t/1", 1)
             self.assertEqual([snapshot.ref.id for snapshot in self.snapshots.list("t/1")], ["3"])
@@ -229,9 +289,9 @@ class States(unittest.TestCase):
         self.assertIsNone(self.values("1"))
         transact = texts.transact
 
-        def without_condition(access, operations, based_on, is_followed):
+        def without_condition(access, operations, based_on, is_followed, **settings):
             others = {key: version for key, version in based_on.items() if not key.startswith("checkpoints/")}
-            return transact(access, operations, others, is_followed)
+            return transact(access, operations, others, is_followed, **settings)
 
         # The host has not seen the pruning, as if it were connected to another node.
         with patch.object(texts, "transact", without_condition):

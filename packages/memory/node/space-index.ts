@@ -9,7 +9,7 @@
 import type { Authors } from '../trusted-authors.ts'
 import { SkeinError, type Fields } from '@skein/core/base'
 import { monotonicMs, pathOf, record, stampOf, text, type Sibling, type StoredEntry } from '@skein/core/plugin'
-import { filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
+import { embeddingsField, filePrefix, toIndexedMemory, memoryPrefix, modelEntry } from '../storage-layout.ts'
 import { MemoryIndex, type FoundMemory, type MemoryChange, type IndexQuota } from '../memory-index.ts'
 import { parseSpaceModel, encodeEmbedding, vectorField, decodeEmbedding, type SpaceModel } from '../embedding-codec.ts'
 import { meanDirection } from '../embedding-search.ts'
@@ -75,13 +75,9 @@ interface VectorChange {
   readonly stored: Uint8Array | undefined
 }
 
-/**
- * The share of a memory's neighbours that are about other subjects. Each kind has places of its own, because either can
- * fill a search: a subject may have many facts, and many subjects may have the same fact. Untuned.
- */
-const otherSubjectsShare = 1 / 3
-
 const vectorPath = pathOf([vectorField])
+/** The encoded name that follows the first byte in the path of each embedding of a client. */
+const embeddingsName = pathOf([embeddingsField]).slice(1)
 
 /** How long to batch writes into one request to the model. Untuned. */
 const batchDelayMs = 20
@@ -202,8 +198,9 @@ export class SpaceMemory {
   }
 
   /**
-   * Returns the keys of the memories that a search for the text of this one finds first. It uses the stored embedding,
-   * so it calls no model. Returns undefined while that embedding is expected, and if `end` was called meanwhile.
+   * Returns the keys of the memories about the same subject that a search for the text of this one finds first. It uses
+   * the stored embedding, so it calls no model. Returns undefined while that embedding is expected, and if `end` was
+   * called meanwhile.
    */
   async neighbours(
     key: string,
@@ -216,16 +213,8 @@ export class SpaceMemory {
     const { text, vector } = this.#readRow(this.#host.space.entry(key))
     if (text === undefined) return []
     const subject = key.slice(0, key.indexOf('//') + 2)
-    const nearest = (count: number, isSameSubject: boolean): string[] => {
-      const mayRead = (other: string): boolean =>
-        other.startsWith(subject) === isSameSubject &&
-        other.startsWith(memoryPrefix) &&
-        other !== key &&
-        isCompared(other)
-      return this.#index.search(text, { limit: count, mayRead, ...(vector && { vector }) }).map((found) => found.key)
-    }
-    const others = Math.round(limit * otherSubjectsShare)
-    return [...nearest(limit - others, true), ...nearest(others, false)]
+    const mayRead = (other: string): boolean => other.startsWith(subject) && other !== key && isCompared(other)
+    return this.#index.search(text, { limit, mayRead, ...(vector && { vector }) }).map((found) => found.key)
   }
 
   /**
@@ -460,11 +449,11 @@ export function readMemoryFile(entry: StoredEntry): {
   }
 }
 
-/** Returns the agent that wrote the newest field. The node that computed the embedding does not count as an author. */
+/** Returns the agent that wrote the newest field. Whoever computed an embedding does not count as an author. */
 function writerOf(entry: StoredEntry): string | undefined {
   let last: Sibling | undefined
   for (const [path, siblings] of entry.cells(record.id).all()) {
-    if (path === vectorPath) continue
+    if (path === vectorPath || path.startsWith(embeddingsName, 1)) continue
     for (const sibling of siblings) if (last === undefined || sibling.time > last.time) last = sibling
   }
   return last?.agent

@@ -33,7 +33,7 @@ import { phaseOf } from '../../tasks/task-state.ts'
 import { graceMs, rendezvousRank } from '../../base/rendezvous.ts'
 import type { NodeCore } from '../../node/driver/node-core-interface.ts'
 import type { EntryScans } from '../../node/storage/entry-scans.ts'
-import { NonRetryableError } from '../../node/egress/call-endpoint.ts'
+import { NonRetryableError } from '../../egress/call-endpoint.ts'
 import type { NodeHooks } from '../../node/hooks.ts'
 import { truncateText, type DetectorBody, type FactSource } from './endpoints.ts'
 import type { Reason } from '../rules/finding.ts'
@@ -43,7 +43,7 @@ import { conflictsOf } from '../protocol.ts'
 /** Unfinished detector tasks that one node adds for the writes to one entry. Untuned. */
 export const maxGroupTasks = 4
 /** The facts with which a new fact is compared, and so the detector calls that it costs. Untuned. */
-export const maxNeighbours = 6
+export const maxNeighbours = 4
 
 /**
  * How often pending groups are examined. Writes within one interval are examined together. This constant and the limit

@@ -6,11 +6,11 @@
  * The type parameter `Kind` says whether a handle belongs to an embedded node or to a client. Applications see these
  * classes only under aliases with `Kind` filled in, such as `RecordHandle<T>` and `ClientRecord<T>`.
  */
-import type { Arguments } from '../types/argument-validators.ts'
+import type { Arguments } from '../type-helpers/argument-validators.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { AuthoredText, NamedVersion } from '../crdt-type-interface.ts'
-import type { BudgetState, BudgetValue } from '../types/budget.ts'
+import type { BudgetState, BudgetValue } from '../types/budget/budget.ts'
 import type { ClaimState } from '../types/claim.ts'
 import type { TypeName } from '../types/all-types.ts'
 import { hold, type Held, type HoldOptions, type Work } from './with-claim.ts'

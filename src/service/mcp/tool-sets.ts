@@ -17,14 +17,18 @@ export interface McpOffer {
 }
 
 interface LoadedToolSet extends Omit<ToolSet, 'list'> {
+  readonly name: string
   readonly tools: readonly Tool[]
+  /** The space that the client has selected as `SET:SPACE`. */
+  readonly selectedSpace: string | undefined
 }
 
 const coreSets: Readonly<Record<string, ToolSet>> = {
   records: {
     list: async () => (await import('./record-tools.ts')).recordTools,
-    use: 'Read a record before you change it.',
+    use: 'Read a record before you change it. If a write is right only while other entries stay as you read them, such as a policy, name them in dependsOn.',
   },
+  counter: { list: async () => (await import('./counter-tools.ts')).counterTools },
   log: { list: async () => (await import('./log-tools.ts')).logTools },
 }
 
@@ -38,15 +42,47 @@ export function availableToolSets(plugins: readonly McpSource[]): ReadonlyMap<st
   return sets
 }
 
-/** Loads the sets in a comma-separated list of names, and the extensions of all plugins. */
+/** Loads the sets in a comma-separated list, each `SET` or `SET:SPACE`, and the extensions of all plugins. */
 export async function loadMcpOffer(plugins: readonly McpSource[], names: string = 'records'): Promise<McpOffer> {
   const available = availableToolSets(plugins)
-  const load = async (name: string): Promise<LoadedToolSet> => {
+  const load = async (selection: string): Promise<LoadedToolSet> => {
+    const [, name = selection, space] = /^(.*?):(.+)$/.exec(selection) ?? []
     const set = available.get(name)
-    if (set !== undefined) return { ...set, tools: await set.list() }
-    const choices = [...available.keys()].join(', ')
-    throw new SkeinError('invalid_argument', `unknown tool set ${name}: must be one of ${choices}`)
+    if (set === undefined) {
+      const choices = [...available.keys()].join(', ')
+      throw new SkeinError('invalid_argument', `unknown tool set ${name}: must be one of ${choices}`)
+    }
+    if (space !== undefined && set.space === undefined)
+      throw new SkeinError('invalid_argument', `the tool set ${name} takes its space from SKEIN_SPACE or ?space=`)
+    return { ...set, name, selectedSpace: space, tools: await set.list() }
   }
   const sets = await Promise.all([...new Set(names.split(','))].map(load))
   return { sets, extensions: await Promise.all(plugins.flatMap((plugin) => plugin.loadMcp?.() ?? [])) }
+}
+
+/**
+ * Returns the tools of each set, with their default space. A set with its own space keeps it, unless `sessionSpace` can
+ * only be meant for that set. If that space holds data of the set, the tools fail rather than guess, because the user
+ * may have meant to keep that data apart.
+ */
+export function placeTools(
+  sets: McpOffer['sets'],
+  sessionSpace: string | undefined,
+): readonly { readonly tools: readonly Tool[]; readonly space: string | undefined }[] {
+  const hasOtherUse = sets.some((set) => set.space === undefined)
+  return sets.map(({ name, tools, space, selectedSpace, hasDataIn }) => {
+    if (selectedSpace !== undefined) return { tools, space: selectedSpace }
+    if (space === undefined || sessionSpace === undefined || sessionSpace === space || !hasOtherUse)
+      return { tools, space: sessionSpace }
+    const guard = (tool: Tool): Tool => ({
+      ...tool,
+      async run(context, input) {
+        if ((await hasDataIn?.(sessionSpace, context.read.bind(context))) !== true) return tool.run(context, input)
+        const choices = `${name}:${sessionSpace} to use it, or ${name}:${space} for the one that all clients share`
+        const message = `the space ${sessionSpace} has its own ${name}: an operator must name the tool set as ${choices}`
+        throw new SkeinError('invalid_argument', message)
+      },
+    })
+    return { tools: tools.map(guard), space: undefined }
+  })
 }

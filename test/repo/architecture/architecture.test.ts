@@ -34,7 +34,7 @@ describe('the source tree', () => {
     const directories = layers.flatMap(({ path }) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? [])
     const order = directories.filter((directory, index) => directory !== directories[index - 1])
     expect(order.join(' ')).toBe(
-      `base crdt wire gossip replica anti-entropy store transport node service ${featureNames.join(' ')} open entry-points`,
+      `base rich-text crdt wire gossip replica anti-entropy store transport egress node service ${featureNames.join(' ')} open entry-points`,
     )
     expect(layers.filter(({ path }) => !existsSync(join(root, path)))).toEqual([])
     const existing = new Set(tracked.flatMap((path) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? []))
@@ -66,7 +66,7 @@ describe('injected faults', () => {
     ['src/base/encoding/bytes.ts', `export const size = 1\n`],
     ['src/crdt/version-vector.ts', `import { size } from '../base/encoding/bytes.ts'\nexport const dot = size\n`],
     [
-      'src/crdt/types/text.ts',
+      'src/crdt/types/text/text.ts',
       `import { inflateSync } from 'node:zlib'\nimport * as Y from 'yjs'\nexport { inflateSync, Y }\n`,
     ],
     ['src/replica/space.ts', `import { dot } from '../crdt/version-vector.ts'\nexport const space = dot\n`],
@@ -147,7 +147,7 @@ describe('injected faults', () => {
     [
       'a run-time import that the layer does not list',
       'src/gossip/swim.ts',
-      `import '../crdt/types/text.ts'`,
+      `import '../crdt/types/text/text.ts'`,
       'src/gossip/swim.ts:1 [layers]',
     ],
     [
