@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { expect, test, vi } from 'vitest'
+import { beforeEach, expect, test, vi } from 'vitest'
 import { createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
@@ -26,6 +26,11 @@ function hurry(fleet: Fleet): void {
 
 const fleetAt = (start: string, arbiter?: Arbiter) =>
   new Fleet(start, { network: new MemoryNetwork(), openStore: openMemoryStore, arbiter })
+
+// The first node imports most of the sources, which can take longer than a test has until its first scheduled run.
+beforeEach(async () => {
+  await (await fleetAt('2026-03-30T00:00Z').open()).close()
+})
 
 const weekdays = '0 9 * * 1-5'
 const berlin = { timeZone: 'Europe/Berlin' }
