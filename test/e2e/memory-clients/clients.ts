@@ -154,8 +154,10 @@ export async function commandLine(node: string): Promise<MemoryClient> {
   const run = async (...words: string[]): Promise<Readonly<Record<string, unknown>>> => {
     const environment = { SKEIN_NODE: node, SKEIN_AGENT: 'shell' }
     const { code, out, err } = await skein(['memory', ...words, '--json'], { environment })
-    if (code !== 0) throw new Error(err)
-    return JSON.parse(out) as Readonly<Record<string, unknown>>
+    const answer = JSON.parse(out) as Readonly<Record<string, unknown>>
+    // `remove` exits with 1, and lists what it did not find, if an earlier attempt has already removed the fact.
+    if (code !== 0 && !('removed' in answer)) throw new Error(`${out}${err}`)
+    return answer
   }
   return {
     name: 'command line',
@@ -167,10 +169,7 @@ export async function commandLine(node: string): Promise<MemoryClient> {
       )
     },
     async remove(_about, text) {
-      // The command exits with 1 if an earlier attempt already removed the fact.
-      await run('remove', ids.get(text) ?? '').catch((error: Error) => {
-        if (error.message !== '') throw error
-      })
+      await run('remove', ids.get(text) ?? '')
     },
     find: async (about) => textsOf((await run('search', about, '--limit', String(maxResults)))['memories'] as never),
     close: async () => undefined,
