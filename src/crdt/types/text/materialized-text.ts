@@ -526,11 +526,6 @@ export function ydoc(cells: Cells): Y.Doc {
   return doc
 }
 
-/** Returns the record of which agent wrote which content. It is valid until the entry changes. */
-export function authorsOf(cells: Cells): Authorship {
-  return materializeText(cells).authors
-}
-
 export function stateVectorOf(cells: Cells): Uint8Array {
   return yjs().encodeStateVector(materializeText(cells).doc)
 }

@@ -5,7 +5,7 @@ import { Replica, unread } from '../../../../test/support/crdt/types/documents.t
 import { prng } from '../../../base/prng.ts'
 import type { Delta } from '../../delta.ts'
 import { materializeDocument } from '../../type-helpers/materialized-document.ts'
-import { authorsOf, MaterializedText, stateAsUpdate, ydoc } from './materialized-text.ts'
+import { MaterializedText, materializeText, stateAsUpdate, ydoc } from './materialized-text.ts'
 import { text } from './text.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 
@@ -47,8 +47,10 @@ class Node extends Replica<string> {
     const runs: [string | undefined, string][] = []
     for (let item = this.copy.root._start; item !== null; item = item.right) {
       if (item.deleted) continue
+      const spans = materializeText(this.cells).authors.spans(item.id.client)
       for (const [offset, unit] of (item.content.getContent() as string[]).entries()) {
-        const agent = authorsOf(this.cells).agentAt(item.id.client, item.id.clock + offset)
+        const at = item.id.clock + offset
+        const agent = spans.find(({ clock, end }) => clock <= at && at < end)?.agent
         const last = runs.at(-1)
         if (last !== undefined && last[0] === agent) last[1] += unit
         else runs.push([agent, unit])
@@ -137,7 +139,7 @@ describe('memory', () => {
     expect(stored - 5 * 150_000).toBeLessThan(250_000)
     a.evict()
     expect(Buffer.compare(stateAsUpdate(a.cells), Y.encodeStateAsUpdate(ada.doc))).toBe(0)
-    expect(authorsOf(a.cells).spans(7)).toEqual([{ agent: 'ada', clock: 0, end: 255 }])
+    expect(materializeText(a.cells).authors.spans(7)).toEqual([{ agent: 'ada', clock: 0, end: 255 }])
   })
 
   test('JSON is estimated at a few times its encoded size', () => {
@@ -161,7 +163,7 @@ describe('authors', () => {
     a.update('ada', ada.append('three '))
     a.evict()
     a.append('planner', 'four')
-    const authors = authorsOf(a.cells)
+    const { authors } = materializeText(a.cells)
     expect([...authors.clients()].map((client) => authors.ownerOf(client) ?? '').sort()).toEqual([
       'ada',
       'coder',

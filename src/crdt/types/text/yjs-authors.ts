@@ -8,7 +8,6 @@
  * content is attributed to its sender, unless the owner has delivered it too.
  */
 import { none } from '../../../base/collections/short-lists.ts'
-import { firstIndex } from '../../../base/collections/binary-search.ts'
 import { intersect, subtract, union, type Range, type Ranges } from './clock-ranges.ts'
 
 /** States that an agent delivered these clock values of a client. */
@@ -61,15 +60,6 @@ export class Authorship {
   /** Undefined if the client is unknown, or if its content was compacted without a table of authors. */
   ownerOf(client: number): string | undefined {
     return this.#claims.get(client)?.[0]?.agent
-  }
-
-  /** The agent whose content the document has under this id, if known. */
-  agentAt(client: number, clock: number): string | undefined {
-    const contains = ({ ranges }: Claim): boolean => {
-      const range = ranges[firstIndex(ranges.length, (at) => (ranges[at] as Range).end > clock)]
-      return range !== undefined && range.clock <= clock
-    }
-    return this.#claims.get(client)?.find(contains)?.agent
   }
 
   /** Returns the parts of all claims that lie within `content`. */
