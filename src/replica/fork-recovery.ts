@@ -22,7 +22,7 @@
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { cellKey } from '../crdt/change-set.ts'
-import { hasDot, rootPath, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
+import { hasDot, hasExpired, rootPath, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
 import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import { bytesToWrite, decodeDelta, type Delta } from '../crdt/delta.ts'
 import { maxNoteUpdates } from '../crdt/entry-notes.ts'
@@ -157,9 +157,7 @@ export function recoverFromFork(
     const isLost: IsLost = (dot) => onLosingBranch(dot) || !covers(space.vector, dot)
     const losing = beyond.filter(({ delta }) => isLost(delta))
     const lost = cells.flatMap(({ key, name, siblings }): LostSibling[] => {
-      const removed = siblings.filter(
-        (candidate) => isLost(candidate) && (candidate.expires === 0 || candidate.expires > nowMs),
-      )
+      const removed = siblings.filter((candidate) => isLost(candidate) && !hasExpired(candidate, nowMs))
       const sibling = winningSibling(name.charCodeAt(0), removed)
       return sibling === undefined ? [] : [{ key, name, sibling }]
     })

@@ -4,7 +4,7 @@
  * the disk, compacts the store's files, and then records in the space that it is done. The node also records completion
  * in a local row, so that a data directory restored from an older backup repeats the purge.
  */
-import { SkeinError } from '../../base/errors.ts'
+import { isBusy, SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { decodeValue } from '../../base/encoding/msgpack.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
@@ -258,7 +258,7 @@ export class Purges implements NodeHooks {
       await this.#node.store.compact()
       for (const name of names) this.#behindScan.delete(name)
     } catch (error) {
-      if (error instanceof SkeinError && error.code === 'busy') for (const name of names) this.#behindScan.add(name)
+      if (isBusy(error)) for (const name of names) this.#behindScan.add(name)
       throw error
     }
   }
