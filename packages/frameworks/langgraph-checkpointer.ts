@@ -35,8 +35,8 @@ import type {
   PendingWrite,
   SerializerProtocol,
 } from '@langchain/langgraph-checkpoint'
-import { SkeinError } from '@skein/core/base'
-import { binaryString, fromBinaryString, fromUtf8 } from '@skein/core/primitives'
+import { base64Of, bytesOf, SkeinError } from '@skein/core/base'
+import { fromUtf8 } from '@skein/core/primitives'
 import type { ClientSpace, ClientTransaction, HoldOptions, Work } from '@skein/client'
 import {
   LongTexts,
@@ -611,11 +611,11 @@ export class SkeinSaver extends BaseCheckpointSaver {
 
   async #serialize(value: unknown): Promise<Serialized> {
     const [type, bytes] = await this.serde.dumpsTyped(value)
-    return [type, type === 'json' ? fromUtf8(bytes) : btoa(binaryString(bytes))]
+    return [type, type === 'json' ? fromUtf8(bytes) : base64Of(bytes)]
   }
 
   async #deserialize([type, text]: Serialized): Promise<unknown> {
-    return this.serde.loadsTyped(type, type === 'json' ? text : fromBinaryString(atob(text)))
+    return this.serde.loadsTyped(type, type === 'json' ? text : bytesOf(text))
   }
 }
 

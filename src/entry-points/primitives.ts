@@ -18,7 +18,6 @@ export {
   compareUtf8,
   concatBytes,
   equalBytes,
-  fromBinaryString,
   fromUtf8,
   toHex,
   utf8,
