@@ -2,6 +2,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import type { SkeinError } from '../../base/errors.ts'
 import { openNode } from '../../open/open.ts'
 import { TaskIndex } from '../task-index.ts'
+import type { Outcome } from '../task-queue-interface.ts'
 import { createWorker } from '../../../packages/worker/index.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
@@ -206,6 +207,30 @@ test('S-25, FS-12: an agent that keeps failing is paused for that task name, and
     /After consecutive failures, this node has paused tasks of this name for ann/,
   )
   expect(await node.space('shop').as({ agent: 'bob' }).tasks.next(['refund'])).toMatchObject({ id: 'refund/5' })
+})
+
+test('a burst of resets pauses effects for 30 s at a time, until one trial succeeds, and escalates none', async () => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const { tasks } = node.space('shop')
+  const ids = [0, 1, 2, 3, 4].map((order) => `refund/${order}`)
+  const run = async (outcome: Outcome): Promise<void> => {
+    const { id = '', attempt = '' } = (await tasks.next(['refund'], { waitMs: 20_000 })) ?? {}
+    await tasks.finish(id, attempt, outcome)
+  }
+  const reset = { error: 'fetch failed (ECONNRESET)' }
+  for (const id of ids) await tasks.add(id, { input: null, effect: { idempotencyWindowMs: 86_400_000 } })
+  for (const _ of ids) await run(reset)
+
+  // One failed trial is enough for another pause.
+  for (let pause = 0; pause < 4; pause++) {
+    expect((await tasks.list({})).breakers).toMatchObject([{ name: 'refund', state: 'open' }])
+    clock.passedMs += 30_000
+    await run(reset)
+  }
+
+  clock.passedMs += 30_000
+  for (const _ of ids) await run({ result: null })
+  expect((await tasks.list({ state: 'done' })).tasks).toHaveLength(ids.length)
 })
 
 test('`latest` lists the most recently completed tasks first, with titles, however many others exist', async () => {

@@ -27,7 +27,11 @@ const maxDelayMs = 200
 export class Provider implements AsyncDisposable {
   readonly #orders = new Map<string, Order>()
   readonly #random: Prng
-  /** It keeps idle connections: closing one can race with a request, which would be a fault that the case did not plan. */
+  /**
+   * It keeps idle connections. Otherwise, after this process has stalled for 6 s, their timeouts fire before it reads the
+   * requests that arrived meanwhile, and all of those fail with ECONNRESET. Five such failures open the circuit breaker
+   * of a task name. A planned fault then fails the trial, and two pauses outlast the time that the checker allows.
+   */
   readonly #server = createServer({ keepAliveTimeout: 0 }, (request, response) => this.#handle(request, response))
   #made = 0
 
