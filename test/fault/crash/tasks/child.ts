@@ -179,7 +179,11 @@ async function serve({ dir, agent, advertise, join, provider }: ChildConfig): Pr
       const occupy = (): void => pbkdf2('', '', 200_000, 64, 'sha512', occupy)
       for (let thread = 0; thread < diskThreads; thread++) occupy()
       steps.set(struck.id, 'struck')
-      await effectOf(struck.id)({ id: struck.id })
+      await effectOf(struck.id)({ id: struck.id }).catch((error: unknown) => {
+        // On a busy host, the lease can expire while the attempt waits for the disk, and then the call is never made.
+        if ((error as { readonly code?: unknown }).code !== 'task_escalated') throw error
+        process.kill(process.pid, 'SIGKILL')
+      })
       return never
     },
     async work() {
