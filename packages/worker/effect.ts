@@ -110,10 +110,16 @@ export async function runEffect<Input, Result, Tx>(
   return { isUnknown: true, error: `the provider accepted the call at ${since}, but no receipt has arrived` }
 }
 
-/** Returns the message of any thrown value, even one that cannot be converted to a string. */
+/**
+ * Returns the message of any thrown value, even one that cannot be converted to a string. The code of its cause follows,
+ * because `fetch` reports every network error as "fetch failed". The cause's message is omitted: the text is replicated,
+ * and an application may have wrapped the error to hide a secret.
+ */
 export function errorText(error: unknown): string {
   try {
-    return error instanceof Error ? error.message : String(error)
+    if (!(error instanceof Error)) return String(error)
+    const { code } = Object(error.cause) as { readonly code?: unknown }
+    return typeof code === 'string' && !error.message.includes(code) ? `${error.message} (${code})` : error.message
   } catch {
     return 'an error without a message'
   }

@@ -1,3 +1,5 @@
+import { once as event } from 'node:events'
+import { createServer, type AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { connect } from '../client/connect-from-node.ts'
@@ -53,6 +55,18 @@ test('[EF1] a call without a response is retried with the same key, and every ca
     { receipt: 're_1', result: { id: 're_1' } },
   ])
   expect(bank.refunds).toHaveLength(1)
+})
+
+test('an attempt whose connection is reset records the code of the cause', async () => {
+  await using provider = createServer((socket) => socket.once('data', () => socket.resetAndDestroy()))
+  await event(provider.listen(0, '127.0.0.1'), 'listening')
+  await using it = await setUp({}).open()
+  const pay = createWorker(it.node.space('shop')).task('pay', {
+    key: (order: string) => order,
+    run: async () => (await fetch(`http://127.0.0.1:${(provider.address() as AddressInfo).port}`)).status,
+    once: {},
+  })
+  await expect(pay('o-1')).rejects.toThrow('Attempt 1 by ann has an unknown outcome: fetch failed (ECONNRESET)')
 })
 
 test('[EF2] after a definite rejection, the next attempt uses a new key', async () => {

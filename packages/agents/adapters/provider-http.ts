@@ -91,10 +91,9 @@ async function tryCall({
     const waitMs = 1_000 * Number(response.headers.get('retry-after') ?? waitS)
     return { problem: message, status, ...(waitMs > 0 && { waitMs }) }
   } catch (error) {
-    const cause = error instanceof Error ? error.cause : undefined
-    const { code } = Object(cause) as { readonly code?: unknown }
-    const isUnsent = connectErrorCodes.includes(code)
-    return { problem: cause === undefined ? errorText(error) : `${errorText(error)}: ${errorText(cause)}`, isUnsent }
+    if (!(error instanceof Error) || error.cause === undefined) return { problem: errorText(error), isUnsent: false }
+    const { code } = Object(error.cause) as { readonly code?: unknown }
+    return { problem: `${error.message}: ${errorText(error.cause)}`, isUnsent: connectErrorCodes.includes(code) }
   }
 }
 
