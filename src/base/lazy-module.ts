@@ -3,6 +3,14 @@ import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 
 /**
+ * A module could not be loaded, and a later try may succeed. Node rejects a synchronous load while an `import()` of the
+ * same module is under way. It is not a `SkeinError`, which callers take as a verdict on their input.
+ */
+export class ModuleLoadError extends Error {
+  override readonly name = 'ModuleLoadError'
+}
+
+/**
  * Returns a function that loads the module at the URL from `resolve` once, and returns it.
  *
  * `resolve` must call `import.meta.resolve` with a literal. For a package, that names the module that `import` would
@@ -12,5 +20,11 @@ import { fileURLToPath } from 'node:url'
  */
 export function lazyModule<Module>(resolve: () => string): () => Module {
   let loaded: Module | undefined
-  return () => (loaded ??= createRequire(import.meta.url)(fileURLToPath(resolve())) as Module)
+  return () => {
+    try {
+      return (loaded ??= createRequire(import.meta.url)(fileURLToPath(resolve())) as Module)
+    } catch (cause) {
+      throw new ModuleLoadError(`cannot load the code of texts and documents: ${String(cause)}`, { cause })
+    }
+  }
 }

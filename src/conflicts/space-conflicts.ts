@@ -3,6 +3,7 @@ import { firstItems, none } from '../base/collections/short-lists.ts'
 import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { asList, type Fields } from '../base/encoding/value.ts'
 import { SkeinError } from '../base/errors.ts'
+import { ModuleLoadError } from '../base/lazy-module.ts'
 import { limits } from '../base/limits.ts'
 import { isSystemKey, idOfTask, isPolicyAgent, systemAgent } from '../base/reserved-keys.ts'
 import { sameDot } from '../crdt/cell-model-and-merge.ts'
@@ -428,8 +429,15 @@ export class SpaceConflicts {
     }
     dependents.step()
     for (const row of firstItems(rows.dirty, maxRowsPerStep)) {
-      const transition = this.index.refresh(row, wallMs)
-      if (transition !== undefined) this.#report(transition, wallMs)
+      try {
+        const transition = this.index.refresh(row, wallMs)
+        if (transition !== undefined) this.#report(transition, wallMs)
+      } catch (error) {
+        if (!(error instanceof ModuleLoadError)) throw error
+        // Without its mark, the row would count as free of conflicts.
+        rows.dirty.add(row)
+        return retryMs
+      }
     }
     isWritable &&= record()
     if (this.#retention.size > 0) isWritable &&= tryWrite(() => this.#retention.step(wallMs)) === undefined

@@ -78,3 +78,41 @@ test('a process that first meets documents through its peers, or in a restored d
     await node.close()`)
   expect(restored).toEqual(['yes', { title: 'Launch' }])
 })
+
+test.each(['yjs', 'hocuspocus'])('a node serves its first text while the endpoint %s is loading', async (endpoint) => {
+  const value = await run(`
+    const { openNode } = await import('${src}index.ts')
+    const { allEndpoints } = await import('${src}documents/operations/sync/all-endpoints.ts')
+    const node = await openNode({ memory: true })
+    const loading = allEndpoints.${endpoint}()
+    node.space('s').text('note').insert(0, 'yes')
+    await loading
+    console.log(JSON.stringify(node.space('s').text('note').get().value))
+    await node.close()`)
+  expect(value).toBe('yes')
+})
+
+test('a conflict is not missed because Yjs failed to load when its edits arrived', async () => {
+  await using ada = await openNode({ memory: true, agent: 'ada', listen: 'ws://127.0.0.1:0' })
+  await using bob = await openNode({ memory: true, agent: 'bob', listen: 'ws://127.0.0.1:0' })
+  await ada.space('s').text('note').insert(0, 'yes')
+  await bob.space('s').text('note').insert(0, 'no')
+  const seeds = JSON.stringify([ada, bob].flatMap((node) => node.status().addresses))
+  const count = await run(`
+    import { registerHooks } from 'node:module'
+    let failures = 0
+    const hooks = registerHooks({
+      resolve(specifier, context, next) {
+        if (specifier === 'yjs') throw new Error('failure ' + ++failures)
+        return next(specifier, context)
+      },
+    })
+    const { openNode } = await import('${src}index.ts')
+    const node = await openNode({ memory: true, join: ${seeds} })
+    while (failures === 0) await new Promise((done) => setTimeout(done, 20))
+    hooks.deregister()
+    await node.synced()
+    console.log((await Array.fromAsync(node.conflicts.list())).length)
+    await node.close()`)
+  expect(count).toBe(1)
+})
