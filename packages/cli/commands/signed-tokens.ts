@@ -85,7 +85,9 @@ export const signedTokenCommands: readonly Command[] = [
       const [subject] = call.args
       const id = call.text('token-id')
       if ((subject === undefined) === (id === undefined)) throw new UsageError('give either AGENT or --token-id')
-      const data = await call.client().call('revokeJwt', id === undefined ? { subject: subject ?? '' } : { id })
+      const data = await call
+        .client()
+        .call('revokeJwt', id === undefined ? { subject: subject ?? '' } : { tokenId: id })
       const revoked = id === undefined ? `the tokens issued to ${subject} so far` : `token ${id}`
       if (data.unconfirmed.length === 0) return { data, text: `Revoked ${revoked}.` }
       const pending = `Not confirmed by ${data.unconfirmed.join(', ')}, which may accept it until they catch up.`

@@ -222,6 +222,13 @@ test.each(['/v1/stream', '/mcp?suffix=a'])('an upgrade of %s that overlaps a shu
   await expect(once(socket, 'open')).rejects.toThrow('503')
 })
 
+test('a client of the stream revokes one token', async () => {
+  await using it = await serve()
+  await using admin = await connect({ node: it.url, token: jwt({ sub: 'operator', grants: ['admin'] }) })
+  expect(await admin.call('revokeJwt', { tokenId: 'first' })).toEqual({ unconfirmed: [] })
+  expect([await it.statusOf(jwt({ jti: 'first' })), await it.statusOf(jwt({ jti: 'second' }))]).toEqual([401, 200])
+})
+
 test('a revocation on one node ends the streams on another, and binds a node that joins later', async () => {
   await using a = await serve({ listen: 'ws://127.0.0.1:0' })
   const join = a.node.status().addresses
@@ -230,7 +237,7 @@ test('a revocation on one node ends the streams on another, and binds a node tha
   const [first, second] = [jwt({ jti: 'first' }), jwt({ jti: 'second' })]
   const admin = jwt({ sub: 'operator', grants: ['admin'] })
   const events = await fetch(`${b.url}/v1/watch?space=tasks`, { headers: bearer(first) })
-  expect((await a.send(admin, 'POST', '/v1/jwt/revocations', { id: 'first' })).body).toEqual({ unconfirmed: [] })
+  expect((await a.send(admin, 'POST', '/v1/jwt/revocations', { tokenId: 'first' })).body).toEqual({ unconfirmed: [] })
   expect([await b.statusOf(first), await b.statusOf(second)]).toEqual([401, 200])
   await expect(events.text()).rejects.toThrow('terminated')
 

@@ -13,12 +13,12 @@ export const signedTokenOperations = [
   operation({
     name: 'revokeJwt',
     http: 'POST /v1/jwt/revocations',
-    body: ['id', 'subject'],
+    body: ['tokenId', 'subject'],
     summary: 'Revokes one signed token, or all that an agent was issued so far, on every node.',
     permission: 'admin',
     repeat: 'never',
     parameters: object({
-      'id?': { ...string, description: 'The `jti` claim of the token.' },
+      'tokenId?': { ...string, description: 'The `jti` claim of the token.' },
       'subject?': { ...string, description: 'The agent in the `sub` claim. Tokens issued later are valid.' },
       'timeoutMs?': timeoutMs,
     }),
@@ -29,10 +29,10 @@ export const signedTokenOperations = [
       },
     }),
     codes: ['invalid_argument', 'not_held'],
-    async run(service, _caller, { id, subject, timeoutMs: waitMs = defaultTimeoutMs }) {
+    async run(service, _caller, { tokenId: id, subject, timeoutMs: waitMs = defaultTimeoutMs }) {
       if ((id === undefined) === (subject === undefined))
-        throw new SkeinError('invalid_argument', 'exactly one of id and subject must be given')
-      const name = checkName(id ?? subject, 'id or subject', limits.agentBytes)
+        throw new SkeinError('invalid_argument', 'exactly one of tokenId and subject must be given')
+      const name = checkName(id ?? subject, 'tokenId or subject', limits.agentBytes)
       const receipt = revoke(service.node, id === undefined ? { agent: name } : { id: name }, Date.now())
       await receipt.durable
       try {
