@@ -229,8 +229,8 @@ export const agentOperations = [
     ...ofAgent,
     body: ['reason'],
     summary: 'Places a hold that stops an agent or pauses its reconciliation. A hold overrides the manifest.',
-    // The same hold from two nodes would be two concurrent writes.
-    repeat: 'same-node',
+    // The node cannot recognize a resent request, which would undo a later release.
+    repeat: 'never',
     parameters: object({ ...inSpace, hold: oneOf(holdNames), ...authorship }),
     response: holds,
     codes: missing,
@@ -241,7 +241,7 @@ export const agentOperations = [
     http: 'DELETE /v1/agents/{space}/{id}/holds/{hold}',
     ...ofAgent,
     summary: 'Releases a hold. Releasing `stop` also cancels a deletion in progress.',
-    repeat: 'same-node',
+    repeat: 'never',
     parameters: object({ ...inSpace, hold: oneOf(holdNames), ...authorship }),
     response: holds,
     codes: missing,

@@ -91,13 +91,7 @@ export const numberedWrites: ReadonlySet<unknown> = new Set([
 ])
 
 /** The writes that a node recognizes by their other arguments. */
-export const sameNodeWrites: ReadonlySet<unknown> = new Set([
-  'beginTask',
-  'compensateTask',
-  'holdAgent',
-  'releaseAgent',
-  'releaseTask',
-])
+export const sameNodeWrites: ReadonlySet<unknown> = new Set(['beginTask', 'compensateTask', 'releaseTask'])
 
 /** The changes whose repetition depends on an optional argument. */
 export const conditionalChanges: ReadonlyMap<unknown, ConditionalRepetition> = new Map([

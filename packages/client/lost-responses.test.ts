@@ -93,6 +93,31 @@ test('[RS1] concurrent writes for a task are applied once, although its node rec
   expect(counter.get().value).toBe(11)
 })
 
+test.each([
+  { name: 'holdAgent', later: 'DELETE', isHeld: false },
+  { name: 'releaseAgent', later: 'PUT', isHeld: true },
+] as const)('$name is not resent, since that would undo a later $later', async ({ name, later, isHeld }) => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using proxy = await startProxy(it.server.port)
+  await using client = await connect({ node: proxy.url })
+  const manifests = [
+    { plan: 'pro', runtime: { image: 'assistant:1.4', memory: '512MiB' } },
+    { agent: 'ada', tenant: 'acme', plan: 'pro' },
+  ]
+  expect(await it.request('POST', '/v1/agents/cloud', { body: { manifests } })).toMatchObject({ status: 200 })
+  const hasHold = (): boolean => it.node.space('cloud').record('hold/agent/ada').get().value?.['stop'] !== undefined
+  await it.request(later, '/v1/agents/cloud/ada/holds/stop')
+  proxy.deaf = true
+  const outcome = client.call(name, { space: 'cloud', name: 'ada', hold: 'stop' }).then(
+    () => 'resent',
+    ({ code }: SkeinError) => code,
+  )
+  while (hasHold() === isHeld) await new Promise((resolve) => setTimeout(resolve, 5))
+  await it.request(later, '/v1/agents/cloud/ada/holds/stop')
+  proxy.cut()
+  expect([await outcome, hasHold()]).toEqual(['outcome_unknown', isHeld])
+})
+
 test('a retried deletion of a space does not delete a new one of the same name', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using proxy = await startProxy(it.server.port)
