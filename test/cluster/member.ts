@@ -104,6 +104,7 @@ export class TestMember extends ProcessMember {
       command: [
         ...(namespace === undefined ? [] : ['ip', 'netns', 'exec', namespace]),
         node,
+        ...preload('../support/resolve-sources.ts'),
         ...(this.alteration === undefined ? [] : preload('altered.ts')),
         ...(hasAdjustableClock ? preload('clock.ts') : []),
         ...args,

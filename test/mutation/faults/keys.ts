@@ -1,7 +1,7 @@
 /** Faults in admission and eviction, and in the limits on what a member or a party on the path can do. */
 import type { Fault } from '../fault.ts'
 
-const rules = ['src/node/security/admission.test.ts']
+const rules = ['src/node/security/admission.slow.test.ts']
 const rotation = ['test/integration/node/eviction.test.ts']
 const containment = ['test/integration/node/bounded-damage.test.ts']
 

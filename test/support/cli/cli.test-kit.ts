@@ -6,6 +6,8 @@ import { join } from 'node:path'
 export const binPath: string = join(import.meta.dirname, '../../../bin/skein.js')
 export const agentsBinPath: string = join(import.meta.dirname, '../../../bin/skein-agents.js')
 
+const preload = ['--import', new URL('../resolve-sources.ts', import.meta.url).href]
+
 export interface CliResult {
   readonly code: number | null
   readonly out: string
@@ -30,7 +32,7 @@ function clean({ environment, cwd }: RunOptions): Record<string, string | undefi
 export function skein(words: readonly string[], options: RunOptions = {}): Promise<CliResult> {
   const { cwd, input } = options
   return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [options.bin ?? binPath, ...words], {
+    const child = spawn(process.execPath, [...preload, options.bin ?? binPath, ...words], {
       env: clean(options),
       stdio: ['pipe', 'pipe', 'pipe'],
       ...(cwd !== undefined && { cwd }),
@@ -76,7 +78,7 @@ export async function daemon(words: readonly string[], options: RunOptions = {})
   const free = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', '--http-auth', 'none'].filter(
     (word, at, all) => !words.includes(at % 2 === 0 ? word : (all[at - 1] ?? '')),
   )
-  const child = spawn(process.execPath, [options.bin ?? binPath, 'up', '--json', ...free, ...words], {
+  const child = spawn(process.execPath, [...preload, options.bin ?? binPath, 'up', '--json', ...free, ...words], {
     env: clean(options),
     stdio: ['ignore', 'pipe', 'pipe'],
     ...(options.cwd !== undefined && { cwd: options.cwd }),
