@@ -58,6 +58,8 @@ class Adapter extends WebSocketClientAdapter {
     if (this.isStopped) return
     super.connect(...args)
     this.socket?.addEventListener('close', ({ code }) => void this.closeCodes.push(code))
+    // The adapter removes its own listener before it closes a socket, which is an error during a handshake.
+    this.socket?.addEventListener('error', () => undefined)
   }
 
   override receiveMessage(bytes: Uint8Array): void {
