@@ -9,13 +9,13 @@ import { cardOf, listedConflictOf } from './cards.ts'
 import type { Call } from './checks/entry-model.ts'
 import type { Fields, History, ListedConflict, ListedEntry, Listing, Result } from './history.ts'
 import type { TestMember } from './member.ts'
-import { budgets, claimMs, claims, counters, sets, space as spaceName } from './workload.ts'
+import { budgets, claimMs, claims, counters, sets } from './workload.ts'
 
 const maxBurstCalls = 4
 /** The probability that an agent sends a further burst to the same entry. */
 const continueShare = 0.55
 const accountPrefix = 'account/'
-const longLog = 'log/long'
+export const longLog = 'log/long'
 /** Enough for the log's directory to need a second level, and for a transfer to take it in several steps. */
 const longLogItems = 200
 const longItemBytes = 2_000
@@ -25,8 +25,8 @@ function burst<T>(random: Prng, call: () => T): T[] {
   return Array.from({ length: 1 + random.below(maxBurstCalls) }, call)
 }
 
-/** Calls of every type on a new entry. Many are rejected or change nothing, depending on the calls before them. */
-export async function usePrivateEntry(caller: Caller): Promise<void> {
+/** Calls of every type on a new entry, whose key it returns. Many are rejected or change nothing, depending on the calls before them. */
+export async function usePrivateEntry(caller: Caller): Promise<string> {
   const { random } = caller
   const key = `private/${caller.unique()}`
   const type = random.pick(entryTypes)
@@ -42,6 +42,14 @@ export async function usePrivateEntry(caller: Caller): Promise<void> {
     if (random.chance(0.4)) calls.push(caller.do({ f: 'read-private', key }, read))
     await Promise.all(calls)
   } while (random.chance(continueShare) && (await caller.think()))
+  return key
+}
+
+/** Uses a new entry and deletes it, so that the space gets a longer past and no more data. */
+export async function useScratchEntry(caller: Caller): Promise<void> {
+  const key = await usePrivateEntry(caller)
+  const call = { type: 'any', op: 'delete' } as const
+  await caller.do({ f: 'call', key, call }, async (space) => ({ changed: await send(space, key, call).changed }))
 }
 
 const entryTypes = ['register', 'record', 'counter', 'set', 'flag', 'log', 'list', 'text', 'doc'] as const
@@ -127,7 +135,7 @@ export async function fillLongLog({ index, run, handle }: TestMember, history: H
   const append = async (number: number): Promise<void> => {
     const item = `past.${number}`.padEnd(longItemBytes, '.')
     const id = history.invoke('reader', index, run, { f: 'append', key: longLog, item })
-    await handle.space(spaceName).log(longLog).append(item)
+    await handle.space(history.space).log(longLog).append(item)
     history.end(id, 'ok', {})
   }
   await Promise.all(Array.from({ length: longLogItems }, (_, number) => append(number)))
@@ -149,33 +157,10 @@ const sharedCalls: readonly Activity[] = [
       elements: (await space.set(key).get()).value.map(String),
     }))
   },
-  (caller) => {
-    const [key, by] = [caller.random.pick(counters), 1 + caller.random.below(5)]
-    return caller.do({ f: 'incr', key, by }, (space) => noResult(space.counter(key).incr(by)))
-  },
-  (caller) => {
-    const { random } = caller
-    const [key, item] = [random.chance(0.4) ? longLog : `log/${random.below(8)}`, caller.unique()]
-    return caller.do({ f: 'append', key, item }, (space) => noResult(space.log(key).append(item)))
-  },
-  (caller) => {
-    const { random } = caller
-    const [key, to, amount] = [random.pick(accounts), random.pick(accounts), 1 + random.below(100)]
-    const isInvalid = random.chance(0.25)
-    return caller.do({ f: 'transfer', key, to, amount, isInvalid }, (space) => {
-      const receipt = space.transact((tx) => {
-        tx.counter(key).incr(-amount)
-        tx.counter(to).incr(amount)
-        if (isInvalid) tx.list('empty').remove(0)
-      })
-      return noResult(receipt)
-    })
-  },
-  (caller) =>
-    caller.do({ f: 'read-accounts', key: accountPrefix }, async (space) => {
-      const rows = await Array.fromAsync(space.entries({ prefix: accountPrefix }))
-      return { balances: Object.fromEntries(rows.map(({ key, value }) => [key, Number(value)])) }
-    }),
+  increment,
+  appendItem,
+  transfer,
+  readAccounts,
   (caller) => {
     const { random } = caller
     const [key, amount] = [random.pick(budgets), 1 + random.below(8)]
@@ -183,6 +168,38 @@ const sharedCalls: readonly Activity[] = [
     return caller.do({ f, key, amount }, (space) => noResult(space.budget(key)[f](amount)))
   },
 ]
+
+export function increment(caller: Caller): Promise<unknown> {
+  const [key, by] = [caller.random.pick(counters), 1 + caller.random.below(5)]
+  return caller.do({ f: 'incr', key, by }, (space) => noResult(space.counter(key).incr(by)))
+}
+
+export function appendItem(caller: Caller): Promise<unknown> {
+  const { random } = caller
+  const [key, item] = [random.chance(0.4) ? longLog : `log/${random.below(8)}`, caller.unique()]
+  return caller.do({ f: 'append', key, item }, (space) => noResult(space.log(key).append(item)))
+}
+
+export function transfer(caller: Caller): Promise<unknown> {
+  const { random } = caller
+  const [key, to, amount] = [random.pick(accounts), random.pick(accounts), 1 + random.below(100)]
+  const isInvalid = random.chance(0.25)
+  return caller.do({ f: 'transfer', key, to, amount, isInvalid }, (space) => {
+    const receipt = space.transact((tx) => {
+      tx.counter(key).incr(-amount)
+      tx.counter(to).incr(amount)
+      if (isInvalid) tx.list('empty').remove(0)
+    })
+    return noResult(receipt)
+  })
+}
+
+export function readAccounts(caller: Caller): Promise<unknown> {
+  return caller.do({ f: 'read-accounts', key: accountPrefix }, async (space) => {
+    const rows = await Array.fromAsync(space.entries({ prefix: accountPrefix }))
+    return { balances: Object.fromEntries(rows.map(({ key, value }) => [key, Number(value)])) }
+  })
+}
 
 export async function holdClaim(caller: Caller): Promise<void> {
   const [key, owner] = [caller.random.pick(claims), caller.unique()]
@@ -205,15 +222,15 @@ function listedEntryOf(entry: NonNullable<Awaited<ReturnType<Space['read']>>>): 
 }
 
 /** Lists everything except the claims and budgets, whose values depend on the time and on the node. */
-export async function listAll(client: SkeinClient): Promise<Listing> {
+export async function listAll(client: SkeinClient, space: string): Promise<Listing> {
   const isCompared = (key: string): boolean => !claims.includes(key) && !budgets.includes(key)
   const entries: Record<string, ListedEntry> = {}
   const conflicts: Record<string, ListedConflict> = {}
-  for await (const entry of client.space(spaceName).entries()) {
+  for await (const entry of client.space(space).entries()) {
     if (isCompared(entry.key)) entries[entry.key] = listedEntryOf(entry)
   }
   for (const state of ['open', 'closed'] as const) {
-    for await (const conflict of client.conflicts.list({ space: spaceName, state })) {
+    for await (const conflict of client.conflicts.list({ space, state })) {
       if (conflict.keys.every(isCompared)) conflicts[cardOf(conflict)] = listedConflictOf(conflict)
     }
   }

@@ -12,7 +12,6 @@ import type { WatchEvent } from '../../src/index.ts'
 import type { Activity, Caller, Space } from './caller.ts'
 import type { TestCluster } from './cluster.ts'
 import type { History, Outcome, Result, Work } from './history.ts'
-import { space } from './workload.ts'
 
 /** The maximum pause of a lane between two bursts of calls. */
 const maxThinkMs = 400
@@ -21,32 +20,69 @@ const abortedShare = 0.03
 const maxAbortMs = 40
 /** After the faults, a node answers as soon as it is dialled again, which may take 10 s. */
 const responseTimeoutMs = 30_000
-const watchedPrefix = 'note-'
+export const watchedPrefix = 'note-'
 
-export interface AgentSettings {
+export interface ConnectionSettings {
   readonly number: number
   readonly name: string
   readonly connect: (options: NonNullable<Parameters<typeof connect>[0]>) => Promise<SkeinClient>
-  readonly lanes: number
   /** Its nodes, in the order in which it tries them. */
   readonly nodes: readonly number[]
   /** How long a call waits for a node. */
   readonly timeoutMs: number
+}
+
+/** An agent's client. It outlives the rounds of a run, and may work in several spaces at once. */
+export class Connection {
+  readonly settings: ConnectionSettings
+  /** The node of the newest connection. */
+  place = { node: 0, run: 0 }
+  state = 'disconnected'
+  #client: SkeinClient | undefined
+
+  constructor(settings: ConnectionSettings) {
+    this.settings = settings
+  }
+
+  get client(): SkeinClient {
+    if (this.#client === undefined) throw new Error(`${this.settings.name} has not been connected`)
+    return this.#client
+  }
+
+  async open(cluster: TestCluster): Promise<void> {
+    const { number, name, nodes, timeoutMs, connect: open } = this.settings
+    const members = nodes.map((node) => cluster.member(node))
+    this.#client = await open({
+      node: await Promise.all(members.map((member) => cluster.clientLinks.addressOf(number, member))),
+      agent: name,
+      timeoutMs,
+      onEvent: (event) => {
+        this.state = event.kind
+        const member = event.kind === 'connected' ? members.find(({ id }) => id === event.node) : undefined
+        if (member !== undefined) this.place = { node: member.index, run: member.run }
+      },
+    })
+  }
+
+  async close(): Promise<void> {
+    await this.#client?.close({ timeoutMs: 0 }).catch(() => undefined)
+  }
+}
+
+export interface Workload {
+  readonly lanes: number
   readonly activities: readonly Activity[]
   /** Runs again and again on a further lane, and makes its own pauses. */
   readonly routine?: Activity
 }
 
+/** Works in the space of one history. */
 export class Agent implements Caller {
   readonly name: string
   readonly random: Prng
-  readonly #settings: AgentSettings
-  readonly #cluster: TestCluster
+  readonly #connection: Connection
+  readonly #workload: Workload
   readonly #history: History
-  #client: SkeinClient | undefined
-  /** The node of the newest connection. */
-  #place = { node: 0, run: 0 }
-  #state = 'disconnected'
   #names = 0
   #isStopped = false
   #lanes: Promise<unknown> = Promise.resolve()
@@ -55,17 +91,20 @@ export class Agent implements Caller {
   readonly #stopWatching = new AbortController()
   #watching: Promise<unknown> = Promise.resolve()
 
-  constructor(settings: AgentSettings, cluster: TestCluster, history: History, random: Prng) {
-    this.name = settings.name
+  constructor(connection: Connection, workload: Workload, history: History, random: Prng) {
+    this.name = connection.settings.name
     this.random = random
-    this.#settings = settings
-    this.#cluster = cluster
+    this.#connection = connection
+    this.#workload = workload
     this.#history = history
   }
 
   get client(): SkeinClient {
-    if (this.#client === undefined) throw new Error(`${this.name} has not been started`)
-    return this.#client
+    return this.#connection.client
+  }
+
+  get space(): string {
+    return this.#history.space
   }
 
   get nowMs(): number {
@@ -73,24 +112,8 @@ export class Agent implements Caller {
   }
 
   async start(): Promise<void> {
-    const { number, lanes, nodes, timeoutMs, activities, routine } = this.#settings
-    const members = nodes.map((node) => this.#cluster.member(node))
-    const ids = members.map(({ id }) => id)
-    this.#client = await this.#settings.connect({
-      node: await Promise.all(members.map((member) => this.#cluster.clientLinks.addressOf(number, member))),
-      agent: this.name,
-      timeoutMs,
-      onEvent: (event) => {
-        this.#state = event.kind
-        const member = event.kind === 'connected' ? members[ids.indexOf(event.node)] : undefined
-        if (member !== undefined) this.#place = { node: member.index, run: member.run }
-      },
-    })
-    const watch = this.client
-      .space(space)
-      .watch({ prefix: watchedPrefix, values: true, signal: this.#stopWatching.signal })
-    this.#watching = this.#follow(watch).catch((error: unknown) => error)
-    await watch.ready
+    const { lanes, activities, routine } = this.#workload
+    await this.#watch()
     const runLane = async (): Promise<void> => {
       while (await this.think()) await this.random.pick(activities)(this)
     }
@@ -107,15 +130,15 @@ export class Agent implements Caller {
   async stop(): Promise<string[]> {
     this.#isStopped = true
     const isLate = sleep(responseTimeoutMs, undefined, { ref: false }).then(
-      () => `${this.name} still waits for a call, and is ${this.#state}`,
+      () => `${this.name} still waits for a call, and is ${this.#connection.state}`,
     )
     const problem = await Promise.race([this.#lanes, isLate])
     return typeof problem === 'string' ? [problem] : []
   }
 
-  async close(): Promise<void> {
+  /** Starts no further activity, and does not wait for those that run. */
+  abandon(): void {
     this.#isStopped = true
-    await this.#client?.close({ timeoutMs: 0 }).catch(() => undefined)
   }
 
   unique(): string {
@@ -128,17 +151,31 @@ export class Agent implements Caller {
   }
 
   async do(work: Work, call: (space: Space) => PromiseLike<Result | undefined>): Promise<Result | undefined> {
-    const id = this.#history.invoke(this.name, this.#place.node, this.#place.run, work)
-    const handle = this.client.space(space)
+    const id = this.#history.invoke(this.name, this.#connection.place.node, this.#connection.place.run, work)
+    const handle = this.client.space(this.space)
     const signal = this.random.chance(abortedShare) && AbortSignal.timeout(this.random.below(maxAbortMs))
     try {
       const result = (await call(signal === false ? handle : handle.as({ signal }))) ?? {}
-      this.#history.end(id, 'ok', { result, ...this.#place })
+      this.#history.end(id, 'ok', { result, ...this.#connection.place })
       return result
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
-      this.#history.end(id, outcomeOf(error), { reason: error.code, ...this.#place })
+      this.#history.end(id, outcomeOf(error), { reason: error.code, ...this.#connection.place })
       return undefined
+    }
+  }
+
+  /** An impatient client may give up on a node that is busy. */
+  async #watch(): Promise<void> {
+    const { signal } = this.#stopWatching
+    for (const endMs = performance.now() + responseTimeoutMs; ; await sleep(100)) {
+      const watch = this.client.space(this.space).watch({ prefix: watchedPrefix, values: true, signal })
+      this.#watching = this.#follow(watch).catch((error: unknown) => error)
+      try {
+        return await watch.ready
+      } catch (error) {
+        if (!(error instanceof SkeinError && error.retryable) || performance.now() > endMs) throw error
+      }
     }
   }
 
@@ -153,7 +190,7 @@ export class Agent implements Caller {
   /** Reads the watched registers into the map. Returns false if no node could answer. */
   async #readWatched(values: Map<string, unknown>): Promise<boolean> {
     try {
-      for await (const { key, value } of this.client.space(space).entries({ prefix: watchedPrefix }))
+      for await (const { key, value } of this.client.space(this.space).entries({ prefix: watchedPrefix }))
         values.set(key, value)
       return true
     } catch (error) {
@@ -182,6 +219,6 @@ export class Agent implements Caller {
 }
 
 /** A caller believes the reference, which says of each error code whether the call changed anything. */
-function outcomeOf({ code }: SkeinError): Outcome {
+export function outcomeOf({ code }: Pick<SkeinError, 'code'>): Outcome {
   return errorTable[code].state === 'unchanged' ? 'fail' : 'info'
 }

@@ -16,7 +16,7 @@ export interface Alteration {
   /** The check of the `cluster` suite that must detect it. */
   readonly check?: Check
   /** The kind of run that has that check, if it is not a campaign. */
-  readonly only?: 'linearizability' | 'outages'
+  readonly only?: 'linearizability' | 'outages' | 'endurance'
   /** Two winners may both be confirmed at any time. A campaign must pass all other checks, except `check`. */
   readonly breaksTurns?: true
   readonly edits: readonly Edit[]
@@ -43,6 +43,12 @@ function throwing(when: 'before' | 'after', condition: string, code: string): Ed
   const from = when === 'before' ? 'let written: readonly [Receipt<unknown>, Result]' : 'const applied = request.turn'
   const to = `if (${condition}) throw new SkeinError('${code}', 'injected')\n${from}`
   return { file: 'src/service/entries/writes.ts', from, to }
+}
+
+/** Runs a statement before each write to an entry. */
+function beforeWrites(statement: string): Edit {
+  const from = 'let written: readonly [Receipt<unknown>, Result]'
+  return { file: 'src/service/entries/writes.ts', from, to: `${statement}\n${from}` }
 }
 
 export const alterations: Readonly<Record<string, Alteration>> = {
@@ -360,6 +366,48 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       { file: 'src/service/entries/request-turn.ts', from: 'if (!isConditional &&', to: 'if (false &&' },
       { file: 'src/coordination/conditional-call.ts', from: 'based.has(operation.key) ||', to: 'true ||' },
     ],
+  },
+  'lost-edit': {
+    description: 'acknowledges some edits of a document over MCP without making them',
+    check: 'items',
+    only: 'endurance',
+    edits: [
+      {
+        file: 'src/documents/operations/document-tools.ts',
+        from: "await context.write('op', write)",
+        to: "if (Math.random() < 0.8) await context.write('op', write)",
+      },
+    ],
+  },
+  'lost-task': {
+    description: 'acknowledges some tasks without adding them',
+    check: 'task',
+    only: 'endurance',
+    edits: [
+      {
+        file: 'src/tasks/operations/task-operations.ts',
+        from: 'const added = await tasks.add(task,',
+        to: 'const added = Math.random() < 0.1 || await tasks.add(task,',
+      },
+    ],
+  },
+  'kept-member': {
+    description: 'keeps a host in the roster after it was forgotten',
+    check: 'members',
+    only: 'endurance',
+    edits: [{ file: 'src/node/fleet/peer-status.ts', from: 'this.#retire(forgotten)', to: '' }],
+  },
+  'memory-leak': {
+    description: 'keeps a buffer for each write',
+    check: 'memory',
+    only: 'endurance',
+    edits: [beforeWrites(';(globalThis.leaked ??= []).push(Buffer.alloc(20_000, 1))')],
+  },
+  'disk-leak': {
+    description: 'adds to a file in its data directory with each write',
+    check: 'disk',
+    only: 'endurance',
+    edits: [beforeWrites("process.getBuiltinModule('node:fs').appendFileSync('data/trace', Buffer.alloc(20_000))")],
   },
   'early-saved': {
     description: 'tells an editor that a key is saved as soon as it is relayed',

@@ -8,6 +8,8 @@ export type Space = ReturnType<SkeinClient['space']>
 
 export interface Caller {
   readonly client: SkeinClient
+  /** The name of the space in which it works. */
+  readonly space: string
   readonly random: Prng
   readonly nowMs: number
   /** Returns a name that no agent has used before. */

@@ -17,7 +17,6 @@ import { ifAnswered, noResult, type Activity, type Caller, type Space } from './
 import type { TestCluster } from './cluster.ts'
 import type { CardChoice, Fields, FieldValue, History, ListedConflict, Recipient, Result } from './history.ts'
 import type { TestMember } from './member.ts'
-import { space as spaceName } from './workload.ts'
 
 /** Each kind gets a new card at this interval. Agents write the last few, and any that is in conflict. */
 const cardIntervalMs = 3_000
@@ -30,8 +29,7 @@ const removedShares: Readonly<Record<string, number>> = { card: 0.1, order: 0.25
 /** How often a reviewer removes what is in conflict. */
 const tidiedShares: Readonly<Record<string, number>> = { card: 0.2, order: 0.5 }
 const cardFields = ['owner', 'status', 'note']
-const hotIntervalMs = 100
-const planKey = 'hot/plan.'
+export const planKey = 'hot/plan.'
 /** In each round, all hosts but one leave a hidden value. A field keeps 64. */
 const overfillRounds = 50
 /** Long enough for all hosts to write before any of their writes arrives. */
@@ -93,7 +91,7 @@ async function write(caller: Caller, key: string): Promise<unknown> {
   if (random.chance(0.35)) return caller.do({ f: 'set', key, fields: changed }, (space) => send(space, changed))
 
   const keys = kind === 'refund' ? [key, recentCard(caller, 'ticket')] : [key]
-  const reads = await ifAnswered(Promise.all(keys.map((each) => client.space(spaceName).record(each).get())))
+  const reads = await ifAnswered(Promise.all(keys.map((each) => client.space(caller.space).record(each).get())))
   if (reads === undefined || (random.chance(0.3) && !(await caller.think()))) return undefined
   const read: Fields = reads[0]?.value ?? {}
   // Many agents send back fields as they have read them.
@@ -124,7 +122,7 @@ async function betweenReads(space: Space, key: string, send: () => PromiseLike<u
 /** Reads an open conflict, often writes to its card, and decides if the card is of a kind for that. */
 export async function reviewCard(caller: Caller): Promise<void> {
   const { random, client } = caller
-  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: spaceName })))
+  const open = await ifAnswered(Array.fromAsync(client.conflicts.list({ space: caller.space })))
   const keysByKind = Map.groupBy((open ?? []).map(cardOf), (key) => key.split('/')[0])
   const kinds = reviewedKinds.filter((each) => keysByKind.has(each))
   if (kinds.length === 0) return
@@ -135,11 +133,11 @@ export async function reviewCard(caller: Caller): Promise<void> {
   if (random.chance(tidiedShares[kind] ?? 0)) return void (await remove(caller, key))
   if (random.chance(0.6)) await write(caller, key)
   else if (random.chance(0.7))
-    await ifAnswered(noResult(client.space(spaceName).record(key).set({ seenAt: caller.nowMs })))
+    await ifAnswered(noResult(client.space(caller.space).record(key).set({ seenAt: caller.nowMs })))
   if (random.chance(0.3) && !(await caller.think())) return
   if (kind === 'draft') {
     const choice = { kind: random.pick(['keep-first', 'keep-last'] as const) }
-    const options = { space: spaceName, prefix: key, choice, agent: 'bulk' }
+    const options = { space: caller.space, prefix: key, choice, agent: 'bulk' }
     await caller.do({ f: 'decide-all', key }, () => noResult(client.conflicts.resolveAll(options)))
     // Shows what this decision, or the policy, has discarded.
     await review(caller, key, 'closed')
@@ -153,7 +151,7 @@ export async function reviewCard(caller: Caller): Promise<void> {
 async function review(caller: Caller, key: string, state: Conflict['state']): Promise<Conflict | undefined> {
   let conflict: Conflict | undefined
   await caller.do({ f: 'review', key }, async () => {
-    const listed = await Array.fromAsync(caller.client.conflicts.list({ space: spaceName, prefix: key, state }))
+    const listed = await Array.fromAsync(caller.client.conflicts.list({ space: caller.space, prefix: key, state }))
     conflict = listed.find((each) => cardOf(each) === key)
     return conflict && { conflict: listedConflictOf(conflict) }
   })
@@ -169,7 +167,7 @@ async function decide(caller: Caller, key: string, conflict: Conflict): Promise<
   const fields = { [random.pick(shown.values).field]: caller.unique() }
   const choice = random.pick<CardChoice>([...picks, ...picks, { kind: 'keep-both' }, { kind: 'correct', fields }])
   const correction = { kind: 'write', operations: [{ key, type: 'record', op: 'set', fields }] } as const
-  const options = { space: spaceName, revision, choice: choice.kind === 'correct' ? correction : choice }
+  const options = { space: caller.space, revision, choice: choice.kind === 'correct' ? correction : choice }
   const send = (): Promise<undefined> => noResult(client.conflicts.resolve(id, options))
   return (await caller.do({ f: 'decide', key, shown, choice }, send)) !== undefined
 }
@@ -177,6 +175,11 @@ async function decide(caller: Caller, key: string, conflict: Conflict): Promise<
 /** Cards that never stop changing, as a plan that all agents share. Their writes are local, and collide without any fault. */
 export class HotCards {
   readonly #keys = [planKey]
+  readonly #intervalMs: number
+
+  constructor(intervalMs: number) {
+    this.#intervalMs = intervalMs
+  }
 
   /**
    * Makes the first card collide until it has more hidden values than a field may keep, so that the faults meet a full
@@ -187,7 +190,7 @@ export class HotCards {
     for (const from of hosts) for (const to of hosts) network.set(from.index, to.index, { delayMs: overfillDelayMs })
     for (let round = 0; round < overfillRounds; round++) {
       const update = async ({ index, run, handle }: TestMember): Promise<void> => {
-        const card = await handle.space(spaceName).as({ local: true }).record(planKey).get()
+        const card = await handle.space(history.space).as({ local: true }).record(planKey).get()
         const fields = { status: `overfill-${index}.${round}` }
         const work = { f: 'update', key: planKey, read: card.value ?? {}, fields } as const
         const id = history.invoke(`overfill-${index}`, index, run, work)
@@ -215,15 +218,15 @@ export class HotCards {
   /** Updates each hot card and one of the others, at the same moment as the other agents. */
   readonly write: Activity = async (caller) => {
     const untilTick = (offsetMs: number): Promise<void> =>
-      sleep(hotIntervalMs - ((caller.nowMs + offsetMs) % hotIntervalMs))
+      sleep(this.#intervalMs - ((caller.nowMs + offsetMs) % this.#intervalMs))
     const update = async (key: string): Promise<void> => {
-      const card = await ifAnswered(caller.client.space(spaceName).as({ local: true }).record(key).get())
+      const card = await ifAnswered(caller.client.space(caller.space).as({ local: true }).record(key).get())
       await untilTick(0)
       if (card === undefined) return
       const fields = { status: caller.unique() }
       await caller.do({ f: 'update', key, read: card.value ?? {}, fields }, () => noResult(card.update(fields)))
     }
-    await untilTick(hotIntervalMs / 4)
+    await untilTick(this.#intervalMs / 4)
     await Promise.all([...this.#keys, contestedCard(caller)].map(update))
   }
 }

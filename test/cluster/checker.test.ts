@@ -7,6 +7,7 @@ import { expect, test } from 'vitest'
 import { alterations } from './alterations.ts'
 import { check, type Verdict } from './checker.ts'
 import type { Call } from './checks/entry-model.ts'
+import { resources, type Sample, type Usage } from './checks/resources.ts'
 import { guarantees } from './guarantees.ts'
 import type {
   CardChoice,
@@ -15,6 +16,7 @@ import type {
   ListedConflict,
   ListedDecision,
   ListedEntry,
+  ListedTask,
   Listing,
   Outcome,
   ReadBound,
@@ -566,6 +568,80 @@ test('finds a later write that a policy undoes, or a pick that was not shown tha
   const keptLast = closed(disputed('a', 'c', 'd'), { agent: 'policy:last', side: 'd' })
   expect(found([...race, later, rival, ...cardEnds({ owner: 'd' }, keptLast)])).toEqual([])
   for (const agent of ['policy:first', 'bulk']) expect(unattended(later, agent, 'a')).toEqual(['later write'])
+})
+
+test('finds an item of a document or a log that is lost, repeated, invented or back from its deletion', () => {
+  const edit = (ms: number, outcome: Outcome, change: { inserts?: string; deletes?: string }): Line => [
+    ms,
+    1,
+    0,
+    outcome,
+    { f: 'edit', key: 'd', ...change },
+  ]
+  const writes: Line[] = [
+    [1, 1, 0, 'ok', { f: 'append', key: 'd', item: 'kept' }],
+    edit(3, 'ok', { inserts: 'old' }),
+    edit(5, 'ok', { inserts: 'new', deletes: 'old' }),
+    edit(7, 'info', { inserts: 'unknown', deletes: 'new' }),
+    edit(9, 'fail', { inserts: 'rejected', deletes: 'kept' }),
+  ]
+  const shows = (elements: string[], syncedMs = 20): string[] =>
+    found([...writes, [30, 1, 1, 'ok', { f: 'read-items', key: 'd' }, { elements }, { syncedMs }]])
+  expect([shows(['kept', 'new']), shows(['kept', 'unknown']), shows(['kept', 'old'], 5), shows([], 1)].flat()).toEqual(
+    [],
+  )
+  for (const elements of [['new'], ['kept', 'kept'], ['kept', 'old'], ['kept', 'rejected'], ['kept', 'invented']])
+    expect(shows(elements), elements.join()).toEqual(['items'])
+})
+
+test('finds a task that is lost, unfinished, rejected, or done with a result that no worker reported', () => {
+  const ends = (outcome: Outcome, task?: ListedTask): string[] =>
+    found([
+      [1, 1, 0, outcome, { f: 'add-task', key: 't' }],
+      ...['a', 'b'].map((result): Line => [5, 0, 0, 'ok', { f: 'run-task', key: 't', result }]),
+      ...[0, 1].map((node): Line => [
+        9,
+        1,
+        node,
+        'ok',
+        { f: 'read-tasks', key: 'work' },
+        { tasks: task ? { t: task } : {} },
+        final,
+      ]),
+    ])
+  const done = { state: 'done', result: 'a' }
+  expect([ends('ok', done), ends('ok', { state: 'escalated' }), ends('info'), ends('fail')].flat()).toEqual([])
+  const wrong = [
+    ends('ok'),
+    ends('info', { state: 'running' }),
+    ends('fail', done),
+    ends('ok', { ...done, result: 'c' }),
+  ]
+  expect(wrong.flat()).toEqual(Array(4).fill('task'))
+})
+
+test('finds memory and disk that do not follow the data', () => {
+  const megabyte = 1e6
+  const limits = { cacheBytes: 8 * megabyte, retentionBytes: megabyte }
+  const idle: Usage = { node: 0, run: 1, retainedBytes: 0, peakBytes: 0, documentBytes: 0, diskBytes: 0 }
+  const over = (usage: (round: number) => Partial<Usage>, data?: (round: number) => Partial<Sample>): string[] => {
+    const samples = [0, 1, 2, 3, 4, 5].map((round) => ({
+      spaces: 1,
+      records: 0,
+      liveBytes: 0,
+      ...data?.(round),
+      nodes: [{ ...idle, ...usage(round) }],
+    }))
+    return [...new Set(resources(samples, limits).map((anomaly) => anomaly.check))]
+  }
+  const growing = (round: number): Partial<Usage> => ({ retainedBytes: round * 4 * megabyte })
+  expect(over(growing)).toEqual(['memory'])
+  expect(over(growing, (round) => ({ records: round * 20_000 }))).toEqual([])
+  expect(over((round) => ({ retainedBytes: round === 5 ? 50 * megabyte : 0 }))).toEqual([])
+  const peak = (): Partial<Usage> => ({ peakBytes: 400 * megabyte })
+  expect([over(peak), over(peak, () => ({ records: 1e6 }))]).toEqual([['memory'], []])
+  const disk = (): Partial<Usage> => ({ diskBytes: 10 * megabyte })
+  expect([over(disk), over(disk, () => ({ liveBytes: 6 * megabyte }))]).toEqual([['disk'], []])
 })
 
 test("every row of the README's table of guarantees has its checks, and an injected bug for one of them", () => {

@@ -11,13 +11,41 @@ import { endedConflicts, escalations, lostWrites, repeatedValues, sizes } from '
 import { equalListings, finalReads } from './checks/convergence.ts'
 import { undoneLaterWrites, staleDecisions } from './checks/decisions.ts'
 import { counters, setReads, sets } from './checks/durability.ts'
-import { operationsOf, type Anomaly, type CheckerSettings, type Count } from './checks/operations.ts'
+import { items, tasks } from './checks/lasting.ts'
+import { isOk, operationsOf, type Anomaly, type CheckerSettings, type Count } from './checks/operations.ts'
 import { availability, rejections, winners } from './checks/winners.ts'
-import type { Event } from './history.ts'
+import type { Event, Work } from './history.ts'
 
 export interface Verdict {
   readonly anomalies: readonly Anomaly[]
   readonly stats: Readonly<Record<string, number>>
+}
+
+/** A run in which some work never succeeds, or no call of some client, proves too little to pass. */
+export interface Expectations extends CheckerSettings {
+  readonly requiredWork: readonly Work['f'][]
+  readonly requiredClients: readonly string[]
+}
+
+export interface Judgement extends Verdict {
+  readonly problems: readonly string[]
+}
+
+export function judge(events: readonly Event[], expectations: Expectations): Judgement {
+  const verdict = check(events, expectations)
+  const succeeded = new Set(
+    operationsOf(events)
+      .filter(isOk)
+      .map(({ client }) => client),
+  )
+  const missingWork = expectations.requiredWork.filter((f) => verdict.stats[`ok: ${f}`] === undefined)
+  const problems = [
+    ...missingWork.map((f) => `no ${f} succeeded, so its checks judged nothing`),
+    ...expectations.requiredClients
+      .filter((name) => !succeeded.has(name))
+      .map((name) => `no call of ${name} succeeded`),
+  ]
+  return { ...verdict, problems }
 }
 
 export function check(events: readonly Event[], settings: CheckerSettings): Verdict {
@@ -54,6 +82,8 @@ export function check(events: readonly Event[], settings: CheckerSettings): Verd
     ...staleDecisions(operations, count),
     ...undoneLaterWrites(operations, count),
     ...budgets(operations),
+    ...items(operations),
+    ...tasks(operations, count),
   ]
   return { anomalies, stats }
 }

@@ -4,8 +4,10 @@
  */
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { SkeinClient } from '../../packages/client/index.ts'
 import { Cluster } from '../../packages/testing/cluster/cluster.ts'
+import { describeDivergence, differencesIn, divergentSpaces } from '../../packages/testing/cluster/convergence.ts'
 import type { Network, NodeEndpoint } from '../../packages/testing/cluster/network.ts'
 import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { Reaper } from '../../packages/testing/cluster/reaper.ts'
@@ -32,9 +34,13 @@ export interface TestClusterSettings {
   readonly transport?: TransportKind
   /** Enables `TestMember.skew`. */
   readonly hasAdjustableClocks?: boolean
+  /** Enables `TestMember.measureMemory`. */
+  readonly hasMemoryProbes?: boolean
   /** Returns further arguments for a node's `skein up`. */
   readonly args?: (index: number) => readonly string[]
 }
+
+const pollMs = 200
 
 export interface CommandOutput {
   readonly code: number
@@ -66,7 +72,15 @@ export class TestCluster extends Cluster<SkeinClient> {
 
   /** Prepares a cluster without starting its nodes, so that the test can first change their programs or directories. */
   static async open(settings: TestClusterSettings): Promise<TestCluster> {
-    const { home, random, alteration, transport = 'ws', hasAdjustableClocks = false, args } = settings
+    const {
+      home,
+      random,
+      alteration,
+      transport = 'ws',
+      hasAdjustableClocks = false,
+      hasMemoryProbes = false,
+      args,
+    } = settings
     const count = settings.count + (settings.hasGuest === true ? 1 : 0)
     const network =
       settings.network === 'namespaces' ? new Namespaces(count) : new Proxies(() => random.uint32() / 2 ** 32)
@@ -76,7 +90,12 @@ export class TestCluster extends Cluster<SkeinClient> {
       const options = { args: args?.(index) ?? [] }
       const namespace = network instanceof Namespaces ? network.nameOf(index) : undefined
       const config = { index, home: join(home, `node-${index}`), endpoint, joinToken, reaper, options }
-      return new TestMember(config, { alteration, namespace, hasAdjustableClock: hasAdjustableClocks })
+      return new TestMember(config, {
+        alteration,
+        namespace,
+        hasAdjustableClock: hasAdjustableClocks,
+        hasMemoryProbe: hasMemoryProbes,
+      })
     })
     return new TestCluster(members, settings.count, network, reaper, home, joinToken)
   }
@@ -119,6 +138,21 @@ export class TestCluster extends Cluster<SkeinClient> {
       return []
     } catch (error) {
       return [(error as Error).message]
+    }
+  }
+
+  /** The same for one space, while callers may go on writing to others. */
+  async spaceConvergenceProblems(space: string, timeoutMs: number): Promise<string[]> {
+    for (const endMs = performance.now() + timeoutMs; ; await sleep(pollMs)) {
+      const divergent = (await divergentSpaces(this.members)).find(({ name }) => name === space)
+      const stats = await Promise.all(this.members.map(({ handle }) => handle.conflicts.stats()))
+      const isEvaluated = stats.flat().every((each) => each.space !== space || each.pending === 0)
+      if (divergent === undefined && isEvaluated) return []
+      if (performance.now() < endMs) continue
+      const lines = divergent
+        ? describeDivergence(divergent, await differencesIn(divergent))
+        : ['conflicts are pending']
+      return [[`${space} did not converge within ${timeoutMs} ms`, ...lines].join('\n')]
     }
   }
 

@@ -4,7 +4,6 @@ import { SkeinError } from '../../src/base/errors.ts'
 import type { Prng } from '../../src/base/prng.ts'
 import type { Space } from './caller.ts'
 import type { History, Result, Swap } from './history.ts'
-import { space as spaceName } from './workload.ts'
 
 /** No claim expires during a run. */
 const claimMs = 3_600_000
@@ -33,7 +32,7 @@ export class Contender {
 
   /** Takes steps on four entries under the prefix: a claim, a record, and two records that are also deleted. */
   async contend(prefix: string, steps: number, local: boolean): Promise<void> {
-    const space = this.#client.space(spaceName).as({ local })
+    const space = this.#client.space(this.#history.space).as({ local })
     const activities = [
       () => this.#holdClaim(space, `${prefix}claim`),
       () => this.#writeRecord(space, `${prefix}kept`, 0),

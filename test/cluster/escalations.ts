@@ -1,5 +1,5 @@
 /** The notification target and the resolver of a campaign, and the wait for conflicts to reach them. */
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SkeinClient } from '../../packages/client/index.ts'
@@ -8,7 +8,6 @@ import { ifAnswered } from './caller.ts'
 import { cardOf, resolverName, type HotCards } from './cards.ts'
 import { isOk, of, operationsOf } from './checks/operations.ts'
 import type { History, Recipient } from './history.ts'
-import { space } from './workload.ts'
 
 /** Only ends a hang. A node that has restarted may postpone the notifications of older conflicts for a minute. */
 const timeoutMs = 90_000
@@ -25,7 +24,7 @@ echo '{ "choice": { "kind": "keep-both" } }'
 interface Request {
   readonly event: string
   readonly conflict?: Conflict
-  readonly conflicts?: readonly Pick<Conflict, 'keys'>[]
+  readonly conflicts?: readonly Pick<Conflict, 'space' | 'keys'>[]
 }
 
 /** One command serves as both. Unlike a webhook, it can be reached from a network namespace. */
@@ -33,12 +32,11 @@ export class Endpoints {
   /** The arguments of `skein up` that configure them. */
   readonly args: readonly string[]
   readonly #dir: string
-  readonly #readFiles = new Set<string>()
   readonly #reached = { target: new Set<string>(), resolver: new Set<string>() }
 
   constructor(dir: string) {
     const command = join(dir, 'endpoint')
-    mkdirSync(dir)
+    mkdirSync(join(dir, 'read'), { recursive: true })
     writeFileSync(command, script, { mode: 0o755 })
     this.#dir = dir
     this.args = [
@@ -49,15 +47,15 @@ export class Endpoints {
     ]
   }
 
-  hasReceived(recipient: 'target' | 'resolver', key: string): boolean {
+  hasReceived(recipient: 'target' | 'resolver', space: string, key: string): boolean {
     for (const file of readdirSync(this.#dir)) {
-      if (!file.endsWith('.json') || this.#readFiles.has(file)) continue
-      this.#readFiles.add(file)
+      if (!file.endsWith('.json')) continue
       const { event, conflict, conflicts = [] } = readRequest(join(this.#dir, file))
+      renameSync(join(this.#dir, file), join(this.#dir, 'read', file))
       for (const each of conflict === undefined ? conflicts : [conflict])
-        this.#reached[event === 'resolve' ? 'resolver' : 'target'].add(cardOf(each))
+        this.#reached[event === 'resolve' ? 'resolver' : 'target'].add(`${each.space} ${cardOf(each)}`)
     }
-    return this.#reached[recipient].has(key)
+    return this.#reached[recipient].has(`${space} ${key}`)
   }
 }
 
@@ -80,6 +78,7 @@ export async function awaitEscalations(
   endpoints: Endpoints,
   hotCards: HotCards,
 ): Promise<void> {
+  const { space } = history
   const isDecidedByPolicy = async (prefix: string): Promise<boolean> => {
     const lists = (['open', 'closed'] as const).map((state) =>
       ifAnswered(Array.fromAsync(client.conflicts.list({ space, prefix, state }))),
@@ -90,7 +89,7 @@ export async function awaitEscalations(
   const wait = async (to: Recipient, key: string): Promise<void> => {
     const id = history.invoke('reader', 0, 0, { f: 'escalate', key, to })
     for (const endMs = history.nowMs + timeoutMs; history.nowMs < endMs; await sleep(pollMs)) {
-      const hasArrived = to === 'policy' ? await isDecidedByPolicy(key) : endpoints.hasReceived(to, key)
+      const hasArrived = to === 'policy' ? await isDecidedByPolicy(key) : endpoints.hasReceived(to, space, key)
       if (hasArrived) return history.end(id, 'ok', {})
     }
     history.end(id, 'fail', { reason: 'timeout' })

@@ -57,6 +57,8 @@ const maxIsolationMs = 60_000
 const pollMs = 100
 const lastWritesMs = 700
 
+const restarts: ReadonlySet<Fault['kind']> = new Set(['kill', 'stop', 'partition and kill'])
+
 /** Less than the minute at which nodes reject each other. */
 export const maxSkewMs = 20_000
 
@@ -67,6 +69,8 @@ export interface PlanSettings {
   readonly teams: readonly (readonly number[])[]
   readonly lengthMs: number
   readonly withClocks: boolean
+  /** A host that is frozen where another would be restarted, so that its process lasts for the whole run. */
+  readonly survivor?: number | undefined
 }
 
 /** One life of the guest. It starts with an empty disk behind slow links, often to one host only, and is then interrupted. */
@@ -93,14 +97,16 @@ export function plan(random: Prng, settings: PlanSettings): Plan {
   return { lengthMs, faults: faults.sort((a, b) => a.atMs - b.atMs), lives }
 }
 
-function planHosts(random: Prng, { nodes, lengthMs, withClocks }: PlanSettings): PlannedFault[] {
+function planHosts(random: Prng, { nodes, lengthMs, withClocks, survivor }: PlanSettings): PlannedFault[] {
   const all = Array.from({ length: nodes }, (_, node) => node)
   const planned: PlannedFault[] = []
   const faultFreeFromMs = lengthMs > 2 * faultFreeMs ? Math.floor(lengthMs * 0.45) : Infinity
   for (let atMs = 1_500; atMs < lengthMs - 1_000; atMs += 500 + random.below(3_000)) {
     const forMs = 1_000 + random.below(6_000)
     if (atMs + forMs > faultFreeFromMs && atMs < faultFreeFromMs + faultFreeMs) continue
-    planned.push({ atMs, forMs, fault: drawFault(random, all, withClocks) })
+    const fault = drawFault(random, all, withClocks)
+    const endsSurvivor = 'node' in fault && fault.node === survivor && restarts.has(fault.kind)
+    planned.push({ atMs, forMs, fault: endsSurvivor ? { kind: 'pause', node: survivor } : fault })
   }
   return planned
 }
@@ -182,7 +188,11 @@ interface PeerView {
   readonly linked: boolean
 }
 
+/** Takes the guest out of the fleet. `lose` cuts it off and kills it. */
+export type Retirement = (lose: () => Promise<void>) => Promise<void>
+
 export class Nemesis {
+  readonly #retire: Retirement
   readonly #cluster: TestCluster
   readonly #history: History
   readonly stats: Map<string, number> = new Map<string, number>()
@@ -193,7 +203,8 @@ export class Nemesis {
   readonly #busy = new Set<number>()
   #endMs = 0
 
-  constructor(cluster: TestCluster, history: History) {
+  constructor(cluster: TestCluster, history: History, retire: Retirement = (lose) => lose()) {
+    this.#retire = retire
     this.#cluster = cluster
     this.#history = history
   }
@@ -225,7 +236,8 @@ export class Nemesis {
       this.#count('new node')
       this.#history.fault(`the guest loses its disk, and starts behind ${JSON.stringify(links)}`)
       // Its last writes reach no peer.
-      await this.#withNetworkFaults([isolation], () => sleep(lastWritesMs).then(() => cluster.kill(guest.index)))
+      const kill = (): Promise<void> => sleep(lastWritesMs).then(() => cluster.kill(guest.index))
+      await this.#retire(() => this.#withNetworkFaults([isolation], kill))
       guest.loseDisk()
       await this.#withNetworkFaults(links, async () => {
         await cluster.restart(guest.index)

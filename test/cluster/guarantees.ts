@@ -17,6 +17,7 @@ export const guarantees = {
     'set reads': 'A node never loses an element that it has shown or acknowledged.',
     counter:
       'A counter is the sum of the acknowledged additions, with or without unknown ones, and equal on all nodes.',
+    items: 'A node that has synced has each acknowledged item of a log or a document once, unless it was deleted.',
   },
   'Every answer is true': {
     'private entry': 'An entry that one client uses through one node answers as if the calls ran once, in their order.',
@@ -59,10 +60,18 @@ export const guarantees = {
   },
 } as const
 
+/** What the docs promise beyond that table, which only an endurance run puts at risk. */
+const enduranceChecks = {
+  task: 'An acknowledged task ends as escalated, or as done with a result that a worker reported.',
+  members: 'After the faults, every roster has the present hosts, and none that has left or was removed.',
+  memory: 'A node stays within the memory rule, and what it retains grows only with its data and its caches.',
+  disk: 'A data directory has no more than the live data and the logs that it retains.',
+} as const
+
 export type Guarantee = keyof typeof guarantees
-export type Check = { [Row in Guarantee]: keyof (typeof guarantees)[Row] }[Guarantee]
+export type Check = { [Row in Guarantee]: keyof (typeof guarantees)[Row] }[Guarantee] | keyof typeof enduranceChecks
 
 /** What each check requires. */
-export const checks = Object.fromEntries(Object.values(guarantees).flatMap((row) => Object.entries(row))) as Readonly<
-  Record<Check, string>
->
+export const checks = Object.fromEntries(
+  [...Object.values(guarantees), enduranceChecks].flatMap((row) => Object.entries(row)),
+) as Readonly<Record<Check, string>>

@@ -6,9 +6,11 @@
 import { closeSync, openSync, writeSync } from 'node:fs'
 import type { Call, Entry } from './checks/entry-model.ts'
 
+export const defaultSpace = 'work'
+
 export type Fields = Readonly<Record<string, unknown>>
 
-export type Work = SharedWork | AgentWork | CardWork | NewcomerWork | Swap
+export type Work = SharedWork | AgentWork | CardWork | NewcomerWork | LastingWork | Swap
 
 /** Work on the sets, counters, registers, claims and budgets that all callers share. */
 export type SharedWork =
@@ -110,6 +112,21 @@ export type NewcomerWork =
   | { readonly f: 'ready'; readonly key: string; readonly entries: number }
   | { readonly f: 'read-archive' | 'create'; readonly key: string }
 
+/** Work on the documents, logs and tasks that last for a whole endurance run. Each marker is inserted once. */
+export type LastingWork =
+  | { readonly f: 'edit'; readonly key: string; readonly inserts?: string; readonly deletes?: string }
+  /** Reads the markers of a document, or the items of a log. */
+  | { readonly f: 'read-items'; readonly key: string }
+  | { readonly f: 'add-task'; readonly key: string }
+  /** A worker has run the task, and is about to report this result. */
+  | { readonly f: 'run-task'; readonly key: string; readonly result: string }
+  | { readonly f: 'read-tasks'; readonly key: string }
+
+export interface ListedTask {
+  readonly state: string
+  readonly result?: unknown
+}
+
 /**
  * A write that replaces `from` by `to`, on the condition that the entry has not changed. Each value is written once. Null
  * stands for an absent record, or a free claim.
@@ -146,6 +163,7 @@ export interface Result {
   /** The values of a card that were hidden both just before a write and just after it. */
   readonly hidden?: readonly FieldValue[]
   readonly balances?: Readonly<Record<string, number>>
+  readonly tasks?: Readonly<Record<string, ListedTask>>
   readonly changed?: boolean
   readonly exists?: boolean
   readonly elements?: readonly string[]
@@ -218,7 +236,10 @@ export interface Fault {
 
 export type Event = Invoked | Ended | Fault
 
+/** What callers do in one space. */
 export class History {
+  readonly path: string
+  readonly space: string
   readonly events: Event[] = []
   readonly #startMs: number = performance.now()
   readonly #file: number
@@ -227,7 +248,9 @@ export class History {
   /** The minimum and maximum offset of the machine's wall clock from the monotonic clock. */
   readonly #aheadMs = { min: Infinity, max: -Infinity }
 
-  constructor(path: string) {
+  constructor(path: string, space: string = defaultSpace) {
+    this.path = path
+    this.space = space
     this.#file = openSync(path, 'w')
   }
 

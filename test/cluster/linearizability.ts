@@ -12,10 +12,9 @@ import { byKey, isOk, of, operationsOf, type Anomaly, type Of } from './checks/o
 import { availability, isRejection, rejections } from './checks/winners.ts'
 import { TestCluster, type TransportKind } from './cluster.ts'
 import { Contender } from './contender.ts'
-import { History } from './history.ts'
+import { defaultSpace as space, History } from './history.ts'
 import { healthyTimeoutMs } from './http.ts'
 import { Porcupine, type PorcupineResult } from './porcupine.ts'
-import { space } from './workload.ts'
 
 const nodes = 3
 const agents = 20

@@ -2,16 +2,17 @@
  * A node process of `skein/testing`, extended for Skein's own suites. It can run another version or patched sources, in
  * a network namespace or with a wrong clock. It can be paused, and it takes raw HTTP requests.
  */
-import { rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:http'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import {
   ProcessMember,
   type Launcher,
   type ProcessMemberConfig,
 } from '../../packages/testing/cluster/process-member.ts'
-import { httpRequest, type HttpEndpoint, type RequestOutcome } from './http.ts'
+import { healthyTimeoutMs, httpRequest, type HttpEndpoint, type RequestOutcome } from './http.ts'
 
 export const currentProgram: string = fileURLToPath(new URL('../../packages/cli/main.ts', import.meta.url))
 
@@ -20,6 +21,14 @@ export interface TestMemberSettings {
   /** The network namespace in which the node runs. */
   readonly namespace: string | undefined
   readonly hasAdjustableClock: boolean
+  readonly hasMemoryProbe: boolean
+}
+
+export interface Memory {
+  /** The heap and the buffers that are left after a garbage collection. */
+  readonly retainedBytes: number
+  /** The highest resident size since the process started. */
+  readonly peakBytes: number
 }
 
 export class TestMember extends ProcessMember {
@@ -85,6 +94,15 @@ export class TestMember extends ProcessMember {
     writeFileSync(this.#clockFile, String(offsetMs))
   }
 
+  async measureMemory(): Promise<Memory> {
+    const file = this.#memoryFile
+    rmSync(file, { force: true })
+    if (this.pid !== undefined) process.kill(this.pid, 'SIGUSR2')
+    for (const endMs = performance.now() + healthyTimeoutMs; !existsSync(file); await sleep(50))
+      if (performance.now() > endMs) throw new Error(`node ${this.index} did not report its memory`)
+    return JSON.parse(readFileSync(file, 'utf8')) as Memory
+  }
+
   loseDisk(): void {
     rmSync(this.dataDir, { recursive: true, force: true })
   }
@@ -96,7 +114,7 @@ export class TestMember extends ProcessMember {
   }
 
   protected override launcher(): Launcher {
-    const { namespace, hasAdjustableClock } = this.#settings
+    const { namespace, hasAdjustableClock, hasMemoryProbe } = this.#settings
     const { command, environment } = super.launcher(this.program)
     const [node = '', ...args] = command
     const preload = (file: string): string[] => ['--import', new URL(file, import.meta.url).href]
@@ -106,6 +124,7 @@ export class TestMember extends ProcessMember {
         node,
         ...(this.alteration === undefined ? [] : preload('altered.ts')),
         ...(hasAdjustableClock ? preload('clock.ts') : []),
+        ...(hasMemoryProbe ? preload('memory-probe.ts') : []),
         ...args,
       ],
       environment: {
@@ -114,8 +133,13 @@ export class TestMember extends ProcessMember {
         SKEIN_HTTP_AUTH: 'none',
         ...(this.alteration !== undefined && { TEST_ALTERATION: this.alteration }),
         ...(hasAdjustableClock && { TEST_CLOCK: this.#clockFile }),
+        ...(hasMemoryProbe && { TEST_MEMORY: this.#memoryFile }),
       },
     }
+  }
+
+  get #memoryFile(): string {
+    return join(this.home, 'memory.json')
   }
 
   get #clockFile(): string {

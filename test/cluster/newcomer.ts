@@ -8,7 +8,7 @@ import type { Prng } from '../../src/base/prng.ts'
 import type { Answer, History, Outcome, Work } from './history.ts'
 import type { RequestOutcome } from './http.ts'
 import type { TestMember } from './member.ts'
-import { reasonOf, sets, space } from './workload.ts'
+import { reasonOf, sets } from './workload.ts'
 
 const archive = 'archive'
 /** About 800 kB, so that a first catch-up over a slow link takes long enough to be interrupted. */
@@ -80,7 +80,7 @@ export class Newcomer {
   /** The write counts as acknowledged only if it has reached a peer, because the guest's disk will be lost. */
   #add(): Promise<void> {
     const [key, element] = [this.#random.pick(sets), `newcomer.${++this.#elements}`]
-    const path = `/v1/spaces/${space}/entries/${key}/ops?wait=peers:1&timeout=${waitMs}`
+    const path = `/v1/spaces/${this.#history.space}/entries/${key}/ops?wait=peers:1&timeout=${waitMs}`
     const body = { type: 'set', op: 'add', values: [element] }
     return this.#do({ f: 'add', key, element }, ['POST', path, { body }], ({ body: { reached, state } }) => {
       if ((reached as { readonly met?: boolean } | undefined)?.met === true) return ['ok']

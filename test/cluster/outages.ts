@@ -13,7 +13,6 @@ import { isOk, of, operationsOf, type Anomaly, type Of } from './checks/operatio
 import { TestCluster, type TransportKind } from './cluster.ts'
 import { History } from './history.ts'
 import { Racer } from './racer.ts'
-import { space } from './workload.ts'
 
 const raceIntervalMs = 30
 /** An outage lasts until each racer on another node has made this many writes. */
@@ -100,8 +99,8 @@ export async function runOutages({ seed, nodes, home, alteration, transport }: O
     await Promise.all(work)
     problems.push(...(await cluster.convergenceProblems(convergenceTimeoutMs)))
     for (const { index, run, handle } of cluster.members) {
-      const id = history.invoke('reader', index, run, { f: 'read-all', key: space }, { final: true })
-      history.end(id, 'ok', { result: { listing: await listAll(handle) } })
+      const id = history.invoke('reader', index, run, { f: 'read-all', key: history.space }, { final: true })
+      history.end(id, 'ok', { result: { listing: await listAll(handle, history.space) } })
     }
     problems.push(...cluster.crashes)
   } catch (error) {

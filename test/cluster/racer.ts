@@ -6,7 +6,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { History, Outcome, Result } from './history.ts'
 import type { RequestOutcome } from './http.ts'
 import type { TestMember } from './member.ts'
-import { space } from './workload.ts'
 
 /** The racers move on to a new record at this interval, so that most races are on one without a conflict. */
 const recordIntervalMs = 2_000
@@ -14,8 +13,6 @@ const writeTimeoutMs = 10_000
 /** While a write waits, its racer checks with reads that the node itself does not stall: the pause, and their limit. */
 const probeIntervalMs = 100
 const promptMs = 40
-
-const entries = `/v1/spaces/${space}/entries`
 
 const stampOf = (holder: unknown): string | null =>
   (holder as { readonly value?: { readonly stamp?: string } } | undefined)?.value?.stamp ?? null
@@ -26,11 +23,13 @@ export class Racer {
   readonly #member: TestMember
   readonly #history: History
   readonly #intervalMs: number
+  readonly #entries: string
 
   constructor(member: TestMember, history: History, intervalMs: number) {
     this.#member = member
     this.#history = history
     this.#intervalMs = intervalMs
+    this.#entries = `/v1/spaces/${history.space}/entries`
   }
 
   async run(isStopped: () => boolean): Promise<void> {
@@ -43,7 +42,7 @@ export class Racer {
     await this.#untilTick(this.#intervalMs / 2)
     const { run } = member
     const key = `race-${Math.floor(history.nowMs / recordIntervalMs)}`
-    const read = await member.request('GET', `${entries}/${key}`)
+    const read = await member.request('GET', `${this.#entries}/${key}`)
     await this.#untilTick(0)
     // A crash may take back the version that was read.
     if (read.kind !== 'response' || ![200, 404].includes(read.status) || member.run !== run) return
@@ -51,7 +50,7 @@ export class Racer {
     const name = `racer-${member.index}`
     const [from, stamp] = [stampOf(read.body), `${name}.${this.writes}`]
     const id = history.invoke(name, member.index, run, { f: 'swap', via: 'basedOn', key, version, from, to: stamp })
-    const answered = member.request('POST', `${entries}/${key}/ops?basedOn=${encodeURIComponent(version)}`, {
+    const answered = member.request('POST', `${this.#entries}/${key}/ops?basedOn=${encodeURIComponent(version)}`, {
       body: { type: 'record', op: 'set', fields: { stamp } },
       timeoutMs: writeTimeoutMs,
     })
@@ -74,7 +73,7 @@ export class Racer {
       const response = await Promise.race([answered, sleep(probeIntervalMs)])
       if (response !== undefined) return { response, waitedMs }
       const sentMs = performance.now()
-      const { kind } = await this.#member.request('GET', `${entries}/race-probe`)
+      const { kind } = await this.#member.request('GET', `${this.#entries}/race-probe`)
       if (kind === 'response' && performance.now() - sentMs < promptMs) waitedMs += probeIntervalMs
     }
   }

@@ -13,6 +13,7 @@ import { alterations } from './alterations.ts'
 import { campaign, type Campaign } from './campaign.ts'
 import type { Anomaly, Operation } from './checks/operations.ts'
 import type { TransportKind, NetworkKind } from './cluster.ts'
+import { endure } from './endurance.ts'
 import { checks } from './guarantees.ts'
 import { checkLinearizability } from './linearizability.ts'
 import { namespacesUnavailableReason } from './namespaces.ts'
@@ -20,7 +21,7 @@ import { runOutages } from './outages.ts'
 import { porcupineUnavailableReason } from './porcupine.ts'
 import { runOperationsScenario } from './scenario.ts'
 
-const kinds = ['scenario', 'linearizability', 'outages', 'campaign'] as const
+const kinds = ['scenario', 'linearizability', 'outages', 'campaign', 'endurance'] as const
 const injectable = Object.entries(alterations).filter(([, { check, breaksTurns }]) => check ?? breaksTurns)
 const injectableBugs = injectable.map(([name]) => name)
 
@@ -32,8 +33,10 @@ function describeBug([name, { description, check, only }]: (typeof injectable)[n
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M    the approximate duration (default 2)
-  --only KIND    scenario, linearizability (needs Go), outages (otherwise from 5 minutes on) or campaign
-  --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns)
+  --only KIND    scenario, linearizability (needs Go), outages (otherwise from 5 minutes on), campaign
+                 or endurance (otherwise never)
+  --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns;
+                 5 in an endurance run)
   --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
   --network N    proxies or namespaces, for campaigns (default: every third in namespaces, if they are available)
   --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
@@ -128,6 +131,8 @@ const historiesPerMinute = 16
 /** Of each check. */
 const maxShownAnomalies = 3
 
+const noPythonReason = 'Python agents: `install_tools` of .ci/tools.sh has not created their environment'
+
 function print(line: string): void {
   process.stdout.write(`${line}\n`)
 }
@@ -140,7 +145,7 @@ function accumulate(sums: Record<string, number>, stats: Readonly<Record<string,
 }
 
 function formatOperation({ id, ms, endMs, client, node, run, work, outcome, result, reason }: Operation): string {
-  const { elements, listing: _listing, ...rest } = result
+  const { elements, listing: _listing, tasks: _tasks, ...rest } = result
   const shown = { ...rest, reason, ...(elements && { elements: elements.length }) }
   const times = `${ms.toFixed(1)} to ${Number.isFinite(endMs) ? endMs.toFixed(1) : 'never'} ms`
   return `    #${id} ${client} on node ${node}, run ${run}, ${times}: ${JSON.stringify(work)} ${outcome} ${JSON.stringify(shown)}`
@@ -183,8 +188,11 @@ class Runs {
       log: print,
     })
     for (const reason of skipped) this.skipped.add(reason)
-    accumulate(this.stats, stats)
-    this.#end(home, problems, `--only scenario --transport ${transport} --nodes ${nodes} --seed ${seed}`)
+    this.#report(
+      home,
+      { anomalies: [], problems, stats, faults: [] },
+      `--only scenario --transport ${transport} --nodes ${nodes} --seed ${seed}`,
+    )
   }
 
   async linearizability(seed: number): Promise<void> {
@@ -217,7 +225,7 @@ class Runs {
     print(
       `\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${network}, ${transport}`,
     )
-    if (!hasPython) this.skipped.add('Python agents: `install_tools` of .ci/tools.sh has not created their environment')
+    if (!hasPython) this.skipped.add(noPythonReason)
     const { inject } = this.#settings
     const result = await campaign({
       seed,
@@ -238,22 +246,38 @@ class Runs {
     this.#report(home, result, rerunArgs)
   }
 
-  #report(home: string, { anomalies, problems, stats, faults }: Campaign, rerunArgs: string): void {
+  async endurance(nodes: number, seed: number): Promise<void> {
+    const home = join(this.#dir, `endurance-${seed}`)
+    const { inject, minutes, transport = 'ws' } = this.#settings
+    print(`\nendurance, ${nodes} nodes over ${transport}, seed ${seed}, ${minutes} minutes`)
+    if (!hasPython) this.skipped.add(noPythonReason)
+    const foundBefore = this.found
+    const report = (part: Campaign): void => this.#print(part)
+    await endure({ seed, nodes, lengthMs: minutes * 60_000, home, alteration: inject, transport, log: print, report })
+    const rerunArgs = `--only endurance --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes}`
+    this.#end(home, rerunArgs, this.found > foundBefore)
+  }
+
+  #report(home: string, result: Campaign, rerunArgs: string): void {
+    const foundBefore = this.found
+    this.#print(result)
+    this.#end(home, rerunArgs, this.found > foundBefore)
+  }
+
+  #print({ anomalies, problems, stats, faults }: Campaign): void {
     accumulate(this.stats, stats)
     printAnomalies(anomalies)
     if (anomalies.length + problems.length > 0 && faults.length > 0) {
       print('\n  faults:')
       for (const fault of faults) print(`    ${fault}`)
     }
-    this.found += anomalies.length
-    this.#end(home, problems, rerunArgs, anomalies.length > 0)
+    for (const problem of problems) print(`\n  PROBLEM ${problem}`)
+    this.found += anomalies.length + problems.length
   }
 
-  #end(home: string, problems: readonly string[], rerunArgs: string, hasAnomalies = false): void {
+  #end(home: string, rerunArgs: string, hasFindings: boolean): void {
     this.runs++
-    this.found += problems.length
-    for (const problem of problems) print(`\n  PROBLEM ${problem}`)
-    if (problems.length > 0 || hasAnomalies || this.#settings.keep) {
+    if (hasFindings || this.#settings.keep) {
       this.kept++
       print(`\n  kept    ${home}\n  rerun   npm run test:suite -- cluster ${rerunArgs}`)
     } else rmSync(home, { recursive: true, force: true })
@@ -283,6 +307,7 @@ async function main(): Promise<number> {
   }
   if (only === undefined || only === 'linearizability') await runs.linearizability(seed)
   if (only === undefined ? minutes >= largeFromMinutes : only === 'outages') await runs.outages(nodes ?? 3, seed)
+  if (only === 'endurance') await runs.endurance(nodes ?? 5, seed)
   for (let turn = 0, hasTime = only === undefined || only === 'campaign'; hasTime; turn++) {
     const transport = settings.transport ?? (turn % 4 === 0 ? 'libp2p' : 'ws')
     const isFirst = turn === 0 && settings.transport === undefined

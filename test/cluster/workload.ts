@@ -13,7 +13,6 @@ export const sets: readonly string[] = ['seen-0', 'seen-1', 'seen-2']
 export const counters: readonly string[] = ['hits-0', 'hits-1']
 export const claims: readonly string[] = ['lease-0', 'lease-1', 'lease-2']
 export const budgets: readonly string[] = ['budget-0']
-export const space = 'work'
 
 export const claimMs = 4_000
 /** The pause between two operations of one client. */
@@ -177,7 +176,7 @@ export class Client {
     const id = this.#history.invoke(this.#name, node, member.run, work, bound)
     const request: Requester = (method, path, options) =>
       member.request(method, path, { ...options, ...(bound && { timeoutMs: healthyTimeoutMs }) })
-    const response = await send(request, work, after)
+    const response = await send(request, this.#history.space, work, after)
     const done = outcomeOf(response, work)
     const reason = done.outcome === 'ok' ? {} : { reason: reasonOf(response) }
     this.#history.end(id, done.outcome, { result: done.result, ...reason })
@@ -197,7 +196,7 @@ type Requester = (
   options: { body?: unknown; headers?: Readonly<Record<string, string>>; timeoutMs?: number },
 ) => Promise<RequestOutcome>
 
-function send(request: Requester, work: SharedWork, after: string | undefined): Promise<RequestOutcome> {
+function send(request: Requester, space: string, work: SharedWork, after: string | undefined): Promise<RequestOutcome> {
   const entry = `/v1/spaces/${space}/entries/${work.key}`
   const write = (body: Readonly<Record<string, unknown>>, agent?: string): Promise<RequestOutcome> =>
     request('POST', `${entry}/ops`, { body, ...(agent !== undefined && { headers: { 'skein-agent': agent } }) })

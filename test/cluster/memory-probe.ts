@@ -1,0 +1,23 @@
+/**
+ * Loaded into a node before its own code (`--import`). On SIGUSR2 it collects the garbage, and writes what memory is in
+ * use to the file that TEST_MEMORY names.
+ */
+import { renameSync, writeFileSync } from 'node:fs'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import type { Memory } from './member.ts'
+
+const path = process.env['TEST_MEMORY'] ?? ''
+delete process.env['TEST_MEMORY']
+
+process.on('SIGUSR2', () => {
+  setFlagsFromString('--expose-gc')
+  const collect = runInNewContext('gc') as () => void
+  // Buffers are released in the background, and counted until the next collection.
+  collect()
+  collect()
+  const { heapUsed, external } = process.memoryUsage()
+  const memory: Memory = { retainedBytes: heapUsed + external, peakBytes: process.resourceUsage().maxRSS * 1024 }
+  writeFileSync(`${path}.part`, JSON.stringify(memory))
+  renameSync(`${path}.part`, path)
+})
