@@ -13,8 +13,6 @@ import type { Activity, Caller, Space } from './caller.ts'
 import type { TestCluster } from './cluster.ts'
 import type { History, Outcome, Result, Work } from './history.ts'
 
-/** The maximum pause of a lane between two bursts of calls. */
-const maxThinkMs = 400
 /** The share of the calls that the agent aborts, and the maximum time after which it does so. */
 const abortedShare = 0.03
 const maxAbortMs = 40
@@ -71,6 +69,8 @@ export class Connection {
 
 export interface Workload {
   readonly lanes: number
+  /** The maximum pause of a lane between two bursts of calls. */
+  readonly maxThinkMs: number
   readonly activities: readonly Activity[]
   /** Runs again and again on a further lane, and makes its own pauses. */
   readonly routine?: Activity
@@ -146,7 +146,7 @@ export class Agent implements Caller {
   }
 
   async think(): Promise<boolean> {
-    await sleep(this.random.below(maxThinkMs))
+    await sleep(this.random.below(this.#workload.maxThinkMs))
     return !this.#isStopped
   }
 

@@ -24,7 +24,15 @@ export async function campaign(settings: CampaignSettings): Promise<Campaign> {
   const random = prng(seed)
   const withClocks = random.fork(3).chance(0.5)
   const fleet = await Fleet.open(settings, random.fork(2), { hasAdjustableClocks: withClocks })
-  const load = { typescriptLanes: 6, pythonLanes: 3, httpClients: nodes, raceIntervalMs: 200, hotIntervalMs: 100 }
+  const load = {
+    typescriptLanes: 6,
+    pythonLanes: 3,
+    maxThinkMs: 400,
+    httpClients: nodes,
+    raceIntervalMs: 200,
+    hotIntervalMs: 100,
+    newcomerPauseMs: 150,
+  }
   const round = new Round(fleet, { space: defaultSpace, home, random, load, overfills: true })
   const { history, problems } = round
   try {

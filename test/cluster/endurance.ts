@@ -4,6 +4,7 @@
  * of a round is deleted once it has been read, and its history is judged in another thread.
  */
 import { appendFileSync, rmSync } from 'node:fs'
+import { loadavg } from 'node:os'
 import { dirname, join } from 'node:path'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { faultsOf, stackOf, type Campaign } from './campaign.ts'
@@ -27,7 +28,15 @@ export interface EnduranceSettings extends FleetSettings {
 /** Caches and logs reach these limits within minutes. With the defaults they would grow for longer than the run. */
 const limits: NodeLimits = { cacheBytes: 8 * 2 ** 20, retentionBytes: 2 ** 20 }
 /** Lighter than a campaign's, so that two cores have time for the lasting space and the checker. */
-const load: Load = { typescriptLanes: 2, pythonLanes: 1, httpClients: 2, raceIntervalMs: 400, hotIntervalMs: 400 }
+const load: Load = {
+  typescriptLanes: 2,
+  pythonLanes: 1,
+  maxThinkMs: 1_500,
+  httpClients: 1,
+  raceIntervalMs: 1_000,
+  hotIntervalMs: 1_000,
+  newcomerPauseMs: 500,
+}
 /** The faults of one round. The checks of a round are quadratic, so a longer run has more rounds and not longer ones. */
 const maxFaultsMs = 100_000
 /** A leak shows only over several rounds. */
@@ -116,6 +125,7 @@ class Endurance {
         otherAgents,
         retireGuest: (lose) => this.#operator.retireGuest(current.history, lose),
       })
+      log(`${this.#time} round ${number}: faults end, at a load average of ${loadavg()[0]?.toFixed(1)}`)
       const reader = cluster.member(number % cluster.members.length)
       const [anomalies] = await Promise.all([
         this.#operator.checkRosters(),

@@ -8,6 +8,7 @@ import type { Work } from './history.ts'
 export const documentKey = 'document'
 /** The tasks that workers of `skein/worker` run, and those that MCP agents run. */
 export const taskNames = { worker: 'sum', mcp: 'review' } as const
+export const maxThinkMs = 1_000
 /** Longer than most faults, so that some attempts are lost and most are not. */
 const leaseMs = 6_000
 /** The probability that a writer goes on with its passage. */

@@ -13,7 +13,16 @@ import { Agent, type Connection } from './agent.ts'
 import type { Expectations } from './checker.ts'
 import { convergenceTimeoutMs, type Fleet } from './fleet.ts'
 import { History, type ListedTask, type ReadBound, type Result, type Work } from './history.ts'
-import { addTask, documentKey, editDocument, markersIn, taskNames, updatePlan, writeNote } from './lasting-work.ts'
+import {
+  addTask,
+  documentKey,
+  editDocument,
+  markersIn,
+  maxThinkMs,
+  taskNames,
+  updatePlan,
+  writeNote,
+} from './lasting-work.ts'
 import { McpAgent } from './mcp-agent.ts'
 import type { TestMember } from './member.ts'
 import { listOnAllNodes, propagationMs } from './round.ts'
@@ -46,7 +55,7 @@ export class LastingSpace {
     this.#agents = connections.map((connection, at) => {
       const stays = connection.settings.nodes.length === 1
       const own = [stays ? useScratchEntry : editDocument, typescript.includes(connection) ? addTask : editDocument]
-      return new Agent(connection, { lanes: 1, activities: [...common, ...own] }, history, random.fork(at))
+      return new Agent(connection, { lanes: 1, maxThinkMs, activities: [...common, ...own] }, history, random.fork(at))
     })
     this.mcpAgents = cluster.hosts
       .slice(0, mcpHosts)
@@ -75,7 +84,11 @@ export class LastingSpace {
   /** After a heal: the node must sync, and then show all that was acknowledged since the run began. */
   async readWhileBusy(member: TestMember): Promise<void> {
     const bound = { syncedMs: this.history.nowMs }
-    await member.handle.synced({ peers: this.#fleet.cluster.members.length - 1, timeoutMs: convergenceTimeoutMs })
+    try {
+      await member.handle.synced({ peers: this.#fleet.cluster.members.length - 1, timeoutMs: convergenceTimeoutMs })
+    } catch (error) {
+      return void this.problems.push(`${space} was not read on node ${member.index}: ${(error as Error).message}`)
+    }
     await this.#readEntries(member, bound)
   }
 

@@ -9,12 +9,11 @@ import { longLog } from './activities.ts'
 import { outcomeOf } from './agent.ts'
 import { planKey } from './cards.ts'
 import type { TestCluster } from './cluster.ts'
-import { documentKey, editPassage, taskNames } from './lasting-work.ts'
+import { documentKey, editPassage, maxThinkMs, taskNames } from './lasting-work.ts'
 import type { Fields, History, Work } from './history.ts'
 import { currentProgram, type TestMember } from './member.ts'
 import { counters } from './workload.ts'
 
-const maxThinkMs = 400
 /** The code of the official client's error for a call that got no answer within a minute. */
 const timeoutCode = 'REQUEST_TIMEOUT'
 

@@ -14,7 +14,6 @@ const archive = 'archive'
 /** About 800 kB, so that a first catch-up over a slow link takes long enough to be interrupted. */
 const archiveEntries = 400
 const entryWords = 300
-const maxPauseMs = 150
 /** How long a request waits at the node, for the first catch-up or for a peer. */
 const waitMs = 300
 
@@ -33,9 +32,11 @@ export class Newcomer {
   readonly #guest: TestMember
   readonly #history: History
   readonly #random: Prng
+  readonly #maxPauseMs: number
   #elements = 0
 
-  constructor(guest: TestMember, history: History, random: Prng) {
+  constructor(guest: TestMember, history: History, random: Prng, maxPauseMs: number) {
+    this.#maxPauseMs = maxPauseMs
     this.#guest = guest
     this.#history = history
     this.#random = random
@@ -46,7 +47,7 @@ export class Newcomer {
     const repeat = async (step: () => Promise<void>): Promise<void> => {
       while (!isStopped()) {
         await step()
-        await sleep(this.#random.below(maxPauseMs))
+        await sleep(this.#random.below(this.#maxPauseMs))
       }
     }
     await Promise.all(steps.map(repeat))

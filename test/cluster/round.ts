@@ -24,9 +24,11 @@ export interface Load {
   /** Of each agent. */
   readonly typescriptLanes: number
   readonly pythonLanes: number
+  readonly maxThinkMs: number
   readonly httpClients: number
   readonly raceIntervalMs: number
   readonly hotIntervalMs: number
+  readonly newcomerPauseMs: number
 }
 
 export interface RoundSettings {
@@ -113,7 +115,7 @@ export class Round {
       (_, number) => new Client(number, cluster, history, random.fork(100 + number), this.#shared),
     )
     const racers = cluster.hosts.map((host) => new Racer(host, history, load.raceIntervalMs))
-    const newcomer = new Newcomer(cluster.member(cluster.hosts.length), history, random.fork(4))
+    const newcomer = new Newcomer(cluster.member(cluster.hosts.length), history, random.fork(4), load.newcomerPauseMs)
     this.#work = [...clients, ...racers, newcomer].map((caller) => caller.run(() => this.#isStopped))
   }
 
@@ -184,15 +186,15 @@ export class Round {
 
   /** An agent that stays with its host also decides conflicts there, and one on each host writes the hot cards. */
   #workloadOf(connection: Connection): Workload {
-    const { typescriptLanes, pythonLanes } = this.#settings.load
+    const { typescriptLanes, pythonLanes, maxThinkMs } = this.#settings.load
     const stays = connection.settings.nodes.length === 1
     if (this.#fleet.python.includes(connection)) {
       const own = stays ? [...privateWork, reviewCard] : [useSharedEntries, ...jobs]
-      return { lanes: pythonLanes, activities: [...common, useSharedEntries, ...own] }
+      return { lanes: pythonLanes, maxThinkMs, activities: [...common, useSharedEntries, ...own] }
     }
-    if (!stays) return { lanes: typescriptLanes, activities: [...common, ...jobs] }
+    if (!stays) return { lanes: typescriptLanes, maxThinkMs, activities: [...common, ...jobs] }
     const activities = [...common, ...privateWork, reviewCard, reviewCard]
-    return { lanes: typescriptLanes, activities, routine: this.#hotCards.write }
+    return { lanes: typescriptLanes, maxThinkMs, activities, routine: this.#hotCards.write }
   }
 }
 
