@@ -6,7 +6,7 @@
  * A step is a synchronous run together with its microtasks. No other caller is served during it, and its caller is
  * charged for all of it.
  */
-import { Stopwatch } from './stopwatch.ts'
+import { TimeSlice } from './stopwatch.ts'
 
 /**
  * The processor time that all callers together may use in one event loop tick: enough for a few hundred writes. The
@@ -14,8 +14,6 @@ import { Stopwatch } from './stopwatch.ts'
  * one write, and writes would cost the most just when a backlog has to be cleared. Untuned.
  */
 const tickMs = 10
-/** The limit by the clock, which also covers waiting for the disk. Untuned: far below a probe's timeout. */
-const maxTickMs = 150
 
 /**
  * Event loop iterations in which no caller runs after a tick that ran far over its time, so that the requests that
@@ -46,14 +44,9 @@ export interface SchedulerStep {
   readonly atMs: number
 }
 
-interface Tick {
-  readonly startMs: number
-  readonly stopwatch: Stopwatch
-}
-
 export class FairScheduler {
   readonly #onLongStep: (step: SchedulerStep, ms: number) => void
-  #tick: Tick | undefined
+  #tick: TimeSlice | undefined
   /** The waiting continuations, by caller. */
   readonly #waiting = new Map<string, (() => void)[]>()
   #step: SchedulerStep | undefined
@@ -72,8 +65,8 @@ export class FairScheduler {
 
   /** Reports whether the current tick has time left. The first call starts the tick. */
   hasTime(): boolean {
-    if (this.#tick !== undefined) return !exceeds(this.#tick, tickMs)
-    const tick = { startMs: performance.now(), stopwatch: new Stopwatch() }
+    if (this.#tick !== undefined) return !this.#tick.exceeds(tickMs)
+    const tick = new TimeSlice()
     this.#tick = tick
     setImmediate(() => this.#next(tick))
     return true
@@ -167,8 +160,8 @@ export class FairScheduler {
     return best
   }
 
-  #next(tick: Tick): void {
-    if (exceeds(tick, 2 * tickMs)) this.#openAfter(iterationsAfterOverrun, performance.now() + tickMs)
+  #next(tick: TimeSlice): void {
+    if (tick.exceeds(2 * tickMs)) this.#openAfter(iterationsAfterOverrun, performance.now() + tickMs)
     else this.#open()
   }
 
@@ -196,8 +189,4 @@ export class FairScheduler {
     this.#begin(caller)
     resume?.()
   }
-}
-
-function exceeds({ startMs, stopwatch }: Tick, limitMs: number): boolean {
-  return stopwatch.exceeds(limitMs) || performance.now() - startMs > maxTickMs
 }

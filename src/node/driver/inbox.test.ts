@@ -5,18 +5,33 @@ import { firstRollCallSeq, type Input } from '../machine/input-output.ts'
 import { Driver } from './driver.ts'
 import { Inbox } from './inbox.ts'
 
-/** A driver with one link. Its machine only records its inputs, and takes 5 ms of a fake clock for each. */
-function slowDriver(): { receive: (frame: Frame) => Input; close: () => void; handled: Input[] } {
-  let nowMs = 0
+/** Returns a function that advances a fake clock by the work, and by further time for which the process does not run. */
+function fakeTime(): (workMs: number, waitedMs?: number) => void {
+  let [nowMs, processorMs] = [0, 0]
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs)
-  onTestFinished(() => clock.mockRestore())
+  const usage = vi
+    .spyOn(process, 'cpuUsage')
+    .mockImplementation((before) => ({ user: 1000 * processorMs - (before?.user ?? 0), system: 0 }))
+  onTestFinished(() => {
+    clock.mockRestore()
+    usage.mockRestore()
+  })
+  return (workMs, waitedMs = 0) => {
+    processorMs += workMs
+    nowMs += workMs + waitedMs
+  }
+}
+
+/** A driver with one link. Its machine only records its inputs, and takes 6 ms of a fake clock for each. */
+function slowDriver(): { receive: (frame: Frame) => Input; close: () => void; handled: Input[] } {
+  const work = fakeTime()
   const handled: Input[] = []
   const handle = (input: Input): [] => {
-    nowMs += 5
+    work(6)
     handled.push(input)
     return []
   }
-  const host = { machine: { handle, wakeAt: Infinity }, observer: {}, now: () => nowMs }
+  const host = { machine: { handle, wakeAt: Infinity }, observer: {}, now: () => performance.now() }
   const driver = new Driver(host as unknown as ConstructorParameters<typeof Driver>[0], [])
   driver.start()
   const handlers = driver.accept({ send: () => true, close: () => undefined, waitingBytes: 0 })
@@ -42,9 +57,27 @@ test('[K15] a probe overtakes the received messages that wait, but a roll call a
 })
 
 test('the waiting messages take bounded memory, and keep their order', () => {
-  let nowMs = 0
-  const inbox = new Inbox(() => (nowMs += 100))
+  const work = fakeTime()
+  const inbox = new Inbox()
   const handled: number[] = []
-  for (let at = 0; at < 10; at++) inbox.add(4_000_000, () => handled.push(at))
+  for (let at = 0; at < 10; at++) {
+    inbox.add(4_000_000, () => handled.push(at))
+    work(100)
+  }
   expect(handled).toEqual([0, 1, 2, 3, 4, 5])
+})
+
+test('a slice handles as many messages on a busy host as on an idle one, unless that would delay a probe for long', () => {
+  const work = fakeTime()
+  const handledInSlice = (waitedMs: number): number => {
+    const inbox = new Inbox()
+    let handled = 0
+    const handle = (): void => {
+      handled++
+      work(3, waitedMs)
+    }
+    while (!inbox.isBusy) inbox.add(0, handle)
+    return handled
+  }
+  expect([0, 15, 100].map(handledInSlice)).toEqual([7, 7, 2])
 })

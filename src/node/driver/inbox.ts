@@ -3,8 +3,12 @@
  * sockets, so the driver sees a probe that arrives behind them and can answer it at once. Otherwise a node that is some
  * seconds behind its peer would look dead.
  */
+import { TimeSlice } from './stopwatch.ts'
 
-/** How long messages are handled before the event loop may continue. Untuned: far below a probe's timeout. */
+/**
+ * The processor time for which messages are handled before the event loop may continue. The callers' share is measured
+ * in the same way, so they cannot crowd out replication on a busy host. Untuned: far below a probe's timeout.
+ */
 const sliceMs = 20
 /**
  * Beyond this, the oldest messages are handled at once, which stops the reading and so slows the senders down. That
@@ -20,21 +24,16 @@ interface WaitingMessage {
 }
 
 export class Inbox {
-  readonly #now: () => number
   /** The messages that wait, from `#next` on. */
   #waiting: WaitingMessage[] = []
   #next = 0
   #waitingBytes = 0
-  /** When the current slice ends. Undefined if no message has been handled in this event loop iteration. */
-  #sliceEndMs: number | undefined
-
-  constructor(now: () => number = () => performance.now()) {
-    this.#now = now
-  }
+  /** Undefined if no message has been handled in this event loop iteration. */
+  #slice: TimeSlice | undefined
 
   /** Whether a message that is added now would not be handled at once. */
   get isBusy(): boolean {
-    return this.#waiting.length > 0 || (this.#sliceEndMs !== undefined && this.#now() >= this.#sliceEndMs)
+    return this.#waiting.length > 0 || this.#isSliceOver
   }
 
   /** Calls `handle` now, or after the messages that were added earlier. */
@@ -48,14 +47,18 @@ export class Inbox {
     this.#handleWhile(() => this.#waitingBytes > maxWaitingBytes)
   }
 
+  get #isSliceOver(): boolean {
+    return this.#slice?.exceeds(sliceMs) === true
+  }
+
   #beginSlice(): void {
-    if (this.#sliceEndMs !== undefined) return
-    this.#sliceEndMs = this.#now() + sliceMs
+    if (this.#slice !== undefined) return
+    this.#slice = new TimeSlice()
     setImmediate(() => {
-      this.#sliceEndMs = undefined
+      this.#slice = undefined
       if (this.#waiting.length === 0) return
       this.#beginSlice()
-      this.#handleWhile(() => this.#now() < (this.#sliceEndMs ?? 0))
+      this.#handleWhile(() => !this.#isSliceOver)
     })
   }
 

@@ -12,3 +12,16 @@ export class Stopwatch {
     return (user + system) / 1000 > limitMs
   }
 }
+
+/** The limit of a slice by the clock, which also covers waiting for the disk. Untuned: far below a probe's timeout. */
+const maxSliceMs = 150
+
+/** A share of one event loop iteration. On a busy host it holds as much work as on an idle one, up to `maxSliceMs`. */
+export class TimeSlice {
+  readonly #startMs = performance.now()
+  readonly #stopwatch = new Stopwatch()
+
+  exceeds(limitMs: number): boolean {
+    return this.#stopwatch.exceeds(limitMs) || performance.now() - this.#startMs > maxSliceMs
+  }
+}
