@@ -632,7 +632,7 @@ test('finds memory and disk that do not follow the data', () => {
       ...data?.(round),
       nodes: [{ ...idle, ...usage(round) }],
     }))
-    return [...new Set(resources(samples, limits).map((anomaly) => anomaly.check))]
+    return [...new Set(resources(samples, limits, 0).map((anomaly) => anomaly.check))]
   }
   const growing = (round: number): Partial<Usage> => ({ retainedBytes: round * 4 * megabyte })
   expect(over(growing)).toEqual(['memory'])

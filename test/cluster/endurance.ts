@@ -84,8 +84,12 @@ class Endurance {
   async run(): Promise<void> {
     const [fleet, lasting] = [this.#fleet, this.#lasting]
     const problems: string[] = []
+    let emptyBytes = 0
     try {
       await fleet.start(this.#random.fork(3))
+      const memories = await Promise.all(fleet.cluster.members.map((member) => member.measureMemory()))
+      emptyBytes = Math.min(...memories.map(({ peakBytes }) => peakBytes))
+      this.#settings.log(`${this.#time} the nodes are up, and the smallest has ${inMegabytes(emptyBytes)} MB resident`)
       await lasting.start()
       await this.#runRounds()
       await lasting.finish()
@@ -98,7 +102,7 @@ class Endurance {
     }
     await Promise.all(this.#judging)
     this.#report(`all ${this.#samples.length} rounds`, await judgeFile(lasting.history, lasting.expectations), {
-      anomalies: resources(this.#samples, limits),
+      anomalies: resources(this.#samples, limits, emptyBytes),
       problems: [...problems, ...lasting.problems, ...fleet.cluster.crashes],
       stats: { ...this.#operator.stats, ...fleet.stats, rounds: this.#samples.length },
     })

@@ -14,6 +14,8 @@ import { reasonOf } from './workload.ts'
 /** How long a node waits for its peers during a command. */
 const waitMs = 5_000
 const retryMs = 1_000
+/** Only ends a hang. */
+const joinTimeoutMs = 180_000
 /** During faults an eviction may find no majority. The operator then forgets the host instead. */
 const evictionAttempts = 5
 
@@ -47,6 +49,9 @@ export class Operator {
     host.loseDisk()
     this.#giveJoinToken(host)
     await this.#cluster.restart(host.index)
+    // It joins a fleet at work, whose data grows throughout the run.
+    for (const endMs = performance.now() + joinTimeoutMs; performance.now() < endMs; await sleep(retryMs))
+      if ((await host.handle.status()).membership.state === 'member') break
     await this.#cluster.awaitFullMesh()
     this.#count('hosts replaced')
   }

@@ -56,7 +56,7 @@ export class Racer {
     })
     const { response, waitedMs } = await this.#measureWait(answered)
     const [outcome, result] = interpret(response)
-    const code = response.kind === 'response' ? response.body['code'] : undefined
+    const code = codeOf(response)
     history.end(id, outcome, { result: { ...result, waitedMs }, ...(typeof code === 'string' && { reason: code }) })
     this.writes++
   }
@@ -81,6 +81,12 @@ export class Racer {
   #untilTick(offsetMs: number): Promise<void> {
     return sleep(this.#intervalMs - ((this.#history.nowMs + offsetMs) % this.#intervalMs))
   }
+}
+
+/** A node that is leaving rejects every write as `busy`. Unlike the other causes of that code, this one is its own. */
+function codeOf(response: RequestOutcome): unknown {
+  if (response.kind !== 'response') return undefined
+  return JSON.stringify(response.body).includes('is leaving its fleet') ? 'leaving' : response.body['code']
 }
 
 function interpret(response: RequestOutcome): readonly [Outcome, Result] {

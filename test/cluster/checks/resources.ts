@@ -29,7 +29,8 @@ export interface NodeLimits {
 }
 
 const megabyte = 1e6
-const baseBytes = 300 * megabyte
+const ruleEmptyBytes = 110 * megabyte
+const rulePeakBytes = 300 * megabyte
 const bytesPerRecord = 200
 const bytesPerSpace = 30_000
 /** A log may be this much longer while a peer is unreachable, and a store does not shrink at once afterwards. */
@@ -42,8 +43,10 @@ function dataBytes({ records, spaces }: Sample, { documentBytes }: Usage): numbe
   return records * bytesPerRecord + spaces * bytesPerSpace + documentBytes
 }
 
-export function resources(samples: readonly Sample[], limits: NodeLimits): Anomaly[] {
+/** `emptyBytes` is the size of a node before the work. One that runs from its sources is larger than the rule says. */
+export function resources(samples: readonly Sample[], limits: NodeLimits, emptyBytes: number): Anomaly[] {
   const found: Anomaly[] = []
+  const baseBytes = rulePeakBytes + Math.max(0, emptyBytes - ruleEmptyBytes)
   for (const [at, sample] of samples.entries()) {
     const soFar = samples.slice(0, at + 1)
     const logBytes = sample.spaces * retentionFactor * limits.retentionBytes

@@ -17,8 +17,8 @@ import {
 
 /** Two seconds, and a margin for the disk and for stalls of the node between two of the racer's reads. */
 const maxWaitedMs = 3_000
-/** The reasons for which a call fails at a node that is itself down or stopping. One without a response has none. */
-const ownFaults: ReadonlySet<string | undefined> = new Set([undefined, 'closed'])
+/** The reasons for which a call fails at a node that is itself down, stopping or leaving. One without a response has none. */
+const ownFaults: ReadonlySet<string | undefined> = new Set([undefined, 'closed', 'leaving'])
 
 export const isRejection = ({ reason }: Operation): boolean => reason === 'version_mismatch' || reason === 'claim_held'
 
