@@ -407,7 +407,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     description: 'adds to a file in its data directory with each write',
     check: 'disk',
     only: 'endurance',
-    edits: [beforeWrites("process.getBuiltinModule('node:fs').appendFileSync('data/trace', Buffer.alloc(20_000))")],
+    edits: [beforeWrites("process.getBuiltinModule('node:fs').appendFileSync('data/trace', Buffer.alloc(100_000))")],
   },
   'early-saved': {
     description: 'tells an editor that a key is saved as soon as it is relayed',

@@ -640,8 +640,8 @@ test('finds memory and disk that do not follow the data', () => {
   expect(over((round) => ({ retainedBytes: round === 5 ? 50 * megabyte : 0 }))).toEqual([])
   const peak = (): Partial<Usage> => ({ peakBytes: 400 * megabyte })
   expect([over(peak), over(peak, () => ({ records: 1e6 }))]).toEqual([['memory'], []])
-  const disk = (): Partial<Usage> => ({ diskBytes: 10 * megabyte })
-  expect([over(disk), over(disk, () => ({ liveBytes: 6 * megabyte }))]).toEqual([['disk'], []])
+  const disk = (): Partial<Usage> => ({ diskBytes: 70 * megabyte })
+  expect([over(disk), over(disk, () => ({ liveBytes: 20 * megabyte }))]).toEqual([['disk'], []])
 })
 
 test("every row of the README's table of guarantees has its checks, and an injected bug for one of them", () => {

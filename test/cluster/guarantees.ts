@@ -65,7 +65,7 @@ const enduranceChecks = {
   task: 'An acknowledged task ends as escalated, or as done with a result that a worker reported.',
   members: 'After the faults, every roster has the present hosts, and none that has left or was removed.',
   memory: 'A node stays within the memory rule, and what it retains grows only with its data and its caches.',
-  disk: 'A data directory has no more than the live data and the logs that it retains.',
+  disk: 'A data directory has no more than the live data and its logs.',
 } as const
 
 export type Guarantee = keyof typeof guarantees

@@ -35,6 +35,7 @@ const bytesPerRecord = 200
 const bytesPerSpace = 30_000
 /** A log may be this much longer while a peer is unreachable, and a store does not shrink at once afterwards. */
 const retentionFactor = 4
+const writeAheadBytes = 50 * 2 ** 20
 
 export const inMegabytes = (bytes: number): string => (bytes / megabyte).toFixed(1)
 
@@ -50,7 +51,7 @@ export function resources(samples: readonly Sample[], limits: NodeLimits, emptyB
   for (const [at, sample] of samples.entries()) {
     const soFar = samples.slice(0, at + 1)
     const logBytes = sample.spaces * retentionFactor * limits.retentionBytes
-    const maxDiskBytes = Math.max(...soFar.map(({ liveBytes }) => liveBytes)) + logBytes
+    const maxDiskBytes = Math.max(...soFar.map(({ liveBytes }) => liveBytes)) + logBytes + writeAheadBytes
     for (const usage of sample.nodes) {
       const report = (check: 'memory' | 'disk', bytes: number, maxBytes: number): void => {
         const message = `node ${usage.node} has used ${inMegabytes(bytes)} MB after round ${at + 1}; expected at most ${inMegabytes(maxBytes)}`
