@@ -103,7 +103,7 @@ class Endurance {
     await Promise.all(this.#judging)
     this.#report(`all ${this.#samples.length} rounds`, await judgeFile(lasting.history, lasting.expectations), {
       anomalies: resources(this.#samples, limits, emptyBytes),
-      problems: [...problems, ...lasting.problems, ...fleet.cluster.crashes],
+      problems: [...problems, ...lasting.problems, ...this.#operator.problems, ...fleet.cluster.crashes],
       stats: { ...this.#operator.stats, ...fleet.stats, rounds: this.#samples.length },
     })
   }

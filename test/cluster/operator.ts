@@ -1,5 +1,6 @@
 /** The operator of an endurance run, who takes hosts out of the fleet as docs/guide/fleet.md says, and adds new ones. */
 import { writeFileSync } from 'node:fs'
+import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '../../src/base/prng.ts'
 import { newJoinToken } from '../../src/node/security/join-token.ts'
@@ -7,7 +8,7 @@ import type { Anomaly } from './checks/operations.ts'
 import type { TestCluster } from './cluster.ts'
 import { convergenceTimeoutMs } from './fleet.ts'
 import type { History } from './history.ts'
-import { healthyTimeoutMs } from './http.ts'
+import { healthyTimeoutMs, httpRequest } from './http.ts'
 import type { TestMember } from './member.ts'
 import { reasonOf } from './workload.ts'
 
@@ -18,6 +19,7 @@ const retryMs = 1_000
 const joinTimeoutMs = 180_000
 /** During faults an eviction may find no majority. The operator then forgets the host instead. */
 const evictionAttempts = 5
+const maxFailedEvictions = 3
 
 export class Operator {
   readonly stats: Record<string, number> = {}
@@ -30,6 +32,12 @@ export class Operator {
     this.#cluster = cluster
     this.#random = random
     this.#joinToken = cluster.joinToken
+  }
+
+  /** A run whose evictions all fail has not checked them. */
+  get problems(): string[] {
+    const { 'hosts evicted': evicted = 0, 'evictions given up': givenUp = 0 } = this.stats
+    return evicted === 0 && givenUp >= maxFailedEvictions ? [`none of ${givenUp} evictions succeeded`] : []
   }
 
   /** During faults: the guest leaves, or it is lost and then evicted or forgotten. */
@@ -91,6 +99,7 @@ export class Operator {
       }
       await sleep(retryMs)
     }
+    this.#count('evictions given up')
     return false
   }
 
@@ -108,7 +117,9 @@ export class Operator {
   }
 
   async #command(history: History, at: TestMember, method: string, path: string, body?: unknown): Promise<boolean> {
-    const response = await at.request(method, path, { body, timeoutMs: healthyTimeoutMs })
+    // A node accepts a join token only on its socket.
+    const endpoint = { socketPath: at.socket, agent: new Agent() }
+    const response = await httpRequest(endpoint, method, path, { body, timeoutMs: healthyTimeoutMs })
     history.fault(`node ${at.index}, ${at.id}, answers ${method} ${path} with ${reasonOf(response)}`)
     return response.kind === 'response' && response.status === 200
   }
