@@ -8,13 +8,12 @@ import type { Prng } from '../../src/base/prng.ts'
 import type { Answer, History, Outcome, Work } from './history.ts'
 import type { RequestOutcome } from './http.ts'
 import type { TestMember } from './member.ts'
-import { reasonOf, sets, space } from './workload.ts'
+import { reasonOf, sets } from './workload.ts'
 
 const archive = 'archive'
 /** About 800 kB, so that a first catch-up over a slow link takes long enough to be interrupted. */
 const archiveEntries = 400
 const entryWords = 300
-const maxPauseMs = 150
 /** How long a request waits at the node, for the first catch-up or for a peer. */
 const waitMs = 300
 
@@ -33,9 +32,11 @@ export class Newcomer {
   readonly #guest: TestMember
   readonly #history: History
   readonly #random: Prng
+  readonly #maxPauseMs: number
   #elements = 0
 
-  constructor(guest: TestMember, history: History, random: Prng) {
+  constructor(guest: TestMember, history: History, random: Prng, maxPauseMs: number) {
+    this.#maxPauseMs = maxPauseMs
     this.#guest = guest
     this.#history = history
     this.#random = random
@@ -46,7 +47,7 @@ export class Newcomer {
     const repeat = async (step: () => Promise<void>): Promise<void> => {
       while (!isStopped()) {
         await step()
-        await sleep(this.#random.below(maxPauseMs))
+        await sleep(this.#random.below(this.#maxPauseMs))
       }
     }
     await Promise.all(steps.map(repeat))
@@ -80,7 +81,7 @@ export class Newcomer {
   /** The write counts as acknowledged only if it has reached a peer, because the guest's disk will be lost. */
   #add(): Promise<void> {
     const [key, element] = [this.#random.pick(sets), `newcomer.${++this.#elements}`]
-    const path = `/v1/spaces/${space}/entries/${key}/ops?wait=peers:1&timeout=${waitMs}`
+    const path = `/v1/spaces/${this.#history.space}/entries/${key}/ops?wait=peers:1&timeout=${waitMs}`
     const body = { type: 'set', op: 'add', values: [element] }
     return this.#do({ f: 'add', key, element }, ['POST', path, { body }], ({ body: { reached, state } }) => {
       if ((reached as { readonly met?: boolean } | undefined)?.met === true) return ['ok']
