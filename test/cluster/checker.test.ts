@@ -568,12 +568,20 @@ test('finds a later write that a policy undoes, or a pick that was not shown tha
   for (const agent of ['policy:first', 'bulk']) expect(unattended(later, agent, 'a')).toEqual(['later write'])
 })
 
-test("every row of the README's table of guarantees has its checks, and an injected bug for one of them", () => {
+test("every row of the README's table of guarantees names its checks, and has an injected bug for one of them", () => {
   const readme = readFileSync(new URL('../../README.md', import.meta.url), 'utf8')
   const table = /^\| Guarantee \|.*\n.*\n((?:\|.*\n)+)/m.exec(readme)?.[1] ?? ''
   const starts = Object.keys(guarantees)
   const rows = table.trimEnd().split('\n')
   expect(rows.map((row) => starts.find((start) => row.startsWith(`| ${start}`)) ?? row)).toEqual(starts)
+  for (const [at, checks] of Object.values(guarantees).entries()) {
+    const links = rows[at]?.split(' | ')[2]?.split(', ') ?? ['no column of checks']
+    for (const link of links) {
+      const [, name = link, file = ''] = /^\[(.*)\]\((.*)\)/.exec(link) ?? []
+      expect(Object.keys(checks)).toContain(name)
+      expect(readFileSync(new URL(`../../${file}`, import.meta.url), 'utf8'), file).toContain(`'${name}'`)
+    }
+  }
   const injected = Object.values(alterations).map((alteration) => alteration.check)
   for (const [row, checks] of Object.entries(guarantees))
     expect(

@@ -1,6 +1,5 @@
 /** Checks that all nodes give the same answers at the end. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Listing } from '../history.ts'
 import { finalListing, isOk, of, type Anomaly, type CheckerSettings, type Operation } from './operations.ts'
 
 /** A check without any input must not pass. */
@@ -22,13 +21,16 @@ export function equalListings(operations: readonly Operation[]): Anomaly[] {
   if (first === undefined) return []
   const found: Anomaly[] = []
   for (const other of of(operations, 'read-all').filter(isOk)) {
-    for (const part of ['entries', 'conflicts'] satisfies (keyof Listing)[]) {
+    for (const [part, check] of [
+      ['entries', 'equal entries'],
+      ['conflicts', 'equal conflicts'],
+    ] as const) {
       const ours: Readonly<Record<string, unknown>> = first[part]
       const theirs: Readonly<Record<string, unknown>> = other.result.listing?.[part] ?? {}
       const key = Object.keys({ ...ours, ...theirs }).find((name) => !isDeepStrictEqual(ours[name], theirs[name]))
       if (key === undefined) continue
       const message = `${key} is ${JSON.stringify(ours[key])} on node ${first.op.node}, and ${JSON.stringify(theirs[key])} on node ${other.node}`
-      found.push({ check: `equal ${part}`, message, evidence: [first.op, other] })
+      found.push({ check, message, evidence: [first.op, other] })
     }
   }
   return found
