@@ -21,3 +21,20 @@ export function requesterOf(member: TestMember): Requester {
     return response.body
   }
 }
+
+/** Follows the cursors of a listing, and returns the items in `field` of all pages. `path` must have a query. */
+export async function allPages(request: Requester, path: string, field: string): Promise<readonly unknown[]> {
+  const items: unknown[] = []
+  for (let cursor = ''; ;) {
+    const page = await request('GET', path + cursor)
+    items.push(...(page[field] as readonly unknown[]))
+    if (typeof page['cursor'] !== 'string') return items
+    cursor = `&cursor=${encodeURIComponent(page['cursor'])}`
+  }
+}
+
+/** Returns the number of snapshots that the node has merged since its start. */
+export async function snapshotsReceived(member: TestMember): Promise<number> {
+  const metrics = await (await fetch(`${member.url}/metrics`)).text()
+  return Number(/^skein_sync_sessions_total\{step="snapshot-receive",outcome="done"\} (\d+)/m.exec(metrics)?.[1] ?? 0)
+}

@@ -8,7 +8,7 @@ import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
 import type { createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinClient, connect } from '../../../packages/client/index.ts'
 import type { TestMember } from '../../cluster/member.ts'
-import { hangTimeoutMs, type Requester } from './api.ts'
+import { allPages, hangTimeoutMs, type Requester } from './api.ts'
 import type { Version } from './versions.ts'
 
 const space = 'shop'
@@ -60,6 +60,7 @@ class Application {
   confirmed = 0
   readonly #client: SkeinClient
   readonly #closed = new AbortController()
+  readonly #working: Promise<void>
   readonly #writing: Promise<void>
   readonly #lastWrite = new AbortController()
 
@@ -110,7 +111,7 @@ class Application {
     const failed = (error: unknown): void => {
       if (!signal.aborted) this.errors.push(String(error))
     }
-    worker.work({ concurrency: 4, signal }).catch(failed)
+    this.#working = worker.work({ concurrency: 4, signal }).catch(failed)
     this.#writing = this.#write([(order) => refund.add(order), (order) => mail.add(order)]).catch(failed)
   }
 
@@ -118,8 +119,14 @@ class Application {
     for (let number = 1; !this.#lastWrite.signal.aborted; number++) {
       const value = `${this.name}-${number}`
       await Promise.all([...this.#writeEntries(value, number % sharedEntries), ...adds.map((add) => add(value))])
-      await sleep(pauseMs)
+      await Promise.all([sleep(pauseMs), this.#awaitPeers()])
     }
+  }
+
+  /** On a busy machine, this lowers the load instead of letting a node fall behind. A peer may be restarting. */
+  async #awaitPeers(): Promise<void> {
+    const round = this.#client.space(space).counter('rounds').incr()
+    await round.reached({ peers: 'alive', timeoutMs: 10_000 }).catch(() => undefined)
   }
 
   #writeEntries(value: string, at: number): readonly Promise<void>[] {
@@ -144,6 +151,13 @@ class Application {
   stopWriting(): Promise<void> {
     this.#lastWrite.abort()
     return this.#writing
+  }
+
+  /** Resolves when all writes are confirmed and all attempts have ended. */
+  async drain(): Promise<void> {
+    await this.stopWriting()
+    this.#closed.abort()
+    await this.#working
   }
 
   /** Stops abruptly. Unconfirmed writes and running attempts are abandoned. */
@@ -220,6 +234,11 @@ export class Applications {
     if (application === undefined || application.version === next) return
     this.#running.delete(index)
     await Promise.all([application.close(), index === 0 ? this.#agents.at(-1)?.close() : undefined])
+  }
+
+  /** Lets the application on this node end its work, because a node that leaves hands over no open reservation. */
+  async drain({ index }: TestMember): Promise<void> {
+    await this.#running.get(index)?.drain()
   }
 
   /** Starts an application of this version on the node, unless one is running there. */
@@ -338,13 +357,7 @@ async function allEntries(
   from: string,
   prefix = '',
 ): Promise<readonly (readonly [string, unknown])[]> {
-  const entries: (readonly [string, unknown])[] = []
-  for (let cursor = ''; ;) {
-    const page = await request('GET', `/v1/spaces/${from}/entries?limit=500${prefix && `&prefix=${prefix}`}${cursor}`)
-    entries.push(
-      ...(page['entries'] as readonly { key: string; value: unknown }[]).map(({ key, value }) => [key, value] as const),
-    )
-    if (typeof page['cursor'] !== 'string') return entries
-    cursor = `&cursor=${encodeURIComponent(page['cursor'])}`
-  }
+  const path = `/v1/spaces/${from}/entries?limit=500${prefix && `&prefix=${prefix}`}`
+  const entries = (await allPages(request, path, 'entries')) as readonly { key: string; value: unknown }[]
+  return entries.map(({ key, value }) => [key, value])
 }

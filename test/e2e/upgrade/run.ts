@@ -1,6 +1,7 @@
 /**
  * npm run test:suite -- upgrade: upgrades a fleet of the previous version node by node, while applications of both
- * versions are running. One node is rolled back and upgraded again. Exits with 1 after any finding.
+ * versions are running. One node is rolled back and upgraded again, first in place and then with an empty directory.
+ * Exits with 1 after any finding.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -14,32 +15,28 @@ import { check } from '../../cluster/checker.ts'
 import { TestCluster, type TransportKind } from '../../cluster/cluster.ts'
 import { History } from '../../cluster/history.ts'
 import type { TestMember } from '../../cluster/member.ts'
+import { Racer } from '../../cluster/racer.ts'
 import { Client, budgets, readAll, type SharedKeys } from '../../cluster/workload.ts'
-import { hangTimeoutMs, requesterOf, type Requester } from './api.ts'
+import { hangTimeoutMs, requesterOf, snapshotsReceived, type Requester } from './api.ts'
 import { Applications } from './applications.ts'
 import { checkHandovers } from './handovers.ts'
 import { fill, readState } from './sample-data.ts'
-import {
-  current,
-  previousRelease,
-  previousReleaseCommit,
-  runCommand,
-  versionAt,
-  type CommandResult,
-  type Version,
-} from './versions.ts'
+import { current, previousReleaseCommit, runCommand, versionAt, type CommandResult, type Version } from './versions.ts'
+import { Writers, largeBytes } from './writers.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
-import { writeFixture } from '../../conformance/write-fixture.ts'
+import { packDirectory, writeFixture } from '../../conformance/write-fixture.ts'
 
 const nodes = 3
+const rolledBack = 1
 const propagationMs = 40_000
 /** How long the applications work between two steps. */
 const stepPauseMs = 1_000
+const raceIntervalMs = 400
 const maxPrinted = 12
 
 const help = `npm run test:suite -- upgrade [options]
 
-  --from COMMIT  the previous version (the commit that added the fixture of ${previousRelease})
+  --from COMMIT  the previous version (the release before the first section of CHANGELOG.md)
   --transport T  ws or libp2p (ws)
   --keep         keep the directories and logs even if the run passes
   --save NUMBER  only write the fixture of this release to test/conformance/frozen, for later versions to read
@@ -82,16 +79,18 @@ function settings(): Settings {
 
 class Upgrade {
   readonly problems: string[] = []
+  readonly writers: Writers
   readonly #cluster: TestCluster
   readonly #applications: Applications
   /** The version of each node. */
   readonly #versions: Version[]
   readonly #startMs = performance.now()
 
-  constructor(cluster: TestCluster, applications: Applications, initial: Version) {
+  constructor(cluster: TestCluster, applications: Applications, initial: Version, isOver: () => boolean) {
     this.#cluster = cluster
     this.#applications = applications
     this.#versions = cluster.members.map(() => initial)
+    this.writers = new Writers(cluster.members, (index) => (this.#versions[index] as Version).number, isOver)
   }
 
   log(message: string): void {
@@ -126,8 +125,30 @@ class Upgrade {
       this.problems.push(`node ${index} with version ${version.number} is unhealthy:\n${output}`)
       break
     }
-    this.log(`node ${index} runs ${version.number}. Its application resumed after ${resumedMs} ms`)
+    const snapshots = `${await snapshotsReceived(member)} snapshots`
+    this.log(`node ${index} runs ${version.number}, with ${snapshots}. Its application resumed after ${resumedMs} ms`)
     await sleep(stepPauseMs)
+  }
+
+  /** Rolls back a node whose directory the previous version cannot read, following docs/guide/fleet.md. */
+  async replace(index: number, version: Version): Promise<void> {
+    const member = this.#cluster.member(index)
+    await this.#cluster.stop(index)
+    const before = packDirectory(member.dataDir)
+    const { code, output } = await runCommand(version, ['up', '--json', '--dir', member.dataDir])
+    assert.ok(code !== 0 && output.includes('store_newer'), `${version.number} did not refuse the directory: ${output}`)
+    assert.ok(isDeepStrictEqual(packDirectory(member.dataDir), before), 'a refusal has changed the directory')
+    this.log(`${version.number} refuses the directory of node ${index}, and leaves it unchanged`)
+    await this.restart(index, current)
+    await this.#applications.drain(member)
+    const left = await this.#skein(index, 'leave', '--timeout', '60s')
+    assert.equal(left.code, 0, left.output)
+    await this.#cluster.stop(index)
+    // The node stops by itself.
+    if (member.failure?.message.includes('exited with 0 ') === true) member.failure = undefined
+    member.loseDisk()
+    await this.restart(index, version)
+    assert.ok((await snapshotsReceived(member)) > 0, 'the empty node has received no snapshot')
   }
 
   /** Checks that every other node accepts a write while `stopped` is down. */
@@ -174,6 +195,14 @@ class Upgrade {
     }
   }
 
+  async untilLarge(): Promise<void> {
+    for (let bytes = 0, grownMs = performance.now(); bytes < largeBytes; await sleep(500)) {
+      if (this.writers.itemBytes > bytes) [bytes, grownMs] = [this.writers.itemBytes, performance.now()]
+      assert.ok(performance.now() < grownMs + hangTimeoutMs, 'the large entries have stopped growing')
+    }
+    this.log(`the log has ${this.writers.itemBytes} bytes`)
+  }
+
   /** Writes to all nodes continuously, and prints the longest time without a response. */
   async probe(isOver: () => boolean): Promise<void> {
     let respondedMs = performance.now()
@@ -202,6 +231,7 @@ class Upgrade {
       return [
         ...(isEqual ? [] : ['the nodes return different state']),
         ...(await this.#applications.findings(requesters)),
+        ...(await this.writers.findings(requesters)),
       ]
     }
     let problems = await findProblems()
@@ -216,7 +246,9 @@ class Upgrade {
 
 async function upgrade(before: Version, home: string, transport: TransportKind): Promise<readonly string[]> {
   const random = prng(1)
-  const cluster = await TestCluster.open({ count: nodes, home, transport, random: random.fork(1) })
+  // With short logs, a node that returns needs a snapshot of what it has missed in the busy spaces.
+  const args = (): readonly string[] => ['--retention-bytes', '16KiB']
+  const cluster = await TestCluster.open({ count: nodes, home, transport, random: random.fork(1), args })
   const history = new History(join(home, 'history.jsonl'))
   const shared: SharedKeys = { registers: [] }
   const [reader, ...clients] = Array.from(
@@ -224,8 +256,9 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     (_, number) => new Client(number, cluster, history, random.fork(10 + number), shared),
   ) as [Client, ...Client[]]
   const applications = new Applications(cluster.members)
-  const run = new Upgrade(cluster, applications, before)
+  const racers = cluster.members.map((member) => new Racer(member, history, raceIntervalMs))
   let isOver = false
+  const run = new Upgrade(cluster, applications, before, () => isOver)
   try {
     for (const member of cluster.members) member.program = before.program
     await cluster.startAll()
@@ -233,7 +266,8 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     await fill(run.requester(0))
     for (const key of budgets) await reader.do({ f: 'grant', key, amount: 100 }, { node: 0 })
     await applications.open(before, run.requester(0))
-    const working = [run.probe(() => isOver), ...clients.map((client) => client.run(() => isOver))]
+    const working = [run.probe(() => isOver), run.writers.dispute()]
+    working.push(...[...clients, ...racers].map((caller) => caller.run(() => isOver)))
     run.log(`${nodes} nodes run ${before.number}, and applications are working`)
     await sleep(stepPauseMs)
     await run.restart(0, current)
@@ -245,7 +279,13 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     // A restart without a change of version, across which the application must reconnect.
     await run.restart(0, current)
     await run.restart(1, current)
+    // Both versions write large entries. Node 2 then takes over those that the previous version has stored.
+    working.push(run.writers.grow())
+    await run.untilLarge()
     await run.restart(2, current)
+    await run.replace(rolledBack, before)
+    await run.checkMixed(1, 2, 'replaced')
+    await run.restart(1, current)
     isOver = true
     await Promise.all(working)
     await applications.finish(run.requester(0))
@@ -266,7 +306,15 @@ async function upgrade(before: Version, home: string, transport: TransportKind):
     maxClockSkewMs: history.wallClockShiftMs,
   })
   run.log(`${stats['operations ok']} operations over HTTP, ${applications.summary}`)
-  return [...run.problems, ...anomalies.map(({ check: name, message }) => `${name}: ${message}`)]
+  const races = ['winners, confirmed', 'winners, unconfirmed'].map((name) => [name, stats[name] ?? 0] as const)
+  for (const [name, count] of [...races, ...[...run.writers.counts].sort(([a], [b]) => a.localeCompare(b))])
+    print(`${String(count).padStart(16)} ${name}`)
+  if (stats['winners, confirmed'] === undefined) run.problems.push('no conditional write had its turn')
+  // While a node leaves its fleet, it rejects writes with `busy`.
+  const found = anomalies.filter(
+    ({ check: name, evidence: [op] }) => !(name === 'no failure' && op?.node === rolledBack && op.reason === 'busy'),
+  )
+  return [...run.problems, ...found.map(({ check: name, message }) => `${name}: ${message}`)]
 }
 
 async function main(): Promise<number> {

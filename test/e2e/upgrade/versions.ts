@@ -3,11 +3,8 @@ import { execFile, execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { linkNodeModules } from '../../support/link-modules.ts'
-import { fixturePath } from '../../conformance/frozen-files.ts'
 
 const root = join(import.meta.dirname, '../../..')
-/** The release that a fleet is upgraded from. */
-export const previousRelease = '0.5.0'
 /** Untuned: an installation takes about 20 s. */
 const installTimeoutMs = 120_000
 
@@ -44,15 +41,18 @@ function readVersion(home: string): Version {
 export const current: Version = readVersion(root)
 
 /**
- * Returns the commit that added the fixture of the previous release, which unlike a hash survives a rewritten history.
+ * Returns the commit of the previous release. That release is the second section of the changelog, and its commit is the
+ * last of the main line in which it was the first section. Unlike a tag, this is in every clone.
  * Returns undefined without the whole history, as in an archive of the sources or a shallow clone.
  */
 export function previousReleaseCommit(): string | undefined {
   const git = (...args: readonly string[]): string => execFileSync('git', args, { cwd: root, encoding: 'utf8' }).trim()
   if (!existsSync(join(root, '.git')) || git('rev-parse', '--is-shallow-repository') === 'true') return undefined
-  const path = fixturePath(previousRelease)
-  const commit = git('log', '--follow', '--diff-filter=A', '--max-count=1', '--format=%H', '--', path)
-  if (commit === '') throw new Error(`no commit has added ${path}`)
+  const sectionsOf = (changelog: string): readonly string[] => changelog.match(/^## .*/gm) ?? []
+  const [, previous] = sectionsOf(readFileSync(join(root, 'CHANGELOG.md'), 'utf8'))
+  const commits = git('rev-list', '--first-parent', 'HEAD').split('\n')
+  const commit = commits.find((hash) => sectionsOf(git('show', `${hash}:CHANGELOG.md`))[0] === previous)
+  if (commit === undefined) throw new Error(`in no commit does CHANGELOG.md begin with "${previous}"`)
   return commit
 }
 
