@@ -294,7 +294,7 @@ test('the end of a double claim is recorded if it was listed with the entry that
   for (const site of [left, right]) third.pullAll(site)
   expect(third.only().reasons.map(({ rule }) => rule)).toEqual(['claim', 'field'])
   left.write('lock/k', claim, 'release', { fence: 1 })
-  left.write('lock/k', claim, 'acquire', { ttlMs: 60_000 }, 'agent-b')
+  left.write('lock/k', claim, 'forget', {})
   third.pullAll(left)
   expect(third.all()).toContainEqual(expect.objectContaining({ rule: 'claim', state: 'closed' }))
 })

@@ -10,7 +10,7 @@ import {
   type Work,
 } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
-import { claim } from '../../crdt/types/claim.ts'
+import { claim, type ClaimState } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
 
 const ttlMs = 60_000
@@ -21,6 +21,12 @@ const run =
 const acquire = run('acquire', { ttlMs })
 const renew = run('renew', { fence: 1, ttlMs })
 const release = run('release', { fence: 1 })
+const releaseCurrent: Work = (site) => run('release', { fence: (site.read('job', claim) as ClaimState).fence })(site)
+const holdBriefly =
+  (times: number): Work =>
+  (site) => {
+    for (let i = 0; i < times; i++) for (const work of [acquire, releaseCurrent]) work(site)
+  }
 
 /** Both sites acquire a claim. After the merge, `agent-b` is its holder. */
 function heldTwice(key: string = 'job', initial?: InitialState): [History, Site, Site, Site] {
@@ -44,6 +50,24 @@ describe.each(syncMethods)('replicas that meet %s', (_, synchronize) => {
     synchronize(history)
     expect(history.agreed()).toHaveLength(count)
   })
+
+  test.each([
+    [1, 0],
+    [0, 16],
+    [8, 8],
+  ])('[M52] find a double claim although the sides held the claim %i and %i more times', (onLeft, onRight) => {
+    const [history, left, right] = begin({ before: holdBriefly(2) })
+    for (const work of [acquire, releaseCurrent]) for (const site of [left, right]) work(site)
+    holdBriefly(onLeft)(left)
+    holdBriefly(onRight)(right)
+    synchronize(history)
+    const sides = ['agent-a', 'agent-b'].map((name) => ({ name, values: [{ value: { holder: name, fence: 3 } }] }))
+    expect(history.agreed()).toMatchObject([{ state: 'open', sides }])
+    expect(left.pick('agent-a')).toBe('closed')
+    holdBriefly(2)(right)
+    synchronize(history)
+    expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+  })
 })
 
 test.each<[string, readonly Work[]]>([
@@ -63,6 +87,17 @@ test.each<[string, readonly Work[]]>([
   expect([left.pick('agent-a'), left.read('job', claim)]).toEqual(['closed', state])
   history.heal()
   expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+})
+
+test('[M52] an open conflict outlasts the next holds at a node that has not seen it', () => {
+  const [history, left, right, third] = begin()
+  for (const work of [acquire, release]) for (const site of [left, right]) work(site)
+  for (const site of [left, right]) third.merge(site)
+  third.settle()
+  const { id } = third.only()
+  holdBriefly(2)(right)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ id, state: 'open', decisions: [] }])
 })
 
 test.each([

@@ -10,6 +10,10 @@
  * A claim is not a lock across a partition: both sides may acquire it. This is reported as `concurrent` (a double
  * claim), and the losing side gets `stale_fence` at its next renewal. The write that supersedes both leases copies them
  * into a second cell, where they stay until the conflict is decided.
+ *
+ * Either side may pass the claim on before the merge, so a lease also lists the tenures that preceded it. The list is
+ * bounded, and some overlaps are therefore missed: no bounded summary can tell whether a given time lies within one of
+ * arbitrarily many intervals.
  */
 import { SkeinError } from '../../base/errors.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
@@ -42,6 +46,10 @@ interface Lease {
   readonly last: string | undefined
   /** When the lease was released, or else when it expires. */
   readonly ended: number
+  /** The encoded tenures that preceded this one, oldest first. */
+  readonly earlier: readonly Value[]
+  /** The hybrid time up to which `earlier` may be incomplete. A writer that keeps no such list has dropped all. */
+  readonly horizon: number
   readonly sibling: Sibling
 }
 
@@ -55,13 +63,15 @@ export interface Tenure {
 }
 
 const overlapPath = pathOf('overlap')
-/** Tenures that a claim keeps as evidence. The oldest are kept. Untuned. */
+/** Tenures that a claim keeps as evidence. Untuned. */
 const maxOverlapping = 16
+/** Preceding tenures that a lease lists. Each adds about 75 bytes to every write of the claim. Untuned. */
+const maxEarlier = 16
 
 function decodeLease(sibling: Sibling): Lease | undefined {
   const value = valueOf(sibling)
   if (typeof value !== 'object' || value === null) return undefined
-  const { fence, owner, until, ttlMs, since, last, ended } = value as Readonly<Record<string, unknown>>
+  const { fence, owner, until, ttlMs, since, last, ended, earlier, horizon } = value as Readonly<Record<string, Value>>
   if (!isNonNegativeInteger(fence) || !isNonNegativeInteger(until) || (owner !== null && typeof owner !== 'string'))
     return undefined
   return {
@@ -72,33 +82,108 @@ function decodeLease(sibling: Sibling): Lease | undefined {
     since: isNonNegativeInteger(since) ? since : timeToMs(sibling.time),
     last: asString(last),
     ended: isNonNegativeInteger(ended) ? ended : until,
+    earlier: asList(earlier).slice(-maxEarlier),
+    horizon: isNonNegativeInteger(horizon) ? horizon : sibling.time,
     sibling,
   }
 }
 
-/** Returns the tenures that overlap one of another owner, oldest first, including those that later writes replaced. */
-export function overlappingTenures(cells: Cells): readonly Tenure[] {
-  const live = cells.get(rootPath)
-  const copied = cells.get(overlapPath).flatMap((sibling) => asList(valueOf(sibling)).flatMap(decodeTenure))
-  if (live.length < 2 && copied.length === 0) return none
-  const tenures = new Map<string, Tenure>()
-  for (const tenure of [...copied, ...live.flatMap(tenureOf)]) {
-    // A renewal extends the tenure, but does not make it another one.
-    const name = `${tenure.fence} ${tenure.owner}`
-    const first = tenures.get(name) ?? tenure
-    tenures.set(name, { ...first, untilMs: Math.max(first.untilMs, tenure.untilMs) })
-  }
-  const all = [...tenures.values()].sort((a, b) => a.fromMs - b.fromMs || compareDots(a.write, b.write))
-  const overlap = (a: Tenure, b: Tenure): boolean => a.owner !== b.owner && a.fromMs < b.untilMs && b.fromMs < a.untilMs
-  return all.filter((tenure) => all.some((other) => overlap(tenure, other))).slice(0, maxOverlapping)
+function leasesOf(cells: Cells): readonly Lease[] {
+  return cells.get(rootPath).flatMap((sibling) => decodeLease(sibling) ?? none)
 }
 
-function tenureOf(sibling: Sibling): Tenure[] {
-  const lease = decodeLease(sibling)
-  const owner = lease?.owner ?? lease?.last
-  if (lease === undefined || owner === undefined) return []
-  const { origin, seq, time } = sibling
+/** A renewal or a release changes the end of a tenure, but does not make it another one. */
+function nameOf({ fence, fromMs, owner }: Pick<Tenure, 'fence' | 'fromMs' | 'owner'>): string {
+  return `${fence} ${fromMs} ${owner}`
+}
+
+function overlap(a: Tenure, b: Tenure): boolean {
+  return a.owner !== b.owner && a.fromMs < b.untilMs && b.fromMs < a.untilMs
+}
+
+/** Returns the tenures that overlap one of another owner, oldest first, including those that later writes replaced. */
+export function overlappingTenures(cells: Cells, further: readonly Tenure[] = none): readonly Tenure[] {
+  const copied = cells.get(overlapPath).flatMap((sibling) => asList(valueOf(sibling)).flatMap(decodeTenure))
+  if (cells.get(rootPath).length < 2 && copied.length === 0) return none
+  const leases = leasesOf(cells)
+  const tenures = new Map<string, Tenure>()
+  for (const tenure of [...copied, ...leases.flatMap(tenureOf), ...concurrentOverlaps(leases), ...further]) {
+    const first = tenures.get(nameOf(tenure)) ?? tenure
+    tenures.set(nameOf(tenure), { ...first, untilMs: Math.max(first.untilMs, tenure.untilMs) })
+  }
+  const all = [...tenures.values()].sort((a, b) => a.fromMs - b.fromMs || compareDots(a.write, b.write))
+  const overlapping = all.filter((tenure) => all.some((other) => overlap(tenure, other)))
+  if (overlapping.length <= maxOverlapping) return overlapping
+  // The oldest identify the conflict. A decision may have accepted all of those, so the newest pair stays too.
+  const newest = overlapping.at(-1) as Tenure
+  const rival = overlapping.findLast((other) => overlap(newest, other))
+  return overlapping.filter((tenure, index) => index < maxOverlapping - 2 || tenure === rival || tenure === newest)
+}
+
+/**
+ * Compares the histories of concurrent leases, and returns the tenures that overlap although neither side had seen the
+ * other's. Tenures that followed each other are never compared, since only clock skew can make them overlap.
+ */
+function concurrentOverlaps(leases: readonly Lease[]): Tenure[] {
+  if (leases.length < 2) return []
+  const latest = latestTenures(leases)
+  const sides = leases.map((lease) => {
+    const live = tenureOf(lease)
+    // Another side may know that a tenure was renewed or released.
+    const earlier = lease.earlier
+      .flatMap(decodeTenure)
+      .filter((tenure) => tenure.write.time === latest.get(nameOf(tenure))?.write.time)
+    return { live, earlier, names: new Set(earlier.map(nameOf)), horizon: lease.horizon }
+  })
+  type Side = (typeof sides)[number]
+  const unseenBy = ({ names, horizon }: Side, { live, earlier }: Side): Tenure[] => [
+    ...earlier.filter((tenure) => tenure.write.time > horizon && !names.has(nameOf(tenure))),
+    ...live,
+  ]
+  return sides.flatMap((side) =>
+    sides.flatMap((other) => {
+      const rivals = other === side ? none : unseenBy(side, other)
+      return unseenBy(other, side).filter((tenure) => rivals.some((rival) => overlap(tenure, rival)))
+    }),
+  )
+}
+
+/** Returns the tenures that the leases show or list, each as of its last write, by name and in the order of these writes. */
+function latestTenures(leases: readonly Lease[]): Map<string, Tenure> {
+  const all = leases.flatMap((lease) => [...lease.earlier.flatMap(decodeTenure), ...tenureOf(lease)])
+  const latest = new Map<string, Tenure>()
+  for (const tenure of all.sort((a, b) => a.write.time - b.write.time || compareDots(a.write, b.write))) {
+    latest.delete(nameOf(tenure))
+    latest.set(nameOf(tenure), tenure)
+  }
+  return latest
+}
+
+/**
+ * Returns the history for a lease that supersedes all present ones. `own` names its tenure, which is not listed. Times of
+ * a clock that was far ahead are left out, because they would displace all later tenures.
+ */
+function historyBefore(cells: Cells, { time }: Change, own: string | undefined): Pick<Lease, 'earlier' | 'horizon'> {
+  const leases = leasesOf(cells)
+  const tenures = [...latestTenures(leases).values()].filter(
+    (tenure) => nameOf(tenure) !== own && tenure.write.time <= time,
+  )
+  const droppedTime = tenures.at(-maxEarlier - 1)?.write.time ?? 0
+  return {
+    earlier: tenures.slice(-maxEarlier).map(encodeTenure),
+    horizon: leases.reduce((max, { horizon }) => Math.max(max, Math.min(horizon, time)), droppedTime),
+  }
+}
+
+function tenureOf(lease: Lease): Tenure[] {
+  const owner = lease.owner ?? lease.last
+  if (owner === undefined) return []
+  const { origin, seq, time } = lease.sibling
   return [{ owner, fence: lease.fence, fromMs: lease.since, untilMs: lease.ended, write: { origin, seq, time } }]
+}
+
+function encodeTenure({ owner, fence, fromMs, untilMs, write }: Tenure): Value {
+  return [owner, versionOf(new Map([[write.origin, write.seq]])), write.time, fence, fromMs, untilMs]
 }
 
 function decodeTenure(value: Value): Tenure[] {
@@ -110,14 +195,19 @@ function decodeTenure(value: Value): Tenure[] {
   return [{ owner, fence, fromMs, untilMs, write: { ...dot, time } }]
 }
 
-/** Call this before a write supersedes the leases, so that it does not erase the evidence of a double claim. */
-function keepOverlap(cells: Cells, change: Change): void {
-  const tenures = cells.get(rootPath).length > 1 ? overlappingTenures(cells) : none
-  if (tenures.length === 0) return
-  const encode = ({ owner, fence, fromMs, untilMs, write }: Tenure): Value => {
-    return [owner, versionOf(new Map([[write.origin, write.seq]])), write.time, fence, fromMs, untilMs]
-  }
-  change.put(overlapPath, tenures.map(encode))
+/**
+ * Call this before a write supersedes the leases, so that it does not erase the evidence of a double claim. If the write
+ * grants a tenure, that can itself overlap a lease that has lost in the merge while its owner was still at work.
+ */
+function keepOverlap(cells: Cells, change: Change, granted?: Tenure): void {
+  if (cells.get(rootPath).length < 2) return
+  const isDisplaced = (lease: Lease): boolean =>
+    lease.owner !== granted?.owner && activeLease(lease, change) !== undefined
+  const tenures = overlappingTenures(
+    cells,
+    granted !== undefined && leasesOf(cells).some(isDisplaced) ? [granted] : none,
+  )
+  if (tenures.length > 0) change.put(overlapPath, tenures.map(encodeTenure))
 }
 
 /**
@@ -150,7 +240,8 @@ export function settleDoubleClaim(cells: Cells, change: Change, owner: string | 
   const others = cells.get(rootPath).filter((sibling) => !sameDot(sibling, visible?.sibling ?? sibling))
   if (granted !== undefined && visible !== undefined) {
     const { until, ttlMs, since } = granted
-    change.put(rootPath, { fence: visible.fence + 1, owner: granted.owner, until, ttlMs, since })
+    const history = historyBefore(cells, change, tenureOf(granted).map(nameOf)[0])
+    change.put(rootPath, { fence: visible.fence + 1, owner: granted.owner, until, ttlMs, since, ...history })
   } else if (others.length > 0) change.remove(rootPath, others)
   if (cells.get(overlapPath).length > 0) change.remove(overlapPath)
 }
@@ -170,10 +261,10 @@ function highestLease(siblings: Siblings): Lease | undefined {
   return best
 }
 
-function write(cells: Cells, change: Change, value: Value): void {
+function write(cells: Cells, change: Change, value: Value, granted?: Tenure): void {
   const bytes = encodeValue(value)
   if (holdsOnly(cells.get(rootPath), bytes)) return
-  keepOverlap(cells, change)
+  keepOverlap(cells, change, granted)
   change.putBytes(rootPath, bytes)
 }
 
@@ -181,13 +272,16 @@ function writeHolder(cells: Cells, change: Change, fence: number, owner: string,
   const until = Math.floor(change.nowMs) + ttlMs
   const lease = highestLease(cells.get(rootPath))
   const since = lease?.fence === fence && lease.owner === owner ? lease.since : Math.floor(change.nowMs)
-  write(cells, change, { fence, owner, until, ttlMs, since })
+  const { origin, seq, time } = change
+  const tenure = { owner, fence, fromMs: since, untilMs: until, write: { origin, seq, time } }
+  write(cells, change, { fence, owner, until, ttlMs, since, ...historyBefore(cells, change, nameOf(tenure)) }, tenure)
   return { holder: owner, fence, until }
 }
 
 function release(cells: Cells, change: Change, { fence, owner, since, until }: Lease): void {
   const tenure = owner !== null && { since, last: owner, ended: Math.min(until, Math.floor(change.nowMs)) }
-  write(cells, change, { fence, owner: null, until: 0, ...tenure })
+  const history = historyBefore(cells, change, owner === null ? undefined : nameOf({ fence, owner, fromMs: since }))
+  write(cells, change, { fence, owner: null, until: 0, ...tenure, ...history })
 }
 
 function ownerOf(change: Change, args: Arguments): string {
