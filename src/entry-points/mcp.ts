@@ -1,4 +1,4 @@
 /** The entry point `@skein/core/mcp`: the MCP server over standard input and output. */
 export { features } from '../open/features.ts'
 export { serveJsonLines } from '../service/mcp/stdio.ts'
-export { loadMcpOffer } from '../service/mcp/tool-sets.ts'
+export { loadMcpOffer, type McpOffer } from '../service/mcp/tool-sets.ts'

@@ -8,6 +8,7 @@
 import type { Duplex } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorTable, limits, parseUntrustedJson, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/base'
+import type { McpOffer } from '@skein/core/mcp'
 import type { Plugin } from '@skein/core/plugin'
 import { Client, responseTimeoutMs } from '../http-client.ts'
 import type { Call } from '../command.ts'
@@ -24,7 +25,13 @@ const retryIntervalMs = 100
 interface Message {
   readonly id?: string | number
   readonly method?: string
-  readonly params?: { readonly uri?: string; readonly requestId?: string | number }
+  readonly params?: { readonly name?: string; readonly uri?: string; readonly requestId?: string | number }
+}
+
+interface PendingRequest {
+  readonly method: string
+  readonly tool: string | undefined
+  readonly line: string
 }
 
 /**
@@ -41,7 +48,7 @@ export async function serve(call: Call, plugins: readonly Plugin[] = []): Promis
   /** Appended to the agent's default name, so that two sessions of the same client count as distinct agents. */
   const suffix = Math.random().toString(16).slice(2, 6)
   const sessionMessages = new Map<string, string>()
-  const pending = new Map<string | number, { readonly method: string; readonly line: string }>()
+  const pending = new Map<string | number, PendingRequest>()
   let isEnded = false
   const open = createConnector(call, suffix, plugins)
   let { server, isNode } = await open()
@@ -63,10 +70,14 @@ export async function serve(call: Call, plugins: readonly Plugin[] = []): Promis
         // The connection to the server was lost. This is handled like a normal end of the connection.
       }
       if (isEnded) return
-      for (const [id, { method }] of pending) {
+      for (const [id, { method, tool }] of pending) {
         if (method !== 'tools/call' || !isNode) continue
         pending.delete(id)
-        fail(id, 'outcome_unknown', 'the node was lost during this call, which may have been executed')
+        void isReadOnly(call, plugins, tool).then((isRead) =>
+          isRead
+            ? fail(id, 'peer_unreachable', 'the node was lost during this call, which only reads: call it again')
+            : fail(id, 'outcome_unknown', 'the node was lost during this call, which may have been executed'),
+        )
       }
       ;({ server, isNode } = await open())
       if (isEnded) server.end()
@@ -92,7 +103,7 @@ export async function serve(call: Call, plugins: readonly Plugin[] = []): Promis
       }
       if (method !== undefined && sessionMethods.has(method)) sessionMessages.set(`${method} ${params?.uri}`, line)
       if (method === 'resources/unsubscribe') sessionMessages.delete(`resources/subscribe ${params?.uri}`)
-      if (method !== undefined && id !== undefined) pending.set(id, { method, line })
+      if (method !== undefined && id !== undefined) pending.set(id, { method, tool: params?.name, line })
       if (method === 'notifications/cancelled') pending.delete(params?.requestId ?? '')
       // If no node is connected, `server` is the in-process fallback server. Close it on a tool call: `responseLoop`
       // then tries to connect to the node again, and resends the call.
@@ -157,23 +168,37 @@ function createConnector(call: Call, suffix: string, plugins: readonly Plugin[])
   }
 }
 
+/** Loads the definitions of the tools, which the proxy needs only when it has no node. */
+async function loadOffer(call: Call, plugins: readonly Plugin[]): Promise<McpOffer> {
+  const [{ features, loadMcpOffer }, { defaultPlugins }] = await Promise.all([
+    import('@skein/core/mcp'),
+    import('./plugins.ts'),
+  ])
+  return loadMcpOffer([...features(), ...defaultPlugins(), ...plugins], call.text('tools'))
+}
+
+/** Reports whether a tool is known to change nothing. The node may have tool sets that this process cannot load. */
+async function isReadOnly(call: Call, plugins: readonly Plugin[], tool: string | undefined): Promise<boolean> {
+  const offer = await loadOffer(call, plugins).catch(() => undefined)
+  return offer?.sets.some(({ tools }) => tools.some(({ name, access }) => name === tool && access === 'read')) === true
+}
+
 /**
  * Starts an in-process MCP server for use while no node is reachable. It answers the MCP client's initial requests,
  * which need no node, and fails every tool call with `cause`. MCP clients show the error of a tool call more clearly
  * than a failure at startup.
  */
 async function startFallbackServer(call: Call, plugins: readonly Plugin[], cause: Error): Promise<Duplex> {
-  const [{ duplexPair }, { features, loadMcpOffer, serveJsonLines }, { defaultPlugins }] = await Promise.all([
+  const [{ duplexPair }, { serveJsonLines }, offer] = await Promise.all([
     import('node:stream'),
     import('@skein/core/mcp'),
-    import('./plugins.ts'),
+    loadOffer(call, plugins),
   ])
   const [near, far] = duplexPair()
   const reject = (): never => {
     const { code = '' } = cause as { readonly code?: string }
     throw new SkeinError(Object.hasOwn(errorTable, code) ? (code as ErrorCode) : 'peer_unreachable', cause.message)
   }
-  const offer = await loadMcpOffer([...features(), ...defaultPlugins(), ...plugins], call.text('tools'))
   // With `reads`, the tools have the same arguments as those of a node.
   const reads = { versionOf: () => undefined, remember: () => undefined }
   const options = { input: far, output: far, maxBufferSize: limits.requestBytes * 2, ...offer, reads, space: undefined }
