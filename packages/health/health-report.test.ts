@@ -15,6 +15,7 @@ const hourMs = 3_600_000
 
 async function openService(deadlines: Deadlines = {}): Promise<{
   readonly node: SkeinNode
+  readonly service: Service
   readonly report: (caller?: Caller) => Promise<Health>
 }> {
   const node = await openNodeWithPlugins({ memory: true, name: 'node-1' })
@@ -24,7 +25,7 @@ async function openService(deadlines: Deadlines = {}): Promise<{
     .space('cloud')
     .as({ agent: 'controller@node-1' })
     .presence.set({ controller: { host: 'node-1' } })
-  return { node, report: (caller = trustedCaller('local')) => getHealthReport(service, caller) }
+  return { node, service, report: (caller = trustedCaller('local')) => getHealthReport(service, caller) }
 }
 
 const healthy = { is: 'yes', reason: 'ready', says: 'it is ready', since: 1 }
@@ -76,6 +77,16 @@ test('a healthy fleet reports no problems', async () => {
     detail: '',
     problems: [],
   })
+})
+
+test.each([
+  [['suspect', 'suspect'], 'All peers are suspect'],
+  [['suspect', 'alive'], 'No problems'],
+])('with peers that are %j, the summary is "%s", and no problem is listed', async (states, summary) => {
+  const { service, report } = await openService()
+  const peers = states.map((state, index) => ({ node: `peer-${index}`, state, linked: true, onRoster: true }))
+  vi.spyOn(service.fleet, 'peers').mockResolvedValue(peers as never)
+  expect(await report()).toMatchObject({ summary, problems: [] })
 })
 
 test('open conflicts are counted by severity, and only those that await an operator are read', async () => {

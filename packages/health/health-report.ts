@@ -160,7 +160,8 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
       .flatMap(({ effects = [] }) => effects)
       .flatMap(({ symptom, problem }) => (isExplained(symptom) ? [] : [problem])),
   ].toSorted(bySeverity(withAddedKinds(checks)))
-  const [headline = defaultHeadline(problems, conflicts, advice)] = findings.flatMap(
+  const doubt = problems.length + conflicts === 0 ? suspicionHeadline(peers) : undefined
+  const [headline = doubt ?? defaultHeadline(problems, conflicts, advice)] = findings.flatMap(
     (finding) => finding.headline?.(problems) ?? [],
   )
   return {
@@ -218,6 +219,16 @@ function bySeverity(kinds: readonly string[]): (a: HealthProblem, b: HealthProbl
     const bySize = Number(a.selfHealing) - Number(b.selfHealing) || b.count - a.count
     return byKind || bySize || (a.since ?? Infinity) - (b.since ?? Infinity)
   }
+}
+
+/**
+ * A node that is cut off suspects its peers long before it gives them up. So does one that is only overloaded, which is
+ * why this is not listed as a problem, and raises no alert.
+ */
+function suspicionHeadline(peers: readonly PeerView[]): Pick<Health, 'summary' | 'detail'> | undefined {
+  const reachable = peers.filter(isExpected).filter(isReachable)
+  if (reachable.length === 0 || reachable.some(({ state }) => state !== 'suspect')) return undefined
+  return { summary: 'All peers are suspect', detail: 'They have missed probes: overload, an outage, or a partition.' }
 }
 
 function defaultHeadline(
