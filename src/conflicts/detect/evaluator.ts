@@ -23,6 +23,7 @@ import { ConflictRecord, type RecordedDecision } from '../record/conflict-record
 import { isLiveValue } from '../meaning/facts.ts'
 import type { RuleSet } from '../rule-set.ts'
 import { builtInKinds } from '../rules/all-rules.ts'
+import type { RecordedValues } from '../rules/disputes.ts'
 import { doubleClaim, findDoubleClaim, guardedKeys } from '../rules/double-claim.ts'
 import { EntryState } from '../rules/entry-state.ts'
 import { field } from '../rules/field.ts'
@@ -119,7 +120,8 @@ export class Evaluator {
         ? reason.witnesses.filter(({ key }) => key === subject[1])
         : none
     })
-    const shown = this.#findInState(subject, keptValues)
+    const { contradictions } = record
+    const shown = this.#findInState(subject, { kept: keptValues, contradictions })
     const valid = recorded
       .filter((reason) => !isKeptDispute(reason))
       .flatMap((reason) => this.#ifStillValid(subject, withDispute(reason, shown.disputes), record))
@@ -132,13 +134,13 @@ export class Evaluator {
       all,
       decisions: records.flatMap(({ decisions }) => decisions),
       unrecorded: further.filter((reason) => reason.rule.kind === stale && isOpen(reason)),
-      isContested: shown.isContested || all.length + recorded.length > 0,
+      isContested: shown.isContested || all.length + recorded.length + contradictions.length > 0,
       keys: [...new Set([...shown.keys, ...keysOf(all)])],
       hasPremises: shown.hasPremises,
     }
   }
 
-  #findInState(subject: Subject, keptValues: readonly Witness[]): StateFindings {
+  #findInState(subject: Subject, recorded: RecordedValues): StateFindings {
     const [kind, key] = subject
     const nothing = { reasons: none, isContested: false, keys: none, hasPremises: false }
     if (kind === 'report') return nothing
@@ -152,7 +154,7 @@ export class Evaluator {
       const reasons = rules.flatMap((rule) => (rule.kind === doubleClaim ? reasonsOf(rule, findings) : none))
       return { ...nothing, reasons, isContested: findings.length > 0, keys: guardedKeys(key) }
     }
-    const state = new EntryState(entry, (other) => this.#space.entry(other), this.#rules.lastWriteWins, keptValues)
+    const state = new EntryState(entry, (other) => this.#space.entry(other), this.#rules.lastWriteWins, recorded)
     const inspected = rules.flatMap((rule) => reasonsOf(rule, rule.kind.inspect?.(state, rule) ?? none))
     return {
       reasons: [...inspected, ...this.#invariants.find(subject)],

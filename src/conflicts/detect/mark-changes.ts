@@ -109,6 +109,6 @@ export function markRecord(rows: ConflictRows, space: Pick<Space, 'id'>, stored:
   if (subject === undefined || conflictId(space.id, subject) !== stored.id) return
   // A decision on an entry also decides the claims that guard it.
   if (subject[0] === 'entry') rows.changed(subject[1])
-  const mayBeOpen = stored.list('found').length + stored.rivalDecisions.length > 0
+  const mayBeOpen = stored.list('found').length + stored.rivalDecisions.length + stored.contradictions.length > 0
   if (mayBeOpen || rows.get(stored.id) !== undefined) rows.mark(subject)
 }

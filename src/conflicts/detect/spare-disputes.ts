@@ -52,9 +52,11 @@ export function spareDisputes(
     const own = writes.filter((write) => overlaps(write, dispute))
     if (own.length === 0 || leavesVisibleValue(dispute, own)) continue
     const outliving = outlivingValues(entry, dispute, own)
-    // A value that an opposite pick has removed counts only while the visible one continues what that pick had kept.
+    // Whether a value that an opposite decision has removed counts depends on the visible one, which this write replaces.
+    const isContradicted = (value: Witness): boolean =>
+      value.note !== undefined || conflict.record.contradictions.some((each) => isSameFieldDot(each.value, value))
     const needsRecord =
-      outliving.length > 0 || dispute.hidden.some(({ absence, note }) => absence === 'removed' && note !== undefined)
+      outliving.length > 0 || dispute.hidden.some((value) => value.absence === 'removed' && isContradicted(value))
     for (const reason of conflict.reasons.filter((each) => needsRecord && each.dispute === dispute))
       new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
     spare(change, entry, dispute, own, outliving)

@@ -6,7 +6,7 @@
  * | --- | --- |
  * | `head` | the subject, and keys of the entries involved |
  * | `found` | a collision of edits, a stale premise, a report, rescued values, an overwritten receipt, or a reason that a person must still decide |
- * | `decision` | a choice, the conflict as it was then, and what the choice accepts. Or an ordinary write that has ended the conflict |
+ * | `decision` | a choice, the conflict as it was then, what the choice accepts and keeps, and the decisions that it follows. Or an ordinary write that has ended the conflict |
  * | `latest` | the digest of the last choice. It has several values if decisions were concurrent |
  * | others | triage, jobs and verdicts; see `triage.ts`, `job-status.ts` and `verdicts.ts` |
  */
@@ -33,7 +33,7 @@ import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { overlaps } from '../../crdt/field-notes.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
-import { covers, type ReadonlyVector } from '../../crdt/version-vector.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
 import { conflictId, parseSubject, type Subject } from './subject.ts'
 import {
@@ -46,12 +46,14 @@ import {
   witnessOf,
   type Reason,
   type Timed,
+  type Witness,
 } from '../rules/finding.ts'
 import type { DerivedConflict } from './derived-conflict.ts'
 import { dotName, dotValue, parseDots } from '../../crdt/dot-codec.ts'
-import { isSameValue } from '../rules/disputes.ts'
+import { isSameValue, type Contradiction } from '../rules/disputes.ts'
 import { recordKey } from '../system-keys.ts'
 import { choiceDigest, choiceValue, parseChoice, type Choice } from './choice.ts'
+import { findContradictions, keptName } from './contradictions.ts'
 import { isActionJob, jobNameAt } from './job-names.ts'
 import { parseReasons, reasonsValue } from './reason-codec.ts'
 import { systemTypes } from '../../base/reserved-keys.ts'
@@ -88,13 +90,20 @@ export interface RecordedDecision extends Timed {
   /** The findings that no longer count, by their `acceptanceName`, as far as `seen` covers their values. */
   readonly accepted: readonly Value[]
   readonly seen: ReadonlyVector
+  /** The disputed values that a read showed after it, by their `keptName`. Skein 0.5 does not record them. */
+  readonly kept: readonly Value[] | undefined
+  /** Covers the decisions that its node had. Skein 0.5 does not record them. */
+  readonly follows: ReadonlyVector | undefined
   /** For a bound: the excess up to which it is accepted. */
   readonly excess: bigint
   /** Set if it stands for an ordinary write by `agent`, which has ended the reasons. Its choice is a bare `write`. */
   readonly isEnding: boolean
 }
 
-type NewDecision = Pick<RecordedDecision, 'choice' | 'reason' | 'revision'> & { readonly request?: string }
+interface NewDecision extends Pick<RecordedDecision, 'choice' | 'reason' | 'revision'> {
+  readonly request?: string
+  readonly kept?: readonly Witness[]
+}
 
 export function recordPath(cell: RecordCell, ...names: readonly (string | number)[]): Path {
   return pathOf([cell, ...names])
@@ -114,6 +123,7 @@ export class ConflictRecord {
   #byKind: ReadonlyMap<Value | undefined, readonly (readonly [Path, Siblings])[]> | undefined
   #found: readonly Reason[] | undefined
   #decisions: readonly RecordedDecision[] | undefined
+  #contradictions: readonly Contradiction[] | undefined
 
   constructor(id: string, cells?: Cells) {
     this.id = id
@@ -176,12 +186,36 @@ export class ConflictRecord {
     return differ ? this.decisions.filter((decision) => hasDot(latest, decision)) : none
   }
 
+  get contradictions(): readonly Contradiction[] {
+    const { decisions } = this
+    if (decisions.length < 2) return none
+    return (this.#contradictions ??= findContradictions({
+      decisions,
+      hadSeen: (decision, earlier) => this.#hadSeen(decision, earlier),
+      settledBy: ({ reasons, accepted, follows }) =>
+        reasons.filter(isShownDispute).flatMap((reason) => {
+          const isSettled = follows === undefined || accepted.includes(acceptanceName({ ...reason, isKept: true }))
+          return (isSettled ? reason.dispute : undefined) ?? none
+        }),
+    }))
+  }
+
+  #hadSeen(decision: RecordedDecision, earlier: RecordedDecision): boolean {
+    if (byTime(earlier, decision) >= 0) return false
+    // A decision of Skein 0.5 has seen those that are no longer among the last.
+    if (decision.follows === undefined) return !hasDot(this.get(recordPath('latest')), earlier)
+    return covers(decision.follows, earlier)
+  }
+
   /** Reports whether a decision has accepted a finding, which then opens no conflict. */
   accepts(reason: Reason, decisions: readonly RecordedDecision[] = this.decisions): boolean {
     const { excess, witnesses } = reason
     const name = decisions.length === 0 ? '' : acceptanceName(reason)
+    // The notes of opposite picks outlast a write or an expiry that leaves their field empty.
+    const isEmptied = isShownDispute(reason) && witnesses.every(({ absence }) => absence === 'removed')
+    const endedName = isEmptied ? acceptanceName({ ...reason, isKept: true }) : name
     const accepts = (decision: RecordedDecision): boolean => {
-      if (!decision.accepted.includes(name)) return false
+      if (!decision.accepted.includes(decision.isEnding ? endedName : name)) return false
       // The note of a pick says what it has settled. It names the rule only for nodes that cannot read that.
       if (isShownDispute(reason) && (decision.choice.kind === 'pick' || !wasInDispute(reason, decision))) return false
       const unseen = witnesses.filter((each) => !covers(decision.seen, each) && !covers(decision.seen, collided(each)))
@@ -264,9 +298,20 @@ export function parseDecision({ origin, seq, time, agent, value }: Omit<Sibling,
       accepted: asList(fields['accepted']),
       // A value that the decision itself wrote counts as seen.
       seen: new Map([...parseDots(fields['seen']), { origin, seq }].map((dot) => [dot.origin, dot.seq])),
+      kept: fields['kept'] === undefined ? undefined : asList(fields['kept']),
+      follows: fields['follows'] === undefined ? undefined : vectorOf(parseDots(fields['follows'])),
       excess: /^\d{1,400}$/.test(excess) ? BigInt(excess) : 0n,
     },
   ]
+}
+
+/** Returns the smallest vector that covers these dots. */
+function vectorOf(dots: readonly Dot[]): Map<OriginId, number> {
+  return new Map(dots.toSorted((a, b) => a.seq - b.seq).map(({ origin, seq }) => [origin, seq]))
+}
+
+function vectorValue(vector: ReadonlyVector): Value {
+  return Array.from(vector, ([origin, seq]) => dotValue({ origin, seq }))
 }
 
 /** Stages writes to the record of a conflict. */
@@ -322,7 +367,7 @@ export class ConflictRecordWriter {
   /** Records a decision, which ends the triage of the conflict and removes the findings that it accepts. */
   addDecision(
     conflict: DerivedConflict,
-    { choice, reason, revision, request }: NewDecision,
+    { choice, reason, revision, request, kept = none }: NewDecision,
     accepted: readonly Reason[],
   ): void {
     this.#putDecision(this.change.time, conflict, accepted, {
@@ -330,6 +375,7 @@ export class ConflictRecordWriter {
       ...(request !== undefined && request !== choiceDigest(choice) && { request }),
       ...(reason !== undefined && { reason }),
       revision,
+      kept: kept.map(keptName),
     })
     this.#endTriage()
     this.put(recordPath('latest'), choiceDigest(choice))
@@ -349,7 +395,8 @@ export class ConflictRecordWriter {
   #putDecision(time: number, conflict: DerivedConflict, accepted: readonly Reason[], fields: Fields): void {
     const { record } = this
     const values = accepted.flatMap(({ witnesses }) => [...witnesses, ...witnesses.map(collided)])
-    const seen = new Map(values.toSorted((a, b) => a.seq - b.seq).map(({ origin, seq }) => [origin, seq]))
+    const seen = vectorOf(values)
+    const follows = vectorOf(record.decisions)
     // An ending is recorded late, when the node may have the values of a further dispute.
     if (fields['endedBy'] === undefined)
       for (const origin of seen.keys()) seen.set(origin, this.#space.vector.get(origin) ?? 0)
@@ -368,7 +415,8 @@ export class ConflictRecordWriter {
       reasons: reasonsValue(conflict.reasons),
       marks: conflict.marks,
       accepted: names,
-      seen: Array.from(seen, ([origin, seq]) => dotValue({ origin, seq })),
+      seen: vectorValue(seen),
+      follows: vectorValue(follows),
     }
     // What another node has recorded about the same ending stays.
     this.put(recordPath('decision', time), value, noSiblings)

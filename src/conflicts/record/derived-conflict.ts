@@ -8,6 +8,7 @@ import { digestOf } from '../../base/encoding/value-digest.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
+import { overlaps } from '../../crdt/field-notes.ts'
 import type { ConflictRecord } from './conflict-record.ts'
 import { isSameValue } from '../rules/disputes.ts'
 import {
@@ -181,9 +182,10 @@ export class DerivedConflict {
 
   /** Whether the conflict is open because two concurrent decisions differ. */
   get isContradictory(): boolean {
-    const { rivalDecisions } = this.record
-    if (this.state === 'closed' || rivalDecisions.length === 0) return false
+    const { rivalDecisions, contradictions } = this.record
+    if (this.state === 'closed' || rivalDecisions.length + contradictions.length === 0) return false
     return (
+      contradictions.some(({ value }) => this.disputes.some((dispute) => overlaps(dispute, value))) ||
       rivalDecisions.some(({ marks }) => this.hasAnyOf(marks)) ||
       this.witnesses.some((each) => hasDot(rivalDecisions, each))
     )

@@ -143,14 +143,13 @@ describe('concurrent decisions', () => {
     [{ kind: 'keep-both' }, { kind: 'dismiss' }],
     [write(3), write(4)],
     [write(3), { kind: 'keep-both' }],
-  ])('[M6] %j and %j leave no concurrent values without an open conflict', (first, second) => {
+  ])('[M6] %j and %j open the conflict again', (first, second) => {
     const [history, left, right, third, id] = clash()
     left.resolve(id, first)
     right.resolve(id, second)
     history.heal()
-    const hasRivals = record.read(third.space.entry('k').cells(record.id)).concurrent.length > 0
-    expect(history.agreed()).toMatchObject([{ state: hasRivals ? 'open' : 'closed', contradictory: hasRivals }])
-    if (hasRivals) expect(third.resolve(id, { kind: 'write', operations: [{ key: 'k', op: 'delete' }] })).toBe('closed')
+    expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true }])
+    expect(third.resolve(id, { kind: 'write', operations: [{ key: 'k', op: 'delete' }] })).toBe('closed')
   })
 
   test('[M6] that are equal, but each missed another side, leave the conflict open', () => {

@@ -35,7 +35,7 @@ import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.t
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
 import { discardedBy } from './pick.ts'
 import { isCurrent, revisionOf } from './revision.ts'
-import { acceptedReasons, admitChoice, sideOf, stageDecision } from './stage-decision.ts'
+import { acceptedReasons, admitChoice, keptValues, sideOf, stageDecision } from './stage-decision.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -204,16 +204,17 @@ export class Decisions {
     const author = { nowMs, agent, reason }
     if (conflict.rule.kind === deletedSpace) resolveRescued(this.#replica, this.#space, id, choice, author)
     return this.#replica.transact(this.#space, author, (change) => {
+      const isEscalation = conflict.rule.kind === question
+      if (!isEscalation) stageDecision(change, this.#view, conflict, choice)
       this.writerOf(change, conflict).addDecision(
         conflict,
-        { choice, reason, revision, request },
+        { choice, reason, revision, request, kept: keptValues(change, this.#view, conflict) },
         acceptedReasons(conflict, choice),
       )
-      if (conflict.rule.kind === question) {
+      if (isEscalation) {
         const entry = taskEntry(change, this.#space, conflict.subject[1])
         return decideTask(entry, `${choice.value as string | number}`, { agent, nowMs }, reason)
       }
-      stageDecision(change, this.#view, conflict, choice)
       // A correction is an ordinary write to the entries that have conflicts of their own.
       change.eachChanged((entry, writes, isCleared) => {
         const other = this.#index.beforeWrite(entry.key)

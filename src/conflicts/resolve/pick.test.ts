@@ -174,7 +174,6 @@ describe('opposite picks', () => {
   })
 
   test.each([
-    ['wrote the field', set('k', { a: 3 }), { a: 3, other: 0 }],
     ['removed the field', unset('k', 'a'), { other: 0 }],
     ['deleted the entry', remove('k'), {}],
   ])('[M57] open nothing if one of the deciders then %s', (_, later, expected) => {

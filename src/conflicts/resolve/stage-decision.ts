@@ -13,12 +13,13 @@ import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { TypeOperation } from '../../crdt/crdt-type-interface.ts'
 import { noteExistence, removeInUse } from '../../crdt/entry-notes.ts'
-import { clearFields, overlaps, type Field } from '../../crdt/field-notes.ts'
+import { clearFields, hiddenAmong, liveValuesOf, overlaps, type Field } from '../../crdt/field-notes.ts'
 import { rejectUnknownArguments, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { claim, settleDoubleClaim } from '../../crdt/types/claim.ts'
 import { cellsOfFields, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { cellNameOf, keysOf, type Dispute, type Reason } from '../rules/finding.ts'
+import { isSameValue } from '../rules/disputes.ts'
+import { cellNameOf, keysOf, type Dispute, type Reason, type Witness } from '../rules/finding.ts'
 import { deletionSide, type DerivedConflict, type Side } from '../record/derived-conflict.ts'
 import { isRecorded } from '../detect/evaluator.ts'
 import { stageFactPick } from '../meaning/facts.ts'
@@ -214,6 +215,19 @@ export function stageDecision(change: ChangeSet, space: NamedView, conflict: Der
   // A decision also settles a field by naming the value that it has.
   const entry = subject === 'entry' && choice.kind === 'write' ? space.entry(key) : undefined
   if (entry !== undefined) clearFields(change, entry, change.repeated(entry))
+}
+
+/** Returns the disputed values that equal what a read shows once a decision is staged, in the fields that a record holds. */
+export function keptValues(change: ChangeSet, space: NamedView, { reasons }: DerivedConflict): readonly Witness[] {
+  return reasons.slice(0, limits.conflictWrites).flatMap(({ dispute }) => {
+    if (dispute === undefined) return none
+    const live = liveValuesOf({ cells: (id) => change.cells(space.entry(dispute.key), { id }) }, dispute)
+    const hidden = hiddenAmong(live)
+    const shown = live.filter((value) => !hidden.includes(value))
+    return dispute.values.filter(({ path, value }) =>
+      shown.some((other) => other.path === path && isSameValue(other.value, value)),
+    )
+  })
 }
 
 function writeOf({ key, type, path }: Pick<Dispute, 'key' | 'type' | 'path'>, value: Value): EntryOperation {

@@ -7,12 +7,13 @@ import { hasDot, sameDot, type Path, type Siblings, type TypeId } from '../../cr
 import type { Entry } from '../../crdt/change-set.ts'
 import { notesTypeId } from '../../crdt/crdt-type-interface.ts'
 import { dotName } from '../../crdt/dot-codec.ts'
-import { hasExistenceNote } from '../../crdt/entry-notes.ts'
+import { hasExistenceNote, wasCreatedAfter } from '../../crdt/entry-notes.ts'
 import {
   encloses,
   hiddenAmong,
   isFieldNote,
   isSameFieldDot,
+  liveValuesOf,
   overlaps,
   readFieldNotes,
   type Field,
@@ -25,19 +26,37 @@ import { fieldNamesOf } from '../../crdt/type-helpers/cell-helpers.ts'
 import { contestedCells, record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { isReservedField } from './delta-edits.ts'
-import { byTime, witnessOf, type Dispute, type Witness } from './finding.ts'
+import { byTime, witnessOf, type Dispute, type Timed, type Witness } from './finding.ts'
 
-/** `recorded` are disputed values that the record of the conflict keeps, in case that the entry no longer has them. */
+/** A value that one decision has kept, and a concurrent one has given up. */
+export interface Contradiction {
+  readonly value: Witness
+  readonly keptBy: Timed
+  /** A pick has copied the value into a note. Another choice has left the entry alone. */
+  readonly isPick: boolean
+  /** The hybrid logical clock time of the other decision. */
+  readonly givenUpAt: number
+}
+
+/** The disputed values that the record of a conflict has, in case that the entry no longer has them. */
+export interface RecordedValues {
+  readonly kept: readonly Witness[]
+  readonly contradictions: readonly Contradiction[]
+}
+
 export function disputesOf(
   entry: Entry,
   conditional: readonly ConditionalWrite[],
-  recorded: readonly Witness[] = none,
+  { kept: recorded, contradictions }: RecordedValues = { kept: none, contradictions: none },
 ): Dispute[] {
   const { key } = entry
   const notes = readFieldNotes(entry)
   const asWitness = (value: NotedValue): Witness => ({ ...value, key })
   const copies = [
     ...recorded.map((value): Witness => ({ ...value, absence: value.absence ?? 'removed' })),
+    ...contradictions
+      .filter((each) => isAcceptedValueInDispute(entry, each))
+      .map(({ value }): Witness => ({ ...value, absence: 'removed' })),
     ...notes.repetitions.map((value): Witness => ({ ...asWitness(value), absence: 'repeated' })),
     ...notes.picks.flatMap(({ note, kept }) =>
       kept.map((value): Witness => ({ ...asWitness(value), note, absence: 'removed' })),
@@ -50,10 +69,24 @@ export function disputesOf(
       isReservedField({ type, path }) ? none : siblings.map((sibling) => witnessOf({ key, type, path }, sibling)),
     )
     return Array.from(groupByField([...live, ...ofType])).flatMap(([path, values]) => {
-      const dispute = disputeOf(entry, { type, path }, values.sort(byTime), notes)
+      const dispute = disputeOf(entry, { type, path }, values.sort(byTime), notes, contradictions)
       return areRivals(dispute.values, conditional, notes) ? [dispute] : none
     })
   })
+}
+
+/**
+ * A value that a decision has accepted as it was counts unless its field has been removed, or written at the decider's node.
+ * The entry has no note of that decision, so a write that followed it at another node leaves the value in dispute.
+ */
+function isAcceptedValueInDispute(entry: Entry, { value, keptBy, isPick, givenUpAt }: Contradiction): boolean {
+  if (isPick || value.key !== entry.key || wasCreatedAfter(entry, Math.min(keptBy.time, givenUpAt))) return false
+  const live = liveValuesOf(entry, value)
+  const originals = readFieldNotes(entry).laterWrites.flatMap(({ original }) =>
+    original !== undefined && overlaps(original, value) ? original : none,
+  )
+  const isReplaced = [...live, ...originals].some(({ origin, seq }) => origin === keptBy.origin && seq > keptBy.seq)
+  return !isReplaced && live.some((other) => collides(witnessOf({ ...other, key: entry.key }, other), value))
 }
 
 function candidateCells(
@@ -92,7 +125,13 @@ function groupByField(values: readonly Witness[]): ReadonlyMap<Path, Witness[]> 
 }
 
 /** `candidates` are the live values of a field, and the copies of values that may count too. */
-function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], notes: FieldNotes): Dispute {
+function disputeOf(
+  entry: Entry,
+  field: Field,
+  candidates: readonly Witness[],
+  notes: FieldNotes,
+  contradictions: readonly Contradiction[],
+): Dispute {
   const { key } = entry
   const live = candidates.filter(({ absence }) => absence === undefined)
   const hiddenLive = new Set(hiddenAmong(live))
@@ -112,12 +151,19 @@ function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], n
   const arePicksVoid =
     live.length === 0 ? picks.length > 1 && hasExistenceNote(entry) : shown.flatMap(lineOf).some(isRejected)
 
+  // The note of a pick is gone once a write that has seen the pick has replaced the value.
+  const isContradicted = (copy: Witness): boolean =>
+    shown.some((value) => collides(value, copy)) &&
+    contradictions.some(
+      ({ value, keptBy }) => copy.note !== undefined && sameDot(keptBy, copy.note) && isSameFieldDot(value, copy),
+    )
+
   const counted = live.filter((value) => arePicksVoid || !isRejected(value))
   const counts = (copy: Witness): boolean => {
     if (counted.some((value) => lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other)))))
       return false
     if (copy.note === undefined) return true
-    if (copy.absence !== 'repeated') return arePicksVoid
+    if (copy.absence !== 'repeated') return arePicksVoid || isContradicted(copy)
     // A later write may have restored the repeated value, which does not settle the change that it had met.
     const isChange = (value: Witness): boolean => {
       const original = value.time > copy.time ? laterWriteOf(value)?.original : undefined
@@ -134,7 +180,9 @@ function disputeOf(entry: Entry, field: Field, candidates: readonly Witness[], n
   const digest = notes.laterWrites.length === 0 ? '' : digestOfHidden(hidden)
   const annotate = (value: Witness): Witness => {
     const later = laterWriteOf(value)
-    if (later === undefined) return value
+    // A write that follows one of the decisions has no note, because its node had no open conflict.
+    const followsDecision = contradictions.some((each) => overlaps(each.value, value) && value.time > each.givenUpAt)
+    if (later === undefined) return followsDecision ? { ...value, isLater: true } : value
     // Against a value that it had not seen, a later write has collided itself.
     const original = later.hidden === digest || later.hidden === '' ? later.original : undefined
     return { ...value, isLater: true, ...(original && { original: { ...original, key } }) }

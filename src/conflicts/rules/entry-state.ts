@@ -17,7 +17,7 @@ import type { StoredEntry } from '../../replica/entry.ts'
 import { byTime, isUserKey, withoutValue, witnessOf, type Dispute, type Witness } from './finding.ts'
 import type { LastWriteWins } from './last-write-wins.ts'
 import { isReservedField } from './delta-edits.ts'
-import { disputesOf } from './disputes.ts'
+import { disputesOf, type RecordedValues } from './disputes.ts'
 
 export interface StalePremise {
   readonly premise: Premise
@@ -40,7 +40,7 @@ export class EntryState {
     entry: Entry,
     entryOf: (key: string) => Entry,
     lastWriteWins: readonly LastWriteWins[],
-    recorded?: readonly Witness[],
+    recorded?: RecordedValues,
   ) {
     this.entry = entry
     this.lastWriteWins = lastWriteWins

@@ -1,0 +1,158 @@
+/** Concurrent decisions that differ leave their conflict open, however agents go on writing. */
+import { describe, expect, test } from 'vitest'
+import {
+  begin,
+  clash,
+  remove,
+  set,
+  syncMethods,
+  unset,
+  type History,
+  type Site,
+  type Work,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import type { Choice } from './choice.ts'
+
+const decide =
+  (choice: Choice): Work =>
+  (site) =>
+    void site.resolve(site.only().id, choice)
+const pickOlder = decide({ kind: 'pick', side: 'agent-a' })
+const pickNewer = decide({ kind: 'pick', side: 'agent-b' })
+const keepBoth = decide({ kind: 'keep-both' })
+const correct = (value: number): Work => decide({ kind: 'write', value })
+const write = (a: number): Work => set('k', { a })
+
+function valuesInDispute(site: Site): number[] {
+  return site
+    .only()
+    .sides.flatMap(({ values }) => values.map(({ value }) => Number(value)))
+    .sort((a, b) => a - b)
+}
+
+/** Each site does its work in a partition, after all have seen 1 collide with 2. */
+function diverged(...work: readonly (readonly Work[])[]): [History, Site, Site, Site] {
+  const [history, left, right, third] = clash()
+  for (const [at, steps] of work.entries()) for (const step of steps) step(history.sites[at] as Site)
+  return [history, left, right, third]
+}
+
+describe.each<[string, Work[], Work[], number[]]>([
+  ['a pick, against the opposite pick and a write', [pickOlder], [pickNewer, write(3)], [1, 3]],
+  ['a pick and a write, against the opposite pick', [pickOlder, write(3)], [pickNewer], [2, 3]],
+  ['opposite picks, and a write after each', [pickOlder, write(3)], [pickNewer, write(4)], [3, 4]],
+  ['a pick, against keep-both and a write', [pickOlder], [keepBoth, write(3)], [1, 3]],
+  [
+    'a pick, against a dismissal and two writes',
+    [pickOlder],
+    [decide({ kind: 'dismiss' }), write(3), write(4)],
+    [1, 4],
+  ],
+  ['a pick, against a correction', [pickOlder], [correct(3)], [1, 3]],
+  ['a pick, against a correction and a write', [pickNewer], [correct(3), write(4)], [2, 4]],
+  ['keep-both, against a pick of the hidden value', [pickOlder], [keepBoth], [1, 2]],
+  ['keep-both, against such a pick and a write', [pickOlder, write(3)], [keepBoth], [2, 3]],
+  ['keep-both, against a correction', [correct(3)], [keepBoth], [2, 3]],
+])('%s', (_, first, second, values) => {
+  test('[M57] leave the conflict open, however the sites meet', () => {
+    for (const [, synchronize] of syncMethods) {
+      const [history, , , third] = diverged(first, second)
+      synchronize(history)
+      expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true, decisions: { length: 2 } }])
+      expect(valuesInDispute(third)).toEqual(values)
+    }
+  })
+
+  test('[M57] can be decided for either side, after further writes at each site', () => {
+    for (const at of [0, 1]) {
+      const [history, left, , third] = diverged(first, second)
+      for (const site of history.sites) {
+        history.heal()
+        write(7 + site.number)(site)
+      }
+      history.heal()
+      expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true, sides: { length: 2 } }])
+      const { name = '', values: [picked] = [] } = third.only().sides[at] ?? {}
+      expect(third.pick(name)).toBe('closed')
+      history.heal()
+      expect([left.read('k', record), left.open()]).toEqual([{ a: picked?.value }, []])
+      write(5)(left)
+      history.heal()
+      expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+    }
+  })
+})
+
+test.each<[string, Work[], Work[]]>([
+  ['the same pick', [pickOlder], [pickOlder, write(3)]],
+  ['a pick of the visible value and keep-both', [pickNewer], [keepBoth, write(3)]],
+  ['a pick and a correction to the same value', [pickOlder], [correct(1), write(3)]],
+  ['opposite picks and a removal', [pickOlder], [pickNewer, unset('k', 'a')]],
+  ['keep-both, a pick and a new entry', [keepBoth], [pickOlder, remove('k'), write(3)]],
+])('[M57] %s leave the conflict closed', (_, first, second) => {
+  const [history] = diverged(first, second)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+})
+
+test('[M57] a pick of the contradicted value says that it discards the write, and keep-both ends the contradiction', () => {
+  const [history, , , third] = diverged([pickOlder], [pickNewer, write(3)])
+  history.heal()
+  expect(third.only().sides[0]).toMatchObject({ name: 'agent-a', discards: [{ value: 3 }] })
+  keepBoth(third)
+  history.heal()
+  expect([third.read('k', record), history.agreed()]).toMatchObject([{ a: 3 }, [{ state: 'closed' }]])
+})
+
+test('[M57] a compensation and a write contradict a pick', () => {
+  const [history, , , third] = diverged([pickOlder], [decide({ kind: 'compensate', action: 'undo' }), write(3)])
+  history.exchange()
+  expect([third.only().contradictory, valuesInDispute(third)]).toEqual([true, [1, 3]])
+})
+
+test('[M57] each of three deciders keeps its value of a register in dispute', () => {
+  const [history, left, right, third] = begin()
+  for (const site of history.sites) site.write('k', register, 'set', { value: site.number })
+  history.heal()
+  pickOlder(left)
+  pickNewer(right)
+  third.pick('agent-c')
+  third.write('k', register, 'set', { value: 3 })
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true }])
+  expect(valuesInDispute(left)).toEqual([0, 1, 3])
+})
+
+test('[M57] the decision of a second collision does not settle a pick that it had not seen', () => {
+  const [history, left, right, third] = diverged([pickOlder], [pickNewer])
+  third.pullAll(right)
+  write(3)(right)
+  write(4)(third)
+  right.pullAll(third)
+  right.pick('agent-c')
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true }])
+  expect(valuesInDispute(left)).toEqual([1, 4])
+})
+
+test('[M57] a decision on another field does not settle a contradicted pick', () => {
+  const [history, , , third] = diverged([pickOlder, set('k', { b: 5 })], [pickNewer, set('k', { a: 3, b: 6 })])
+  history.heal()
+  decide({ kind: 'write', operations: [{ key: 'k', type: 'record', op: 'set', fields: { b: 7 } }] })(third)
+  history.heal()
+  expect(valuesInDispute(third)).toEqual([1, 3])
+})
+
+test('[M57] a pick of a value that the other decider did not know contradicts nothing', () => {
+  const [history, left, right, third] = begin()
+  for (const site of history.sites) write(site.number)(site)
+  left.pullAll(right)
+  third.pullAll(left)
+  pickNewer(left)
+  third.pick('agent-c')
+  write(3)(third)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+})
