@@ -40,6 +40,7 @@ test('[M1] [M16] [M17] the properties of conflicts hold in random histories', ()
       'a decision is accepted after a write to a disputed field',
       'a decision is accepted after a write to another field',
       'a decision is rejected as stale',
+      'a decision is contradicted, and its value is gone',
       'a repeat meets a concurrent change',
       'two repeats of one value meet',
       'a pick writes a value that was repeated, or removed by another pick',

@@ -218,6 +218,13 @@ export const conflictFaults: readonly Fault[] = [
     tests,
   },
   {
+    name: 'conflicts: a write after one of two opposite decisions closes the conflict',
+    file: 'src/conflicts/record/conflict-record.ts',
+    find: 'if (decisions.length < 2) return none',
+    replace: 'if (decisions.length < 99) return none',
+    tests: oracle,
+  },
+  {
     name: 'conflicts: the revision ignores the entries',
     file: 'src/conflicts/resolve/revision.ts',
     find: "[dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...heads].join('.')",

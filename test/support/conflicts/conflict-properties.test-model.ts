@@ -9,6 +9,8 @@
  *    there is a conflict.
  * 6. Once a rule is withdrawn, it holds no entry and has no open conflict.
  *
+ * 13. If a decision keeps a value and a concurrent one gives it up, the conflict is open, however agents go on writing.
+ *
  * Promises 7 to 12, about entries that stay in use, are in `conflicts-in-use.test-model.ts`.
  *
  * It is written from this wording, and looks only at what a user can see: the values of entries with their siblings,
@@ -42,6 +44,7 @@ import {
   has,
   hasExpired,
   hasSameValues,
+  isAboutRivals,
   isEqual,
   isOverwritten,
   listOpen,
@@ -71,6 +74,10 @@ interface Decision extends Write {
   readonly decidedRules: readonly string[]
   /** For a pick: the values of its side. */
   readonly kept: readonly CellValue[]
+  /** The rival values that its conflict showed. */
+  readonly disputed: readonly CellValue[]
+  /** What a read of its entries showed afterwards. */
+  readonly outcome: Reading
   /** For a policy: the rules on its node that required a person, and that it does not name. */
   readonly reservedRules: readonly string[]
 }
@@ -247,7 +254,10 @@ export class ConflictOracle {
     const { keys } = conflict
     const kept = choice.kind === 'pick' ? valuesOfSide(conflict, choice.side) : []
     const decidedRules = isAutomatic ? [] : conflict.reasons.map(({ rule }) => rule)
-    const decision = { seen, choice, keys, removed, kept, reservedRules, decidedRules }
+    const isAboutFields = conflict.reasons.every(isAboutRivals)
+    const outcome = after.filter(({ key, isHidden }) => keys.includes(key) && !isHidden)
+    const rivals = isAboutFields ? shownValues(conflict.sides) : []
+    const decision = { seen, choice, keys, removed, kept, disputed: rivals, outcome, reservedRules, decidedRules }
     this.#decisions.set(nameOf(committed.dot), { ...committed.dot, ...decision })
     this.#report.count(
       `${policy === undefined ? 'an agent' : `a policy to ${policy.resolution}`} decides: ${choice.kind}`,
@@ -411,6 +421,7 @@ export class ConflictOracle {
     this.#checkIndex(node, conflicts)
     const live = this.#readAll(node)
     this.#inUse.check(node, conflicts, live)
+    this.#checkOppositeDecisions(node, conflicts, live)
     const byKey = Map.groupBy(live, ({ key }) => key)
     for (const [key, values] of byKey) {
       const isListed = reasonsOfEntry(node, key, conflicts).some(({ kind }) => kind === 'field')
@@ -420,7 +431,45 @@ export class ConflictOracle {
       if (conflict.reasons.some(({ kind }) => kind === 'field')) this.#checkRivals(node, conflict, live)
   }
 
-  /** A `field` conflict has rival values. The entry may have lost one that a pick had kept, or that awaits a person. */
+  /**
+   * Property 13. A decision has no effect if its value is gone although no write that had seen the decision replaced it. A
+   * concurrent decider who was shown the same values, and left another, contradicts it.
+   */
+  #checkOppositeDecisions(node: Observed, listed: readonly Conflict[], live: Reading): void {
+    const { vector } = node.layer.space
+    const decisions = [...this.#decisions.values()].filter((each) => covers(vector, each))
+    for (const decision of decisions) {
+      const { keys, seen, choice, disputed, outcome } = decision
+      const isFollowed = (): boolean =>
+        decisions.some((other) => covers(other.seen, decision) && other.keys.some((key) => keys.includes(key)))
+      if (choice.kind === 'write' || disputed.length === 0 || isFollowed()) continue
+      const rivals = decisions.filter(
+        (other) => other !== decision && !covers(seen, other) && hasSameValues(other.disputed, disputed),
+      )
+      for (const value of choice.kind === 'pick' ? decision.kept : disputed) {
+        if (!has(outcome, value) || !has(disputed, value) || has(live, value) || !isCompared(node, value)) continue
+        const givesUp = (rival: (typeof rivals)[number]): boolean =>
+          rival.outcome.some((other) => collide(other, value)) && !rival.outcome.some((other) => isEqual(other, value))
+        if (!rivals.some(givesUp) || !live.some((other) => collide(other, value))) continue
+        // A removal ends the conflict, also if the field is written again.
+        const isEnded = ({ delta }: Write): boolean =>
+          !this.#decisions.has(nameOf(delta)) &&
+          !covers(seen, delta) &&
+          (delta.clears.some(({ key }) => key === value.key) ||
+            (touches({ delta }, value) &&
+              !delta.writes.some((write) => overlap(write, value) && write.value !== undefined)))
+        const history = [...this.#writes.values()].filter(({ delta }) => covers(vector, delta))
+        if (history.some((write) => isEnded(write) || (covers(write.seen, decision) && touches(write, value)))) continue
+        this.#report.count('a decision is contradicted, and its value is gone')
+        const isShown = ({ sides, contradictory }: Conflict): boolean =>
+          contradictory && shownValues(sides).some((other) => collide(other, value))
+        if (!listed.some(isShown))
+          this.#report.violate('lasting conflicts', `${node.name}: ${nameOf(decision)} kept ${value.id}, to no effect`)
+      }
+    }
+  }
+
+  /** A `field` conflict has rival values. The entry may have lost one that a decision had kept, or that awaits a person. */
   #checkRivals(node: Observed, { keys, sides, summary, decides }: Conflict, live: Reading): void {
     const shown = shownValues(sides)
     const repeats = without(shown, live).filter((value) => this.#inUse.isRepeat(node, value))
@@ -428,7 +477,10 @@ export class ConflictOracle {
     const areRivals = (a: CellValue, b: CellValue): boolean => (a.key === b.key && a.type !== b.type) || collide(a, b)
     if (stored.some((a) => [...stored, ...repeats].some((b) => areRivals(a, b)))) return
     const wasKept = (value: CellValue): boolean =>
-      [...this.#decisions.values()].some(({ kept, ...dot }) => has(kept, value) || sameDot(dot, value))
+      [...this.#decisions.values()].some(
+        (each) =>
+          has(each.kept, value) || sameDot(each, value) || (leavesValues(each.choice) && has(each.outcome, value)),
+      )
     const isReopened = without(shown, live).some(wasKept)
     // A write that expires moves the hidden values out of the entry, or they would become visible.
     const isMoved = (value: CellValue): boolean =>

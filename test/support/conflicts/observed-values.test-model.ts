@@ -14,7 +14,7 @@ import { register } from '../../../src/crdt/types/register.ts'
 import { covers, type Dot, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
 import type { Replica } from '../../../src/replica/replica.ts'
 
-/** The twelve promises in their order, then two that they rest on. */
+/** The first twelve promises in their order, then two that they rest on. The thirteenth counts as `lasting conflicts`. */
 export type Property =
   | 'equal conflicts'
   | 'disputed cells'
