@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
 import type { EntryChanged } from '../../src/node/watch/watch.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
+import { cluster } from '../testing/cluster/index.ts'
 import { connect } from './index.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
@@ -25,6 +26,26 @@ test('a watch with values delivers each change once and in order, and a remote w
   void others.next().then(({ done }) => (isNotified = done !== true))
   await client.flush()
   expect(isNotified).toBe(false)
+})
+
+test('a watch continues at the next node when its node leaves the fleet', async () => {
+  await using fleet = await cluster(2)
+  await using leaving = await serveNode(fleet.nodes[0])
+  await using staying = await serveNode(fleet.nodes[1])
+  await using client = await connect({ node: [leaving.server.url, staying.server.url] })
+  await client.space('s').register('k').set('before')
+  await using watch = client.space('s').watch({ values: true })
+  await watch.ready
+  // As in a daemon, the node closes some time before its server.
+  await client.call('leave', {})
+  await leaving.server.close()
+  await staying.node.space('s').register('k').set('after')
+  let last: unknown
+  for await (const event of watch) {
+    last = event.kind === 'change' ? event.value : (await client.space('s').register('k').get()).value
+    if (last === 'after') break
+  }
+  expect(last).toBe('after')
 })
 
 test('writes to different entries in one tick are one delta, and a watch from the token of any of them misses none', async () => {

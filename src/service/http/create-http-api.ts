@@ -170,7 +170,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   }
   const graceMs = options.graceMs ?? defaultGraceMs
   const slots = new ServerSlots()
-  const events = new EventStreams(timing, slots.streams)
+  const events = new EventStreams(timing, slots.streams, options.node)
   const onRejected = (error: unknown): void => {
     if (!(error instanceof SkeinError)) options.logger?.error(error)
     options.onRejected?.({ at: 'stream', code: problemOf(error).code })

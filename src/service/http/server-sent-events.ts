@@ -40,10 +40,13 @@ export class EventStreams {
   readonly #open = new Set<AbortController>()
   readonly #streams = new Set<Promise<void>>()
   readonly #slots: Slots
+  readonly #node: { readonly isOpen: boolean }
+  #isClosing = false
 
-  constructor(timing: EventTiming, slots: Slots) {
+  constructor(timing: EventTiming, slots: Slots, node: { readonly isOpen: boolean }) {
     this.#timing = timing
     this.#slots = slots
+    this.#node = node
   }
 
   /**
@@ -105,20 +108,20 @@ export class EventStreams {
         isIdle = false
         if (!out.write(formatEvent(event)) && !(await drained(out, stop, stalledMs))) return
       }
+      // A node that leaves its fleet closes before its server does.
+      const reason = this.#isClosing || !this.#node.isOpen ? 'closing' : 'over'
       // An evicted node stops its watches. The client must lose the connection instead, so that it resumes them elsewhere.
-      if (this.#reason === 'over' && !passes(recheck)) out.destroy()
-      if (!out.destroyed) out.end(formatEvent({ name: 'end', data: { kind: 'end', reason: this.#reason } }))
+      if (reason === 'over' && !passes(recheck)) out.destroy()
+      if (!out.destroyed) out.end(formatEvent({ name: 'end', data: { kind: 'end', reason } }))
     } finally {
       clearInterval(heartbeat)
       stopRechecking()
     }
   }
 
-  #reason: 'over' | 'closing' = 'over'
-
   /** Ends every stream with a final event. */
   async close(): Promise<void> {
-    this.#reason = 'closing'
+    this.#isClosing = true
     for (const stop of this.#open) stop.abort()
     await Promise.all(this.#streams)
   }

@@ -654,10 +654,12 @@ export class StreamConnection {
         return this.#disconnect(error)
       }
     }
+    // A node that leaves its fleet closes before its server does. After `over`, the client would not resume the watch.
+    const isClosing = this.#isClosing || !this.#host.service.node.isOpen
     this.#send(
       failure !== undefined || reason instanceof SkeinError
         ? { watch: id, end: 'failed', problem: problemOf(reason) }
-        : { watch: id, end: this.#isClosing ? 'closing' : 'over' },
+        : { watch: id, end: isClosing ? 'closing' : 'over' },
     )
     this.#reportIdle()
   }

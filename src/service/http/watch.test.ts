@@ -269,13 +269,12 @@ test('the number of watches is limited, and closing one frees its slot', async (
   watchers[0]?.socket.destroy()
 })
 
-test('an event stream ends with a final event when the server closes', async () => {
-  const it = await serveNode(await memory())
+test.each(['server', 'node'] as const)('an event stream ends with a final event when the %s closes', async (part) => {
+  await using it = await serveNode(await memory())
   it.node.space('s').register('k').set(0)
   await using events = await Events.open(`${it.server.url}/v1/watch?space=s`)
   const nextEvent = events.next()
-  await it.server.close()
+  await it[part].close()
   expect(await nextEvent).toEqual({ id: undefined, event: 'end', data: { kind: 'end', reason: 'closing' } })
   expect(await events.next()).toBeUndefined()
-  await it.node.close()
 })
