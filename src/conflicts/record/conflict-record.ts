@@ -23,6 +23,7 @@ import {
   noSiblings,
   pathOf,
   rootPath,
+  sameDot,
   type Path,
   type Sibling,
   type Siblings,
@@ -201,10 +202,10 @@ export class ConflictRecord {
   }
 
   #hadSeen(decision: RecordedDecision, earlier: RecordedDecision): boolean {
-    if (byTime(earlier, decision) >= 0) return false
+    // Times do not show this, because the earlier decider's clock may have been far ahead.
+    if (decision.follows !== undefined) return !sameDot(decision, earlier) && covers(decision.follows, earlier)
     // A decision of Skein 0.5 has seen those that are no longer among the last.
-    if (decision.follows === undefined) return !hasDot(this.get(recordPath('latest')), earlier)
-    return covers(decision.follows, earlier)
+    return byTime(earlier, decision) < 0 && !hasDot(this.get(recordPath('latest')), earlier)
   }
 
   /** Reports whether a decision has accepted a finding, which then opens no conflict. */

@@ -156,3 +156,16 @@ test('[M57] a pick of a value that the other decider did not know contradicts no
   history.heal()
   expect(history.agreed()).toMatchObject([{ state: 'closed' }])
 })
+
+test('[M57] a later decision ends the contradiction of a decider whose clock was an hour ahead', () => {
+  const [history, left, right, third] = clash()
+  history.nowMs += 3_600_000
+  keepBoth(left)
+  history.nowMs -= 3_600_000
+  pickOlder(right)
+  write(3)(right)
+  history.heal()
+  correct(9)(third)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+})
