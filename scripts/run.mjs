@@ -382,18 +382,13 @@ async function docs(/** @type {string[]} */ [target, ...args]) {
   return pass(['vitest', 'run', 'test/repo/docs.test.ts', '-t', 'generated tables'])
 }
 
-/**
- * Runs the named checks, or with `--except` all others, and by default all. It goes on after one has failed, so that a
- * single run shows all problems.
- */
-async function check(/** @type {string[]} */ args) {
-  const named = args[0] === '--except' ? args.slice(1) : args
-  const isExcluding = args[0] === '--except' || named.length === 0
-  const unknown = named.filter((title) => !checks.some((step) => step.title === title))
+/** Runs every check even after one has failed, so that a single run shows all problems. */
+async function check(/** @type {string[]} */ only) {
+  const unknown = only.filter((title) => !checks.some((step) => step.title === title))
   if (unknown.length > 0) {
     throw new UserError(`Unknown check ${unknown.join(', ')}. Checks: ${checks.map((step) => step.title).join(', ')}.`)
   }
-  const steps = checks.filter((step) => named.includes(step.title) !== isExcluding)
+  const steps = checks.filter((step) => only.length === 0 || only.includes(step.title))
   let failed = 0
   for (const { title, command, needs } of steps) {
     process.stdout.write(`${title.padEnd(14)}`)
