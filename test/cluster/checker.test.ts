@@ -475,6 +475,14 @@ test('finds a decision that discards more than it was shown as losing', () => {
   expect(judge({ kind: 'correct', fields: { owner: 'c' } }, { owner: 'c', note: 'n' })).toEqual([])
 })
 
+test('a picked side that has two values in a field must keep the later one', () => {
+  const shown = disputed('a', 'c')
+  const values = [...shown.values, { field: 'owner', value: 'b', side: 'a', dot: 'b' }]
+  const lines = [...race, update(10, {}, { owner: 'c' }), decide(20, { ...shown, values }, { kind: 'pick', side: 'a' })]
+  expect(found([...lines, ...cardEnds({ owner: 'b' }, closed(shown, {}))])).toEqual([])
+  expect(found([...lines, ...cardEnds({ owner: 'a' }, closed(shown, {}))])).toEqual(['pick'])
+})
+
 test('finds a listed conflict that ends without a decision, or without a record of the removal that ended it', () => {
   const shown = disputed('a', 'b')
   // By their times, each of these could have replaced the one before.

@@ -80,12 +80,18 @@ function lostValues(card: CardHistory): FieldValue[] {
 function givenUp({ work: { shown, choice } }: Of<'decide'>): FieldValue[] {
   switch (choice.kind) {
     case 'pick':
-      return rivalsOf(shown, choice.side)
+      return [...rivalsOf(shown, choice.side), ...earlierValues(shown, choice.side)]
     case 'keep-both':
       return shown.values.filter((value) => isHidden(shown, value))
     case 'correct':
       return shown.values.filter(({ field }) => field in choice.fields)
   }
+}
+
+/** A side lists its values oldest first. It has several in one field if its agent wrote again while its value was hidden. */
+function earlierValues({ values }: ListedConflict, side: string | undefined): FieldValue[] {
+  const own = values.filter((each) => each.side === side)
+  return own.filter((each) => own.findLast(({ field }) => field === each.field) !== each)
 }
 
 /** Property 7: what a node has listed is still there at the end, or its end is on record. */
