@@ -182,7 +182,8 @@ class Endurance {
   /** Reports the first anomalies early. The last judgement has them again, and the figures. */
   async #judgeLastingSoFar(): Promise<void> {
     const { history, expectations } = this.#lasting
-    if (this.#hasLastingAnomaly) return
+    // After the last round, the history may have the final reads of only some nodes.
+    if (this.#hasLastingAnomaly || this.#open.size === 0) return
     const { anomalies } = await judgeFile(history, expectations)
     this.#hasLastingAnomaly = anomalies.length > 0
     if (this.#hasLastingAnomaly) this.#report('the lasting space so far', { anomalies, problems: [], stats: {} }, {})
