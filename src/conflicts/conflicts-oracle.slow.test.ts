@@ -40,6 +40,7 @@ test('[M1] [M16] [M17] the properties of conflicts hold in random histories', ()
       'a decision is accepted after a write to a disputed field',
       'a decision is accepted after a write to another field',
       'a decision is rejected as stale',
+      'a decision is contradicted, and its value is gone',
       'a repeat meets a concurrent change',
       'two repeats of one value meet',
       'a pick writes a value that was repeated, or removed by another pick',
@@ -294,7 +295,7 @@ test('the end of a double claim is recorded if it was listed with the entry that
   for (const site of [left, right]) third.pullAll(site)
   expect(third.only().reasons.map(({ rule }) => rule)).toEqual(['claim', 'field'])
   left.write('lock/k', claim, 'release', { fence: 1 })
-  left.write('lock/k', claim, 'acquire', { ttlMs: 60_000 }, 'agent-b')
+  left.write('lock/k', claim, 'forget', {})
   third.pullAll(left)
   expect(third.all()).toContainEqual(expect.objectContaining({ rule: 'claim', state: 'closed' }))
 })
