@@ -222,7 +222,7 @@ function bySeverity(kinds: readonly string[]): (a: HealthProblem, b: HealthProbl
 }
 
 /**
- * A node that is cut off suspects its peers long before it gives them up. So does one that is only overloaded, which is
+ * An isolated node suspects its peers long before it declares them dead. So does one that is only overloaded, which is
  * why this is not listed as a problem, and raises no alert.
  */
 function suspicionHeadline(peers: readonly PeerView[]): Pick<Health, 'summary' | 'detail'> | undefined {
