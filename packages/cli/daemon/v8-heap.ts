@@ -30,6 +30,9 @@ export function limitHeapGrowth(): void {
     grows = mayGrow
     setFlagsFromString(`--semi-space-growth-factor=${grows ? 2 : 1}`)
     setFlagsFromString(`--heap-growing-percent=${oldGrowthPercent}`)
+    // V8's compiler threads free finished jobs only while no new one is waiting. On a host that is short of processor
+    // time, a burst of optimizations otherwise holds over 100 MB.
+    setFlagsFromString('--no-maglev-destroy-on-background')
   })
   gcObserver.observe({ entryTypes: ['gc'] })
 }
