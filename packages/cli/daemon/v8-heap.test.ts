@@ -35,3 +35,22 @@ test.runIf(process.version.startsWith('v24.'))('under load, the old generation g
   const factors = Array.from(stdout.matchAll(/\[HeapController\] factor ([\d.]+)/g), ([, factor]) => factor)
   expect(factors.at(-1)).toBe('1.5')
 })
+
+/** Makes many functions hot at once, so that the compiler always has a queue. Prints the peak of its memory in MB. */
+const optimizations = `
+  import { getHeapStatistics } from 'node:v8'
+  const body = Array.from({ length: 40 }, (_, at) => 'sum += list.map((item) => item + ' + at + ').length').join(';')
+  const functions = Array.from({ length: 150 }, (_, at) => new Function('list', 'let sum = ' + at + ';' + body))
+  let peak = 0
+  for (let turn = 0; turn < 700; turn++) {
+    for (const each of functions) each([1])
+    peak = Math.max(peak, getHeapStatistics().malloced_memory)
+  }
+  console.log(Math.round(peak / 1e6))
+`
+
+test('under load, finished compiler jobs are freed while others wait', async () => {
+  const { stdout } = await run(process.execPath, ['--input-type=module', '-e', program + optimizations])
+  // Without the flag, it reaches about 100 MB.
+  expect(Number(stdout.trim().split('\n').at(-1))).toBeLessThan(60)
+})
