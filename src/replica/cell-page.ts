@@ -338,14 +338,14 @@ export class CellPage {
   }
 
   /**
-   * Returns the cells in name order, starting at `name`. If `name` is not empty, only cells of the same CRDT type as
-   * `name` are returned.
+   * Returns up to `limit` cells in name order, starting at `name`. If `name` is not empty, only cells of the same CRDT
+   * type as `name` are returned.
    */
-  from(name: string, numbers: NameTables): (readonly StoredSibling[])[] {
+  from(name: string, numbers: NameTables, limit: number = Infinity): (readonly StoredSibling[])[] {
     let cells: (readonly StoredSibling[])[] = none
     if (name !== '') this.#seek(name)
     const bytes = this.#bytes
-    for (let at = name === '' ? this.#from : cellFrom; at < this.#to; at = cellTo) {
+    for (let at = name === '' ? this.#from : cellFrom; at < this.#to && cells.length < limit; at = cellTo) {
       const next = nameAt(bytes, at)
       if (name !== '' && next.charCodeAt(0) !== name.charCodeAt(0)) break
       cellFrom = at

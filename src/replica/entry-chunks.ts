@@ -10,6 +10,7 @@ import { assert } from '../base/assert.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
+import { none } from '../base/collections/short-lists.ts'
 import { compareSiblings, type Siblings, type SiblingWrite, type TypeId } from '../crdt/cell-model-and-merge.ts'
 import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { SiblingSummary } from '../crdt/sibling-summary.ts'
@@ -209,10 +210,14 @@ export class Chunks {
   *from(name: string): Generator<readonly StoredSibling[], void, void> {
     const type = name.charCodeAt(0)
     if (name !== '' && this.countOf(type) === 0) return
-    for (let at: string | undefined = name; at !== undefined;) {
+    // The first cell is decoded alone, because a write of each field asks only whether there is one.
+    const [first] = name === '' ? none : this.#descend(name).page.from(name, this.#owner, 1)
+    if (first !== undefined) yield first
+    const rest = first === undefined ? name : `${(first[0] as StoredSibling).name}\0`
+    for (let at: string | undefined = rest; at !== undefined;) {
       if (name !== '' && at.charCodeAt(0) > type) return
       const { page, end }: ChunkRange = this.#descend(at)
-      yield* page.from(name, this.#owner)
+      yield* page.from(rest, this.#owner)
       at = end
     }
   }
