@@ -37,9 +37,10 @@ const keyPath = pathOf('key')
 const settledPath = pathOf('settled')
 /** The first byte of a record's path. */
 const arrayOfTwo = '\x92'
-/** Roughly the memory of a parsed record, and of each range in it. */
-const recordWeight = 600
-const rangeWeight = 80
+/** The memory of a parsed record, and of each range and each other number in it. From a heap snapshot of a busy node. */
+const recordWeight = 500
+const rangeWeight = 360
+const numberWeight = 36
 /** Parsing this many records takes about a millisecond. */
 const maxCheapRecords = 100
 
@@ -116,10 +117,10 @@ export class EditJournal implements MemoValue {
     }
   }
 
-  #count({ sizeBytes, inserted, deleted, changed, earlier }: EditRecord, sign: 1 | -1): void {
-    const numbers = changed.length + earlier.length
+  #count({ sizeBytes, inserted, deleted, changed, seen, earlier }: EditRecord, sign: 1 | -1): void {
+    const numbers = changed.length + seen.length + earlier.length
     this.sizeBytes += sign * sizeBytes
-    this.weight += sign * (recordWeight + rangeWeight * (inserted.length + deleted.length) + 8 * numbers)
+    this.weight += sign * (recordWeight + rangeWeight * (inserted.length + deleted.length) + numberWeight * numbers)
   }
 }
 
