@@ -20,6 +20,7 @@ import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
 import { text } from '../crdt/types/text/text.ts'
+import { journalKey, journalType } from '../crdt/types/text/text-sidecars.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 import { KeyWriter, entryKeyOf, spaceNumberOf, spaceRange, table, tableRange } from './row-keys.ts'
 import type { Replica } from './replica.ts'
@@ -869,15 +870,16 @@ describe('a list that follows its cells', () => {
     expect(all).toHaveBeenCalledTimes(1)
   })
 
-  test('takes no more memory than the cache counts for it', () => {
+  function heldBytes(): number {
     setFlagsFromString('--expose-gc')
     const collect = runInNewContext('gc') as () => void
-    const heldBytes = (): number => {
-      // Garbage of earlier tests may take more than one pass.
-      for (let passes = 3; passes > 0; passes--) collect()
-      const { heapUsed, arrayBuffers } = process.memoryUsage()
-      return heapUsed + arrayBuffers
-    }
+    // Garbage of earlier tests may take more than one pass.
+    for (let passes = 3; passes > 0; passes--) collect()
+    const { heapUsed, arrayBuffers } = process.memoryUsage()
+    return heapUsed + arrayBuffers
+  }
+
+  test('takes no more memory than the cache counts for it', () => {
     const rows = new MapRows()
     const replica = openReplica(rows, undefined, { cacheBytes: 1e8 })
     const space = replica.open('s')
@@ -887,6 +889,26 @@ describe('a list that follows its cells', () => {
     const before = heldBytes()
     space.entry('k').cells(list.id).memo.value = undefined
     expect(before - heldBytes()).toBeLessThan(2 * weighed)
+  })
+
+  test('of a text or its journal takes no more than the cache counts, if other writes come between the edits', () => {
+    const rows = new MapRows()
+    const replica = openReplica(rows, undefined, { cacheBytes: 1e8 })
+    const space = replica.open('s')
+    for (let at = 0; at < 1500; at++) {
+      write(replica, space, 'k', text, 'insert', { at: 0, text: `line ${at}\n` })
+      write(replica, space, 'other', register, 'set', { value: 'x'.repeat(10_000) })
+    }
+    commit(replica, rows)
+    for (const [key, { id }] of [
+      ['k', text],
+      [journalKey('k'), journalType],
+    ] as const) {
+      const { weighed } = space.entry(key)
+      const before = heldBytes()
+      space.entry(key).cells(id).memo.value = undefined
+      expect(before - heldBytes()).toBeLessThan(2 * weighed)
+    }
   })
 
   test('reads the same within transactions and after them', () => {

@@ -337,7 +337,7 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
    */
   protected write(change: Change, path: Path, source: S): void {
     const { origin, seq, time, agent } = change
-    const value = encodeValue(source.bytes)
+    const value = copyForMemo(encodeValue(source.bytes))
     change.putBytes(path, value, noSiblings)
     const cell = { path, dot: { origin, seq }, time, agent, value, source }
     this.#track(cell)
