@@ -123,7 +123,8 @@ export class ListedReasons {
   #remember(row: ConflictRow, evaluation: Evaluation, reasons: readonly Reason[], before: Listing | undefined): void {
     const decisionTimes = evaluation.decisions.map(({ time }) => time)
     const bases = reasons.map((reason) => this.#basisOf(reason))
-    const encoded = encodeValue([decisionTimes, bases, reasonsValue(reasons, maxValueBytes)])
+    // A copy, because the result is a view of the encoder's buffer.
+    const encoded = encodeValue([decisionTimes, bases, reasonsValue(reasons, maxValueBytes)]).slice()
     // A replay evaluates a listed row after each of its deltas, but not for new rules.
     if (before === undefined || !equalBytes(before.encoded, encoded))
       this.#rows.store(
