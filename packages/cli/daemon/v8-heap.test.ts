@@ -28,12 +28,12 @@ test('the young generation of V8 stays bounded under load', async () => {
 })
 
 // The trace is not a stable interface, so this test runs on only one version of Node.js.
-test.runIf(process.version.startsWith('v24.'))('under load, the old generation grows by half at a time', async () => {
+test.runIf(process.version.startsWith('v24.'))('under load, the old generation grows by 30 % at a time', async () => {
   const args = ['--trace-gc-verbose', '--input-type=module', '-e', program]
   const { stdout } = await run(process.execPath, args, { maxBuffer: 2 ** 26 })
   // V8 prints the factor that it chose after each full collection. Without the limit, that is up to 4.
   const factors = Array.from(stdout.matchAll(/\[HeapController\] factor ([\d.]+)/g), ([, factor]) => factor)
-  expect(factors.at(-1)).toBe('1.5')
+  expect(factors.at(-1)).toBe('1.3')
 })
 
 /** Makes many functions hot at once, so that the compiler always has a queue. Prints the peak of its memory in MB. */

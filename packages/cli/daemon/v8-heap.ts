@@ -6,6 +6,7 @@
  * can pass that option. This module works at run time instead: after each garbage collection, it sets V8's growth
  * factor to 1 if the young generation has reached the target size, and back to 2 otherwise.
  */
+import { flushCompileCache } from 'node:module'
 import { PerformanceObserver } from 'node:perf_hooks'
 import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -18,7 +19,7 @@ import { runInNewContext } from 'node:vm'
 const targetBytes = 16 * 2 ** 20
 
 /** How far the old generation may grow beyond its live data before the next collection. */
-const oldGrowthPercent = 50
+const oldGrowthPercent = 30
 
 /** Sets no flag until the node is under load, because V8 rejects cached code that was compiled with other flags. */
 export function limitHeapGrowth(): void {
@@ -45,6 +46,8 @@ const maxCollectedBytes = 48 * 2 ** 20
  * would otherwise keep that memory. Call it once, after the node has reported that it is ready.
  */
 export function releaseStartupMemory(): void {
+  // Node.js otherwise holds the cached code of every module until the process exits.
+  flushCompileCache()
   if (getHeapStatistics().used_heap_size > maxCollectedBytes) return
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as (options: object) => void
