@@ -1,9 +1,17 @@
 /** What a decision requires, what it may write, and how it merges with writes and decisions that it had not seen. */
 import { describe, expect, test } from 'vitest'
-import { begin, clash, set, type History, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  begin,
+  clash,
+  set,
+  unset,
+  type History,
+  type Site,
+} from '../../../test/support/conflicts/conflicts.test-kit.ts'
 import { counter } from '../../crdt/types/counter.ts'
 import { record } from '../../crdt/types/record.ts'
 import type { Choice } from '../record/choice.ts'
+import type { Conflict } from './evidence.ts'
 
 const failure = (code: string): unknown => expect.objectContaining({ code })
 const restock = { key: 'stock', type: 'counter', op: 'incr', by: 2 }
@@ -93,6 +101,43 @@ test('[M5] a write that leaves a violation leaves the conflict open, and one tha
   const add = (by: number): string => site.resolve(id, { kind: 'write', operations: [{ ...restock, by }] })
   expect(() => add(-1)).toThrow(failure('constraint_violation'))
   expect([add(0), site.all()[0]?.decisions.length, add(1)]).toEqual(['open', 1, 'closed'])
+})
+
+describe.each<Choice>([
+  { kind: 'pick', side: 'agent-a' },
+  { kind: 'write', value: 9 },
+])("a $kind in a person's conflict whose field another node removes", (choice) => {
+  /** Returns the site that has the conflict, and a function that makes it receive the removal. */
+  function removedElsewhere(): [History, Site, () => void] {
+    const [history, left, right, third] = begin({
+      rule: { rule: 'field', decides: 'person' },
+      before: set('k', { name: 'x' }),
+    })
+    set('k', { a: 1 })(left)
+    set('k', { a: 2 })(right)
+    for (const site of [left, right]) third.pullAll(site)
+    for (const site of [left, right]) unset('k', 'a')(site)
+    return [history, third, () => [left, right].forEach((site) => third.pullAll(site))]
+  }
+  const decide = (history: History, site: Site, { id, revision }: Conflict): unknown =>
+    site.layer.decisions.resolve(id, { choice, revision, agent: 'p', reason: 'why' }, ++history.nowMs)
+
+  test('[M5] is stale if the decider was not shown the removal', () => {
+    const [history, site, receiveRemoval] = removedElsewhere()
+    const shown = site.only()
+    receiveRemoval()
+    expect(() => decide(history, site, shown)).toThrow(failure('version_mismatch'))
+  })
+
+  test('[M5] is accepted if the decider was, although another field has been added since', () => {
+    const [history, site, receiveRemoval] = removedElsewhere()
+    site.only()
+    receiveRemoval()
+    const shown = site.only()
+    set('k', { updatedAt: 1 })(site)
+    decide(history, site, shown)
+    expect([site.read('k', record), site.open()]).toEqual([{ name: 'x', a: choice.value ?? 1, updatedAt: 1 }, []])
+  })
 })
 
 describe('a write that the decision had not seen', () => {

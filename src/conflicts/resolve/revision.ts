@@ -3,8 +3,8 @@
  * decision is stale only if the dispute has changed since, or something that the decision would overwrite.
  *
  * Its parts are separated by periods: a digest of the dispute followed by one of the entries, a digest of which fields
- * exist, and the newest value of each origin. Typing in a document changes none of them, or a conflict could not be
- * decided while people type, and a claim counts only with its holder.
+ * exist, the newest value of each origin, and a digest of each disputed field that has been removed. Typing in a document
+ * changes none of them, or a conflict could not be decided while people type, and a claim counts only with its holder.
  */
 import { none } from '../../base/collections/short-lists.ts'
 import { fromBinaryString } from '../../base/encoding/bytes.ts'
@@ -24,6 +24,7 @@ import type { Choice } from '../record/choice.ts'
 import { deletionSide, type DerivedConflict } from '../record/derived-conflict.ts'
 import { deletedSpace } from '../rules/deleted-space.ts'
 import { deletion } from '../rules/deletion.ts'
+import { cellNameOf } from '../rules/finding.ts'
 import type { SpaceView } from '../rules/space-view.ts'
 import { question } from '../rules/task-escalation.ts'
 import { fieldPicks } from './pick.ts'
@@ -35,6 +36,8 @@ const disputeDigits = 10
 const digestDigits = 6
 /** Origins that a revision names, those of disputed values first. A value of any other counts as unseen, unless no entry has changed. Untuned. */
 const maxOrigins = 64
+/** Removed fields that a revision names. Any other counts as removed since, unless the same fields exist. Untuned. */
+const maxRemovedFields = 64
 
 export function revisionOf(space: Entries, conflict: DerivedConflict): string {
   const { state, keys, signature } = conflict
@@ -52,7 +55,17 @@ export function revisionOf(space: Entries, conflict: DerivedConflict): string {
     .slice(0, maxOrigins)
     .map(([origin, seq]) => shortDigest(origin) + seq.toString(36))
   const dispute = digestOf([signature, holders]).slice(0, disputeDigits)
-  return [dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...heads].join('.')
+  const parts = [...heads, ...removedFields(space, conflict)]
+  return [dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...parts].join('.')
+}
+
+/** Names the disputed fields that have no value, as in a conflict that awaits a person although its cause is gone. */
+function removedFields(space: Entries, { disputes }: DerivedConflict): readonly string[] {
+  const removed = disputes.flatMap(({ values }) => values.filter(({ absence }) => absence === 'removed'))
+  const cells = new Map(removed.map((value) => [cellNameOf(value), value]))
+  return Array.from(cells)
+    .slice(0, maxRemovedFields)
+    .flatMap(([name, cell]) => (liveValuesOf(space.entry(cell.key), cell).length === 0 ? shortDigest(name) : none))
 }
 
 function shortDigest(value: Value): string {
@@ -82,9 +95,10 @@ export function isCurrent(
   present: string,
 ): boolean {
   if (seen === present) return true
-  const [, shape, ...heads] = seen.split('.')
+  const [, shape, ...parts] = seen.split('.')
   if (shape === undefined || seen.slice(0, disputeDigits) !== present.slice(0, disputeDigits)) return false
   if (choice.side !== undefined && sideOf(conflict, choice) === undefined) return false
+  const heads = parts.filter((part) => part.length > digestDigits)
   const seqs = new Map(
     heads.map((head) => [head.slice(0, digestDigits), Number.parseInt(head.slice(digestDigits), 36)]),
   )
@@ -97,8 +111,10 @@ export function isCurrent(
       field === undefined
         ? Array.from(summaryOf(entry, conflict).heads, ([origin, seq]) => ({ origin, seq }))
         : liveValuesOf(entry, field)
-    // A field without a value may have been removed since.
-    return values.every(wasSeen) && (hasSameShape || (field !== undefined && values.length > 0))
+    if (!values.every(wasSeen)) return false
+    if (hasSameShape || field === undefined) return hasSameShape
+    // A field without a value may have been removed since, unless the revision names it.
+    return values.length > 0 || parts.includes(shortDigest(cellNameOf({ ...field, key })))
   })
 }
 

@@ -227,7 +227,7 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: the revision ignores the entries',
     file: 'src/conflicts/resolve/revision.ts',
-    find: "[dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...heads].join('.')",
+    find: "[dispute + shortDigest(values.digest), shortDigest(entries.map(shapeOf)), ...parts].join('.')",
     replace: 'dispute',
     tests,
   },
