@@ -91,6 +91,12 @@ test.each<[string, Work[], Work[]]>([
   ['a pick and a correction to the same value', [pickOlder], [correct(1), write(3)]],
   ['opposite picks and a removal', [pickOlder], [pickNewer, unset('k', 'a')]],
   ['keep-both, a pick and a new entry', [keepBoth], [pickOlder, remove('k'), write(3)]],
+  [
+    'keep-both after a write of the hidden value, a pick and a removal',
+    [write(1), keepBoth],
+    [pickNewer, set('k', { b: 1 }), unset('k', 'a')],
+  ],
+  ['keep-both after a write of the hidden value, and a pick of the visible one', [write(1), keepBoth], [pickNewer]],
 ])('[M57] %s leave the conflict closed', (_, first, second) => {
   const [history] = diverged(first, second)
   history.heal()

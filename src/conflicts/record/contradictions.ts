@@ -6,7 +6,7 @@ import { none } from '../../base/collections/short-lists.ts'
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { isSameFieldDot, overlaps } from '../../crdt/field-notes.ts'
 import type { Contradiction } from '../rules/disputes.ts'
-import { collided, valueNameOf, type Dispute, type Witness } from '../rules/finding.ts'
+import { byTime, collided, valueNameOf, type Dispute, type Witness } from '../rules/finding.ts'
 import { choiceDigest } from './choice.ts'
 import type { RecordedDecision } from './conflict-record.ts'
 
@@ -47,7 +47,7 @@ export function findContradictions({ decisions, hadSeen, settledBy }: DecisionHi
     const isPick = decision.choice.kind === 'pick'
     return settledBy(decision)
       .filter((dispute) => !settledSince.some((other) => overlaps(other, dispute)))
-      .flatMap(({ values }) => keptAmong(values, decision))
+      .flatMap(({ values }) => (isPick ? keptAmong(values, decision) : newestOfEachCell(keptAmong(values, decision))))
       .flatMap((value): readonly Contradiction[] => {
         const rival = rivals.find((each) => givesUp(each, value))
         // What a decision has written is in the entry until a write that has seen it replaces it.
@@ -59,6 +59,12 @@ export function findContradictions({ decisions, hadSeen, settledBy }: DecisionHi
 
 function keptAmong(values: readonly Witness[], { kept = none }: RecordedDecision): readonly Witness[] {
   return values.filter((value) => kept.includes(keptName(value)))
+}
+
+/** A decision that accepts an entry keeps what a read shows. A hidden value that equals it may be given up. */
+function newestOfEachCell(values: readonly Witness[]): readonly Witness[] {
+  const stored = values.filter(({ absence }) => absence === undefined)
+  return stored.filter((value) => !stored.some((other) => other.path === value.path && byTime(other, value) > 0))
 }
 
 /** A later write stands for the value that it continues. */
