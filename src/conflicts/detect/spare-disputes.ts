@@ -55,9 +55,10 @@ export function spareDisputes(
     // Whether a value that an opposite decision has removed counts depends on the visible one, which this write replaces.
     const isContradicted = (value: Witness): boolean =>
       value.note !== undefined || conflict.record.contradictions.some((each) => isSameFieldDot(each.value, value))
-    const needsRecord =
-      outliving.length > 0 || dispute.hidden.some((value) => value.absence === 'removed' && isContradicted(value))
-    for (const reason of conflict.reasons.filter((each) => needsRecord && each.dispute === dispute))
+    const contradicted = dispute.hidden.filter((value) => value.absence === 'removed' && isContradicted(value))
+    const needsRecord = (reason: Reason): boolean =>
+      outliving.length > 0 || contradicted.some((value) => !isOnRecord(conflict, reason, value))
+    for (const reason of conflict.reasons.filter((each) => each.dispute === dispute && needsRecord(each)))
       new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).addFinding({ ...reason, isKept: true })
     spare(change, entry, dispute, own, outliving)
   }
@@ -78,6 +79,17 @@ export function spareDisputes(
   const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`
   const message = `${place} must not be removed until a person has decided conflict ${conflict.id}`
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
+}
+
+/** Reports whether the record already keeps a value in dispute under the rule of this reason. */
+function isOnRecord({ record }: DerivedConflict, { rule }: Reason, value: Witness): boolean {
+  return record.found.some(
+    (found) =>
+      found.isKept === true &&
+      found.rule.name === rule.name &&
+      found.witnesses.some((each) => isSameFieldDot(each, value)) &&
+      !record.accepts({ ...found, rule }),
+  )
 }
 
 /**

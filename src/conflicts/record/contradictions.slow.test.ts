@@ -112,6 +112,18 @@ test('[M57] a pick of the contradicted value says that it discards the write, an
   expect([third.read('k', record), history.agreed()]).toMatchObject([{ a: 3 }, [{ state: 'closed' }]])
 })
 
+test.each([
+  ['pick', [pickOlder], [pickNewer, write(3)]],
+  ['keep-both', [keepBoth], [pickOlder, write(3)]],
+])('[M57] the record of a contradicted %s does not grow with later writes', (_, first, second) => {
+  const [history, , , third] = diverged(first, second)
+  history.heal()
+  const [kept] = valuesInDispute(third)
+  for (const value of [4, 5, 6]) write(value)(third)
+  expect(valuesInDispute(third)).toEqual([kept, 6])
+  expect(third.layer.index.open(third.only().id)?.record.found).toHaveLength(1)
+})
+
 test('[M57] a compensation and a write contradict a pick', () => {
   const [history, , , third] = diverged([pickOlder], [decide({ kind: 'compensate', action: 'undo' }), write(3)])
   history.exchange()
