@@ -12,7 +12,7 @@
  * 11. A conditional write counts for every field that it names, also if the value is the present one. Two writers who both
  *     only repeat a value do not collide, and a repeated value never hides a changed one in a read.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
- *     other side is shown what that discards.
+ *     other side is shown what that discards. Two such writes that are concurrent are a collision of their own.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isFields } from '../../../src/base/encoding/value.ts'
@@ -453,8 +453,13 @@ export class InUseOracle {
             : isAboutRivals({ kind }) && values.some((rival) => has(disputed, rival) && collide(rival, value)),
         )
     }
-    const discarded = without(before, readEntries(node, keys)).filter(
-      (value) => isOverwritten(value) && hasSeenCollision(value),
+    const after = readEntries(node, keys)
+    // A later write that a concurrent one hides has a collision of its own, which a pick of the visible value may decide.
+    // No read changes, whether the loser stays hidden or is removed, as it is if the winner expires or it had lost before.
+    const wasHiddenByKept = (value: CellValue): boolean =>
+      before.some((kept) => !kept.isHidden && has(after, kept) && collide(kept, value))
+    const discarded = without(before, after).filter(
+      (value) => isOverwritten(value) && hasSeenCollision(value) && !wasHiddenByKept(value),
     )
     if (isAutomatic && disputed.some(hasSeenCollision)) this.#report.count('a policy picks after a later write')
     if (discarded.length === 0) return
