@@ -140,6 +140,27 @@ describe.each<Choice>([
   })
 })
 
+test('[M5] a write of an object over a value that hides another is one more side, which further writes continue', () => {
+  const [history, left, right, third] = begin()
+  set('k', { place: { city: 'Rome', zip: 1 } })(left)
+  set('k', { place: 'home' })(right)
+  history.heal()
+  const keepBoth = ({ id, revision }: Conflict): unknown =>
+    third.layer.decisions.resolve(
+      id,
+      { choice: { kind: 'keep-both' }, revision, agent: 'p', reason: 'why' },
+      ++history.nowMs,
+    )
+  const first = third.only()
+  set('k', { place: { city: 'Oslo' } })(third)
+  expect(() => keepBoth(first)).toThrow(failure('version_mismatch'))
+  const second = third.only()
+  expect(second.sides.map(({ name }) => name)).toEqual(['agent-a', 'agent-b', 'agent-c'])
+  set('k', { place: { city: 'Bern' } })(third)
+  keepBoth(second)
+  expect(third.open()).toEqual([])
+})
+
 describe('a write that the decision had not seen', () => {
   test.each<Choice>([
     { kind: 'write', value: 4 },

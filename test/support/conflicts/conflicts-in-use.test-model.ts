@@ -35,6 +35,7 @@ import {
   cellValueOf,
   collide,
   emptyObject,
+  encloses,
   fieldOf,
   has,
   hasExpired,
@@ -403,7 +404,14 @@ export class InUseOracle {
       const { seen = new Map() } = this.#known.writes.get(nameOf(value)) ?? {}
       const knew = this.#listedAtWrite.get(nameOf(value))?.some(({ id }) => id === shown.conflict.id) === true
       const isVisible = now.values.some((live) => live.id === value.id && !live.isHidden)
-      return knew && isVisible && before.every((each) => covers(seen, each))
+      // A write of a field inside a visible plain value does not replace it, but hides it as one more rival.
+      const isDisplaced = (outer: Reading[number]): boolean =>
+        !outer.isHidden &&
+        outer.path !== value.path &&
+        encloses(outer, value) &&
+        collide(outer, value) &&
+        has(now.values, outer)
+      return knew && isVisible && before.every((each) => covers(seen, each)) && !shown.values.some(isDisplaced)
     }
     const added = without(after, before)
     const isContinued = (value: CellValue): boolean =>
