@@ -224,7 +224,17 @@ export class ConflictRecord {
       // One node can only reduce the excess of a bound. Writes on several nodes may be a new violation.
       return excess <= decision.excess && new Set(unseen.map(({ origin }) => origin)).size < 2
     }
-    return decisions.some((decision) => accepts(decision) && !this.rivalDecisions.includes(decision))
+    return decisions.some(
+      (decision) =>
+        accepts(decision) && !this.rivalDecisions.includes(decision) && !this.#isSuperseded(decision, reason),
+    )
+  }
+
+  /** A decision does not take effect again in a field that has been decided since, if that later decision is contradicted. */
+  #isSuperseded(decision: RecordedDecision, { dispute }: Reason): boolean {
+    if (dispute === undefined || decision.isEnding) return false
+    const contradicted = this.contradictions.flatMap(({ value, keptBy }) => (overlaps(value, dispute) ? keptBy : none))
+    return this.decisions.some((later) => hasDot(contradicted, later) && this.#hadSeen(later, decision))
   }
 
   /** Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone. */

@@ -124,6 +124,26 @@ test.each([
   expect(third.layer.index.open(third.only().id)?.record.found).toHaveLength(1)
 })
 
+test.each([
+  ['keep-both and a pick', keepBoth, pickOlder],
+  ['opposite picks', pickNewer, pickOlder],
+])('[M57] %s reopen a conflict that an earlier, contradicted decision had accepted', (_, first, second) => {
+  const [history, left, right, third] = diverged([keepBoth], [decide({ kind: 'dismiss' })])
+  history.heal()
+  first(left)
+  second(right)
+  history.heal()
+  expect([third.only().contradictory, valuesInDispute(third)]).toEqual([true, [1, 2]])
+  for (const site of history.sites) {
+    write(7 + site.number)(site)
+    history.heal()
+  }
+  expect(valuesInDispute(third)).toEqual([2, 9])
+  keepBoth(third)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+})
+
 test('[M57] a compensation and a write contradict a pick', () => {
   const [history, , , third] = diverged([pickOlder], [decide({ kind: 'compensate', action: 'undo' }), write(3)])
   history.exchange()
