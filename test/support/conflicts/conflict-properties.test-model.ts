@@ -460,6 +460,20 @@ export class ConflictOracle {
               !delta.writes.some((write) => overlap(write, value) && write.value !== undefined)))
         const history = [...this.#writes.values()].filter(({ delta }) => covers(vector, delta))
         if (history.some((write) => isEnded(write) || (covers(write.seen, decision) && touches(write, value)))) continue
+        // A later write has continued the value, and a decider who knew of the rival decision has weighed it again.
+        const isDecidedAgain = (rival: Dot): boolean => {
+          const continues = (other: CellValue): boolean => {
+            const { seen: seenByWriter = new Map() } = this.#writes.get(nameOf(other)) ?? {}
+            return (
+              collide(other, value) &&
+              covers(seenByWriter, value) &&
+              !covers(seenByWriter, rival) &&
+              !has(disputed, other)
+            )
+          }
+          return decisions.some((next) => covers(next.seen, rival) && next.disputed.some(continues))
+        }
+        if (rivals.filter(givesUp).every(isDecidedAgain)) continue
         this.#report.count('a decision is contradicted, and its value is gone')
         const isShown = ({ sides, contradictory }: Conflict): boolean =>
           contradictory && shownValues(sides).some((other) => collide(other, value))
