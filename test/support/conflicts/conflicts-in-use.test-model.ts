@@ -12,7 +12,7 @@
  * 11. A conditional write counts for every field that it names, also if the value is the present one. Two writers who both
  *     only repeat a value do not collide, and a repeated value never hides a changed one in a read.
  * 12. No policy or bulk decision discards a write that was made after the collision had merged. A person who picks the
- *     other side is shown what that discards.
+ *     other side is shown what that discards. Two such writes that are concurrent are a collision of their own.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isFields } from '../../../src/base/encoding/value.ts'
@@ -35,6 +35,7 @@ import {
   cellValueOf,
   collide,
   emptyObject,
+  encloses,
   fieldOf,
   has,
   hasExpired,
@@ -403,7 +404,14 @@ export class InUseOracle {
       const { seen = new Map() } = this.#known.writes.get(nameOf(value)) ?? {}
       const knew = this.#listedAtWrite.get(nameOf(value))?.some(({ id }) => id === shown.conflict.id) === true
       const isVisible = now.values.some((live) => live.id === value.id && !live.isHidden)
-      return knew && isVisible && before.every((each) => covers(seen, each))
+      // A write of a field inside a visible plain value does not replace it, but hides it as one more rival.
+      const isDisplaced = (outer: Reading[number]): boolean =>
+        !outer.isHidden &&
+        outer.path !== value.path &&
+        encloses(outer, value) &&
+        collide(outer, value) &&
+        has(now.values, outer)
+      return knew && isVisible && before.every((each) => covers(seen, each)) && !shown.values.some(isDisplaced)
     }
     const added = without(after, before)
     const isContinued = (value: CellValue): boolean =>
@@ -453,8 +461,13 @@ export class InUseOracle {
             : isAboutRivals({ kind }) && values.some((rival) => has(disputed, rival) && collide(rival, value)),
         )
     }
-    const discarded = without(before, readEntries(node, keys)).filter(
-      (value) => isOverwritten(value) && hasSeenCollision(value),
+    const after = readEntries(node, keys)
+    // A later write that a concurrent one hides has a collision of its own, which a pick of the visible value may decide.
+    // No read changes, whether the loser stays hidden or is removed, as it is if the winner expires or it had lost before.
+    const wasHiddenByKept = (value: CellValue): boolean =>
+      before.some((kept) => !kept.isHidden && has(after, kept) && collide(kept, value))
+    const discarded = without(before, after).filter(
+      (value) => isOverwritten(value) && hasSeenCollision(value) && !wasHiddenByKept(value),
     )
     if (isAutomatic && disputed.some(hasSeenCollision)) this.#report.count('a policy picks after a later write')
     if (discarded.length === 0) return
