@@ -37,10 +37,9 @@ const keyPath = pathOf('key')
 const settledPath = pathOf('settled')
 /** The first byte of a record's path. */
 const arrayOfTwo = '\x92'
-/** The memory of a parsed record, and of each range and each other number in it. From a heap snapshot of a busy node. */
-const recordWeight = 500
-const rangeWeight = 360
-const numberWeight = 36
+/** Roughly the memory of a parsed record, and of each range in it. */
+const recordWeight = 600
+const rangeWeight = 80
 /** Parsing this many records takes about a millisecond. */
 const maxCheapRecords = 100
 
@@ -120,7 +119,7 @@ export class EditJournal implements MemoValue {
   #count({ sizeBytes, inserted, deleted, changed, seen, earlier }: EditRecord, sign: 1 | -1): void {
     const numbers = changed.length + seen.length + earlier.length
     this.sizeBytes += sign * sizeBytes
-    this.weight += sign * (recordWeight + rangeWeight * (inserted.length + deleted.length) + numberWeight * numbers)
+    this.weight += sign * (recordWeight + rangeWeight * (inserted.length + deleted.length) + 8 * numbers)
   }
 }
 

@@ -170,9 +170,10 @@ function parseRevert(value: Value): Revert {
   }
 }
 
+/** Returns a copy, because a decoded array has spare capacity and boxes its numbers, and thousands of records are cached. */
 export function parseCounts(value: Value | undefined): readonly number[] {
   const list = asList(value)
-  return list.length > 0 && list.every(isCount) ? list : none
+  return list.length > 0 && list.every(isCount) ? list.map(Number) : none
 }
 
 function isRange(value: Value | undefined): value is UnitRange {
@@ -182,7 +183,7 @@ function isRange(value: Value | undefined): value is UnitRange {
 
 function parseRanges(value: Value | undefined): readonly UnitRange[] {
   const list = asList(value)
-  return list.length > 0 && list.every(isRange) ? list : none
+  return list.length > 0 && list.every(isRange) ? list.map(([client, from, to]) => [client, from, to]) : none
 }
 
 function parseSpans(value: Value | undefined): readonly DotSpan[] {
