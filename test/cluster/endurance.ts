@@ -3,9 +3,10 @@
  * agents also work in a space that lasts. A round starts before the previous one stops, so no node ever rests. The space
  * of a round is deleted once it has been read, and its history is judged in another thread.
  */
-import { appendFileSync, rmSync } from 'node:fs'
+import { appendFileSync, mkdirSync, rmSync } from 'node:fs'
 import { loadavg } from 'node:os'
 import { dirname, join } from 'node:path'
+import { projectWithSkein } from '../../scripts/release/npm.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { faultsOf, stackOf, type Campaign } from './campaign.ts'
 import type { Judgement } from './checker.ts'
@@ -14,6 +15,7 @@ import { inMegabytes, resources, type NodeLimits, type Sample } from './checks/r
 import { Fleet, type FleetSettings } from './fleet.ts'
 import { judgeFile } from './judge-file.ts'
 import { LastingSpace, mcpHosts } from './lasting.ts'
+import { currentProgram } from './member.ts'
 import { Operator } from './operator.ts'
 import { Round, type Load } from './round.ts'
 import { sample } from './usage.ts'
@@ -50,12 +52,23 @@ const overfillEvery = 5
 
 export async function endure(settings: EnduranceSettings): Promise<void> {
   const random = prng(settings.seed)
+  // The memory rule is that of the installed package. A bug can be injected only into the sources.
+  const program = settings.alteration === undefined ? await installPackage(settings) : currentProgram
   const fleet = await Fleet.open(settings, random.fork(0), {
     hasAdjustableClocks: true,
     hasMemoryProbes: true,
     args: ['--cache-bytes', String(limits.cacheBytes), '--retention-bytes', String(limits.retentionBytes)],
   })
+  for (const member of fleet.cluster.members) member.program = program
   await new Endurance(settings, fleet, random).run()
+}
+
+/** Returns the path of its command. */
+async function installPackage({ home, log }: EnduranceSettings): Promise<string> {
+  log('  building and installing the package')
+  const dir = join(home, 'package')
+  mkdirSync(dir, { recursive: true })
+  return join(await projectWithSkein(dir), 'node_modules/skein/bin/skein.js')
 }
 
 class Endurance {
@@ -102,7 +115,7 @@ class Endurance {
     }
     await Promise.all(this.#judging)
     this.#report(`all ${this.#samples.length} rounds`, await judgeFile(lasting.history, lasting.expectations), {
-      anomalies: resources(this.#samples, limits, emptyBytes),
+      anomalies: resources(this.#samples, limits, this.#settings.alteration === undefined ? 0 : emptyBytes),
       problems: [...problems, ...lasting.problems, ...this.#operator.problems, ...fleet.cluster.crashes],
       stats: { ...this.#operator.stats, ...fleet.stats, rounds: this.#samples.length },
     })

@@ -44,7 +44,7 @@ function dataBytes({ records, spaces }: Sample, { documentBytes }: Usage): numbe
   return records * bytesPerRecord + spaces * bytesPerSpace + documentBytes
 }
 
-/** `emptyBytes` is the size of a node before the work. One that runs from its sources is larger than the rule says. */
+/** A node that runs from its sources is larger than the rule says. `emptyBytes` is its size before the work, or else 0. */
 export function resources(samples: readonly Sample[], limits: NodeLimits, emptyBytes: number): Anomaly[] {
   const found: Anomaly[] = []
   const baseBytes = rulePeakBytes + Math.max(0, emptyBytes - ruleEmptyBytes)
