@@ -575,6 +575,8 @@ test('finds a later write that a policy undoes, or a pick that was not shown tha
   const rival = update(20, { owner: 'b' }, { owner: 'd' })
   const keptLast = closed(disputed('a', 'c', 'd'), { agent: 'policy:last', side: 'd' })
   expect(found([...race, later, rival, ...cardEnds({ owner: 'd' }, keptLast)])).toEqual([])
+  const values = keptLast.values.map((each) => (each.value === 'a' ? { ...each, side: 'd' } : each))
+  expect(found([...race, later, rival, ...cardEnds({ owner: 'd' }, { ...keptLast, values })])).toEqual([])
   for (const agent of ['policy:first', 'bulk']) expect(unattended(later, agent, 'a')).toEqual(['later write'])
 })
 

@@ -87,8 +87,9 @@ function laterRivals(
 ): { readonly value: unknown; readonly write: Operation }[] {
   return rivalsOf(conflict, side).flatMap(({ field, value }) => {
     const write = writes.find((op) => isSettled(op) && newValues(op).some((written) => written.value === value))
-    const isKept = (hidden: FieldValue): boolean =>
-      hidden.field === field && conflict.values.some((kept) => kept.side === side && kept.value === hidden.value)
+    // A side may have several values in a field, of which a pick keeps the newest.
+    const kept = conflict.values.findLast((each) => each.side === side && each.field === field)
+    const isKept = (hidden: FieldValue): boolean => hidden.field === field && hidden.value === kept?.value
     return write?.result.hidden?.some(isKept) ? [{ value, write }] : []
   })
 }
