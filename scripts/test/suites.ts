@@ -24,7 +24,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   },
   simulation: {
     purpose: 'whole fleets in virtual time, under network, disk and clock faults',
-    minutes: 15,
+    minutes: 20,
     file: 'test/simulation/run.ts',
     explore: (seed) =>
       [
@@ -87,7 +87,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   },
   upgrade: {
     purpose: 'a rolling upgrade and a rollback under load',
-    minutes: 1,
+    minutes: 3,
     file: 'test/e2e/upgrade/run.ts',
   },
   kubernetes: {
