@@ -569,6 +569,13 @@ test('finds a later write that a policy undoes, or a pick that was not shown tha
   expect(picked(concurrent, shown)).toEqual([])
   expect(picked(later, shown)).toEqual(['later write'])
   expect(picked(later, { ...shown, discards: { a: ['c'] } })).toEqual([])
+  const undoes = decide(25, { ...shown, discards: { a: ['c'] } }, { kind: 'pick', side: 'a' })
+  const reopened = { ...closed(shown, { side: 'a' }), isOpen: true }
+  const pickedAgain = (owner: string): string[] => {
+    const again = decide(30, { ...reopened, current: { owner } }, { kind: 'pick', side: 'a' })
+    return found([...race, later, undoes, again, ...cardEnds({ owner: 'a' })])
+  }
+  expect([pickedAgain('a'), pickedAgain('c')]).toEqual([[], ['later write']])
   const unattended = (written: Line, agent: string, side: string): string[] =>
     found([...race, written, ...cardEnds({ owner: side }, closed(shown, { agent, side }))])
   expect([unattended(concurrent, 'policy:first', 'a'), unattended(later, 'policy:last', 'c')].flat()).toEqual([])

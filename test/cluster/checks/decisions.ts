@@ -13,7 +13,7 @@ import {
   rivalsOf,
   type CardHistory,
 } from './card-history.ts'
-import { finalListing, isOk, of, type Anomaly, type Count, type Operation } from './operations.ts'
+import { finalListing, isOk, of, type Anomaly, type Count, type Of, type Operation } from './operations.ts'
 
 /** Property 9: a decision is not stale if its node shows the same dispute before and after it. */
 export function staleDecisions(operations: readonly Operation[], count: Count): Anomaly[] {
@@ -55,6 +55,7 @@ export function undoneLaterWrites(operations: readonly Operation[], count: Count
       const { shown, choice } = op.work
       if (choice.kind !== 'pick') continue
       for (const { value, write } of laterRivals(card, shown, choice.side)) {
+        if (wasUndoneBefore(card, shown, value)) continue
         count('later writes that a pick undid')
         if (shown.discards[choice.side]?.includes(value) !== true)
           report('a pick undid a later write, which it was shown as a concurrent one', write, op)
@@ -74,6 +75,16 @@ export function undoneLaterWrites(operations: readonly Operation[], count: Count
     }
   }
   return found
+}
+
+/** After opposite picks, a conflict shows a later write that one of them has undone, and was shown that. */
+function wasUndoneBefore({ decisions }: CardHistory, conflict: ListedConflict, value: unknown): boolean {
+  const isVisible = Object.values<unknown>(conflict.current).includes(value)
+  const hasUndone = ({ work: { shown, choice } }: Of<'decide'>): boolean =>
+    choice.kind === 'pick' &&
+    shown.decisions.length < conflict.decisions.length &&
+    shown.discards[choice.side]?.includes(value) === true
+  return !isVisible && decisions.some(hasUndone)
 }
 
 /**
