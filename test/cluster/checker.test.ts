@@ -569,12 +569,21 @@ test('finds a later write that a policy undoes, or a pick that was not shown tha
   expect(picked(concurrent, shown)).toEqual([])
   expect(picked(later, shown)).toEqual(['later write'])
   expect(picked(later, { ...shown, discards: { a: ['c'] } })).toEqual([])
+  const undoes = decide(25, { ...shown, discards: { a: ['c'] } }, { kind: 'pick', side: 'a' })
+  const reopened = { ...closed(shown, { side: 'a' }), isOpen: true }
+  const pickedAgain = (owner: string): string[] => {
+    const again = decide(30, { ...reopened, current: { owner } }, { kind: 'pick', side: 'a' })
+    return found([...race, later, undoes, again, ...cardEnds({ owner: 'a' })])
+  }
+  expect([pickedAgain('a'), pickedAgain('c')]).toEqual([[], ['later write']])
   const unattended = (written: Line, agent: string, side: string): string[] =>
     found([...race, written, ...cardEnds({ owner: side }, closed(shown, { agent, side }))])
   expect([unattended(concurrent, 'policy:first', 'a'), unattended(later, 'policy:last', 'c')].flat()).toEqual([])
   const rival = update(20, { owner: 'b' }, { owner: 'd' })
   const keptLast = closed(disputed('a', 'c', 'd'), { agent: 'policy:last', side: 'd' })
   expect(found([...race, later, rival, ...cardEnds({ owner: 'd' }, keptLast)])).toEqual([])
+  const values = keptLast.values.map((each) => (each.value === 'a' ? { ...each, side: 'd' } : each))
+  expect(found([...race, later, rival, ...cardEnds({ owner: 'd' }, { ...keptLast, values })])).toEqual([])
   for (const agent of ['policy:first', 'bulk']) expect(unattended(later, agent, 'a')).toEqual(['later write'])
 })
 

@@ -91,6 +91,12 @@ test.each<[string, Work[], Work[]]>([
   ['a pick and a correction to the same value', [pickOlder], [correct(1), write(3)]],
   ['opposite picks and a removal', [pickOlder], [pickNewer, unset('k', 'a')]],
   ['keep-both, a pick and a new entry', [keepBoth], [pickOlder, remove('k'), write(3)]],
+  [
+    'keep-both after a write of the hidden value, a pick and a removal',
+    [write(1), keepBoth],
+    [pickNewer, set('k', { b: 1 }), unset('k', 'a')],
+  ],
+  ['keep-both after a write of the hidden value, and a pick of the visible one', [write(1), keepBoth], [pickNewer]],
 ])('[M57] %s leave the conflict closed', (_, first, second) => {
   const [history] = diverged(first, second)
   history.heal()
@@ -104,6 +110,38 @@ test('[M57] a pick of the contradicted value says that it discards the write, an
   keepBoth(third)
   history.heal()
   expect([third.read('k', record), history.agreed()]).toMatchObject([{ a: 3 }, [{ state: 'closed' }]])
+})
+
+test.each([
+  ['pick', [pickOlder], [pickNewer, write(3)]],
+  ['keep-both', [keepBoth], [pickOlder, write(3)]],
+])('[M57] the record of a contradicted %s does not grow with later writes', (_, first, second) => {
+  const [history, , , third] = diverged(first, second)
+  history.heal()
+  const [kept] = valuesInDispute(third)
+  for (const value of [4, 5, 6]) write(value)(third)
+  expect(valuesInDispute(third)).toEqual([kept, 6])
+  expect(third.layer.index.open(third.only().id)?.record.found).toHaveLength(1)
+})
+
+test.each([
+  ['keep-both and a pick', keepBoth, pickOlder],
+  ['opposite picks', pickNewer, pickOlder],
+])('[M57] %s reopen a conflict that an earlier, contradicted decision had accepted', (_, first, second) => {
+  const [history, left, right, third] = diverged([keepBoth], [decide({ kind: 'dismiss' })])
+  history.heal()
+  first(left)
+  second(right)
+  history.heal()
+  expect([third.only().contradictory, valuesInDispute(third)]).toEqual([true, [1, 2]])
+  for (const site of history.sites) {
+    write(7 + site.number)(site)
+    history.heal()
+  }
+  expect(valuesInDispute(third)).toEqual([2, 9])
+  keepBoth(third)
+  history.heal()
+  expect(history.agreed()).toMatchObject([{ state: 'closed' }])
 })
 
 test('[M57] a compensation and a write contradict a pick', () => {

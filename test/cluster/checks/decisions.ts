@@ -13,7 +13,7 @@ import {
   rivalsOf,
   type CardHistory,
 } from './card-history.ts'
-import { finalListing, isOk, of, type Anomaly, type Count, type Operation } from './operations.ts'
+import { finalListing, isOk, of, type Anomaly, type Count, type Of, type Operation } from './operations.ts'
 
 /** Property 9: a decision is not stale if its node shows the same dispute before and after it. */
 export function staleDecisions(operations: readonly Operation[], count: Count): Anomaly[] {
@@ -55,6 +55,7 @@ export function undoneLaterWrites(operations: readonly Operation[], count: Count
       const { shown, choice } = op.work
       if (choice.kind !== 'pick') continue
       for (const { value, write } of laterRivals(card, shown, choice.side)) {
+        if (wasUndoneBefore(card, shown, value)) continue
         count('later writes that a pick undid')
         if (shown.discards[choice.side]?.includes(value) !== true)
           report('a pick undid a later write, which it was shown as a concurrent one', write, op)
@@ -76,6 +77,16 @@ export function undoneLaterWrites(operations: readonly Operation[], count: Count
   return found
 }
 
+/** After opposite picks, a conflict shows a later write that one of them has undone, and was shown that. */
+function wasUndoneBefore({ decisions }: CardHistory, conflict: ListedConflict, value: unknown): boolean {
+  const isVisible = Object.values<unknown>(conflict.current).includes(value)
+  const hasUndone = ({ work: { shown, choice } }: Of<'decide'>): boolean =>
+    choice.kind === 'pick' &&
+    shown.decisions.length < conflict.decisions.length &&
+    shown.discards[choice.side]?.includes(value) === true
+  return !isVisible && decisions.some(hasUndone)
+}
+
 /**
  * Returns the writes that picking a side undoes, by restoring a value that they had found hidden. A later write may
  * still lose to another that is concurrent with it, which is a collision of their own.
@@ -87,8 +98,9 @@ function laterRivals(
 ): { readonly value: unknown; readonly write: Operation }[] {
   return rivalsOf(conflict, side).flatMap(({ field, value }) => {
     const write = writes.find((op) => isSettled(op) && newValues(op).some((written) => written.value === value))
-    const isKept = (hidden: FieldValue): boolean =>
-      hidden.field === field && conflict.values.some((kept) => kept.side === side && kept.value === hidden.value)
+    // A side may have several values in a field, of which a pick keeps the newest.
+    const kept = conflict.values.findLast((each) => each.side === side && each.field === field)
+    const isKept = (hidden: FieldValue): boolean => hidden.field === field && hidden.value === kept?.value
     return write?.result.hidden?.some(isKept) ? [{ value, write }] : []
   })
 }

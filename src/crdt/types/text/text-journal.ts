@@ -116,8 +116,8 @@ export class EditJournal implements MemoValue {
     }
   }
 
-  #count({ sizeBytes, inserted, deleted, changed, earlier }: EditRecord, sign: 1 | -1): void {
-    const numbers = changed.length + earlier.length
+  #count({ sizeBytes, inserted, deleted, changed, seen, earlier }: EditRecord, sign: 1 | -1): void {
+    const numbers = changed.length + seen.length + earlier.length
     this.sizeBytes += sign * sizeBytes
     this.weight += sign * (recordWeight + rangeWeight * (inserted.length + deleted.length) + 8 * numbers)
   }
