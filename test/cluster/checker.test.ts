@@ -460,6 +460,11 @@ test('finds a value that is lost without a conflict, although no write or remova
   expect(found([...race, set(20, { owner: 'c' }), ...cardEnds({ owner: 'c' }, disputed('a', 'c'))])).toEqual([])
   expect(found([...race, set(20, { owner: 'c' }), ...cardEnds({ owner: 'c' })])).toEqual(['lost update'])
   expect(found([set(1, { owner: 'c' }), set(10, { owner: 'd' }), ...cardEnds({ owner: 'c' })])).toEqual(['lost update'])
+  const afterSet = (forMs: number): string[] => {
+    const first: Line = [1, forMs, 1, 'ok', { f: 'set', key: 'c', fields: { owner: 'a' } }]
+    return found([first, update(10, {}, { owner: 'b' }), set(20, { owner: 'c' }), ...cardEnds({ owner: 'c' })])
+  }
+  expect([afterSet(30), afterSet(5)]).toEqual([[], ['lost update']])
 })
 
 test('finds a decision that discards more than it was shown as losing', () => {

@@ -63,6 +63,7 @@ function lostValues(card: CardHistory): FieldValue[] {
   const unusedSets = of(writes, 'set')
     .flatMap((op) => newValues(op).map((written) => ({ ...written, untilMs: lastMs(op) })))
     .sort((a, b) => b.untilMs - a.untilMs)
+  const replaced: { readonly field: string; readonly ms: number }[] = []
   // The newest value first, because the fewest writes can have replaced it.
   return writes
     .filter(isOk)
@@ -70,9 +71,15 @@ function lostValues(card: CardHistory): FieldValue[] {
     .flatMap((op) =>
       newValues(op).filter(({ field, value }) => {
         if (explained.has(value) || isRemoved(op, field)) return false
-        const at = unusedSets.findLastIndex((set) => set.field === field && set.value !== value && set.untilMs > op.ms)
-        if (at >= 0) unusedSets.splice(at, 1)
-        return at < 0
+        // A slow `set` may itself have replaced a value that was sent later. What was counted for that one is then free.
+        const followsNewer = replaced.some((newer) => newer.field === field && newer.ms < lastMs(op))
+        const at = unusedSets.findLastIndex(
+          (set) => set.field === field && (set.value !== value || followsNewer) && set.untilMs > op.ms,
+        )
+        if (at < 0) return true
+        unusedSets.splice(at, 1)
+        replaced.push({ field, ms: op.ms })
+        return false
       }),
     )
 }
