@@ -4,6 +4,7 @@
  */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:http'
+import { stripTypeScriptTypes } from 'node:module'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
@@ -118,15 +119,19 @@ export class TestMember extends ProcessMember {
     const { command, environment } = super.launcher(this.program)
     const [node = '', ...args] = command
     const preload = (file: string): string[] => ['--import', new URL(file, import.meta.url).href]
+    const isInstalled = !this.program.endsWith('.ts')
+    const allArgs = [
+      ...(isInstalled ? [] : preload('../support/resolve-sources.ts')),
+      ...(this.alteration === undefined ? [] : preload('altered.ts')),
+      ...(hasAdjustableClock ? preload('clock.ts') : []),
+      ...(hasMemoryProbe ? preload('memory-probe.ts') : []),
+      ...args,
+    ]
     return {
       command: [
         ...(namespace === undefined ? [] : ['ip', 'netns', 'exec', namespace]),
         node,
-        ...preload('../support/resolve-sources.ts'),
-        ...(this.alteration === undefined ? [] : preload('altered.ts')),
-        ...(hasAdjustableClock ? preload('clock.ts') : []),
-        ...(hasMemoryProbe ? preload('memory-probe.ts') : []),
-        ...args,
+        ...(isInstalled ? allArgs.map(withoutTypes) : allArgs),
       ],
       environment: {
         ...environment,
@@ -146,4 +151,13 @@ export class TestMember extends ProcessMember {
   get #clockFile(): string {
     return join(this.home, 'clock')
   }
+}
+
+/**
+ * Replaces the URL of a TypeScript preload by one that contains its JavaScript, and leaves other arguments as they are.
+ * A single TypeScript file makes Node.js load its type stripper, whose 22 MB would count as the memory of the node.
+ */
+function withoutTypes(arg: string): string {
+  if (!arg.endsWith('.ts')) return arg
+  return `data:text/javascript,${encodeURIComponent(stripTypeScriptTypes(readFileSync(new URL(arg), 'utf8')))}`
 }
