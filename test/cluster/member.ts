@@ -155,7 +155,7 @@ export class TestMember extends ProcessMember {
 
 /**
  * Replaces the URL of a TypeScript preload by one that contains its JavaScript, and leaves other arguments as they are.
- * A single TypeScript file makes Node.js load its type stripper, whose 22 MB would count as the memory of the node.
+ * A single TypeScript file makes Node.js load its type stripper, whose 12 MB would count as the memory of the node.
  */
 function withoutTypes(arg: string): string {
   if (!arg.endsWith('.ts')) return arg
