@@ -55,9 +55,18 @@ function dieWithLauncher() {
   pipe.resume().unref()
 }
 
+/** Returns the executable of the Node.js that `scripts/node/package.json` pins for this platform, if it is installed. */
+function pinnedNode() {
+  const [platform, binary] = process.platform === 'win32' ? ['win', 'node.exe'] : [process.platform, 'node']
+  const places = ['node', `node-${platform}-${process.arch}`].map((name) =>
+    join(root, 'node_modules', name, 'bin', binary),
+  )
+  return places.find((path) => existsSync(path))
+}
+
 function delegate() {
-  const pinned = join(root, 'node_modules', 'node', 'bin', process.platform === 'win32' ? 'node.exe' : 'node')
-  if (!existsSync(pinned)) {
+  const pinned = pinnedNode()
+  if (pinned === undefined) {
     const how = isCheckout ? ', or run `npm start` once in the checkout: it fetches one' : ''
     process.stderr.write(
       `skein requires Node ${neededMajor}.${neededMinor} or newer, and this is ${process.version}. Install one${how}.\n`,

@@ -2,7 +2,7 @@
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdtemp, mkdtempDisposable, open, readFile, rm, symlink } from 'node:fs/promises'
+import { cp, mkdir, mkdtemp, mkdtempDisposable, open, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -54,6 +54,16 @@ test('hints use the symlink in the PATH, even if an older Node.js delegates to t
   await symlink(join(checkout, 'bin', 'skein.js'), link)
   const { stdout } = await promisify(execFile)(process.execPath, ['--import', older, link, 'help'])
   expect(stdout).toContain('`skein help all`')
+})
+
+test('an older Node.js delegates to the pinned one also where its package is named after the platform', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-platform-'))
+  const pinned = join(folder.path, 'node_modules', `node-${process.platform}-${process.arch}`, 'bin')
+  await mkdir(pinned, { recursive: true })
+  await writeFile(join(pinned, 'node'), '#!/bin/sh\necho pinned', { mode: 0o755 })
+  await cp(join(checkout, 'bin'), join(folder.path, 'bin'), { recursive: true })
+  const script = join(folder.path, 'bin', 'skein.js')
+  expect((await promisify(execFile)(process.execPath, ['--import', older, script])).stdout).toBe('pinned\n')
 })
 
 test('kill -9 ends a node, even if an older Node.js delegates to the pinned one', async () => {
