@@ -60,6 +60,15 @@ describe('a later write', () => {
     expect([right.pick('agent-a'), right.read('k', record)]).toEqual(['closed', { a: 1 }])
   })
 
+  test('[M84] that will expire does not keep a deletion from ending the conflict', () => {
+    const [history, left] = clash()
+    setExpiring('k', { a: 3 })(left)
+    history.heal()
+    left.remove('k')
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'agent-a' }] }])
+  })
+
   test('[M84] keeps at most 64 hidden values, the oldest, and counts the others', () => {
     const [history, left, right] = clash()
     for (let round = 0; round < 100; round++) {

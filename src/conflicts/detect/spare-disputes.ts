@@ -74,6 +74,9 @@ export function spareDisputes(
   const reserved = conflict.reasons.find(
     (reason) => reason.rule.decides === 'person' && !isReport(reason) && isEnded(reason),
   )
+  // A removal takes the hidden values of its field with it, including those that the record keeps in place of the entry.
+  const kept = reserved === undefined ? removed.flatMap((dispute) => conflict.record.keptIn(dispute)) : none
+  for (const path of kept) new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).remove(path)
   if (reserved === undefined) return undefined
   const { key } = entry
   const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`

@@ -31,7 +31,7 @@ import {
 import { cellKey, holdsOnly, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Cells, CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
-import { overlaps } from '../../crdt/field-notes.ts'
+import { overlaps, type Field } from '../../crdt/field-notes.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { fieldNamesOf, valueOfPath } from '../../crdt/type-helpers/cell-helpers.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/version-vector.ts'
@@ -173,6 +173,14 @@ export class ConflictRecord {
     return (this.#found ??= this.list('found').flatMap(([, siblings]) => parseReasons(newestValue(siblings))))
   }
 
+  /** Returns the paths of the findings that keep disputed values of a field. */
+  keptIn(field: Field): readonly Path[] {
+    return this.list('found').flatMap(([path, siblings]) => {
+      const [{ isKept, dispute } = {}] = parseReasons(newestValue(siblings))
+      return isKept === true && dispute !== undefined && overlaps(dispute, field) ? [path] : none
+    })
+  }
+
   /** Oldest first. */
   get decisions(): readonly RecordedDecision[] {
     return (this.#decisions ??= this.list('decision')
@@ -230,11 +238,16 @@ export class ConflictRecord {
     )
   }
 
-  /** A decision does not take effect again in a field that has been decided since, if that later decision is contradicted. */
+  /**
+   * A decision has no effect in a field in which it is contradicted, or in which a decision that has followed it is. That
+   * outlasts `rivalDecisions`, which the decision of any other field ends.
+   */
   #isSuperseded(decision: RecordedDecision, { dispute }: Reason): boolean {
     if (dispute === undefined || decision.isEnding) return false
     const contradicted = this.contradictions.flatMap(({ value, keptBy }) => (overlaps(value, dispute) ? keptBy : none))
-    return this.decisions.some((later) => hasDot(contradicted, later) && this.#hadSeen(later, decision))
+    return this.decisions.some(
+      (other) => hasDot(contradicted, other) && (other === decision || this.#hadSeen(other, decision)),
+    )
   }
 
   /** Reports whether it is on record that a write has ended this reason. An earlier decision may have been undone. */

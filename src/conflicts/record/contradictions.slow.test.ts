@@ -183,6 +183,43 @@ test('[M57] a decision on another field does not settle a contradicted pick', ()
   expect(valuesInDispute(third)).toEqual([1, 3])
 })
 
+describe.each([
+  ['opposite picks', pickNewer],
+  ['a pick and keep-both', keepBoth],
+  ['a pick and a dismissal', decide({ kind: 'dismiss' })],
+])('after %s', (_, other) => {
+  test('[M57] the decision of a later collision in another field settles nothing else, and the record stays small', () => {
+    const [history, left, right, third] = diverged([pickOlder], [other])
+    history.heal()
+    set('k', { b: 10 })(left)
+    set('k', { b: 20 })(right)
+    history.heal()
+    decide({ kind: 'write', operations: [{ key: 'k', type: 'record', op: 'set', fields: { b: 30 } }] })(third)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'open' }])
+    expect(valuesInDispute(third)).toEqual([1, 2])
+    for (const value of [4, 5, 6]) write(value)(third)
+    expect(valuesInDispute(third)).toEqual([2, 6])
+    expect(third.layer.index.open(third.only().id)?.record.found).toHaveLength(1)
+  })
+
+  test.each([
+    ['the entry is deleted', remove('k')],
+    ['the field is removed', unset('k', 'a')],
+  ])('[M57] and a write, the conflict ends on record if %s, and does not return', (__, removal) => {
+    const [history, left, right] = diverged([pickOlder], [other])
+    for (const step of [set('k', { b: 1 }), write(4), removal]) {
+      history.heal()
+      step(left)
+    }
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: { length: 3 } }])
+    write(5)(right)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+  })
+})
+
 test('[M57] a pick of a value that the other decider did not know contradicts nothing', () => {
   const [history, left, right, third] = begin()
   for (const site of history.sites) write(site.number)(site)
