@@ -244,7 +244,9 @@ export class ConflictRecord {
    */
   #isSuperseded(decision: RecordedDecision, { dispute }: Reason): boolean {
     if (dispute === undefined || decision.isEnding) return false
-    const contradicted = this.contradictions.flatMap(({ value, keptBy }) => (overlaps(value, dispute) ? keptBy : none))
+    const contradicted = this.contradictions.flatMap(({ value, keptBy, givenUpBy }) =>
+      overlaps(value, dispute) ? [keptBy, ...givenUpBy] : none,
+    )
     return this.decisions.some(
       (other) => hasDot(contradicted, other) && (other === decision || this.#hadSeen(other, decision)),
     )

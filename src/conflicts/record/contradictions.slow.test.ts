@@ -220,6 +220,25 @@ describe.each([
   })
 })
 
+test.each([
+  ['keep-both', keepBoth, 1, 2],
+  ['a pick', pickOlder, 2, 1],
+])(
+  '[M57] %s stays contradicted if the other decider corrects two fields one by one',
+  (_, decision, corrected, kept) => {
+    const [history, left, right] = begin()
+    set('k', { a: 1, b: 1 })(left)
+    set('k', { a: 2, b: 2 })(right)
+    history.heal()
+    decision(left)
+    for (const fields of [{ a: corrected }, { b: kept }]) decide({ kind: 'write', entries: { k: fields } })(right)
+    history.heal()
+    for (const value of [4, 5, 6]) write(value)(left)
+    expect(valuesInDispute(left)).toEqual([kept, 6])
+    expect(left.layer.index.open(left.only().id)?.record.found).toHaveLength(1)
+  },
+)
+
 test('[M57] a pick of a value that the other decider did not know contradicts nothing', () => {
   const [history, left, right, third] = begin()
   for (const site of history.sites) write(site.number)(site)

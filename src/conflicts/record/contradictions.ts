@@ -49,10 +49,11 @@ export function findContradictions({ decisions, hadSeen, settledBy }: DecisionHi
       .filter((dispute) => !settledSince.some((other) => overlaps(other, dispute)))
       .flatMap(({ values }) => (isPick ? keptAmong(values, decision) : newestOfEachCell(keptAmong(values, decision))))
       .flatMap((value): readonly Contradiction[] => {
-        const rival = rivals.find((each) => givesUp(each, value))
+        const [rival, ...more] = rivals.filter((each) => givesUp(each, value))
         // What a decision has written is in the entry until a write that has seen it replaces it.
         const isWritten = decision.choice.kind === 'write' || value.absence !== undefined
-        return rival === undefined || isWritten ? none : [{ value, keptBy: decision, isPick, givenUpAt: rival.time }]
+        if (rival === undefined || isWritten) return none
+        return [{ value, keptBy: decision, isPick, givenUpBy: [rival, ...more] }]
       })
   })
 }

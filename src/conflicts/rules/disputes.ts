@@ -34,8 +34,8 @@ export interface Contradiction {
   readonly keptBy: Timed
   /** A pick has copied the value into a note. Another choice has left the entry alone. */
   readonly isPick: boolean
-  /** The hybrid logical clock time of the other decision. */
-  readonly givenUpAt: number
+  /** The other decisions, oldest first. */
+  readonly givenUpBy: readonly [Timed, ...Timed[]]
 }
 
 /** The disputed values that the record of a conflict has, in case that the entry no longer has them. */
@@ -79,8 +79,9 @@ export function disputesOf(
  * A value that a decision has accepted as it was counts unless its field has been removed, or written at the decider's node.
  * The entry has no note of that decision, so a write that followed it at another node leaves the value in dispute.
  */
-function isAcceptedValueInDispute(entry: Entry, { value, keptBy, isPick, givenUpAt }: Contradiction): boolean {
-  if (isPick || value.key !== entry.key || wasCreatedAfter(entry, Math.min(keptBy.time, givenUpAt))) return false
+function isAcceptedValueInDispute(entry: Entry, { value, keptBy, isPick, givenUpBy }: Contradiction): boolean {
+  if (isPick || value.key !== entry.key || wasCreatedAfter(entry, Math.min(keptBy.time, givenUpBy[0].time)))
+    return false
   const live = liveValuesOf(entry, value)
   const originals = readFieldNotes(entry).laterWrites.flatMap(({ original }) =>
     original !== undefined && overlaps(original, value) ? original : none,
@@ -181,7 +182,9 @@ function disputeOf(
   const annotate = (value: Witness): Witness => {
     const later = laterWriteOf(value)
     // A write that follows one of the decisions has no note, because its node had no open conflict.
-    const followsDecision = contradictions.some((each) => overlaps(each.value, value) && value.time > each.givenUpAt)
+    const followsDecision = contradictions.some(
+      (each) => overlaps(each.value, value) && value.time > each.givenUpBy[0].time,
+    )
     if (later === undefined) return followsDecision ? { ...value, isLater: true } : value
     // Against a value that it had not seen, a later write has collided itself.
     const original = later.hidden === digest || later.hidden === '' ? later.original : undefined
