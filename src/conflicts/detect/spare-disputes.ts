@@ -84,14 +84,15 @@ export function spareDisputes(
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
 }
 
-/** Reports whether the record already keeps a value in dispute under the rule of this reason. */
-function isOnRecord({ record }: DerivedConflict, { rule }: Reason, value: Witness): boolean {
+/** Reports whether the record already keeps a value under the rule of this reason, as well as a new finding would. */
+function isOnRecord({ record }: DerivedConflict, reason: Reason, value: Witness): boolean {
+  const { rule } = reason
   return record.found.some(
     (found) =>
       found.isKept === true &&
       found.rule.name === rule.name &&
       found.witnesses.some((each) => isSameFieldDot(each, value)) &&
-      !record.accepts({ ...found, rule }),
+      (!record.accepts({ ...found, rule }) || record.accepts({ ...reason, isKept: true })),
   )
 }
 

@@ -239,6 +239,14 @@ test.each([
   },
 )
 
+test('the record does not grow with later writes after a pick has met a write and a removal', () => {
+  const [history, , , third] = diverged([unset('k', 'a')], [write(3)], [pickOlder])
+  history.heal()
+  for (const value of [4, 5, 6]) write(value)(third)
+  expect(valuesInDispute(third)).toEqual([1, 6])
+  expect(third.layer.index.open(third.only().id)?.record.found).toHaveLength(1)
+})
+
 test('[M57] a pick of a value that the other decider did not know contradicts nothing', () => {
   const [history, left, right, third] = begin()
   for (const site of history.sites) write(site.number)(site)
