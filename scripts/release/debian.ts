@@ -75,7 +75,8 @@ export async function tryImage(work: string, release: string): Promise<number> {
 /** Returns a shell command that starts the node as systemd would from the unit. */
 async function commandOfUnit(): Promise<string> {
   const unit = await readFile(join(root, 'deploy/skein.service'), 'utf8')
-  const setting = (name: string): string => new RegExp(`^${name}=(.*)$`, 'm').exec(unit)?.[1] ?? ''
+  const setting = (name: string): string =>
+    Array.from(unit.matchAll(new RegExp(`^${name}=(.*)$`, 'gm')), ([, value]) => value).join(' ')
   const user = `--reuid=${setting('User')} --regid=${setting('Group')} --clear-groups`
   const commands = `${setting('ExecStartPre')} && exec ${setting('ExecStart')}`
   return `install -d -o ${setting('User')} /var/lib/${setting('StateDirectory')} &&

@@ -137,6 +137,8 @@ export class TestMember extends ProcessMember {
         ...environment,
         // A variable instead of a flag, because earlier versions do not have this setting.
         SKEIN_HTTP_AUTH: 'none',
+        // As the systemd unit and the image start it.
+        ...(isInstalled && { MALLOC_ARENA_MAX: '1' }),
         ...(this.alteration !== undefined && { TEST_ALTERATION: this.alteration }),
         ...(hasAdjustableClock && { TEST_CLOCK: this.#clockFile }),
         ...(hasMemoryProbe && { TEST_MEMORY: this.#memoryFile }),

@@ -135,6 +135,8 @@ async function spawnNode(node: NodeToStart, onFailure: (error: SkeinError) => vo
   // Remove all `SKEIN_` variables, so that the node does not inherit the calling agent's token and name.
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))
   const env = {
+    // As in deploy/skein.service.
+    MALLOC_ARENA_MAX: '1',
     ...Object.fromEntries(inherited),
     NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] ?? compileCacheDir(),
   }
