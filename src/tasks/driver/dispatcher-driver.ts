@@ -323,7 +323,12 @@ export class SpaceTasks {
     if (request === undefined) return take()
     const name = JSON.stringify([space.agent, request])
     const previous = this.#requests.get(name)
-    if (previous !== undefined) return previous.then((taken) => taken && this.#renewLease(space, taken))
+    if (previous !== undefined)
+      return previous.then(
+        (taken) => taken && this.#renewLease(space, taken),
+        // The failure may be that of the first request alone, such as the end of its connection.
+        () => this.once(space, request, operation),
+      )
     const taken = take()
     this.#requests.set(name, taken)
     const forget = (): void => void this.#requests.delete(name)

@@ -194,6 +194,18 @@ test('[TA15] a retried request for a task gets the same attempt, unless that was
   expect(await ask()).toBeUndefined()
 })
 
+test('the retry of a request for a task goes on if the first one is aborted with its connection', async () => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const { tasks } = node.space('shop')
+  const connection = new AbortController()
+  const first = tasks.next(['review'], { request: 'r1', waitMs: 30_000, signal: connection.signal })
+  const retry = tasks.next(['review'], { request: 'r1', waitMs: 30_000 })
+  connection.abort(new Error('connection closed'))
+  await expect(first).rejects.toThrow('connection closed')
+  await tasks.add('review/1', { input: 1 })
+  expect(await retry).toMatchObject({ id: 'review/1' })
+})
+
 test('S-25, FS-12: an agent that keeps failing is paused for that task name, and the other tasks report it', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const { tasks } = node.space('shop')
