@@ -74,6 +74,9 @@ export function spareDisputes(
   const reserved = conflict.reasons.find(
     (reason) => reason.rule.decides === 'person' && !isReport(reason) && isEnded(reason),
   )
+  // A removal takes the hidden values of its field with it, including those that the record keeps in place of the entry.
+  const kept = reserved === undefined ? removed.flatMap((dispute) => conflict.record.keptIn(dispute)) : none
+  for (const path of kept) new ConflictRecordWriter(change, space, conflict.subject, conflict.keys).remove(path)
   if (reserved === undefined) return undefined
   const { key } = entry
   const place = isDeleted ? key : `${fieldNamesOf(reserved.dispute?.path ?? '').join('.')} of ${key}`
@@ -81,14 +84,15 @@ export function spareDisputes(
   return new SkeinError('entry_held', message, { key, conflict: conflict.id })
 }
 
-/** Reports whether the record already keeps a value in dispute under the rule of this reason. */
-function isOnRecord({ record }: DerivedConflict, { rule }: Reason, value: Witness): boolean {
+/** Reports whether the record already keeps a value under the rule of this reason, as well as a new finding would. */
+function isOnRecord({ record }: DerivedConflict, reason: Reason, value: Witness): boolean {
+  const { rule } = reason
   return record.found.some(
     (found) =>
       found.isKept === true &&
       found.rule.name === rule.name &&
       found.witnesses.some((each) => isSameFieldDot(each, value)) &&
-      !record.accepts({ ...found, rule }),
+      (!record.accepts({ ...found, rule }) || record.accepts({ ...reason, isKept: true })),
   )
 }
 

@@ -183,6 +183,70 @@ test('[M57] a decision on another field does not settle a contradicted pick', ()
   expect(valuesInDispute(third)).toEqual([1, 3])
 })
 
+describe.each([
+  ['opposite picks', pickNewer],
+  ['a pick and keep-both', keepBoth],
+  ['a pick and a dismissal', decide({ kind: 'dismiss' })],
+])('after %s', (_, other) => {
+  test('[M57] the decision of a later collision in another field settles nothing else, and the record stays small', () => {
+    const [history, left, right, third] = diverged([pickOlder], [other])
+    history.heal()
+    set('k', { b: 10 })(left)
+    set('k', { b: 20 })(right)
+    history.heal()
+    decide({ kind: 'write', operations: [{ key: 'k', type: 'record', op: 'set', fields: { b: 30 } }] })(third)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'open' }])
+    expect(valuesInDispute(third)).toEqual([1, 2])
+    for (const value of [4, 5, 6]) write(value)(third)
+    expect(valuesInDispute(third)).toEqual([2, 6])
+    expect(third.layer.index.open(third.only().id)?.record.found).toHaveLength(1)
+  })
+
+  test.each([
+    ['the entry is deleted', remove('k')],
+    ['the field is removed', unset('k', 'a')],
+  ])('[M57] and a write, the conflict ends on record if %s, and does not return', (__, removal) => {
+    const [history, left, right] = diverged([pickOlder], [other])
+    for (const step of [set('k', { b: 1 }), write(4), removal]) {
+      history.heal()
+      step(left)
+    }
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'closed', decisions: { length: 3 } }])
+    write(5)(right)
+    history.heal()
+    expect(history.agreed()).toMatchObject([{ state: 'closed' }])
+  })
+})
+
+test.each([
+  ['keep-both', keepBoth, 1, 2],
+  ['a pick', pickOlder, 2, 1],
+])(
+  '[M57] %s stays contradicted if the other decider corrects two fields one by one',
+  (_, decision, corrected, kept) => {
+    const [history, left, right] = begin()
+    set('k', { a: 1, b: 1 })(left)
+    set('k', { a: 2, b: 2 })(right)
+    history.heal()
+    decision(left)
+    for (const fields of [{ a: corrected }, { b: kept }]) decide({ kind: 'write', entries: { k: fields } })(right)
+    history.heal()
+    for (const value of [4, 5, 6]) write(value)(left)
+    expect(valuesInDispute(left)).toEqual([kept, 6])
+    expect(left.layer.index.open(left.only().id)?.record.found).toHaveLength(1)
+  },
+)
+
+test('the record does not grow with later writes after a pick has met a write and a removal', () => {
+  const [history, , , third] = diverged([unset('k', 'a')], [write(3)], [pickOlder])
+  history.heal()
+  for (const value of [4, 5, 6]) write(value)(third)
+  expect(valuesInDispute(third)).toEqual([1, 6])
+  expect(third.layer.index.open(third.only().id)?.record.found).toHaveLength(1)
+})
+
 test('[M57] a pick of a value that the other decider did not know contradicts nothing', () => {
   const [history, left, right, third] = begin()
   for (const site of history.sites) write(site.number)(site)
