@@ -139,9 +139,9 @@ describe('Dockerfile', () => {
     expect(lastStage('deploy/source.Dockerfile')).toBe(lastStage('deploy/Dockerfile'))
   })
 
-  test('sets only HOME and variables that are settings', () => {
+  test('sets only HOME, the arenas of glibc and variables that are settings', () => {
     const names = lines.flatMap((line) => /^ENV (\w+)=/.exec(line)?.[1] ?? [])
-    for (const name of names) expect([...settingNames.map(variableOf), 'HOME']).toContain(name)
+    for (const name of names) expect([...settingNames.map(variableOf), 'HOME', 'MALLOC_ARENA_MAX']).toContain(name)
   })
 })
 
