@@ -82,7 +82,7 @@ test('[RS2] a write over HTTP can have a deadline, which does not use up its key
       body: { type: 'counter', op: 'incr', by: 1 },
       headers: { 'idempotency-key': 'one', 'skein-deadline': String(deadline) },
     })
-  expect(await incr(Date.now() - 1)).toMatchObject({ status: 503, body: { code: 'deadline_exceeded' } })
+  expect(await incr(Date.now() - 1)).toMatchObject({ status: 408, body: { code: 'deadline_exceeded' } })
   expect(await incr(Date.now() + 600_000)).toMatchObject({ status: 200 })
   expect(it.node.space('s').counter('n').get().value).toBe(1)
 })

@@ -16,6 +16,8 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   forbidden: 403,
   not_found: 404,
   method_not_allowed: 405,
+  // Not 5xx: the caller chose the deadline, and a proxy would count the node as failing.
+  deadline_exceeded: 408,
   type_mismatch: 409,
   invalid_operation: 409,
   misconfigured: 409,
@@ -47,7 +49,6 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   catching_up: 503,
   evicted: 503,
   busy: 503,
-  deadline_exceeded: 503,
   closed: 503,
   replication_timeout: 503,
   peer_unreachable: 503,

@@ -17,8 +17,8 @@ const examples = 3
  * currently 20, and the generated requests vary with each change to the document.
  */
 const maxDeviations = 20
-/** Errors that depend on the node's state, such as a cursor that it never issued or a key that was already used. */
-const stateErrors = ['invalid_token', 'idempotency_conflict', 'version_mismatch']
+/** Errors that depend on the node's state: a cursor that it never issued, a key that was already used, its clock. */
+const stateErrors = ['invalid_token', 'idempotency_conflict', 'version_mismatch', 'deadline_exceeded']
 
 export const parts: readonly Part[] = [{ of: 'schemathesis', part: 'requests', run: requests }]
 
