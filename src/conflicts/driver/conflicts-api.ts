@@ -759,7 +759,7 @@ export class NodeConflicts {
 
   #ruleSetOf(name: string): RuleSet {
     this.#node.checkReadable()
-    const space = this.#node.replica.find(name)
+    const space = this.#node.replica.find(checkName(name, 'space name', limits.spaceNameBytes))
     return space === undefined ? defaultRuleSet : this.#conflicts.of(space).rules.set
   }
 

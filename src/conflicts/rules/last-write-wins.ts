@@ -19,6 +19,8 @@ const item: Schema<LastWriteWins> = {
   type: ['string', 'object'],
   minLength: 1,
   maxLength: limits.keyBytes,
+  minProperties: 1,
+  maxProperties: 1,
 }
 
 export const lastWriteWinsList: Schema<readonly LastWriteWins[]> = {

@@ -84,6 +84,7 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['invalid_argument', 'GET', `/v1/spaces/s/entries/${'x'.repeat(limits.keyBytes + 1)}`],
   ['invalid_argument', 'GET', `/v1/spaces/s/entries/${'x'.repeat(5 * limits.keyBytes)}`],
   ['invalid_argument', 'PUT', `/v1/spaces/${'x'.repeat(limits.spaceNameBytes + 1)}`],
+  ['invalid_argument', 'POST', `/v1/spaces/${'x'.repeat(limits.spaceNameBytes + 1)}/last-write-wins`, { body: {} }],
   ['invalid_argument', 'POST', '/v1/spaces/s/transact', { body: { operations: [{ key: '', op: 'delete' }] } }],
   ['invalid_argument', 'POST', op('k'), { body: '{"type":"register","op":"set","value":"\\ud800"}' }],
   ['invalid_argument', 'POST', op('k'), { body: '{"type":"record","op":"set","fields":{"__proto__":1}}' }],
