@@ -27,7 +27,7 @@ VOLUME /data
 ENV SKEIN_DIR=/data/node
 # The compile cache is kept in the home directory.
 ENV HOME=/data
-# Otherwise glibc keeps the memory that each thread has freed for that thread, which is about 30 MB in all.
+# Otherwise glibc keeps the memory that each thread has freed for that thread, which is about 25 MB in all.
 ENV MALLOC_ARENA_MAX=1
 EXPOSE 7400
 HEALTHCHECK --interval=10s --timeout=10s --start-period=2m CMD ["node", "/app/bin/probe.js", "/healthz"]
