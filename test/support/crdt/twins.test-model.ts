@@ -7,6 +7,7 @@ import { compareUtf8, binaryString, compareBytes } from '../../../src/base/encod
 import { encodeValue } from '../../../src/base/encoding/encode-value.ts'
 import { decodeValue } from '../../../src/base/encoding/msgpack.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
+import { isFields } from '../../../src/base/encoding/value.ts'
 import type { TypeName } from '../../../src/crdt/types/all-types.ts'
 
 export interface Event {
@@ -124,6 +125,9 @@ const fieldWrites = perEvent((event: Event): FieldWrite[] => {
   const before = liveFields(event.saw).filter((write) => !isReplaced(event, write))
   return leaves(event.args['fields'] as object)
     .filter(({ path, value }) => {
+      // A value that a concurrent write hides is written again, or the writer would not get what it asked for.
+      const shown = path.reduce((outer, name) => (isFields(outer) ? outer[name] : undefined), event.shown)
+      if (shown === undefined || isFields(shown) !== isEmptyObject(value)) return true
       const here = before.filter((write) => same(write.path, path))
       if (isEmptyObject(value)) {
         const objectStands = here.length > 0 || before.some((write) => strictlyBelow(write.path, path))
