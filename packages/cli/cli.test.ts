@@ -955,6 +955,7 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     benchCommand,
   ].flat()
   for (const { name } of elsewhere) ran.add(name)
-  for (const name of ['down', 'join-token metrics', 'completion', 'spaces drop']) ran.add(name)
+  for (const name of ['down', 'join-token metrics', 'completion', 'spaces drop', 'spaces last-write-wins'])
+    ran.add(name)
   expect(commands.map(({ name }) => name).filter((name) => !ran.has(name))).toEqual([])
 })
