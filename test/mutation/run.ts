@@ -94,13 +94,20 @@ async function attempt(dir: string, fault: Fault): Promise<string | undefined> {
   return undefined
 }
 
-/** Returns the test files that match the filters. Those whose path is closest to the mutated file come first. */
+/**
+ * Returns the test files that match the filters: first those closest to the mutated file, then in the order of the
+ * filters. A scheduled file must be named in full, since it may be slow enough to look as if the mutant had hung it.
+ */
 function candidateTests(mutated: string, filters: readonly string[]): string[] {
   const commonLength = (path: string): number => path.split('').findIndex((char, index) => char !== mutated[index])
   const isSlow = (path: string): number => Number(path.includes('.slow.'))
+  const rank = (path: string): number =>
+    filters.findIndex((filter) => (path.includes('.scheduled.') ? path === filter : path.includes(filter)))
   return testFiles
-    .filter((path) => filters.some((filter) => path.includes(filter)))
-    .sort((a, b) => commonLength(b) - commonLength(a) || isSlow(a) - isSlow(b) || a.localeCompare(b))
+    .filter((path) => rank(path) >= 0)
+    .sort(
+      (a, b) => commonLength(b) - commonLength(a) || isSlow(a) - isSlow(b) || rank(a) - rank(b) || a.localeCompare(b),
+    )
 }
 
 const cleanRuns = new Map<string, Promise<boolean>>()
