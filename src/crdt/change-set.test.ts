@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
+import { pathOf } from './cell-model-and-merge.ts'
 import { ChangeSet, type Entry } from './change-set.ts'
 import { originId, type OriginId } from './version-vector.ts'
 import { State } from '../../test/support/crdt/state.test-model.ts'
@@ -35,6 +36,19 @@ describe('a change set', () => {
     })
     expect(delta?.writes).toHaveLength(1)
     expect(record.read(state.entry('k').cells(record.id)).value).toEqual({ x: 2 })
+  })
+
+  test('replaces all siblings of a cell from which it has already removed one', () => {
+    const [state, other] = [new State(), new State()]
+    state.transact(by(a), (change) => run(change, state.entry('k'), register, 'set', { value: 1 }))
+    other.transact(by(b), (change) => run(change, other.entry('k'), register, 'set', { value: 2 }))
+    state.merge(other)
+    const entry = state.entry('k')
+    state.transact(by(a), (change) => {
+      change.removeSibling(entry, register.id, pathOf(null), { origin: a, seq: 1 })
+      run(change, entry, register, 'set', { value: 3 })
+    })
+    expect(register.read(state.entry('k').cells(register.id))).toMatchObject({ value: 3, concurrent: [] })
   })
 
   test('whose operations cancel out yields no delta', () => {
