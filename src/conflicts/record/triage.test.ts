@@ -79,6 +79,18 @@ test('[M20] triage holds while a value of its incident is in dispute, and not fo
   expect(agreed(history)).toMatchObject({ stage: 'open', owner: undefined, raisedAt: history.nowMs })
 })
 
+test('[M20] triage that was concurrent with a decision does not apply to a later incident', () => {
+  const [history, a, b] = clash()
+  const { id } = a.only()
+  a.pick('agent-a')
+  b.triage({ kind: 'assigned', to: 'ada' })
+  b.triage({ kind: 'snoozed', until: history.nowMs + 1e9 })
+  history.heal()
+  for (const site of [a, b]) site.write('order-1', record, 'set', { fields: { status: site.node } })
+  history.heal()
+  expect(agreed(history)).toMatchObject({ id, stage: 'open', owner: undefined, snoozed: undefined })
+})
+
 test('[M20] a decision ends the triage, and a closed conflict accepts none', () => {
   const [, a] = clash()
   a.triage({ kind: 'assigned', to: 'ada' })
