@@ -1,6 +1,7 @@
 /** The rows of a directory add up to its root, leaves and counts, and match what the plain State (state.ts) computes. */
 import { equalBytes, toHex } from '../../../src/base/encoding/bytes.ts'
 import { lanes } from '../../../src/base/encoding/murmur-hash.ts'
+import { SkeinError } from '../../../src/base/errors.ts'
 import { cellKey } from '../../../src/crdt/change-set.ts'
 import type { Path, Siblings, TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
 import { covers, type Dot } from '../../../src/crdt/version-vector.ts'
@@ -53,12 +54,18 @@ interface Reading {
 const readings = new WeakMap<SimDisk, Reading>()
 
 /** The cells of every space that is not catching up. Cached for several checkers until the rows change. */
-export function readingOf(disk: SimDisk): Reading {
+export function readingOf(context: CheckerContext, { index, disk }: Pick<Host, 'index' | 'disk'>): Reading {
   let reading = readings.get(disk)
   if (reading?.version !== disk.version) {
-    // Staged cells are in no entry yet, and the root does not belong to a vector.
-    const spaces = openAuditor(disk).spaces.filter(({ catchingUp }) => !catchingUp)
-    reading = { version: disk.version, spaces: spaces.map((space) => ({ space, cells: cellsOf(disk, space) })) }
+    try {
+      // Staged cells are in no entry yet, and the root does not belong to a vector.
+      const spaces = openAuditor(disk).spaces.filter(({ catchingUp }) => !catchingUp)
+      reading = { version: disk.version, spaces: spaces.map((space) => ({ space, cells: cellsOf(disk, space) })) }
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      context.violate('rebuild', `node ${index}: its rows do not load: ${error.message}`)
+      reading = { version: disk.version, spaces: [] }
+    }
     readings.set(disk, reading)
   }
   return reading
@@ -105,7 +112,7 @@ export function audit(context: CheckerContext): Checker {
   const looked = new Map<Host, Reading>()
   const look = (host: Host): void => {
     if (host.disk.corrupt) return
-    const reading = readingOf(host.disk)
+    const reading = readingOf(context, host)
     if (looked.get(host) === reading) return
     looked.set(host, reading)
     for (const { space, cells } of reading.spaces) {

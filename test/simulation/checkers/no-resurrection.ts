@@ -47,7 +47,7 @@ export function noResurrection(context: CheckerContext): Checker {
     quiescent: () => {
       for (const { index, disk } of context.hosts) {
         if (disk.corrupt) continue
-        for (const { space, cells } of readingOf(disk).spaces) lookAt(index, space, cells)
+        for (const { space, cells } of readingOf(context, { index, disk }).spaces) lookAt(index, space, cells)
       }
     },
   }
