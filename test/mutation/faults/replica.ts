@@ -114,7 +114,7 @@ export const replicaFaults: readonly Fault[] = [
     file: 'src/replica/snapshot-merge.ts',
     find: 'for (let number = 0; number < this.#reserved; number++) sink.del(chunkKey(this.#space, number))\n      sink.del(snapshotMergeKey(this.#space, part.staging))',
     replace: 'sink.del(snapshotMergeKey(this.#space, part.staging))',
-    sim: { seeds: 300 },
+    sim: { seeds: 300, from: 300 },
   },
   {
     name: 'sim replica: the markers of a snapshot merge outlive it',
