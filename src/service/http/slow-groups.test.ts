@@ -76,3 +76,18 @@ test('a group that is resent during its pause applies each write once, and none 
   expect(stepsDone(it.node)).toEqual(steps)
   expect(it.node.space('s').budget('money').get().value).toMatchObject({ granted: 9, spent: 0 })
 })
+
+test('a paused group ends once another connection has opened its session', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using lost = await StreamClient.open(it.server.url)
+  await using next = await StreamClient.open(it.server.url)
+  const paused = holdNextPause(it.node)
+  await lost.request({ do: 'session', session: 'a-session' })
+  lost.send({ id: 9, ...slowGroup, once: 1 })
+  const resume = await paused
+  const before = stepsDone(it.node)
+  await next.request({ do: 'session', session: 'a-session' })
+  resume()
+  await next.request({ do: 'status' })
+  expect(stepsDone(it.node)).toEqual(before)
+})
