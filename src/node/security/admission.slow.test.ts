@@ -415,13 +415,18 @@ test('[K18] a void token stays void when the eviction of its author is forgotten
 })
 
 test('[K16] a replay of the rotation that created a replaced token does not let that token rotate', () => {
-  const [before, evicted] = createFleet(2) as [Admission, Admission]
-  const old = rotate(before)
-  // The node has lost its file, as in a restore, so it does not know how its token came about.
-  const a = new Admission(old, before.identity)
-  const replaces = [rotate(a, [evicted]).publicKey]
-  deceive(a, createNode(old), { token: createToken().publicKey, replaces }, before.keys.frame)
-  expect([a.keys.tokens, a.exclusion]).toEqual([replaces, undefined])
+  for (const evicts of [true, false]) {
+    const [before, other] = createFleet(2) as [Admission, Admission]
+    const old = rotate(before)
+    // The node has lost its file, as in a restore, so it does not know how its token came about.
+    const a = new Admission(old, before.identity)
+    const replaces = [rotate(a, evicts ? [other] : []).publicKey]
+    // The planted token vouches for the node, which would otherwise refuse a rotation that leaves it out.
+    const planted = createToken()
+    const members = [{ ...vouch(planted, keyOf(a)), isDiskless: false, isConfirmed: true }]
+    deceive(a, createNode(old), { token: planted.publicKey, replaces }, { ...before.keys.frame, members })
+    expect([a.keys.tokens, a.exclusion]).toEqual([replaces, undefined])
+  }
 })
 
 test('[K16] a fleet that starts again with a new token ignores a replay of its earlier rotations', () => {
