@@ -895,7 +895,8 @@ describe('a list that follows its cells', () => {
     const rows = new MapRows()
     const replica = openReplica(rows, undefined, { cacheBytes: 1e8 })
     const space = replica.open('s')
-    for (let at = 0; at < 1500; at++) {
+    // The reading of the heap varies by about 250 KB, which must be small against the text's weight.
+    for (let at = 0; at < 6000; at++) {
       write(replica, space, 'k', text, 'insert', { at: 0, text: `line ${at}\n` })
       write(replica, space, 'other', register, 'set', { value: 'x'.repeat(10_000) })
     }
