@@ -26,8 +26,6 @@ import { Worker } from './worker.ts'
 import type { Host, NodeRun } from '../../packages/testing/sim/node-driver.ts'
 import { kinds, leaseMs, Provider, spend, type Kind, type Resource } from './provider.ts'
 
-/** Tasks of each kind. */
-const ofKind = 2
 const tickMs = 250
 const retryMs = 1_000
 /** As `reachTimeoutMs` on a real node. */
@@ -69,6 +67,8 @@ export class Effects implements Checker {
     const chance = prng(options.seed).fork(60)
     const plan = (afterMs: number, run: () => void): void => context.plan(context.now + afterMs, run)
     this.provider = new Provider(chance.fork(1), () => context.now, plan)
+    // Crowded runs reach the outcomes that few orders have. A stream of its own leaves the other runs as they are.
+    const ofKind = prng(options.seed).fork(797).chance(0.5) ? 4 : 2
     this.orders = kinds.flatMap((name) =>
       Array.from({ length: ofKind }, (_, at) => {
         return { key: keyOfTask(`${name}/${at}`), space: chance.pick(spaceNames), writers: 0, accepted: new Set() }
