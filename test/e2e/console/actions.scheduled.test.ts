@@ -69,7 +69,7 @@ describeInBrowser('one node', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
-  test('similar escalations are decided together, except one that has changed', async () => {
+  test('similar escalations are decided together, except one that was decided meanwhile', async () => {
     const { tasks } = node.space('desk')
     for (let at = 0; at < 7; at++)
       await tasks.add(`ticket/${at}`, { input: null, ask: { question: `Close ${at}?`, options: ['yes', 'no'] } })
@@ -78,7 +78,7 @@ describeInBrowser('one node', (stage) => {
     await page.getByRole('link', { name: /^7 similar/ }).click()
     await page.getByRole('heading', { name: '7 similar conflicts' }).waitFor()
     await tasks.decide('ticket/3', 'no')
-    await page.getByText('has changed').waitFor()
+    await page.getByText('no longer open').waitFor()
     await page.keyboard.press('1')
     // The focus goes to the reason, which is missing.
     await page.keyboard.press('Control+Enter')
