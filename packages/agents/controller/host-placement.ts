@@ -17,6 +17,11 @@ interface HostOptions extends AgentHost {
   readonly changed: () => void
 }
 
+interface ControllerPresence extends AgentHost {
+  /** When the controller started. */
+  readonly since: number
+}
+
 /**
  * How long a host must be unresponsive before its loss is escalated. A host often returns within this time, for example
  * after an update. The value is a design choice.
@@ -49,10 +54,14 @@ export class Hosts {
    * this host's name, because each agent would then run twice.
    */
   async follow(signal: AbortSignal): Promise<void> {
-    const { host, kind, space, changed } = this.#options
+    const { host, kind, space } = this.#options
     const own = { host, kind, since: Date.now() }
-    const publishing = space.presence.keep({ controller: own }, { signal })
-    const present = new Map<string, typeof own>()
+    await Promise.all([space.presence.keep({ controller: own }, { signal }), this.#track(own, signal)])
+  }
+
+  async #track(own: ControllerPresence, signal: AbortSignal): Promise<void> {
+    const { host, space, changed } = this.#options
+    const present = new Map<string, ControllerPresence>()
     for await (const event of space.presence.watch({ signal })) {
       if (event.kind === 'snapshot') present.clear()
       for (const entry of event.kind === 'snapshot' ? event.present : [event]) {
@@ -89,7 +98,6 @@ export class Hosts {
       for (const [name, controller] of live) this.#live.set(name, controller)
       changed()
     }
-    await publishing
   }
 
   /**

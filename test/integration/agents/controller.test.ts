@@ -4,6 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Fields, ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
+import { limits } from '../../../src/base/limits.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
 import type { KindReport } from '../../../packages/worker/reconciler/drift-report.ts'
 import { conditions, openFleet, soon } from '../../support/controller.test-kit.ts'
@@ -453,6 +454,17 @@ test.concurrent("a process that predates its agent's record stays on its host, e
   await expect.poll(async () => (await space.tasks.get('skein:runtime-b:look/again'))?.state, soon).toBe('done')
   expect([a.calls, b.calls]).toEqual([[], []])
   expect(space.record('want/agent/ada').get().value).toMatchObject({ host: 'b' })
+})
+
+test.concurrent('a controller whose presence is rejected fails with the reason', async ({ expect }) => {
+  await using fleet = await openFleet()
+  const controller = await fleet.start(
+    'a',
+    { runtime: new FakeAdapter() },
+    {},
+    { host: 'a'.repeat(limits.presenceBytes) },
+  )
+  await expect(controller.ended).rejects.toThrow('presence')
 })
 
 test.concurrent('records of other kinds are left alone, and a second controller with the same host name exits', async ({
