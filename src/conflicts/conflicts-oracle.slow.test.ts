@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { History, begin, clash, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
-import { firstSeed, isFullSize, seeds, sized } from '../../test/support/random-runs.ts'
+import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
 
@@ -21,8 +21,7 @@ const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
   for (const seed of seeds(8, 200)) runHistory(seed, counts)
-  // A few histories from an arbitrary seed need not contain every event.
-  if (!isFullSize && firstSeed !== 1) return
+  if (!coversRareEvents) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(
     expect.arrayContaining([
@@ -58,7 +57,7 @@ test('[M1] the conflict of a hot field stays bounded, and reaches a target, a po
   const counts = new Map<string, number>()
   // The first seed goes on to the bound, which takes seconds. The simulator's test always runs it.
   for (const seed of seeds(4, 12).slice(sized(1, 0))) runHotHistory(seed, counts)
-  if (!isFullSize && firstSeed !== 1) return
+  if (!coversRareEvents) return
   expect([...counts.keys()]).toEqual(expect.arrayContaining(hotFieldEvents.slice(sized(1, 0))))
 })
 

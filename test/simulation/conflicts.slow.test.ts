@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { runScenario } from '../../packages/testing/sim/simulation.ts'
 import { hotFieldEvents } from '../support/conflicts/disputing-agents.test-kit.ts'
-import { seeds } from '../support/random-runs.ts'
+import { coversRareEvents, seeds } from '../support/random-runs.ts'
 import { runSeed, Totals } from './campaign.test-kit.ts'
 import { hotScenario, hotSettings } from './disputes.ts'
 
@@ -9,6 +9,7 @@ test('[M1] the properties of conflicts hold in simulated fleets, with policies a
   const totals = new Totals()
   for (const seed of seeds(8, 40)) totals.add(runSeed(seed, 0, 'conflicts'))
   expect(totals.failed.map(({ seed, violation }) => [seed, violation])).toEqual([])
+  if (!coversRareEvents) return
   expect([...totals.counts.keys()]).toEqual(
     expect.arrayContaining([
       'conflict: two replicas with equal roots list conflicts',
@@ -26,6 +27,7 @@ test('[M1] the properties of conflicts hold in simulated fleets, with policies a
 test('[M1] the conflict of a hot field stays bounded, and reaches a target, a policy and a resolver in time', () => {
   const outcomes = seeds(4, 12).map((seed) => runScenario(hotScenario(seed), hotSettings(seed)))
   expect(outcomes.flatMap(({ violations }) => violations)).toEqual([])
+  if (!coversRareEvents) return
   const events = outcomes.flatMap(({ counts }) => [...counts.keys()])
   expect(events).toEqual(expect.arrayContaining(hotFieldEvents.map((event) => `conflict: ${event}`)))
 })

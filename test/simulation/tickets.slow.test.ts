@@ -1,7 +1,7 @@
 import { afterEach, expect, test, vi } from 'vitest'
 import { IssuedTickets } from '../../src/node/fleet/origin-resumption.ts'
 import { runSeed } from './campaign.test-kit.ts'
-import { seeds, sized } from '../support/random-runs.ts'
+import { coversRareEvents, seeds, sized } from '../support/random-runs.ts'
 
 afterEach(() => vi.restoreAllMocks())
 
@@ -12,7 +12,7 @@ test('[R22] nodes continue while directories are copied and restored, and no seq
     expect([seed, violation]).toEqual([seed, undefined])
     continued += counts['ticket: yes'] ?? 0
   }
-  expect(continued).toBeGreaterThan(sized(3, 10))
+  if (coversRareEvents) expect(continued).toBeGreaterThan(sized(3, 10))
 })
 
 test('[R22] one dot: a peer that accepts a ticket twice is found', () => {

@@ -10,6 +10,12 @@ if (!Number.isSafeInteger(firstSeed)) {
   throw new TypeError(`the seed must be an integer, not ${process.env['SKEIN_TEST_SEED']}`)
 }
 
+/**
+ * Whether a test can require that its rare events occur. The fixed seeds are known to contain them, and a run at full
+ * size is large enough. A few seeds from an arbitrary start, which `explore` runs, are judged by their properties alone.
+ */
+export const coversRareEvents: boolean = isFullSize || firstSeed === 1
+
 /** Selects the value for the size of this run. */
 export function sized<T>(quick: T, full: T): T {
   return isFullSize ? full : quick
