@@ -244,7 +244,9 @@ class Bench {
         break
       case 'event':
         if (node === this.nodes[0]) this.reported.add(summary(output.event))
-        if (output.event.kind === 'failed') throw new Broken(`it failed: ${output.event.code}, ${output.event.reason}`)
+        // A peer may have an unrelated space of the same name. The node keeps its own, and has to report that.
+        if (output.event.kind === 'failed' && output.event.code !== 'space_mismatch')
+          throw new Broken(`it failed: ${output.event.code}, ${output.event.reason}`)
         break
       case 'fault':
         this.faults++
