@@ -290,6 +290,11 @@ export class ConflictOracle {
     const bases = policy?.resolution === 'accept' ? proposed : [resolution]
     const readAt = ({ revision }: Pick<Resolution, 'revision'>): Reading =>
       this.#revisions.get(id + revision)?.values ?? []
+    // The decider may have read the conflict on a node that is ahead of this one, and no longer held some of its values.
+    const predates = (values: Reading, basis: Pick<Resolution, 'revision'>): boolean => {
+      const { vector = new Map() } = this.#revisions.get(id + basis.revision) ?? {}
+      return without(values, readAt(basis)).every((each) => covers(vector, each))
+    }
     const isCoveredBy = (basis: Pick<Resolution, 'revision'>): boolean =>
       changed.every((value) => {
         // People may type, and a holder may renew its claim, while the conflict is decided.
@@ -297,12 +302,7 @@ export class ConflictOracle {
           return true
         const inCell = (values: Reading): Reading => values.filter((other) => overlap(other, value))
         const [read, found] = [inCell(readAt(basis)), inCell(before)]
-        // The decider may have read the conflict on a node that is ahead of this one.
-        const { vector = new Map() } = this.#revisions.get(id + basis.revision) ?? {}
-        return (
-          without(found, read).every((each) => covers(vector, each)) &&
-          without(read, found).every((each) => !covers(seen, each))
-        )
+        return predates(found, basis) && without(read, found).every((each) => !covers(seen, each))
       })
     if (!bases.some(isCoveredBy))
       this.#report.violate('later writes', `${label} changes a cell that was written after its revision`)
@@ -312,7 +312,7 @@ export class ConflictOracle {
     const hidden = after.filter(
       (each) => each.isHidden && has(disputed, each) && isCompared(node, each) && isRival(each),
     )
-    if (!bases.some((basis) => without(hidden, readAt(basis)).length === 0))
+    if (!bases.some((basis) => predates(hidden, basis)))
       this.#report.violate('later writes', `${label} leaves a value hidden that was written after its revision`)
 
     if (wasComplete && this.#canList(node)) {
