@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { History, begin, clash, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
-import { runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
+import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
@@ -20,7 +20,7 @@ const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 
 test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
-  for (const seed of seeds(8, 200)) runHistory(seed, counts)
+  for (const seed of seeds(8, 200)) runHistory(new Draws(seed), counts)
   if (!coversRareEvents) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(

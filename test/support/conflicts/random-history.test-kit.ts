@@ -5,9 +5,53 @@ import { DisputingAgents, hotField, hotRuleSetOf, ruleSetOf } from './disputing-
 import { hasExpired, readEntries, type Observed } from './observed-values.test-model.ts'
 import { cellKey } from '../../../src/crdt/change-set.ts'
 import { covers } from '../../../src/crdt/version-vector.ts'
-import { prng } from '../../../src/base/prng.ts'
+import { prng, type Prng } from '../../../src/base/prng.ts'
 
-const steps = 120
+const stepsOfHistory = 120
+
+/** The random numbers of one history. A step is known by the position of its first number, so it can be replayed alone. */
+export class Draws implements Pick<Prng, 'below' | 'chance' | 'pick'> {
+  /** The steps that have begun. */
+  readonly steps: number[] = []
+  readonly seed: number
+  readonly #only: readonly number[] | undefined
+  #random: Prng
+  #position = 0
+
+  /** `only` has some of the steps of an earlier run with this seed. */
+  constructor(seed: number, only?: readonly number[]) {
+    this.seed = seed
+    this.#only = only
+    this.#random = prng(seed)
+  }
+
+  /** Begins the next step, or returns false if there is none. */
+  beginStep(): boolean {
+    if (this.steps.length === (this.#only?.length ?? stepsOfHistory)) return false
+    const position = this.#only?.[this.steps.length] ?? this.#position
+    if (position < this.#position) [this.#random, this.#position] = [prng(this.seed), 0]
+    while (this.#position < position) this.#next().uint32()
+    this.steps.push(position)
+    return true
+  }
+
+  below(n: number): number {
+    return this.#next().below(n)
+  }
+
+  chance(probability: number): boolean {
+    return this.#next().chance(probability)
+  }
+
+  pick<T>(items: readonly T[]): T {
+    return this.#next().pick(items)
+  }
+
+  #next(): Prng {
+    this.#position++
+    return this.#random
+  }
+}
 
 /** Connects the sites of a history to the oracle. Throws with the transcript at the first violation. */
 class WatchedHistory {
@@ -71,8 +115,8 @@ function counterOf(counts: Map<string, number>): (event: string) => void {
 }
 
 /** Runs one history of sites that are mostly partitioned. */
-export function runHistory(seed: number, counts: Map<string, number>): void {
-  const random = prng(seed)
+export function runHistory(random: Draws, counts: Map<string, number>): void {
+  const { seed } = random
   // The last site writes nothing, and receives everything in one snapshot at the end.
   const history = new History(4)
   const sites = history.sites.slice(0, -1)
@@ -125,7 +169,7 @@ export function runHistory(seed: number, counts: Map<string, number>): void {
 
   sites[0]?.layer.declare(ruleSetOf(1 + random.below(5)), history.nowMs, 'owner')
   syncAll()
-  for (let step = 0; step < steps; step++) {
+  while (random.beginStep()) {
     history.nowMs += 1 + random.below(100)
     const site = random.pick(sites)
     const other = random.pick(sites.filter((each) => each !== site))
