@@ -448,6 +448,8 @@ export class ConflictOracle {
       )
       for (const value of choice.kind === 'pick' ? decision.kept : disputed) {
         if (!has(outcome, value) || !has(disputed, value) || has(live, value) || !isCompared(node, value)) continue
+        // A later pick may have written the value again.
+        if (live.some((other) => isEqual(other, value) && this.#decisions.has(nameOf(other)))) continue
         const givesUp = (rival: (typeof rivals)[number]): boolean =>
           rival.outcome.some((other) => collide(other, value)) && !rival.outcome.some((other) => isEqual(other, value))
         if (!rivals.some(givesUp) || !live.some((other) => collide(other, value))) continue
