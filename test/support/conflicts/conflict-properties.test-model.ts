@@ -715,8 +715,11 @@ function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, before
   // A pick writes only a value of its side that the entry does not hold. It removes a value only in favour of a rival on
   // its side.
   const side = valuesOfSide(conflict, choice.side)
+  // The entry may still hide a value that an earlier pick has rejected. That one counts as gone.
+  const wasPicked = conflict.decisions.some((decision) => decision.choice.kind === 'pick')
+  const held = before.filter(({ isHidden }) => !(isHidden && wasPicked))
   const isRestored = (other: LiveValue): boolean =>
-    !has(before, other) && without(side, before).some((own) => isEqual(own, other))
+    !has(before, other) && without(side, held).some((own) => isEqual(own, other))
   if (has(after, value)) return isRestored(value)
   return isShown(value, conflict) && after.some((kept) => (has(side, kept) || isRestored(kept)) && collide(kept, value))
 }
