@@ -300,9 +300,13 @@ export class ConflictOracle {
         // People may type, and a holder may renew its claim, while the conflict is decided.
         if (value.type === claim.id || (typeOf(value.type)?.isDocument === true && choice.side !== 'deletion'))
           return true
+        // To remove a hidden value that the decider has read changes nothing of a later write in its cell.
+        if (value.isHidden && has(removed, value) && has(readAt(basis), value)) return true
         const inCell = (values: Reading): Reading => values.filter((other) => overlap(other, value))
         const [read, found] = [inCell(readAt(basis)), inCell(before)]
-        return predates(found, basis) && without(read, found).every((each) => !covers(seen, each))
+        return (
+          predates(found, basis) && without(read, found).every((each) => !covers(seen, each) || hasExpired(node, each))
+        )
       })
     if (!bases.some(isCoveredBy))
       this.#report.violate('later writes', `${label} changes a cell that was written after its revision`)
