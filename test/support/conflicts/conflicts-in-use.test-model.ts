@@ -456,8 +456,8 @@ export class InUseOracle {
       return listed
         .flatMap(certainGroundsOf)
         .some(({ reason: { kind }, values }) =>
-          kind === 'delete'
-            ? choice.side === 'deletion' && !isDecided
+          choice.side === 'deletion'
+            ? kind === 'delete' && !isDecided
             : isAboutRivals({ kind }) && values.some((rival) => has(disputed, rival) && collide(rival, value)),
         )
     }
