@@ -623,10 +623,11 @@ function groundsOfReason(conflict: Conflict, reason: ConflictReason, shown: read
     return [{ name: `${values[0]?.key} ${reason.rule}`, conflict, reason, field: undefined, values, isCertain: true }]
   }
   const name = `${conflict.id} ${reason.rule}`
-  const values = shown.filter(isOverwritten)
-  if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values, isCertain: true }]
+  const all = shown.filter(isOverwritten)
   // The first entry is the subject. The others are premises.
-  const own = values.filter(({ key }) => key === conflict.current[0]?.key)
+  const own = all.filter(({ key }) => key === conflict.current[0]?.key)
+  const values = reason.kind === 'delete' ? own : all
+  if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values, isCertain: true }]
   const byField = Map.groupBy(own, (value) => namesOf(value)[0] ?? '')
   return [...byField].flatMap(([place, inField]) => {
     const field = fieldOf(inField[0] as Cell)
