@@ -397,6 +397,10 @@ export class InUseOracle {
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
     const [before, after] = [shownValues(shown.conflict.sides), shownValues(now.conflict.sides)]
+    // The sides of a double claim are past tenures, but its revision also covers who holds the claim now.
+    const holdersOf = ({ values }: Showing): Set<string> =>
+      new Set(values.filter(({ type }) => type === claim.id).map(({ origin }) => origin))
+    if (!isDeepStrictEqual(holdersOf(shown), holdersOf(now))) return true
     if (hasSameValues(before, after)) return false
     if (now.conflict.reasons.some((reason) => isInvariant(reason) || reason.kind === 'claim')) return true
     // A value that continues a visible one, written by an agent whose node had the whole dispute, is no new side.
