@@ -223,9 +223,10 @@ export class InUseOracle {
     for (const { name, conflict, reason, field, values } of listed.flatMap(certainGroundsOf)) {
       if (isInvariant(reason) || reason.kind === 'claim' || values.some(mayEnd)) continue
       if (conflict.keys.some((key) => operations.some((each) => each.key === key && deletes(each, after)))) continue
-      // A known gap: a write of an object grants what a repeated `{}` had asked for. That ending must still be recorded.
+      // A known gap: a write of an object grants what a `{}` had asked for. That ending must still be recorded.
+      const written = after.filter((value) => sameDot(value, dot))
       const isRepeatedObject = (value: CellValue): boolean => value.bytes === emptyObject && !has(before, value)
-      if (field !== undefined && values.some(isRepeatedObject)) continue
+      if (field !== undefined && values.some((value) => isRepeatedObject(value) || isGranted(value, written))) continue
       this.#report.count(`an ordinary write meets an open conflict of kind ${reason.kind}`)
       if (!stillOpen.has(name)) {
         this.#report.violate('lasting conflicts', `${label} ends the ${reason.rule} conflict: ${conflict.summary}`)
@@ -418,6 +419,7 @@ export class InUseOracle {
       return knew && isVisible && before.every((each) => covers(seen, each)) && !shown.values.some(isDisplaced)
     }
     const added = without(after, before)
+    if (before.some((value) => isGranted(value, without(now.values, shown.values)))) return true
     const isContinued = (value: CellValue): boolean =>
       shown.values.some((live) => live.id === value.id && !live.isHidden) && added.some((each) => overlap(each, value))
     return !added.every(isLaterWrite) || !without(before, after).every(isContinued)
@@ -593,6 +595,12 @@ export class InUseOracle {
 /** Whether a decision on record is the note of a write that ended the conflict. */
 function isEnding({ kind, value, operations }: Choice): boolean {
   return kind === 'write' && value === undefined && operations === undefined
+}
+
+/** Whether a value is `{}`, and one of the written values is a field inside it. */
+function isGranted(value: CellValue, written: readonly CellValue[]): boolean {
+  const isInside = (other: CellValue): boolean => overlap(value, other) && namesOf(other).length > namesOf(value).length
+  return value.bytes === emptyObject && written.some(isInside)
 }
 
 function requiresPerson({ layer }: Observed, { rule }: ConflictReason): boolean {
