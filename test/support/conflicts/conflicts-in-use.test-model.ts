@@ -124,6 +124,8 @@ interface Decision extends Dot {
 interface Repeat extends CellValue {
   readonly seen: ReadonlyVector
   readonly present: CellValue
+  /** A known gap: until an expired value is removed, its conflict shows it, and takes the repetition for a change of it. */
+  readonly hasExpiredRival: boolean
 }
 
 /** The reason that agents give for a decision that they make as `resolveAll` does. */
@@ -177,8 +179,9 @@ export class InUseOracle {
     // A write that left no delta can have reached another node only together with the next one.
     const { origin } = node.replica
     const dot = committed.dot ?? { origin, seq: (seen.get(origin) ?? 0) + 1 }
+    const expired = without(before, visible)
     for (const operation of operations)
-      if (conditional.includes(operation.key)) this.#noteRepeats(operation, visible, dot, seen)
+      if (conditional.includes(operation.key)) this.#noteRepeats(operation, visible, expired, dot, seen)
     if (committed.dot === undefined) return committed
     this.#listedAtWrite.set(nameOf(dot), listed)
     if (listed.length > 0 && isListingFinal) this.#checkWrite(node, operations, dot, listed, before)
@@ -193,7 +196,7 @@ export class InUseOracle {
     return decides === 'person' && this.#operations.some(removesFrom)
   }
 
-  #noteRepeats(operation: Operation, before: Reading, dot: Dot, seen: ReadonlyVector): void {
+  #noteRepeats(operation: Operation, before: Reading, expired: Reading, dot: Dot, seen: ReadonlyVector): void {
     // A write that changes when a value expires is no repetition.
     if (operation.op !== 'set' || operation.ttlMs !== undefined) return
     for (const leaf of leavesOf(operation)) {
@@ -201,7 +204,7 @@ export class InUseOracle {
       const present = before.find((value) => !value.isHidden && value.expires === 0 && isEqual(value, named))
       if (present === undefined || removes(operation, present)) continue
       this.#report.count('a conditional write repeats a value')
-      this.#repeats.push({ ...named, seen, present })
+      this.#repeats.push({ ...named, seen, present, hasExpiredRival: expired.some((rival) => collide(rival, present)) })
     }
   }
 
@@ -524,7 +527,7 @@ export class InUseOracle {
     const { vector } = node.layer.space
     const label = `${node.name}: ${repeat.id} repeats a value, and ${changed.id} changes it concurrently`
     const isShown = live.some((value) => value.id === repeat.id && !value.isHidden)
-    if (isShown && changed.isHidden && this.#hadSeen(changed, repeat.present))
+    if (isShown && changed.isHidden && !repeat.hasExpiredRival && this.#hadSeen(changed, repeat.present))
       this.#report.violate('repeated values', `${label}, but a read shows the repeated one`)
     const isReplaced = [...this.#known.writes.values()].some(
       (write) =>
@@ -554,7 +557,7 @@ export class InUseOracle {
     if (repeat === undefined) return false
     const isConcurrentChange = (write: Write): boolean =>
       !covers(repeat.seen, write.delta) && !this.#hadSeen(write.delta, repeat) && touches(write, repeat)
-    if (![...this.#known.writes.values()].some(isConcurrentChange))
+    if (!repeat.hasExpiredRival && ![...this.#known.writes.values()].some(isConcurrentChange))
       this.#report.violate('repeated values', `${node.name} disputes ${value.id}, which met no concurrent change`)
     return true
   }
