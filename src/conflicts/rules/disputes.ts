@@ -249,7 +249,7 @@ export function isObjectMarker({ type, value }: Pick<Witness, 'type' | 'value'>)
  * has changed it; without them, all notes are examined.
  */
 export function hasNotedDispute(entry: Entry, writes?: readonly Field[]): boolean {
-  const { picks, repetitions } = readFieldNotes(entry)
+  const { picks, repetitions, laterWrites } = readFieldNotes(entry)
   const isPresent = ({ type, path, value, repeats }: Repetition): boolean => {
     const shown = entry.cells(type).get(path).at(-1)
     return shown !== undefined && (repeats === undefined ? isSameValue(shown.value, value) : sameDot(shown, repeats))
@@ -258,5 +258,7 @@ export function hasNotedDispute(entry: Entry, writes?: readonly Field[]): boolea
   const hasNote = writes?.some(({ type, path }) => type === notesTypeId && isFieldNote(path)) ?? true
   const isChanged = ({ path }: Field): boolean => hasNote || names.has(fieldNamesOf(path)[0])
   if (repetitions.some((repetition) => isChanged(repetition) && !isPresent(repetition))) return true
-  return picks.some(({ kept }) => kept.some(isChanged)) && disputesOf(entry, none).length > 0
+  // A later write may have restored the repeated value. A snapshot then brings no state in which that was absent.
+  const noted = [...picks.flatMap(({ kept }) => kept), ...laterWrites]
+  return noted.some(isChanged) && disputesOf(entry, none).length > 0
 }
