@@ -98,6 +98,29 @@ test('a write of the value that a rival had repeated leaves their conflict open'
   expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [], sides }])
 })
 
+test('a snapshot brings a conflict whose repeated value a later write has restored', () => {
+  const [, left, right, third] = begin({ before: set('k', { state: 'open' }) })
+  left.writeBasedOn(['k'], 'k', { state: 'open' })
+  set('k', { state: 'solved' })(right)
+  right.pullAll(left)
+  set('k', { state: 'open' })(right)
+  third.merge(right)
+  expect(third.ids()).toEqual([right.only().id])
+})
+
+test('a stale premise offers no decision on a field in which its writes have also met', () => {
+  const [history, left, right] = begin({ options: { lastWriteWins: ['seenAt'] } })
+  left.transact('ann', [
+    ['premise', record, 'set', { fields: { a: 1 } }],
+    ['k', record, 'set', { fields: { seenAt: 1 } }],
+  ])
+  history.nowMs += 10
+  right.writeBasedOn(['premise'], 'k', { b: 1, seenAt: 2 })
+  history.heal()
+  const sides = [{ canPick: false }, { canPick: false }]
+  expect(history.agreed()).toMatchObject([{ kind: 'stale', canWriteValue: false, sides }])
+})
+
 test.each([{}, { city: 'Oslo' }, { city: {} }])(
   'a write of %j over a value that hides fields is no decision',
   (place) => {
