@@ -121,6 +121,19 @@ test('a stale premise offers no decision on a field in which its writes have als
   expect(history.agreed()).toMatchObject([{ kind: 'stale', canWriteValue: false, sides }])
 })
 
+test('a value for the one field of a conflict is stale, not invalid, once the conflict has several', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1 }) })
+  left.remove('k')
+  set('k', { a: 2 })(right)
+  history.heal()
+  const { id, revision, canWriteValue } = left.only()
+  expect(canWriteValue).toBe(true)
+  set('k', { b: 1 })(left)
+  const resolution = { choice: { kind: 'write', value: 3 }, revision, agent: 'pia', reason: undefined } as const
+  const resolve = (): unknown => left.layer.decisions.resolve(id, resolution, history.nowMs)
+  expect(resolve).toThrow(expect.objectContaining({ code: 'version_mismatch' }))
+})
+
 test.each([{}, { city: 'Oslo' }, { city: {} }])(
   'a write of %j over a value that hides fields is no decision',
   (place) => {

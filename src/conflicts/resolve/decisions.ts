@@ -1,5 +1,6 @@
 /** What agents and policies do about the conflicts of one space: they read the evidence, triage, and decide. */
 import { none } from '../../base/collections/short-lists.ts'
+import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
@@ -35,7 +36,7 @@ import { buildEvidence, type Conflict, type EvidenceOptions } from './evidence.t
 import { actionTasks, readCompensation, taskEntry } from './external-tasks.ts'
 import { discardedBy } from './pick.ts'
 import { isCurrent, revisionOf } from './revision.ts'
-import { acceptedReasons, admitChoice, keptValues, sideOf, stageDecision } from './stage-decision.ts'
+import { acceptedReasons, admitChoice, canWriteValue, keptValues, sideOf, stageDecision } from './stage-decision.ts'
 
 export interface Resolution {
   readonly choice: Choice
@@ -164,6 +165,9 @@ export class Decisions {
       kind: 'keep-both',
       ...(typeof choice.side === 'string' && { side: choice.side }),
     })
+    // A later write of another field may have turned a conflict about one value into one about several.
+    if (choice.value !== undefined && !isObject(choice.value) && !canWriteValue(conflict))
+      this.checkRevision(conflict, seen, { kind: 'write' })
     const admitted = admitChoice(this.#view, conflict, choice)
     this.checkRevision(conflict, seen, admitted)
     return admitted

@@ -376,6 +376,7 @@ export class InUseOracle {
   checkRejection(node: Observed, choice: Choice, shown: Showing, now: Showing): void {
     this.#report.count('a decision is rejected as stale')
     if (this.#hasDisputeChanged(shown, now)) return
+    if (choice.value !== undefined && !now.conflict.canWriteValue) return
     const isOverwrittenBy = overwrittenBy(choice, shown, now)
     if (!hasSameValues(shown.values.filter(isOverwrittenBy), now.values.filter(isOverwrittenBy))) return
     // A known gap: a revision shows only that the set of fields has changed, so an absent one may have been removed.
