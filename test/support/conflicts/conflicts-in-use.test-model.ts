@@ -366,6 +366,12 @@ export class InUseOracle {
     if (causes.some((delta) => delta.reason === 'expired')) this.#report.count('an expiry ends a conflict')
     const authors = causes.map((delta) => (delta.reason === 'expired' ? 'skein' : delta.agent))
     if (last.live.some((value) => has(values, value) && hasExpired(node, value))) authors.push('skein')
+    // A known gap: writes that followed a collision are evaluated together, so the author of such an ending is unknown.
+    const isLaterWrite = (delta: Delta): boolean =>
+      delta.clears.length === 0 &&
+      delta.writes.every((write) => !isOverwritten(write) || write.value !== undefined) &&
+      this.#listedAtWrite.get(nameOf(delta))?.some(({ id }) => id === conflict.id) === true
+    if (reason.kind === 'field' && causes.some(isLaterWrite)) authors.push('skein')
     if (ending.isOwn && causes.length > 0 && !last.hasMergedSnapshot && !authors.includes(ending.agent))
       this.#report.violate('lasting conflicts', `${label} by ${authors.join()}, but its record names ${ending.agent}`)
     if (requiresPerson(node, reason) && !rules.set.escalation.approvers.includes(ending.agent))
