@@ -317,6 +317,13 @@ export class InUseOracle {
     const takesEffect = (decision: Decision): boolean =>
       isNew(decision) || (conflict.contradictory && onSubject.length > 0 && covers(space.vector, decision))
     if (this.#decisions.some((decision) => takesEffect(decision) && decision.grounds.includes(name))) return
+    // A later write has kept a decided deletion open. The decision is on record, and had seen the update that it continues.
+    const originals = conflict.sides.flatMap((side) => side.values.map(({ original }) => original?.dot))
+    const hadDecided = (decision: Decision): boolean =>
+      covers(space.vector, decision) &&
+      decision.grounds.includes(name) &&
+      originals.some((dot) => dot !== undefined && covers(decision.seen, dot))
+    if (reason.kind === 'delete' && this.#decisions.some(hadDecided)) return
     // A decision that accepts an entry as it is also covers those of its values that only newer rules dispute.
     const accepts = ({ choice, seen, rules: then }: Decision): boolean =>
       ['keep-both', 'dismiss'].includes(choice.kind) &&
