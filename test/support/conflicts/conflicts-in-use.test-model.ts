@@ -336,7 +336,8 @@ export class InUseOracle {
     )
     if (rule === undefined || (field !== undefined && !this.#known.isCompared(node, field))) return
     // New rules may have withdrawn the one for which the record kept these values. Of several, the last may bring back a rule.
-    const wasKept = without(values, last.live).length > 0
+    const wasKept =
+      without(values, conflict.decides === 'person' ? readEntries(node, conflict.keys) : last.live).length > 0
     const declarations = last.deltas.filter((delta) => delta.reason === 'rules').length + Number(last.hasMergedSnapshot)
     if ((wasKept || declarations > 1) && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
     // Two sets may give one name to different rules.
