@@ -3,8 +3,10 @@ import { History, begin, clash, set, unset, type Site } from '../../test/support
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
+import { requireOperation } from '../crdt/types/all-types.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
+import { register } from '../crdt/types/register.ts'
 
 const rareEvents = [
   'a policy to accept decides: pick',
@@ -132,6 +134,30 @@ test('a value for the one field of a conflict is stale, not invalid, once the co
   const resolution = { choice: { kind: 'write', value: 3 }, revision, agent: 'pia', reason: undefined } as const
   const resolve = (): unknown => left.layer.decisions.resolve(id, resolution, history.nowMs)
   expect(resolve).toThrow(expect.objectContaining({ code: 'version_mismatch' }))
+})
+
+test.each([
+  ['a register', register, 0],
+  ['a record', record, 0],
+  ['a record that expires altogether', record, 120_000],
+])('opposite picks that empty %s, because one value expires first, reopen the conflict', (_name, type, olderTtlMs) => {
+  const [history, left, right] = begin()
+  const write = (site: Site, value: string, ttlMs: number): void => {
+    const args = type === record ? { fields: { owner: value } } : { value }
+    site.change(value, (change) => change.run(site.space.entry('k'), type, requireOperation(type, 'set'), args, ttlMs))
+  }
+  write(left, 'ann', olderTtlMs)
+  history.nowMs += 10
+  write(right, 'bob', 60_000)
+  history.heal()
+  left.pick('ann')
+  right.pick('bob')
+  history.heal()
+  const sides = [{ values: [{ value: 'ann' }] }, { values: [{ value: 'bob' }] }]
+  expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true, sides }])
+  expect(left.pick('ann')).toBe('closed')
+  history.heal()
+  expect(right.read('k', type)).toEqual(type === record ? { owner: 'ann' } : 'ann')
 })
 
 test.each([{}, { city: 'Oslo' }, { city: {} }])(

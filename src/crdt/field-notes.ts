@@ -66,6 +66,8 @@ export interface PickNote {
   readonly kept: readonly NotedValue[]
   /** Those that the kept values hide are still live; see `conflicts/resolve/pick.ts`. */
   readonly rejected: readonly FieldDot[]
+  /** Whether the kept values expire. The pick has then removed the rivals that would outlive them. */
+  readonly isExpiring: boolean
 }
 
 export interface LaterWriteNote extends Field {
@@ -180,13 +182,14 @@ export function isFieldNote(path: Path): boolean {
   return path >= fieldNotePaths.from && path < fieldNotePaths.to
 }
 
-function parsePick(path: Path, { origin, seq, value }: Sibling): PickNote[] {
+function parsePick(path: Path, { origin, seq, value, expires }: Sibling): PickNote[] {
   const [type, kept, rejected] = asList(tryDecodeValue(value))
   if (type !== record.id && type !== register.id) return []
   const note = { path, origin, seq }
   return [
     {
       note,
+      isExpiring: expires > 0,
       kept: asList(kept).flatMap((item) => parseValue(type, item, note)),
       rejected: asList(rejected).flatMap((item) => {
         const [encodedPath, ...dot] = asList(item)
@@ -259,7 +262,7 @@ export function notePick(
   change: ChangeSet,
   entry: Entry,
   { type, path }: Field,
-  { kept, rejected }: Omit<PickNote, 'note'>,
+  { kept, rejected }: Pick<PickNote, 'kept' | 'rejected'>,
   expires: number,
 ): void {
   const maxBytes = limits.valueBytes / 2 / kept.length

@@ -2,7 +2,8 @@
  * A pick keeps one side's values in the disputed fields, and rejects their rivals. It removes only the rivals that hide
  * a kept value. The older ones stay hidden, and a note says that they no longer count. No pick therefore removes the
  * oldest value of a field, and two opposite picks never leave it empty: a read then shows a value that one of them has
- * rejected, which opens the conflict again.
+ * rejected, which opens the conflict again. The exception is a pick of a value that expires before an older one. After
+ * an opposite pick, only the notes have the two values, and the conflict is open with those.
  *
  * A pick writes only a value that the entry does not have: a repetition, or one that an opposite pick has removed.
  */

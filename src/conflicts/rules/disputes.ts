@@ -149,8 +149,12 @@ function disputeOf(
   const isRejected = (value: FieldDot): boolean =>
     picks.some(({ rejected }) => rejected.some((other) => isSameFieldDot(other, value)))
   // Picks have no effect if a read shows what one of them has rejected, as it does after two opposite ones.
+  // If one of them has kept an expiring value, they may leave nothing, also in an entry that has no existence note.
+  const isOpposed = picks.some(({ isExpiring, kept }) => isExpiring && kept.some(isRejected))
   const arePicksVoid =
-    live.length === 0 ? picks.length > 1 && hasExistenceNote(entry) : shown.flatMap(lineOf).some(isRejected)
+    live.length === 0
+      ? picks.length > 1 && (hasExistenceNote(entry) || isOpposed)
+      : shown.flatMap(lineOf).some(isRejected)
 
   // The note of a pick is gone once a write that has seen the pick has replaced the value.
   const isContradicted = (copy: Witness): boolean =>

@@ -603,6 +603,12 @@ export class ConflictOracle {
     })
   }
 
+  /** Returns the conflict of an entry, open or closed. */
+  #lastOfEntry({ layer, nowMs }: Observed, key: string): Conflict | undefined {
+    const conflict = layer.index.read(conflictId(layer.space.id, ['entry', key]))
+    return conflict && layer.decisions.evidence(conflict, nowMs())
+  }
+
   /** Compares the entries with their history. Call this when all replicas are equal, and no work is pending. */
   checkAtRest(node: Observed): void {
     this.check(node)
@@ -638,6 +644,12 @@ export class ConflictOracle {
           (write) => !isPick(write) && touches(write, value) && removes(write, value) && isLater(write),
         )
         if (isChanged || live.some((other) => overlap(other, value))) continue
+        // A pick of an expiring value removes the older one too. The conflict must then be open, or have ended on record.
+        const hasExpiry = concurrent.some((other) => other.removed.some(({ expires }) => expires > 0))
+        const { id, state, sides = [] } = this.#lastOfEntry(node, value.key) ?? {}
+        const wasEnded = (): boolean =>
+          ConflictRecord.read(node.layer.space, id ?? '').decisions.some(({ isEnding }) => isEnding)
+        if (hasExpiry && has(shownValues(sides), removed) && (state === 'open' || wasEnded())) continue
         violate(`only picks have emptied the field of ${removed.id}`)
       }
     }
