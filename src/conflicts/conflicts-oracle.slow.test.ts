@@ -1,10 +1,12 @@
 import { expect, test } from 'vitest'
 import { History, begin, clash, set, unset, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
-import { runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
+import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
+import { requireOperation } from '../crdt/types/all-types.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
+import { register } from '../crdt/types/register.ts'
 
 const rareEvents = [
   'a policy to accept decides: pick',
@@ -20,7 +22,7 @@ const setA = { key: 'k', type: 'record', op: 'set', fields: { a: 3 } }
 
 test('[M1] [M16] [M17] the properties of conflicts hold in random histories', () => {
   const counts = new Map<string, number>()
-  for (const seed of seeds(8, 200)) runHistory(seed, counts)
+  for (const seed of seeds(8, 200)) runHistory(new Draws(seed), counts)
   if (!coversRareEvents) return
   // A property says nothing unless its premise occurs.
   expect([...counts.keys()]).toEqual(
@@ -96,6 +98,66 @@ test('a write of the value that a rival had repeated leaves their conflict open'
   history.heal()
   const sides = [{ values: [{ repeated: true }] }, { values: [{ original: { value: 'solved' } }] }]
   expect(history.agreed()).toMatchObject([{ state: 'open', decisions: [], sides }])
+})
+
+test('a snapshot brings a conflict whose repeated value a later write has restored', () => {
+  const [, left, right, third] = begin({ before: set('k', { state: 'open' }) })
+  left.writeBasedOn(['k'], 'k', { state: 'open' })
+  set('k', { state: 'solved' })(right)
+  right.pullAll(left)
+  set('k', { state: 'open' })(right)
+  third.merge(right)
+  expect(third.ids()).toEqual([right.only().id])
+})
+
+test('a stale premise offers no decision on a field in which its writes have also met', () => {
+  const [history, left, right] = begin({ options: { lastWriteWins: ['seenAt'] } })
+  left.transact('ann', [
+    ['premise', record, 'set', { fields: { a: 1 } }],
+    ['k', record, 'set', { fields: { seenAt: 1 } }],
+  ])
+  history.nowMs += 10
+  right.writeBasedOn(['premise'], 'k', { b: 1, seenAt: 2 })
+  history.heal()
+  const sides = [{ canPick: false }, { canPick: false }]
+  expect(history.agreed()).toMatchObject([{ kind: 'stale', canWriteValue: false, sides }])
+})
+
+test('a value for the one field of a conflict is stale, not invalid, once the conflict has several', () => {
+  const [history, left, right] = begin({ before: set('k', { a: 1 }) })
+  left.remove('k')
+  set('k', { a: 2 })(right)
+  history.heal()
+  const { id, revision, canWriteValue } = left.only()
+  expect(canWriteValue).toBe(true)
+  set('k', { b: 1 })(left)
+  const resolution = { choice: { kind: 'write', value: 3 }, revision, agent: 'pia', reason: undefined } as const
+  const resolve = (): unknown => left.layer.decisions.resolve(id, resolution, history.nowMs)
+  expect(resolve).toThrow(expect.objectContaining({ code: 'version_mismatch' }))
+})
+
+test.each([
+  ['a register', register, 0],
+  ['a record', record, 0],
+  ['a record that expires altogether', record, 120_000],
+])('opposite picks that empty %s, because one value expires first, reopen the conflict', (_name, type, olderTtlMs) => {
+  const [history, left, right] = begin()
+  const write = (site: Site, value: string, ttlMs: number): void => {
+    const args = type === record ? { fields: { owner: value } } : { value }
+    site.change(value, (change) => change.run(site.space.entry('k'), type, requireOperation(type, 'set'), args, ttlMs))
+  }
+  write(left, 'ann', olderTtlMs)
+  history.nowMs += 10
+  write(right, 'bob', 60_000)
+  history.heal()
+  left.pick('ann')
+  right.pick('bob')
+  history.heal()
+  const sides = [{ values: [{ value: 'ann' }] }, { values: [{ value: 'bob' }] }]
+  expect(history.agreed()).toMatchObject([{ state: 'open', contradictory: true, sides }])
+  expect(left.pick('ann')).toBe('closed')
+  history.heal()
+  expect(right.read('k', type)).toEqual(type === record ? { owner: 'ann' } : 'ann')
 })
 
 test.each([{}, { city: 'Oslo' }, { city: {} }])(

@@ -290,18 +290,22 @@ export class ConflictOracle {
     const bases = policy?.resolution === 'accept' ? proposed : [resolution]
     const readAt = ({ revision }: Pick<Resolution, 'revision'>): Reading =>
       this.#revisions.get(id + revision)?.values ?? []
+    // The decider may have read the conflict on a node that is ahead of this one, and no longer held some of its values.
+    const predates = (values: Reading, basis: Pick<Resolution, 'revision'>): boolean => {
+      const { vector = new Map() } = this.#revisions.get(id + basis.revision) ?? {}
+      return without(values, readAt(basis)).every((each) => covers(vector, each))
+    }
     const isCoveredBy = (basis: Pick<Resolution, 'revision'>): boolean =>
       changed.every((value) => {
         // People may type, and a holder may renew its claim, while the conflict is decided.
         if (value.type === claim.id || (typeOf(value.type)?.isDocument === true && choice.side !== 'deletion'))
           return true
+        // To remove a hidden value that the decider has read changes nothing of a later write in its cell.
+        if (value.isHidden && has(removed, value) && has(readAt(basis), value)) return true
         const inCell = (values: Reading): Reading => values.filter((other) => overlap(other, value))
         const [read, found] = [inCell(readAt(basis)), inCell(before)]
-        // The decider may have read the conflict on a node that is ahead of this one.
-        const { vector = new Map() } = this.#revisions.get(id + basis.revision) ?? {}
         return (
-          without(found, read).every((each) => covers(vector, each)) &&
-          without(read, found).every((each) => !covers(seen, each))
+          predates(found, basis) && without(read, found).every((each) => !covers(seen, each) || hasExpired(node, each))
         )
       })
     if (!bases.some(isCoveredBy))
@@ -312,7 +316,7 @@ export class ConflictOracle {
     const hidden = after.filter(
       (each) => each.isHidden && has(disputed, each) && isCompared(node, each) && isRival(each),
     )
-    if (!bases.some((basis) => without(hidden, readAt(basis)).length === 0))
+    if (!bases.some((basis) => predates(hidden, basis)))
       this.#report.violate('later writes', `${label} leaves a value hidden that was written after its revision`)
 
     if (wasComplete && this.#canList(node)) {
@@ -448,6 +452,8 @@ export class ConflictOracle {
       )
       for (const value of choice.kind === 'pick' ? decision.kept : disputed) {
         if (!has(outcome, value) || !has(disputed, value) || has(live, value) || !isCompared(node, value)) continue
+        // A later pick may have written the value again.
+        if (live.some((other) => isEqual(other, value) && this.#decisions.has(nameOf(other)))) continue
         const givesUp = (rival: (typeof rivals)[number]): boolean =>
           rival.outcome.some((other) => collide(other, value)) && !rival.outcome.some((other) => isEqual(other, value))
         if (!rivals.some(givesUp) || !live.some((other) => collide(other, value))) continue
@@ -597,6 +603,12 @@ export class ConflictOracle {
     })
   }
 
+  /** Returns the conflict of an entry, open or closed. */
+  #lastOfEntry({ layer, nowMs }: Observed, key: string): Conflict | undefined {
+    const conflict = layer.index.read(conflictId(layer.space.id, ['entry', key]))
+    return conflict && layer.decisions.evidence(conflict, nowMs())
+  }
+
   /** Compares the entries with their history. Call this when all replicas are equal, and no work is pending. */
   checkAtRest(node: Observed): void {
     this.check(node)
@@ -632,6 +644,12 @@ export class ConflictOracle {
           (write) => !isPick(write) && touches(write, value) && removes(write, value) && isLater(write),
         )
         if (isChanged || live.some((other) => overlap(other, value))) continue
+        // A pick of an expiring value removes the older one too. The conflict must then be open, or have ended on record.
+        const hasExpiry = concurrent.some((other) => other.removed.some(({ expires }) => expires > 0))
+        const { id, state, sides = [] } = this.#lastOfEntry(node, value.key) ?? {}
+        const wasEnded = (): boolean =>
+          ConflictRecord.read(node.layer.space, id ?? '').decisions.some(({ isEnding }) => isEnding)
+        if (hasExpiry && has(shownValues(sides), removed) && (state === 'open' || wasEnded())) continue
         violate(`only picks have emptied the field of ${removed.id}`)
       }
     }
@@ -713,8 +731,11 @@ function isDisputed(value: LiveValue, choice: Choice, conflict: Conflict, before
   // A pick writes only a value of its side that the entry does not hold. It removes a value only in favour of a rival on
   // its side.
   const side = valuesOfSide(conflict, choice.side)
+  // The entry may still hide a value that an earlier pick has rejected. That one counts as gone.
+  const wasPicked = conflict.decisions.some((decision) => decision.choice.kind === 'pick')
+  const held = before.filter(({ isHidden }) => !(isHidden && wasPicked))
   const isRestored = (other: LiveValue): boolean =>
-    !has(before, other) && without(side, before).some((own) => isEqual(own, other))
+    !has(before, other) && without(side, held).some((own) => isEqual(own, other))
   if (has(after, value)) return isRestored(value)
   return isShown(value, conflict) && after.some((kept) => (has(side, kept) || isRestored(kept)) && collide(kept, value))
 }

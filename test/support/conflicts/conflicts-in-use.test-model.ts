@@ -124,6 +124,8 @@ interface Decision extends Dot {
 interface Repeat extends CellValue {
   readonly seen: ReadonlyVector
   readonly present: CellValue
+  /** A known gap: until an expired value is removed, its conflict shows it, and takes the repetition for a change of it. */
+  readonly hasExpiredRival: boolean
 }
 
 /** The reason that agents give for a decision that they make as `resolveAll` does. */
@@ -177,8 +179,9 @@ export class InUseOracle {
     // A write that left no delta can have reached another node only together with the next one.
     const { origin } = node.replica
     const dot = committed.dot ?? { origin, seq: (seen.get(origin) ?? 0) + 1 }
+    const expired = without(before, visible)
     for (const operation of operations)
-      if (conditional.includes(operation.key)) this.#noteRepeats(operation, visible, dot, seen)
+      if (conditional.includes(operation.key)) this.#noteRepeats(operation, visible, expired, dot, seen)
     if (committed.dot === undefined) return committed
     this.#listedAtWrite.set(nameOf(dot), listed)
     if (listed.length > 0 && isListingFinal) this.#checkWrite(node, operations, dot, listed, before)
@@ -193,7 +196,7 @@ export class InUseOracle {
     return decides === 'person' && this.#operations.some(removesFrom)
   }
 
-  #noteRepeats(operation: Operation, before: Reading, dot: Dot, seen: ReadonlyVector): void {
+  #noteRepeats(operation: Operation, before: Reading, expired: Reading, dot: Dot, seen: ReadonlyVector): void {
     // A write that changes when a value expires is no repetition.
     if (operation.op !== 'set' || operation.ttlMs !== undefined) return
     for (const leaf of leavesOf(operation)) {
@@ -201,7 +204,7 @@ export class InUseOracle {
       const present = before.find((value) => !value.isHidden && value.expires === 0 && isEqual(value, named))
       if (present === undefined || removes(operation, present)) continue
       this.#report.count('a conditional write repeats a value')
-      this.#repeats.push({ ...named, seen, present })
+      this.#repeats.push({ ...named, seen, present, hasExpiredRival: expired.some((rival) => collide(rival, present)) })
     }
   }
 
@@ -223,9 +226,10 @@ export class InUseOracle {
     for (const { name, conflict, reason, field, values } of listed.flatMap(certainGroundsOf)) {
       if (isInvariant(reason) || reason.kind === 'claim' || values.some(mayEnd)) continue
       if (conflict.keys.some((key) => operations.some((each) => each.key === key && deletes(each, after)))) continue
-      // A known gap: a write of an object grants what a repeated `{}` had asked for. That ending must still be recorded.
+      // A known gap: a write of an object grants what a `{}` had asked for. That ending must still be recorded.
+      const written = after.filter((value) => sameDot(value, dot))
       const isRepeatedObject = (value: CellValue): boolean => value.bytes === emptyObject && !has(before, value)
-      if (field !== undefined && values.some(isRepeatedObject)) continue
+      if (field !== undefined && values.some((value) => isRepeatedObject(value) || isGranted(value, written))) continue
       this.#report.count(`an ordinary write meets an open conflict of kind ${reason.kind}`)
       if (!stillOpen.has(name)) {
         this.#report.violate('lasting conflicts', `${label} ends the ${reason.rule} conflict: ${conflict.summary}`)
@@ -313,6 +317,13 @@ export class InUseOracle {
     const takesEffect = (decision: Decision): boolean =>
       isNew(decision) || (conflict.contradictory && onSubject.length > 0 && covers(space.vector, decision))
     if (this.#decisions.some((decision) => takesEffect(decision) && decision.grounds.includes(name))) return
+    // A later write has kept a decided deletion open. The decision is on record, and had seen the update that it continues.
+    const originals = conflict.sides.flatMap((side) => side.values.map(({ original }) => original?.dot))
+    const hadDecided = (decision: Decision): boolean =>
+      covers(space.vector, decision) &&
+      decision.grounds.includes(name) &&
+      originals.some((dot) => dot !== undefined && covers(decision.seen, dot))
+    if (reason.kind === 'delete' && this.#decisions.some(hadDecided)) return
     // A decision that accepts an entry as it is also covers those of its values that only newer rules dispute.
     const accepts = ({ choice, seen, rules: then }: Decision): boolean =>
       ['keep-both', 'dismiss'].includes(choice.kind) &&
@@ -325,7 +336,8 @@ export class InUseOracle {
     )
     if (rule === undefined || (field !== undefined && !this.#known.isCompared(node, field))) return
     // New rules may have withdrawn the one for which the record kept these values. Of several, the last may bring back a rule.
-    const wasKept = without(values, last.live).length > 0
+    const wasKept =
+      without(values, conflict.decides === 'person' ? readEntries(node, conflict.keys) : last.live).length > 0
     const declarations = last.deltas.filter((delta) => delta.reason === 'rules').length + Number(last.hasMergedSnapshot)
     if ((wasKept || declarations > 1) && !isDeepStrictEqual(last.rules, rules.set.bytes)) return
     // Two sets may give one name to different rules.
@@ -362,6 +374,12 @@ export class InUseOracle {
     if (causes.some((delta) => delta.reason === 'expired')) this.#report.count('an expiry ends a conflict')
     const authors = causes.map((delta) => (delta.reason === 'expired' ? 'skein' : delta.agent))
     if (last.live.some((value) => has(values, value) && hasExpired(node, value))) authors.push('skein')
+    // A known gap: writes that followed a collision are evaluated together, so the author of such an ending is unknown.
+    const isLaterWrite = (delta: Delta): boolean =>
+      delta.clears.length === 0 &&
+      delta.writes.every((write) => !isOverwritten(write) || write.value !== undefined) &&
+      this.#listedAtWrite.get(nameOf(delta))?.some(({ id }) => id === conflict.id) === true
+    if (reason.kind === 'field' && causes.some(isLaterWrite)) authors.push('skein')
     if (ending.isOwn && causes.length > 0 && !last.hasMergedSnapshot && !authors.includes(ending.agent))
       this.#report.violate('lasting conflicts', `${label} by ${authors.join()}, but its record names ${ending.agent}`)
     if (requiresPerson(node, reason) && !rules.set.escalation.approvers.includes(ending.agent))
@@ -372,6 +390,7 @@ export class InUseOracle {
   checkRejection(node: Observed, choice: Choice, shown: Showing, now: Showing): void {
     this.#report.count('a decision is rejected as stale')
     if (this.#hasDisputeChanged(shown, now)) return
+    if (choice.value !== undefined && !now.conflict.canWriteValue) return
     const isOverwrittenBy = overwrittenBy(choice, shown, now)
     if (!hasSameValues(shown.values.filter(isOverwrittenBy), now.values.filter(isOverwrittenBy))) return
     // A known gap: a revision shows only that the set of fields has changed, so an absent one may have been removed.
@@ -397,6 +416,10 @@ export class InUseOracle {
     ]
     if (!isDeepStrictEqual(outline(shown), outline(now))) return true
     const [before, after] = [shownValues(shown.conflict.sides), shownValues(now.conflict.sides)]
+    // The sides of a double claim are past tenures, but its revision also covers who holds the claim now.
+    const holdersOf = ({ values }: Showing): Set<string> =>
+      new Set(values.filter(({ type }) => type === claim.id).map(({ origin }) => origin))
+    if (!isDeepStrictEqual(holdersOf(shown), holdersOf(now))) return true
     if (hasSameValues(before, after)) return false
     if (now.conflict.reasons.some((reason) => isInvariant(reason) || reason.kind === 'claim')) return true
     // A value that continues a visible one, written by an agent whose node had the whole dispute, is no new side.
@@ -414,6 +437,7 @@ export class InUseOracle {
       return knew && isVisible && before.every((each) => covers(seen, each)) && !shown.values.some(isDisplaced)
     }
     const added = without(after, before)
+    if (before.some((value) => isGranted(value, without(now.values, shown.values)))) return true
     const isContinued = (value: CellValue): boolean =>
       shown.values.some((live) => live.id === value.id && !live.isHidden) && added.some((each) => overlap(each, value))
     return !added.every(isLaterWrite) || !without(before, after).every(isContinued)
@@ -456,8 +480,8 @@ export class InUseOracle {
       return listed
         .flatMap(certainGroundsOf)
         .some(({ reason: { kind }, values }) =>
-          kind === 'delete'
-            ? choice.side === 'deletion' && !isDecided
+          choice.side === 'deletion'
+            ? kind === 'delete' && !isDecided
             : isAboutRivals({ kind }) && values.some((rival) => has(disputed, rival) && collide(rival, value)),
         )
     }
@@ -518,7 +542,7 @@ export class InUseOracle {
     const { vector } = node.layer.space
     const label = `${node.name}: ${repeat.id} repeats a value, and ${changed.id} changes it concurrently`
     const isShown = live.some((value) => value.id === repeat.id && !value.isHidden)
-    if (isShown && changed.isHidden && this.#hadSeen(changed, repeat.present))
+    if (isShown && changed.isHidden && !repeat.hasExpiredRival && this.#hadSeen(changed, repeat.present))
       this.#report.violate('repeated values', `${label}, but a read shows the repeated one`)
     const isReplaced = [...this.#known.writes.values()].some(
       (write) =>
@@ -548,7 +572,7 @@ export class InUseOracle {
     if (repeat === undefined) return false
     const isConcurrentChange = (write: Write): boolean =>
       !covers(repeat.seen, write.delta) && !this.#hadSeen(write.delta, repeat) && touches(write, repeat)
-    if (![...this.#known.writes.values()].some(isConcurrentChange))
+    if (!repeat.hasExpiredRival && ![...this.#known.writes.values()].some(isConcurrentChange))
       this.#report.violate('repeated values', `${node.name} disputes ${value.id}, which met no concurrent change`)
     return true
   }
@@ -591,6 +615,12 @@ function isEnding({ kind, value, operations }: Choice): boolean {
   return kind === 'write' && value === undefined && operations === undefined
 }
 
+/** Whether a value is `{}`, and one of the written values is a field inside it. */
+function isGranted(value: CellValue, written: readonly CellValue[]): boolean {
+  const isInside = (other: CellValue): boolean => overlap(value, other) && namesOf(other).length > namesOf(value).length
+  return value.bytes === emptyObject && written.some(isInside)
+}
+
 function requiresPerson({ layer }: Observed, { rule }: ConflictReason): boolean {
   return layer.rules.set.rules.some(({ name, decides }) => name === rule && decides === 'person')
 }
@@ -623,10 +653,11 @@ function groundsOfReason(conflict: Conflict, reason: ConflictReason, shown: read
     return [{ name: `${values[0]?.key} ${reason.rule}`, conflict, reason, field: undefined, values, isCertain: true }]
   }
   const name = `${conflict.id} ${reason.rule}`
-  const values = shown.filter(isOverwritten)
-  if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values, isCertain: true }]
+  const all = shown.filter(isOverwritten)
   // The first entry is the subject. The others are premises.
-  const own = values.filter(({ key }) => key === conflict.current[0]?.key)
+  const own = all.filter(({ key }) => key === conflict.current[0]?.key)
+  const values = reason.kind === 'delete' ? own : all
+  if (!isAboutRivals(reason)) return [{ name, conflict, reason, field: undefined, values, isCertain: true }]
   const byField = Map.groupBy(own, (value) => namesOf(value)[0] ?? '')
   return [...byField].flatMap(([place, inField]) => {
     const field = fieldOf(inField[0] as Cell)
