@@ -604,9 +604,10 @@ export class ConflictOracle {
   }
 
   /** Returns the conflict of an entry, open or closed. */
-  #lastOfEntry({ layer, nowMs }: Observed, key: string): Conflict | undefined {
+  #lastOfEntry(node: Observed, key: string): Conflict | undefined {
+    const { layer } = node
     const conflict = layer.index.read(conflictId(layer.space.id, ['entry', key]))
-    return conflict && layer.decisions.evidence(conflict, nowMs())
+    return conflict && layer.decisions.evidence(conflict, node.nowMs())
   }
 
   /** Compares the entries with their history. Call this when all replicas are equal, and no work is pending. */
