@@ -143,7 +143,7 @@ const steps: readonly Step[] = [
       if (saved.code !== 0) return void problems.push(`backup exited with ${saved.code}: ${saved.error}`)
       // The backup does not have the writes from here on.
       await checkPropagation(context)
-      await cluster.kill(1)
+      await killOnceReplicated(context, 1)
       const identity = join(home, 'identity.key')
       execFileSync('cp', [join(member.dataDir, 'identity.key'), identity])
       member.loseDisk()
@@ -159,15 +159,11 @@ const steps: readonly Step[] = [
   {
     title: 'a disk is lost: a new empty node takes its place, and the old one is forgotten',
     async run(context) {
-      const { cluster, problems, stats, writers } = context
+      const { cluster, problems, stats } = context
       const lost =
         cluster.members.length - 1 === context.smallDiskNode ? cluster.members.length - 2 : cluster.members.length - 1
       const member = cluster.member(lost)
-      // Writes that only that disk had would be lost with it, which is correct.
-      await writers.without(lost, async () => {
-        await checkPropagation(context, [lost])
-        await cluster.kill(lost)
-      })
+      await killOnceReplicated(context, lost)
       const before = member.id
       member.loseDisk()
       await cluster.restart(lost)
@@ -262,6 +258,14 @@ function increment(stats: Record<string, number>, name: string): void {
 async function restartGracefully({ cluster, stats }: StepContext, node: number): Promise<void> {
   await cluster.restart(node)
   increment(stats, 'graceful restarts')
+}
+
+/** Kills a node whose disk is about to be erased. Writes that only that disk had would be lost with it, which is correct. */
+async function killOnceReplicated(context: StepContext, node: number): Promise<void> {
+  await context.writers.without(node, async () => {
+    await checkPropagation(context, [node])
+    await context.cluster.kill(node)
+  })
 }
 
 /** Waits as docs/guide/fleet.md says, before the next node: until the command line reports that it works. */
