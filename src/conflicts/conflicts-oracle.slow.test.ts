@@ -3,6 +3,8 @@ import { History, begin, clash, set, unset, type Site } from '../../test/support
 import { hotFieldEvents } from '../../test/support/conflicts/disputing-agents.test-kit.ts'
 import { Draws, runHistory, runHotHistory } from '../../test/support/conflicts/random-history.test-kit.ts'
 import { coversRareEvents, seeds, sized } from '../../test/support/random-runs.ts'
+import type { TypeId } from '../crdt/cell-model-and-merge.ts'
+import { notesTypeId } from '../crdt/crdt-type-interface.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { record } from '../crdt/types/record.ts'
@@ -158,6 +160,29 @@ test.each([
   expect(left.pick('ann')).toBe('closed')
   history.heal()
   expect(right.read('k', type)).toEqual(type === record ? { owner: 'ann' } : 'ann')
+})
+
+test('a pick that writes a value again, after opposite picks, keeps its expiry', () => {
+  const [history, left, right] = begin()
+  const write = (site: Site, value: string, ttlMs: number): boolean =>
+    site.change(value, (change) =>
+      change.run(site.space.entry('k'), register, requireOperation(register, 'set'), { value }, ttlMs),
+    )
+  const expiriesOf = (type: TypeId): number[] =>
+    [...right.space.entry('k').cells(type).all()].flatMap(([, siblings]) => siblings.map(({ expires }) => expires))
+  write(left, 'ann', 0)
+  history.nowMs += 10
+  write(right, 'bob', 60_000)
+  const expiries = expiriesOf(register.id)
+  history.heal()
+  left.pick('ann')
+  right.pick('bob')
+  history.heal()
+  expect(left.pick('bob')).toBe('closed')
+  history.heal()
+  expect(right.read('k', register)).toBe('bob')
+  expect(expiriesOf(register.id)).toEqual(expiries)
+  expect(expiriesOf(notesTypeId)).not.toContain(0)
 })
 
 test.each([{}, { city: 'Oslo' }, { city: {} }])(

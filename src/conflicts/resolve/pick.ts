@@ -18,7 +18,7 @@ import {
   type TypeId,
 } from '../../crdt/cell-model-and-merge.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
-import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { notesTypeId, type Cells } from '../../crdt/crdt-type-interface.ts'
 import {
   clearFields,
   hiddenRejections,
@@ -93,12 +93,14 @@ export function stagePick(change: ChangeSet, entry: Entry, conflict: DerivedConf
   if (side === deletionSide) return change.delete(entry, typeOf)
   for (const { dispute, kept, rejected, written, removed } of fieldPicks(conflict, side)) {
     const { type } = dispute
-    const expiryOf = (value: Witness): number => siblingOf(entry, value)?.expires || Infinity
-    const expires = Math.max(...kept.map(expiryOf))
+    const expiryOf = (value: Witness): number => siblingOf(entry, value)?.expires ?? 0
+    const endOf = (value: Witness): number => expiryOf(value) || Infinity
+    const expires = Math.max(...kept.map(endOf))
     // A rival must not become visible when the kept value expires.
-    const outliving = rejected.filter((value) => value.absence === undefined && expiryOf(value) > expires)
+    const outliving = rejected.filter((value) => value.absence === undefined && endOf(value) > expires)
     for (const value of [...removed, ...outliving]) change.removeSibling(entry, type, value.path, value)
-    for (const { path, value } of written) change.repair(entry, cellKey(type, path), noSiblings, value?.slice(), 0)
+    for (const each of written)
+      change.repair(entry, cellKey(type, each.path), noSiblings, each.value?.slice(), expiryOf(each))
     clearFields(
       change,
       entry,
@@ -112,16 +114,20 @@ export function stagePick(change: ChangeSet, entry: Entry, conflict: DerivedConf
     }
     notePick(change, entry, dispute, note, expires === Infinity ? 0 : expires)
     // An opposite pick rejects the value under its first dot.
-    for (const original of written)
-      noteLaterWrite(change, entry, { type, path: original.path, expires: 0 }, { original, hidden: '', dropped: 0 })
+    for (const original of written) {
+      const field = { type, path: original.path, expires: expiryOf(original) }
+      noteLaterWrite(change, entry, field, { original, hidden: '', dropped: 0 })
+    }
   }
 }
 
+/** Returns the sibling that holds a value: its own, or else the note with its copy, which expires when the value would. */
 function siblingOf(entry: Entry, value: Witness): Sibling | undefined {
+  const holder = value.note === undefined ? value : { ...value.note, type: notesTypeId }
   return entry
-    .cells(value.type)
-    .get(value.path)
-    .find((sibling) => sameDot(sibling, value))
+    .cells(holder.type)
+    .get(holder.path)
+    .find((sibling) => sameDot(sibling, holder))
 }
 
 /** Returns the cells of one type as a read would find them after a pick. */
