@@ -1,7 +1,6 @@
 /** Benchmarks LangGraph.js checkpoints: time and bytes on disk, Skein against LangGraph's own SQLite checkpointer. */
 import { join } from 'node:path'
 import { Annotation, END, START, StateGraph } from '@langchain/langgraph'
-import type { BaseCheckpointSaver } from '@langchain/langgraph-checkpoint'
 import { SkeinSaver } from '../../../packages/frameworks/langgraph-checkpointer.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { connect } from '../../../packages/client/index.ts'
@@ -9,12 +8,8 @@ import { installPackages, versionsIn } from '../../convergence/competitors/packa
 import { inFolder } from '../../harness/temp-dir.ts'
 import { spread } from '../../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Scenario, Suite } from '../../harness/scenario.ts'
+import type { OpenSaver } from './open-saver.ts'
 import { bytesIn, inPython, processorTime, startNode } from './python.ts'
-
-export interface OpenSaver {
-  readonly saver: BaseCheckpointSaver
-  readonly close: () => Promise<void>
-}
 
 interface Contender {
   readonly name: string

@@ -4,7 +4,7 @@
  */
 import { DatabaseSync, type SQLInputValue } from 'node:sqlite'
 import { SqliteSaver } from '@langchain/langgraph-checkpoint-sqlite'
-import type { OpenSaver } from '../suite.ts'
+import type { OpenSaver } from '../open-saver.ts'
 
 type Row = readonly unknown[]
 
