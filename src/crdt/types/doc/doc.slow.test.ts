@@ -54,7 +54,8 @@ function twin(replica: Replica): unknown {
     }
   }
   for (const bytes of loose.reverse()) all = A.loadIncremental(all, bytes)
-  return all
+  // The objects that Automerge has patched may still show a value that concurrent changes have replaced.
+  return A.toJS(all)
 }
 
 const json = (value: unknown): unknown =>
