@@ -420,6 +420,9 @@ export class InUseOracle {
     const holdersOf = ({ values }: Showing): Set<string> =>
       new Set(values.filter(({ type }) => type === claim.id).map(({ origin }) => origin))
     if (!isDeepStrictEqual(holdersOf(shown), holdersOf(now))) return true
+    // A violation that awaits a person shows its values from the record, after a write has replaced them.
+    const isReplaced = (value: CellValue): boolean => has(shown.values, value) && !has(now.values, value)
+    if (now.conflict.reasons.some(isInvariant) && before.some(isReplaced)) return true
     if (hasSameValues(before, after)) return false
     if (now.conflict.reasons.some((reason) => isInvariant(reason) || reason.kind === 'claim')) return true
     // A value that continues a visible one, written by an agent whose node had the whole dispute, is no new side.
