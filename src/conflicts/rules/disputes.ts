@@ -217,14 +217,15 @@ function areRivals(
   conditional: readonly ConditionalWrite[],
   { laterWrites }: FieldNotes,
 ): boolean {
-  const [first, second] = values
-  if (first === undefined || second === undefined) return false
+  const [first] = values
+  // The fields of one object are grouped under a plain value that may no longer count, and do not collide with each other.
+  if (first === undefined || !values.some((value) => values.some((other) => other !== value && collides(value, other))))
+    return false
   // A later write has left a dispute in place, whatever its value. One that a pick has made has left none.
   const leftDispute = (value: Witness): boolean =>
     laterWrites.some(({ note, path, hidden }) => sameDot(note, value) && path === value.path && hidden !== '')
   if (values.some((value) => value.absence !== undefined || leftDispute(value))) return true
-  if (values.some((value) => !isEqual(value, first)))
-    return values.some((value) => values.some((other) => other !== value && collides(value, other)))
+  if (values.some((value) => !isEqual(value, first))) return true
   const notes = conditional.flatMap(({ note, cells }) => (cells.length > 0 ? [note] : none))
   return values.filter((value) => hasDot(notes, value)).length > 1
 }
