@@ -64,6 +64,7 @@ export class SimulatedArbiter {
   #storage = new Storage('a')
   #servers = 0
   #operatedMs = 0
+  #isHealed = false
   /** The contents of a standby, which lags behind. */
   #standby: ReadonlyMap<string, ArbiterObject> = new Map()
   readonly #chance: Prng
@@ -103,8 +104,14 @@ export class SimulatedArbiter {
     this.#cutUntil.set(host, Math.max(this.#cutUntil.get(host) ?? 0, this.time.now + forMs))
   }
 
+  /** From now on, every request gets its response in time. */
+  heal(): void {
+    this.#isHealed = true
+  }
+
   ask(host: number, request: ArbiterRequest, answer: (reply: Reply | Error) => void): void {
     const { now } = this.time
+    if (this.#isHealed) return this.time.plan(now + 1, () => answer(this.#storage.answer(request)))
     const chance = this.#chance.fork(1)
     let isAnswered = false
     const reply = (value: Reply | Error): void => {

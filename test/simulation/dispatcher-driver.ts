@@ -78,7 +78,9 @@ export class DispatcherDriver {
     this.dispatcher = new TaskDispatcher({
       space: this.writing('worker'),
       generation: space.generation,
-      origin: nodeRun.machine.replica.origin,
+      get origin() {
+        return nodeRun.machine.replica.origin
+      },
       run: nodeRun.machine.replica.origin,
       clocks: () => ({ monotonicMs: context.now, wallMs: host.nowMs }),
       read: (key) => taskOf(space, key),

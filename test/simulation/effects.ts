@@ -30,6 +30,8 @@ const tickMs = 250
 const retryMs = 1_000
 /** As `reachTimeoutMs` on a real node. */
 const announceMs = 10_000
+/** The arbiter loses requests for this long after the other faults. No time bounds a task for as long as it does. */
+const lossyArbiterMs = 30_000
 
 /** An order that an application places, as a task. */
 interface Order extends CheckedOrder {
@@ -90,6 +92,7 @@ export class Effects implements Checker {
     this.#decide(chance.fork(2), chance.chance(0.5), options.seed % 2 === 0)
     this.#chance = chance.fork(3)
     this.#arbiter = new SimulatedArbiter(chance.fork(4), context)
+    context.plan(options.faultsMs + lossyArbiterMs, () => this.#arbiter.heal())
     const replaced = chance.fork(302)
     if (replaced.chance(0.3)) {
       context.plan(replaced.below(options.faultsMs / 2), () => {
