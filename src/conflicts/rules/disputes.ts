@@ -164,9 +164,12 @@ function disputeOf(
     )
 
   const counted = live.filter((value) => arePicksVoid || !isRejected(value))
+  // Of two writes that continue one value, the older cannot have replaced the newer.
+  const standsFor = (value: Witness, copy: Witness): boolean =>
+    lineOf(copy).some((other) => isSameFieldDot(value, other)) ||
+    (byTime(value, copy) > 0 && lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other))))
   const counts = (copy: Witness): boolean => {
-    if (counted.some((value) => lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other)))))
-      return false
+    if (counted.some((value) => standsFor(value, copy))) return false
     if (copy.note === undefined) return true
     if (copy.absence !== 'repeated') return arePicksVoid || isContradicted(copy)
     // A later write may have restored the repeated value, which does not settle the change that it had met.
