@@ -169,7 +169,9 @@ function disputeOf(
     lineOf(copy).some((other) => isSameFieldDot(value, other)) ||
     (byTime(value, copy) > 0 && lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other))))
   const counts = (copy: Witness): boolean => {
-    if (counted.some((value) => standsFor(value, copy))) return false
+    // A `{}` is no rival of an object, so it cannot carry a contradiction on.
+    const carries = (value: Witness): boolean => !isObjectMarker(value) || isEqual(value, copy) || !isContradicted(copy)
+    if (counted.some((value) => standsFor(value, copy) && carries(value))) return false
     if (copy.note === undefined) return true
     if (copy.absence !== 'repeated') return arePicksVoid || isContradicted(copy)
     // A later write may have restored the repeated value, which does not settle the change that it had met.
