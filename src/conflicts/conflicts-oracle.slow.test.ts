@@ -347,6 +347,13 @@ test('accepting one dispute does not accept another that the decider saw as sett
   expect(left.only().sides.map(({ values }) => values)).toMatchObject([[{ value: 1 }], [{ value: 3 }]])
 })
 
+test('a value that a pick has written again stays in dispute with an older write that had replaced it', () => {
+  // In this history, one agent dismisses that dispute while another picks the older write.
+  const counts = new Map<string, number>()
+  runHistory(new Draws(910_000_267), counts)
+  expect([...counts.keys()]).toContain('a decision is contradicted, and its value is gone')
+})
+
 test('a later write leaves a conflict open that an opposite pick has opened again', () => {
   const [history, left, right, third] = clash()
   set('k', { a: 3 })(third)
