@@ -164,9 +164,14 @@ function disputeOf(
     )
 
   const counted = live.filter((value) => arePicksVoid || !isRejected(value))
+  // Of two writes that continue one value, the older cannot have replaced the newer.
+  const standsFor = (value: Witness, copy: Witness): boolean =>
+    lineOf(copy).some((other) => isSameFieldDot(value, other)) ||
+    (byTime(value, copy) > 0 && lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other))))
   const counts = (copy: Witness): boolean => {
-    if (counted.some((value) => lineOf(value).some((own) => lineOf(copy).some((other) => isSameFieldDot(own, other)))))
-      return false
+    // A `{}` is no rival of an object, so it cannot carry a contradiction on.
+    const carries = (value: Witness): boolean => !isObjectMarker(value) || isEqual(value, copy) || !isContradicted(copy)
+    if (counted.some((value) => standsFor(value, copy) && carries(value))) return false
     if (copy.note === undefined) return true
     if (copy.absence !== 'repeated') return arePicksVoid || isContradicted(copy)
     // A later write may have restored the repeated value, which does not settle the change that it had met.
@@ -217,14 +222,15 @@ function areRivals(
   conditional: readonly ConditionalWrite[],
   { laterWrites }: FieldNotes,
 ): boolean {
-  const [first, second] = values
-  if (first === undefined || second === undefined) return false
+  const [first] = values
+  // The fields of one object are grouped under a plain value that may no longer count, and do not collide with each other.
+  if (first === undefined || !values.some((value) => values.some((other) => other !== value && collides(value, other))))
+    return false
   // A later write has left a dispute in place, whatever its value. One that a pick has made has left none.
   const leftDispute = (value: Witness): boolean =>
     laterWrites.some(({ note, path, hidden }) => sameDot(note, value) && path === value.path && hidden !== '')
   if (values.some((value) => value.absence !== undefined || leftDispute(value))) return true
-  if (values.some((value) => !isEqual(value, first)))
-    return values.some((value) => values.some((other) => other !== value && collides(value, other)))
+  if (values.some((value) => !isEqual(value, first))) return true
   const notes = conditional.flatMap(({ note, cells }) => (cells.length > 0 ? [note] : none))
   return values.filter((value) => hasDot(notes, value)).length > 1
 }
